@@ -5,7 +5,7 @@
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
-use tenure_tests::bench::{self, Options, Peer, SCENARIOS, Scenario};
+use tenure_bench::{self as bench, Options, Peer, SCENARIOS, Scenario};
 use tikv_jemallocator::Jemalloc;
 
 /// That of `tenure`: what is measured in this process is what a node would do.

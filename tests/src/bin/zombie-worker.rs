@@ -1,7 +1,7 @@
-//! Worker of the suite `zombie`; see `tenure_tests::zombie`.
+//! Worker of the suite `zombie`; see `tenure_harness::zombie`.
 
 use clap::Parser as _;
-use tenure_tests::zombie::worker::{Args, run};
+use tenure_harness::zombie::worker::{Args, run};
 
 fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     tracing_subscriber::fmt()

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::{env, fs};
 
-use tenure_tests::process::Process;
+use tenure_harness::process::Process;
 
 /// Names what a process of this kind is there for.
 const ASKED: &str = "TENURE_CHAOS_APART";

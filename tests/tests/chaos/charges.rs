@@ -3,15 +3,15 @@
 use std::process::Command;
 use std::time::Duration;
 
+use tenure_harness::cluster::Cluster;
+use tenure_harness::effects::{CHARGES, Database, EFFECTS};
+use tenure_harness::figures::tell;
+use tenure_harness::process::Process;
+use tenure_harness::servers::{unique_name, wait_until};
+use tenure_harness::zombie::{Line, What, payload};
 use tenure_sink_postgres::sql;
-use tenure_tests::cluster::Cluster;
-use tenure_tests::effects::{CHARGES, Database, EFFECTS};
-use tenure_tests::figures::tell;
-use tenure_tests::process::Process;
-use tenure_tests::servers::{unique_name, wait_until};
-use tenure_tests::zombie::{Line, What, payload};
 
-use crate::parts;
+use crate::chaos::parts;
 
 const RECORDS: u64 = 200;
 const TTL_MS: u64 = 1500;

@@ -5,12 +5,12 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::process::Process;
 use tenure_proto::v1;
 use tenure_sdk::session::{CallError, Repeat};
-use tenure_tests::cluster::{Cluster, block_on};
-use tenure_tests::process::Process;
 
-use crate::schedule::Act;
+use crate::chaos::schedule::Act;
 
 /// Longest wait for one worker's orderly end, on a busy machine.
 pub(crate) const END_MAX: Duration = Duration::from_secs(30);

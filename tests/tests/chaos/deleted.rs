@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
+use tenure_harness::tier::Tier;
 use tenure_proto::v1;
 use tenure_sdk::session::{CoordinatorClient, Repeat};
-use tenure_tests::cluster::{Cluster, block_on};
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{Kafka, require, unique_name, wait_until};
-use tenure_tests::tier::Tier;
 
-use crate::apart;
-use crate::member::Member;
+use crate::chaos::apart;
+use crate::chaos::member::Member;
 
 const ROUNDS: usize = 100;
 
@@ -24,7 +24,7 @@ const CALL_MAX: Duration = Duration::from_secs(5);
 const PARTITIONS: u16 = 2;
 const RECORDS: usize = 5;
 
-const ENTRY: &str = "deleted::rounds_of_shutdowns_in_a_process_of_their_own";
+const ENTRY: &str = "chaos::deleted::rounds_of_shutdowns_in_a_process_of_their_own";
 const COORDINATOR: &str = "TENURE_CHAOS_COORDINATOR";
 
 #[test]

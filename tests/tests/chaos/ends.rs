@@ -3,12 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tenure_tests::cluster::Cluster;
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{Kafka, require, unique_name, wait_until};
-use tenure_tests::zombie::payload;
+use tenure_harness::cluster::Cluster;
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
+use tenure_harness::zombie::payload;
 
-use crate::member::Member;
+use crate::chaos::member::Member;
 
 const TTL_MS: u64 = 2_000;
 const PARTITIONS: u16 = 4;

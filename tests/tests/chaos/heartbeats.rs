@@ -5,16 +5,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::figures::tell;
+use tenure_harness::proxy::Proxy;
+use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::LeaseSettings;
 use tenure_proto::v1;
 use tenure_sdk::source::RecordSource as _;
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS};
-use tenure_tests::figures::tell;
-use tenure_tests::proxy::Proxy;
-use tenure_tests::servers::{Kafka, require, unique_name, wait_until};
 
-use crate::member::{Member, THREADS};
+use crate::chaos::member::{Member, THREADS};
 
 const TTL_MS: u64 = 5_000;
 /// After two ttls a partition that stands still is said to.

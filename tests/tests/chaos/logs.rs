@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS};
-use tenure_tests::figures::tell;
-use tenure_tests::process::Process;
-use tenure_tests::servers::{Kafka, require, unique_name, wait_until};
-use tenure_tests::tier;
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::figures::tell;
+use tenure_harness::process::Process;
+use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
+use tenure_harness::tier;
 
-use crate::apart;
-use crate::member::Member;
+use crate::chaos::apart;
+use crate::chaos::member::Member;
 
 const TTL_MS: u64 = 6_000;
 const PARTITIONS: u16 = 4;
@@ -23,7 +23,7 @@ const OUTAGE: Duration = Duration::from_secs(8);
 /// Most lines that a process may write about such an outage.
 const LINES_MAX: usize = 40;
 
-const ENTRY: &str = "logs::member_in_a_process_of_its_own";
+const ENTRY: &str = "chaos::logs::member_in_a_process_of_its_own";
 const COORDINATOR: &str = "TENURE_CHAOS_COORDINATOR";
 const TOPIC: &str = "TENURE_CHAOS_TOPIC";
 const GROUP: &str = "TENURE_CHAOS_GROUP";

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::Cluster;
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_sdk::source::RecordSource as _;
-use tenure_tests::cluster::Cluster;
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{Kafka, require, unique_name};
 
-use crate::member::{Consuming, Done};
+use crate::chaos::member::{Consuming, Done};
 
 const TTL_MS: u64 = 10_000;
 const STEP_MAX: Duration = Duration::from_secs(60);

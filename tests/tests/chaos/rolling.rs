@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 
+use tenure_harness::cluster::Cluster;
+use tenure_harness::effects::EFFECTS;
+use tenure_harness::feed::{Feed, Rate};
+use tenure_harness::figures::tell;
+use tenure_harness::process::Process;
+use tenure_harness::servers::{unique_name, wait_until};
 use tenure_proto::v1;
 use tenure_sink_postgres::sql;
-use tenure_tests::cluster::Cluster;
-use tenure_tests::effects::EFFECTS;
-use tenure_tests::feed::{Feed, Rate};
-use tenure_tests::figures::tell;
-use tenure_tests::process::Process;
-use tenure_tests::servers::{unique_name, wait_until};
 
-use crate::parts;
+use crate::chaos::parts;
 
 const MEMBERS: usize = 6;
 const PARTITIONS: u16 = 24;

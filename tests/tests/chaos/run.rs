@@ -5,17 +5,17 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use tenure_harness::cluster::Cluster;
+use tenure_harness::effects::{Audit, CHARGES, Database, EFFECTS, HISTORY};
+use tenure_harness::feed::{Feed, Rate};
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{Kafka, Postgres, unique_name, wait_until};
+use tenure_harness::tier;
+use tenure_harness::zombie::OFFSET_TABLE;
 use tenure_sink_postgres::sql;
-use tenure_tests::cluster::Cluster;
-use tenure_tests::effects::{Audit, CHARGES, Database, EFFECTS, HISTORY};
-use tenure_tests::feed::{Feed, Rate};
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{Kafka, Postgres, unique_name, wait_until};
-use tenure_tests::tier;
-use tenure_tests::zombie::OFFSET_TABLE;
 
-use crate::crew::{Crew, Hit};
-use crate::schedule::{Kind, schedule};
+use crate::chaos::crew::{Crew, Hit};
+use crate::chaos::schedule::{Kind, schedule};
 
 pub(crate) const PARTITIONS: u16 = 24;
 const WORKERS: usize = 3;
@@ -159,7 +159,7 @@ fn disturb(
     topic: &str,
     database: &Database,
     plan: Plan,
-    acts: &[(u64, crate::schedule::Act)],
+    acts: &[(u64, crate::chaos::schedule::Act)],
 ) -> Result<Outcome, String> {
     const PAUSE: Duration = Duration::from_millis(50);
     let rounds = plan.seconds * 1000 / u64::try_from(PAUSE.as_millis()).expect("a short pause");

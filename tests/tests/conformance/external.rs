@@ -5,7 +5,7 @@ use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter};
 
-use crate::postgres::{Database, write};
+use crate::conformance::postgres::{Database, write};
 
 fn grant(token: u64) -> Grant {
     Grant::external(Resource::named("orders/7").unwrap(), Epoch::new(token).unwrap())

@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
+use tenure_harness::servers::{python, require};
 use tenure_sink_postgres::sql;
-use tenure_tests::servers::{python, require};
 
-use crate::postgres::Database;
+use crate::conformance::postgres::Database;
 
 /// The block of a language in the page.
 fn block(language: &str) -> String {

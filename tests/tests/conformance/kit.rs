@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_harness::figures::tell;
+use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{
@@ -10,10 +12,8 @@ use tenure_sdk::sink::conformance::{
 };
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter};
-use tenure_tests::figures::tell;
-use tenure_tests::tier;
 
-use crate::postgres::Database;
+use crate::conformance::postgres::Database;
 
 pub(crate) struct Right {
     pub(crate) database: Database,

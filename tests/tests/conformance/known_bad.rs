@@ -11,8 +11,8 @@ use tenure_sdk::sink::{
 use tenure_sink_postgres::deadpool_postgres::Client;
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter, classify, sql};
 
-use crate::kit::{options, read_back};
-use crate::postgres::Database;
+use crate::conformance::kit::{options, read_back};
+use crate::conformance::postgres::Database;
 
 const REGISTER: &str = "\
 INSERT INTO tenure_fence AS fence (resource, epoch, holder) VALUES ($1, $2, $3)

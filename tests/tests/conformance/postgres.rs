@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_harness::figures::tell;
+use tenure_harness::proxy::Proxy;
+use tenure_harness::servers::{Postgres, require};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError, Verified, conformance};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter, sql};
-use tenure_tests::figures::tell;
-use tenure_tests::proxy::Proxy;
-use tenure_tests::servers::{Postgres, require};
 
 /// A database of the test's own.
 pub(crate) struct Database {
@@ -185,7 +185,7 @@ async fn commit_that_cannot_be_looked_up_is_unknown_until_resolved() {
         while !proxy.answer_kept(Duration::ZERO) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        proxy.hold(tenure_tests::proxy::Direction::ToClient);
+        proxy.hold(tenure_harness::proxy::Direction::ToClient);
     };
     let (answer, ()) = tokio::join!(commit, blind);
     assert!(matches!(answer, Err(SinkError::Unknown(_))), "{answer:?}");
@@ -266,7 +266,7 @@ async fn guard_refuses_writers_outside_the_sdk_and_lets_the_sdk_through() {
 #[tokio::test]
 async fn server_that_is_not_there_is_transient_and_a_missing_table_is_not() {
     let Some(database) = Database::new() else { return };
-    let port = tenure_tests::servers::free_port();
+    let port = tenure_harness::servers::free_port();
     let config = database.server.url_of(&database.name, port).parse().unwrap();
     let absent = PostgresSink::connect(config, PostgresSettings::default()).await.unwrap_err();
     assert!(matches!(absent, SinkError::Transient { .. }), "{absent}");
@@ -317,7 +317,7 @@ async fn write_in_one_trip_that_arrives_after_it_was_given_up_is_in_once_or_neve
     for id in (0..2 * ROUNDS).step_by(2) {
         writer.write((BILLS, &[&vec![id.cast_signed()]]), at(id + 1)).await.unwrap();
         let id = id + 1;
-        proxy.hold(tenure_tests::proxy::Direction::ToServer);
+        proxy.hold(tenure_harness::proxy::Direction::ToServer);
         let bill = vec![id.cast_signed()];
         let unknown = writer.write((BILLS, &[&bill]), at(id + 1)).await.unwrap_err();
         assert!(matches!(unknown, SinkError::Unknown(_)), "{unknown}");
@@ -388,7 +388,7 @@ async fn many_may_migrate_at_once_and_a_role_without_rights_is_told_who_must() {
         let config = url.replace("tenure@", &format!("{user}@")).parse().unwrap();
         PostgresSink::connect(config, PostgresSettings::default()).await.unwrap()
     };
-    let role = tenure_tests::servers::unique_name("service");
+    let role = tenure_harness::servers::unique_name("service");
     database.server.sql(&database.name, &format!("CREATE ROLE {role} LOGIN"));
     let ordinary = connect(&role).await;
     let refused = ordinary.migrate().await.unwrap_err();

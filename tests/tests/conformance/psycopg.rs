@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{python, require};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
 use tenure_sdk::sink::{BoxError, FenceRow, FenceStore, FenceWriter, SinkError, Takeover};
 use tenure_sink_postgres::sql::{self, Fence};
 use tenure_sink_postgres::{Meaning, PostgresSettings, refusal};
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{python, require};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use crate::kit::{options, read_back};
-use crate::postgres::Database;
+use crate::conformance::kit::{options, read_back};
+use crate::conformance::postgres::Database;
 
 const PATIENCE: Duration = Duration::from_millis(500);
 

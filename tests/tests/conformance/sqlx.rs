@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_harness::figures::tell;
+use tenure_harness::proxy::Proxy;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{self, Check, Damage, Pauses, Row, Rows, Subject, Verdict};
@@ -10,11 +12,9 @@ use tenure_sdk::sink::{BoxError, FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_postgres_sqlx::sqlx::postgres::PgPoolOptions;
 use tenure_sink_postgres_sqlx::sqlx::{Connection as _, PgPool, query, raw_sql};
 use tenure_sink_postgres_sqlx::{PostgresSettings, SqlxSink, SqlxWriter, classify};
-use tenure_tests::figures::tell;
-use tenure_tests::proxy::Proxy;
 
-use crate::kit::{options, read_back};
-use crate::postgres::Database;
+use crate::conformance::kit::{options, read_back};
+use crate::conformance::postgres::Database;
 
 const INSERT: &str = "INSERT INTO bill VALUES ($1, $2, $3)";
 
@@ -138,7 +138,7 @@ async fn services_on_both_drivers_share_one_fence() {
     let (mut second, resumed) = own(&by_tokio, &grant("bob", 2)).await;
     assert_eq!(resumed, at(1));
     assert!(matches!(write(&mut first, 1).await, Err(SinkError::Fenced { .. })));
-    crate::postgres::write(&mut second, 1).await.unwrap();
+    crate::conformance::postgres::write(&mut second, 1).await.unwrap();
     let (_, resumed) = own(&by_sqlx, &grant("cid", 3)).await;
     assert_eq!((resumed, database.bills()), (at(2), vec![0, 1]));
 }

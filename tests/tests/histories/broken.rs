@@ -1,6 +1,6 @@
 //! Histories that are wrong on purpose, each in one place.
 
-use crate::{Call, History, Kind, Outcome};
+use crate::histories::{Call, History, Kind, Outcome};
 
 /// ann owns the resource for a second and commits, bob owns it after her; the watcher is told of both.
 pub(crate) fn right() -> History {

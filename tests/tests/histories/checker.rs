@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
-use tenure_tests::servers::Missing;
+use tenure_harness::servers::Missing;
 
-use crate::History;
+use crate::histories::History;
 
 /// The program, built into a folder that goes with this value.
 pub(crate) struct Checker {

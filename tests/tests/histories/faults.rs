@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_tests::cluster::{Cluster, block_on};
+use tenure_harness::cluster::{Cluster, block_on};
 
 /// How long the cluster is left alone between two faults.
 const QUIET: Duration = Duration::from_millis(2_500);

@@ -14,7 +14,7 @@ use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_sdk::session::{CallError, CoordinatorClient, OffsetCommit, Repeat, Secret};
 use tokio::time::sleep;
 
-use crate::{Call, History, Kind, Outcome, micros};
+use crate::histories::{Call, History, Kind, Outcome, micros};
 
 /// Clients that want the same resource.
 const CLIENTS: usize = 3;

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
 
-use crate::{Call, Kind, Outcome, micros};
+use crate::histories::{Call, Kind, Outcome, micros};
 
 /// Longest silence of a node before another one is asked: a watch says something every 3 s.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
@@ -30,7 +30,7 @@ pub(crate) struct Watcher {
 pub(crate) fn start(addresses: Vec<String>, started: Instant) -> Watcher {
     let (ending, ended) = watch::channel(false);
     let following = follow(addresses, started, ended);
-    let task = tenure_tests::cluster::block_on(async move {
+    let task = tenure_harness::cluster::block_on(async move {
         // Inside the runtime that all callers share.
         tokio::runtime::Handle::current()
     })

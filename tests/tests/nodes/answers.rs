@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::figures::tell;
+use tenure_harness::load::{Load, Shape};
+use tenure_harness::tier;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::{error_of_status, v1};
-use tenure_tests::cluster::{Cluster, block_on};
-use tenure_tests::figures::tell;
-use tenure_tests::load::{Load, Shape};
-use tenure_tests::tier;
 use tonic::transport::Endpoint;
 
 use super::{PATIENCE, beside_others, cluster};

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_tests::cluster::Cluster;
-use tenure_tests::figures::tell;
-use tenure_tests::load::{Load, Shape};
-use tenure_tests::proxy::Direction;
-use tenure_tests::servers::wait_until;
-use tenure_tests::tier;
+use tenure_harness::cluster::Cluster;
+use tenure_harness::figures::tell;
+use tenure_harness::load::{Load, Shape};
+use tenure_harness::proxy::Direction;
+use tenure_harness::servers::wait_until;
+use tenure_harness::tier;
 
 use super::{PATIENCE, assert_undisturbed, beside_others, cluster, settings};
 

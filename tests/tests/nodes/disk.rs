@@ -3,11 +3,11 @@
 use std::process::Command;
 use std::time::Duration;
 
-use tenure_tests::cluster::Cluster;
-use tenure_tests::figures::tell;
-use tenure_tests::load::{Load, Shape};
-use tenure_tests::servers::wait_until;
-use tenure_tests::tier;
+use tenure_harness::cluster::Cluster;
+use tenure_harness::figures::tell;
+use tenure_harness::load::{Load, Shape};
+use tenure_harness::servers::wait_until;
+use tenure_harness::tier;
 
 use super::{PATIENCE, assert_undisturbed, beside_others, cluster, settings};
 
@@ -106,7 +106,7 @@ impl SmallDisk {
             unmount(folder.path());
             return Some(Self);
         }
-        tenure_tests::servers::announce_skip(
+        tenure_harness::servers::announce_skip(
             "a full disk: mounting a small file system takes root",
         );
         None

@@ -3,13 +3,13 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
+use tenure_harness::figures::tell;
+use tenure_harness::tier::{self, Tier};
 use tenure_model::{LeaseSettings, TopicId, TopicName};
 use tenure_sdk::session::machine::Act;
 use tenure_sdk::session::{Session, SessionConfig, SessionEvent, SessionHandle};
 use tenure_sdk::source::TopicInfo;
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS, block_on};
-use tenure_tests::figures::tell;
-use tenure_tests::tier::{self, Tier};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::{PATIENCE, beside_others};

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
+use tenure_harness::figures::tell;
 use tenure_proto::v1::DescribeClusterRequest;
 use tenure_proto::v1::ownership_client::OwnershipClient;
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS, block_on};
-use tenure_tests::figures::tell;
 
 use super::{PATIENCE, alone, beside_others};
 

@@ -2,10 +2,10 @@
 
 use std::process::Output;
 
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
+use tenure_harness::servers::wait_until;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::{error_of_status, v1};
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS, block_on};
-use tenure_tests::servers::wait_until;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;

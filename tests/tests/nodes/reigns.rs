@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::figures::tell;
+use tenure_harness::load::{Load, Shape};
+use tenure_harness::servers::wait_until;
+use tenure_harness::tier;
 use tenure_model::{TopicId, TopicName};
 use tenure_proto::v1;
 use tenure_proto::v1::session_down::Down;
 use tenure_proto::v1::session_up::Up;
 use tenure_sdk::session::CallError;
-use tenure_tests::cluster::{Cluster, block_on};
-use tenure_tests::figures::tell;
-use tenure_tests::load::{Load, Shape};
-use tenure_tests::servers::wait_until;
-use tenure_tests::tier;
 
 use super::{PATIENCE, assert_undisturbed, beside_others};
 

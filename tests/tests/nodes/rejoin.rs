@@ -2,9 +2,9 @@
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use tenure_tests::figures::tell;
-use tenure_tests::load::{Load, Shape};
-use tenure_tests::tier::{self, Tier, seed};
+use tenure_harness::figures::tell;
+use tenure_harness::load::{Load, Shape};
+use tenure_harness::tier::{self, Tier, seed};
 
 use super::{assert_undisturbed, beside_others, cluster};
 

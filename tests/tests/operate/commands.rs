@@ -6,9 +6,9 @@ use std::process::{Command, Output};
 use std::sync::LazyLock;
 
 use tempfile::TempDir;
-use tenure_tests::process::tenure_bin;
+use tenure_harness::process::tenure_bin;
 
-use crate::scene::Scene;
+use crate::operate::scene::Scene;
 
 /// Commands that go on until somebody ends them, or start a whole cluster; other tests run them.
 const ENDLESS: [&str; 5] = ["serve", "demo", "playground", "report-lag", "watch"];

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use tenure_harness::servers::wait_until;
 use tenure_sdk::consumer::{Backoff, ErrorPolicy, Then};
-use tenure_tests::servers::wait_until;
 
-use crate::scene::{LONGEST, Scene};
+use crate::operate::scene::{LONGEST, Scene};
 
 /// What a command answers; not the place in the log, which each question has of its own.
 fn answer(scene: &Scene, name: &str, words: &[&str]) -> Value {

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use serde_json::Value;
+use tenure_harness::cluster::Cluster;
+use tenure_harness::servers::wait_until;
 use tenure_model::{LeaseSettings, MemberId, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, ConsumerBuilder, Limits, Owned, Stopper};
-use tenure_tests::cluster::Cluster;
-use tenure_tests::servers::wait_until;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::page;
+use crate::operate::page;
 
 pub(crate) const LONGEST: Duration = Duration::from_secs(60);
 

@@ -4,8 +4,8 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value;
-use tenure_tests::process::tenure_bin;
-use tenure_tests::tier::has_time;
+use tenure_harness::process::tenure_bin;
+use tenure_harness::tier::has_time;
 
 /// Each starts nodes and ends with an error when their raft leader changes: not beside each other.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());

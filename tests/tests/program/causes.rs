@@ -4,8 +4,8 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use tenure_tests::process::{Process, tenure_bin};
-use tenure_tests::servers::{free_port, wait_until};
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::servers::{free_port, wait_until};
 
 use super::{LONGEST, said};
 

@@ -11,13 +11,13 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use serde_json::Value;
+use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::consumer::Counters;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::{Consumer, Owned, Stopper};
-use tenure_tests::servers::{Kafka, require, unique_name, wait_until};
 use tokio::runtime::Runtime;
 
 use super::{Dev, LONGEST, read_on, until};

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use tenure_tests::process::tenure_bin;
+use tenure_harness::process::tenure_bin;
 
 use super::{Dev, said};
 

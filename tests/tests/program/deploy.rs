@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use tenure_tests::process::{Process, tenure_bin};
-use tenure_tests::servers::{Missing, free_port, require};
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::servers::{Missing, free_port, require};
 
 use super::{Dev, said, until};
 

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use rusqlite::Connection;
-use tenure_tests::process::{Process, tenure_bin};
-use tenure_tests::servers::{Kafka, require};
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::servers::{Kafka, require};
 
 use super::{Dev, LONGEST, said, until};
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::Value;
+use tenure_harness::servers::{MariaDb, Postgres, require};
 use tenure_model::{GroupId, LeaseSettings, MemberId, NextOffset, Takeover, TopicName};
 use tenure_sdk::consumer::AcquireStep;
 use tenure_sdk::grant::Grant;
@@ -21,7 +22,6 @@ use tenure_sink_mysql::sqlx::{self, mysql::MySqlConnectOptions};
 use tenure_sink_mysql::{MysqlSettings, MysqlSink};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
-use tenure_tests::servers::{MariaDb, Postgres, require};
 use tokio::runtime::Runtime;
 
 use super::{Dev, said, until};

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::{Offset, TopicPartitionList};
+use tenure_harness::process::tenure_bin;
+use tenure_harness::servers::{Kafka, Postgres, free_port, require, unique_name, wait_until};
 use tenure_kafka::{KafkaMirror, KafkaSettings, KafkaSource, MIRROR_METADATA};
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::Consumer;
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
-use tenure_tests::process::tenure_bin;
-use tenure_tests::servers::{Kafka, Postgres, free_port, require, unique_name, wait_until};
 
 use super::{Dev, LONGEST, read_on, said};
 

@@ -4,11 +4,11 @@ use std::process::Command;
 use std::sync::Arc;
 
 use serde_json::Value;
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::servers::{Kafka, require};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::Consumer;
-use tenure_tests::process::{Process, tenure_bin};
-use tenure_tests::servers::{Kafka, require};
 use tokio::runtime::Runtime;
 
 use super::{Dev, LONGEST, read_on, said, until};

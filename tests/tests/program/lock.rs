@@ -4,8 +4,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tenure_tests::process::{Process, tenure_bin};
-use tenure_tests::servers::wait_until;
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::servers::wait_until;
 
 use super::{Dev, LONGEST, said};
 

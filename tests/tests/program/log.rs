@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use rustix::process::Signal;
-use tenure_tests::process::{Process, tenure_bin};
+use tenure_harness::process::{Process, tenure_bin};
 
 use super::LONGEST;
 

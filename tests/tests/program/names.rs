@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use tempfile::TempDir;
+use tenure_harness::cluster::block_on;
+use tenure_harness::figures::tell;
+use tenure_harness::process::resident_mib;
+use tenure_harness::tier::{Tier, has_time};
 use tenure_proto::v1;
 use tenure_proto::v1::leases_client::LeasesClient;
-use tenure_tests::cluster::block_on;
-use tenure_tests::figures::tell;
-use tenure_tests::process::resident_mib;
-use tenure_tests::tier::{Tier, has_time};
 
 use super::{Dev, said};
 

@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
+use tenure_harness::feed::{Feed, Rate};
+use tenure_harness::servers::{Kafka, Postgres, require, unique_name};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::consumer::{Backoff, ErrorPolicy, Stopped, Then};
@@ -12,8 +14,6 @@ use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::{Consumer, ConsumerBuilder, Limits, Owned, Stopper};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink};
-use tenure_tests::feed::{Feed, Rate};
-use tenure_tests::servers::{Kafka, Postgres, require, unique_name};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 

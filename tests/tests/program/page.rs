@@ -6,13 +6,12 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use tenure_harness::servers::{Chromium, require};
 use tenure_model::TopicName;
 use tenure_sdk::testing::MemorySource;
-use tenure_tests::servers::{Chromium, require};
 
 use super::{Dev, LONGEST, leased_member, owner, until};
 
-#[path = "page/busy.rs"]
 mod busy;
 
 /// Nobody is to lose a lease here, however busy the machine is beside a browser.

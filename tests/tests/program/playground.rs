@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tenure_tests::process::{Process, tenure_bin};
+use tenure_harness::process::{Process, tenure_bin};
 
 use super::{said, until};
 

@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
+use tenure_harness::servers::{Postgres, require};
 use tenure_model::{GroupId, LeaseSettings, MemberId, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, ConsumerBuilder, Limits, Owned};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink};
-use tenure_tests::servers::{Postgres, require};
 use tokio::runtime::Runtime;
 
 use super::offsets::{Member, bill, resets};

@@ -6,11 +6,11 @@ use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Offset, TopicPartitionList};
+use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_model::{NextOffset, RequestId};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::{Limits, Owned};
-use tenure_tests::servers::{Kafka, require, unique_name};
 use tokio::runtime::Runtime;
 
 use super::compacted::{Member, take_two};

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::servers::wait_until;
 use tenure_model::{LeaseSettings, Partition, TopicName};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FencedSink as _, SinkError};
 use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Limits, Owned, Stopper};
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
-use tenure_tests::cluster::{Cluster, block_on};
-use tenure_tests::servers::wait_until;
 
 use super::{LONGEST, TTL};
 

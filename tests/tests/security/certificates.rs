@@ -119,7 +119,7 @@ async fn node_is_believed_by_its_host_and_authority_alone() {
         .expect("the new certificate counts without a restart");
 
     let other = tempfile::TempDir::new().unwrap();
-    let mut certs = std::process::Command::new(tenure_tests::process::tenure_bin());
+    let mut certs = std::process::Command::new(tenure_harness::process::tenure_bin());
     certs.args(["certs", "authority", "--dir"]).arg(other.path()).output().unwrap();
     let credentials = Credentials::new(other.path().join("authority.pem"));
     let error = rig.connect(Some(credentials)).await.unwrap_err();

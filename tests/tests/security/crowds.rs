@@ -4,15 +4,15 @@
 use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::time::Duration;
 
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
+use tenure_harness::figures::tell;
+use tenure_harness::load::{Load, Report, Shape};
 use tenure_model::{TopicId, TopicName};
 use tenure_proto::raft::Packet;
 use tenure_proto::raft::raft_client::RaftClient;
 use tenure_proto::v1::membership_client::MembershipClient;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::{error_of_status, v1};
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS, block_on};
-use tenure_tests::figures::tell;
-use tenure_tests::load::{Load, Report, Shape};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::load::{Load, Report, Shape};
 use tenure_identity::fingerprint;
 use tenure_sdk::session::Credentials;
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS};
-use tenure_tests::load::{Load, Report, Shape};
 
 use super::rig::{certs, client};
 

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::servers::{free_port, wait_until};
 use tenure_identity::fingerprint;
-use tenure_tests::process::{Process, tenure_bin};
-use tenure_tests::servers::{free_port, wait_until};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 

@@ -14,6 +14,9 @@ use axum::{Extension, Router};
 use bytes::Bytes;
 use http::{Request, Response};
 use tempfile::TempDir;
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::process::tenure_bin;
+use tenure_harness::servers::wait_until;
 use tenure_model::{GroupId, LeaseSettings, MemberId, TopicName};
 use tenure_proto::v1::SigningKeysRequest;
 use tenure_proto::v1::ownership_client::OwnershipClient;
@@ -23,9 +26,6 @@ use tenure_sdk::{Consumer, Limits, Owned};
 use tenure_sink_http::{
     Admitted, Claim, FenceLayer, HttpSettings, HttpSink, MemoryFences, Receiver, Refusal, Tokens,
 };
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS};
-use tenure_tests::process::tenure_bin;
-use tenure_tests::servers::wait_until;
 use tenure_token::{KeyRing, PublicKey};
 
 /// Life of a token here. Nothing lets an owner write for longer than with one token but the next one.

@@ -9,6 +9,7 @@ use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_kafka::producer::{NewRecord, Producer};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{
@@ -21,7 +22,6 @@ use tenure_sdk::source::{
 };
 use tenure_sdk::testing::{MemoryCoordinator, RuntimeClock};
 use tenure_sdk::{Consumer, Owned};
-use tenure_tests::servers::{Kafka, require, unique_name};
 use tokio::sync::OnceCell;
 
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -1,8 +1,8 @@
 //! `tenure sink check kafka://…`.
 
-use tenure_tests::servers::{Kafka, free_port, require};
+use tenure_harness::servers::{Kafka, free_port, require};
 
-use crate::{check, verdict};
+use crate::sink_check::{check, verdict};
 
 #[test]
 fn kafka_passes_with_its_single_copies_named_and_a_missing_topic_fails() {

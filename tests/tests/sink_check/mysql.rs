@@ -1,8 +1,8 @@
 //! `tenure sink check mysql://…`, on MariaDB.
 
-use tenure_tests::servers::{MariaDb, free_port, require};
+use tenure_harness::servers::{MariaDb, free_port, require};
 
-use crate::{check, sink, text, verdict};
+use crate::sink_check::{check, sink, text, verdict};
 
 fn migrated(server: &MariaDb) -> String {
     let database = server.new_database();

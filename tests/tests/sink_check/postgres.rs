@@ -1,8 +1,8 @@
 //! `tenure sink check postgres://…`.
 
-use tenure_tests::servers::{Postgres, free_port, require};
+use tenure_harness::servers::{Postgres, free_port, require};
 
-use crate::{check, sink, text, verdict};
+use crate::sink_check::{check, sink, text, verdict};
 
 fn migrated(server: &Postgres) -> String {
     let database = server.new_database();
@@ -74,7 +74,7 @@ fn settings_that_are_a_risk_are_warnings_and_do_not_fail_the_check() {
 fn role_without_rights_and_server_that_is_not_there_fail_with_the_next_step() {
     let Some(server) = require(Postgres::shared()) else { return };
     let database = migrated(server);
-    let role = tenure_tests::servers::unique_name("reader");
+    let role = tenure_harness::servers::unique_name("reader");
     server.sql(
         &database,
         &format!("CREATE ROLE {role} LOGIN; GRANT SELECT ON tenure_fence TO {role}"),

@@ -1,8 +1,8 @@
 //! `tenure sink check redis://…`.
 
-use tenure_tests::servers::{Redis, free_port, require};
+use tenure_harness::servers::{Redis, free_port, require};
 
-use crate::{check, verdict};
+use crate::sink_check::{check, verdict};
 
 fn url(port: u16) -> String {
     format!("redis://127.0.0.1:{port}")

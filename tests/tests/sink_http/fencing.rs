@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method, Request, Response};
+use tenure_harness::proxy::{Direction, Proxy};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 use tenure_sink_http::headers::{
@@ -11,11 +12,10 @@ use tenure_sink_http::headers::{
     SEQUENCE,
 };
 use tenure_sink_http::{HttpSettings, HyperTransport, IdempotencyKey, Receiver, Transport};
-use tenure_tests::proxy::{Direction, Proxy};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::service::{Mode, STOP_BEFORE, Service, at, grant, order, owner, sink_at};
+use crate::sink_http::service::{Mode, STOP_BEFORE, Service, at, grant, order, owner, sink_at};
 
 /// A request as any program could send it.
 pub(crate) async fn raw(
@@ -277,7 +277,7 @@ async fn without_the_check_the_old_owner_does_the_damage_and_the_client_says_so(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn service_that_is_not_there_is_transient() {
-    let port = tenure_tests::servers::free_port();
+    let port = tenure_harness::servers::free_port();
     let absent = sink_at(port, HttpSettings::default()).register(&grant("ann", 1)).await;
     assert!(matches!(absent, Err(SinkError::Transient { .. })), "{absent:?}");
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::header::HeaderMap;
+use tenure_harness::servers::Postgres;
 use tenure_proto::v1;
 use tenure_proto::v1::offsets_client::OffsetsClient;
 use tenure_proto::v1::offsets_server::{Offsets, OffsetsServer};
@@ -15,14 +16,13 @@ use tenure_sink_http::{
     StampLayer, StampService, refusal_to_error,
 };
 use tenure_sink_postgres::deadpool_postgres::Pool;
-use tenure_tests::servers::Postgres;
 use tokio::task::JoinHandle;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
 use tonic::{Code, Request, Response, Status};
 use tower_layer::Layer as _;
 
-use crate::service::{fences, grant, sink_at};
+use crate::sink_http::service::{fences, grant, sink_at};
 
 /// Keeps a row for each commit that it is told of. The service's messages are borrowed; its effect is its own.
 struct Ledger {

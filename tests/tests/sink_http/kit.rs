@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tenure_harness::figures::tell;
+use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_http::{HttpSettings, HttpSink, HttpWriter, IdempotencyKey, Receiver};
-use tenure_tests::figures::tell;
-use tenure_tests::tier;
 
-use crate::service::{Mode, Service, order};
+use crate::sink_http::service::{Mode, Service, order};
 
 /// What the service allows a handler that stands still.
 const IDLE: Duration = Duration::from_millis(500);

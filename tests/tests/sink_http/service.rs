@@ -11,6 +11,7 @@ use axum::routing::post;
 use axum::{Extension, Router};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
+use tenure_harness::servers::{Postgres, require};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance;
@@ -23,7 +24,6 @@ use tenure_sink_postgres::deadpool_postgres::{
     Manager, ManagerConfig, Pool, RecyclingMethod, Runtime,
 };
 use tenure_sink_postgres::tokio_postgres::NoTls;
-use tenure_tests::servers::{Postgres, require};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 

@@ -14,8 +14,8 @@ use tenure_sink_http::headers::{
 use tenure_sink_http::{Claim, HttpSettings, Receiver, Tokens};
 use tenure_token::{Claims, KeyRing, SigningKey};
 
-use crate::fencing::raw;
-use crate::service::{Mode, Service, at, grant, order, owner};
+use crate::sink_http::fencing::raw;
+use crate::sink_http::service::{Mode, Service, at, grant, order, owner};
 
 fn key(secret: u8) -> SigningKey {
     SigningKey::from_secret(&[secret; 32])

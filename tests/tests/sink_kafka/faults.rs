@@ -7,12 +7,12 @@ use rand::Rng;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::BaseRecord;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use tenure_harness::figures::tell;
+use tenure_harness::tier;
 use tenure_model::Home;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
-use tenure_tests::figures::tell;
-use tenure_tests::tier;
 
-use crate::scene::{Scene, acquire, numbers, offset, owner, write, write_surely};
+use crate::sink_kafka::scene::{Scene, acquire, numbers, offset, owner, write, write_surely};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelled_commit_is_in_doubt_and_its_producer_is_never_used_again() {
@@ -90,7 +90,11 @@ fn killed_owner_leaves_records_and_offset_at_one_point() {
     let mut random = rand::rng();
     for value in 1..=kills {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "faults::child_that_writes_until_it_is_killed", "--nocapture"])
+            .args([
+                "--exact",
+                "sink_kafka::faults::child_that_writes_until_it_is_killed",
+                "--nocapture",
+            ])
             .env(CHILD_BOOTSTRAP, &scene.bootstrap)
             .env(CHILD_TOPIC, &scene.topic)
             .env(CHILD_EPOCH, value.to_string())

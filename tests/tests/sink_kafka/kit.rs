@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::producer::BaseRecord;
+use tenure_harness::figures::tell;
+use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
-use tenure_tests::figures::tell;
-use tenure_tests::tier;
 
-use crate::scene::Scene;
+use crate::sink_kafka::scene::Scene;
 
 /// Rows are `PARTITION OFFSET EPOCH` in one topic.
 struct Topic {

@@ -5,13 +5,15 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use rdkafka::producer::BaseRecord;
+use tenure_harness::figures::tell;
+use tenure_harness::tier;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter, Step};
-use tenure_tests::figures::tell;
-use tenure_tests::tier;
 
-use crate::scene::{PATIENCE, Scene, acquire, numbers, offset, owner, write, write_surely};
+use crate::sink_kafka::scene::{
+    PATIENCE, Scene, acquire, numbers, offset, owner, write, write_surely,
+};
 
 /// Registers `sleeper` with a sink that sleeps before it initialises, after it looked, until `owned` has the partition;
 /// answers what the sleeper's registration came to.

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use tenure_harness::servers::{Kafka, require};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError, Verified};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
-use tenure_tests::servers::{Kafka, require};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_harness::figures::tell;
+use tenure_harness::proxy::{Direction, Proxy};
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 use tenure_sink_mysql::{Flavour, MysqlSettings, MysqlSink, MysqlWriter, sqlx};
-use tenure_tests::figures::tell;
-use tenure_tests::proxy::{Direction, Proxy};
 
-use crate::scene::{Database, at, grant, insert, owner, write};
+use crate::sink_mysql::scene::{Database, at, grant, insert, owner, write};
 
 /// COMMIT as the protocol carries it: length 7, number 0, a query.
 const COMMIT: &[u8] = b"\x07\0\0\0\x03COMMIT";
@@ -138,7 +138,7 @@ async fn missing_server_is_transient_and_a_missing_or_wrong_table_is_not() {
     let Some(database) = Database::new() else { return };
     let settings =
         || MysqlSettings { connect_timeout: Duration::from_millis(500), ..Default::default() };
-    let port = tenure_tests::servers::free_port();
+    let port = tenure_harness::servers::free_port();
     let absent = MysqlSink::connect(database.options(port), settings()).await.unwrap_err();
     assert!(matches!(absent, SinkError::Transient { .. }), "{absent}");
     let options = || database.options(database.server.port());

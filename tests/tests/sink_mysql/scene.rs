@@ -1,12 +1,12 @@
 //! A database of the test's own and owners of one partition.
 
 use sqlx::mysql::MySqlConnectOptions;
+use tenure_harness::servers::{MariaDb, require};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance;
 use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlWriter, sqlx};
-use tenure_tests::servers::{MariaDb, require};
 
 pub(crate) const INSERT: &str = "INSERT INTO bill (id, epoch, amount) VALUES (?, ?, ?)";
 

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{S3Mock, require};
+use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
@@ -13,11 +16,8 @@ use tenure_sink_object_store::object_store::{ObjectStore, ObjectStoreExt};
 use tenure_sink_object_store::{
     ObjectStoreSettings, ObjectStoreSink, ObjectStoreWriter, Swing, prove_conditional_put,
 };
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{S3Mock, require};
-use tenure_tests::tier;
 
-use crate::s3::{Puts, S3Server, client_of};
+use crate::sink_object_store::s3::{Puts, S3Server, client_of};
 
 /// Longest request of the tests' clients.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);

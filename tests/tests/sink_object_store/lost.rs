@@ -10,8 +10,8 @@ use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_object_store::object_store::ObjectStore;
 use tenure_sink_object_store::{ObjectStoreSettings, ObjectStoreSink, ObjectStoreWriter, Swing};
 
-use crate::kit::{PATIENCE, read_rows, write_rows};
-use crate::s3::{Puts, S3Server};
+use crate::sink_object_store::kit::{PATIENCE, read_rows, write_rows};
+use crate::sink_object_store::s3::{Puts, S3Server};
 
 struct Scene {
     server: S3Server,

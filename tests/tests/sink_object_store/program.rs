@@ -4,15 +4,15 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use serde_json::Value;
+use tenure_harness::process::tenure_bin;
+use tenure_harness::servers::{S3Mock, require};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::sink::conformance::grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Verified};
 use tenure_sink_object_store::{ObjectStoreSettings, ObjectStoreSink, Swing};
-use tenure_tests::process::tenure_bin;
-use tenure_tests::servers::{S3Mock, require};
 
-use crate::kit::PATIENCE;
-use crate::s3::{BUCKET, Puts, S3Server, file_count};
+use crate::sink_object_store::kit::PATIENCE;
+use crate::sink_object_store::s3::{BUCKET, Puts, S3Server, file_count};
 
 /// Runs `tenure sink`, with the S3 server on `port` in its environment.
 async fn sink(port: u16, arguments: &[&str]) -> Output {

@@ -13,7 +13,7 @@ use tenure_sink_object_store::object_store::path::Path;
 use tenure_sink_object_store::object_store::{ObjectStore, ObjectStoreExt};
 use tenure_sink_object_store::{ObjectStoreSettings, ObjectStoreSink, ObjectStoreWriter, Swing};
 
-use crate::kit::{read_rows, write_rows};
+use crate::sink_object_store::kit::{read_rows, write_rows};
 
 fn settings() -> ObjectStoreSettings {
     ObjectStoreSettings { files_max: 8, ..ObjectStoreSettings::default() }

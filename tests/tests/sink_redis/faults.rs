@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use tenure_harness::figures::tell;
+use tenure_harness::proxy::{Direction, Proxy};
+use tenure_harness::servers::{Redis, require};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{FencedWriter, Resolved, SinkError, Verified};
 use tenure_sink_redis::{Command, RedisSettings, RedisSink};
-use tenure_tests::figures::tell;
-use tenure_tests::proxy::{Direction, Proxy};
-use tenure_tests::servers::{Redis, require};
 
-use crate::scene::{at, bills, grant, key, owner, patiently, sink_on, url, write};
+use crate::sink_redis::scene::{at, bills, grant, key, owner, patiently, sink_on, url, write};
 
 fn impatient() -> RedisSettings {
     RedisSettings {
@@ -126,7 +126,7 @@ async fn server_that_may_drop_the_fence_is_refused() {
     let error =
         RedisSink::connect(url(replica.port()), RedisSettings::default()).await.unwrap_err();
     assert!(matches!(error, SinkError::Misconfigured(_)), "{error}");
-    let absent = url(tenure_tests::servers::free_port());
+    let absent = url(tenure_harness::servers::free_port());
     let error = RedisSink::connect(absent, RedisSettings::default()).await.unwrap_err();
     assert!(matches!(error, SinkError::Transient { .. }), "{error}");
 }

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{Redis, require};
+use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_redis::{Command, RedisSettings, RedisSink, RedisWriter, redis};
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{Redis, require};
-use tenure_tests::tier;
 
-use crate::scene::{key, url};
+use crate::sink_redis::scene::{key, url};
 
 struct Kit {
     server: Redis,

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use tenure_harness::proxy::{Direction, Proxy};
+use tenure_harness::servers::{Redis, require, wait_until};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 use tenure_sink_redis::{Command, RedisSettings};
-use tenure_tests::proxy::{Direction, Proxy};
-use tenure_tests::servers::{Redis, require, wait_until};
 
-use crate::scene::{at, bills, grant, owner, patiently, sink_on, write};
+use crate::sink_redis::scene::{at, bills, grant, owner, patiently, sink_on, write};
 
 /// A primary, a replica, and the line between them.
 struct Pair {

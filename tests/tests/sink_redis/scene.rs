@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_harness::servers::Redis;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance;
 use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_redis::{Command, RedisSettings, RedisSink, RedisWriter};
-use tenure_tests::servers::Redis;
 
 pub(crate) fn url(port: u16) -> String {
     format!("redis://127.0.0.1:{port}")

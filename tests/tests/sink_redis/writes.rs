@@ -1,11 +1,11 @@
 //! Writes, their refusals, and what a write takes.
 
+use tenure_harness::servers::{Redis, require};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{FencedSink, SinkError};
 use tenure_sink_redis::{Command, RedisScript, RedisSettings, RedisWriter};
-use tenure_tests::servers::{Redis, require};
 
-use crate::scene::{at, bills, grant, key, owner, sink_on, write};
+use crate::sink_redis::scene::{at, bills, grant, key, owner, sink_on, write};
 
 #[tokio::test]
 async fn data_and_offset_move_together_and_outlive_the_process() {

@@ -18,7 +18,7 @@ use tenure_model::{
 };
 use tenure_proto::{convert, v1};
 
-use crate::rig::{PATIENCE, Rig, until};
+use crate::watch::rig::{PATIENCE, Rig, until};
 
 /// Partitions of each group: their first grants are one revision that is told in parts. So many that the state machine
 /// does not check all of them after each command, as it does in a debug build for smaller groups.

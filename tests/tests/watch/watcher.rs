@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 
-use crate::changes::Told;
-use crate::rig::{Addresses, PATIENCE};
+use crate::watch::changes::Told;
+use crate::watch::rig::{Addresses, PATIENCE};
 
 /// How long a watcher stays at one node; half of the times it leaves sooner, maybe in the middle of a revision.
 pub(crate) const BRIEFLY: Duration = Duration::from_millis(200);

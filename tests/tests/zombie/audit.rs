@@ -1,7 +1,7 @@
 //! What the rounds have left behind, and what is wrong with it. The same for the suite and for its negative control.
 
-use tenure_tests::effects::Audit;
-use tenure_tests::zombie::{Answer, Judge, Line};
+use tenure_harness::effects::Audit;
+use tenure_harness::zombie::{Answer, Judge, Line};
 
 /// One stop: the epoch that was stopped, and what was said to its late acts.
 #[derive(Clone, Debug)]

@@ -5,14 +5,14 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread;
 
 use clap::ValueEnum as _;
-use tenure_tests::cluster::Cluster;
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{Kafka, Postgres};
-use tenure_tests::tier::Tier;
-use tenure_tests::zombie::Point;
+use tenure_harness::cluster::Cluster;
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{Kafka, Postgres};
+use tenure_harness::tier::Tier;
+use tenure_harness::zombie::Point;
 
-use crate::audit::Outcome;
-use crate::place;
+use crate::zombie::audit::Outcome;
+use crate::zombie::place;
 
 /// Stops per place out of all; a tenth of it, rounded up, in CI.
 const STOPS_FULL: usize = 21;

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::effects::{Audit, Database, EFFECTS, HISTORY};
+use tenure_harness::feed::{Feed, Rate};
+use tenure_harness::process::Process;
+use tenure_harness::proxy::Proxy;
+use tenure_harness::servers::{Kafka, Postgres, unique_name, wait_until};
+use tenure_harness::zombie::{Line, OFFSET_TABLE, OffsetHome, Point, What};
 use tenure_sink_postgres::sql;
-use tenure_tests::cluster::{Cluster, block_on};
-use tenure_tests::effects::{Audit, Database, EFFECTS, HISTORY};
-use tenure_tests::feed::{Feed, Rate};
-use tenure_tests::process::Process;
-use tenure_tests::proxy::Proxy;
-use tenure_tests::servers::{Kafka, Postgres, unique_name, wait_until};
-use tenure_tests::zombie::{Line, OFFSET_TABLE, OffsetHome, Point, What};
 
-use crate::audit::{Outcome, Stop};
-use crate::matrix::Checks;
+use crate::zombie::audit::{Outcome, Stop};
+use crate::zombie::matrix::Checks;
 
 /// One for the keeper, one for the sleeper.
 const PARTITIONS: u16 = 2;

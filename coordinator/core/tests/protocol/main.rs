@@ -2,7 +2,7 @@
 //!
 //! `handover` plays the real core with two owners, two partitions and one sink, without any clock: safety never rests
 //! on time. Each guard that is taken away gives a counter-example. Leases and deadlines, which rest on time, are simulated
-//! in `tests/src/sim`.
+//! in `tests/sim/src`.
 
 #![allow(
     clippy::unwrap_used,

@@ -8,7 +8,7 @@ use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::{Owned, Stopper};
 
-use crate::scene::{Scene, read_on};
+use crate::operate::scene::{Scene, read_on};
 
 async fn fail(owned: Owned<CoordinatorOffsets>) -> Result<(), BoxError> {
     let (mut input, _offsets) = owned.split();
@@ -60,7 +60,7 @@ fn partition_not_released() {
     scene.until_runs("ann", 1);
     scene.member("bob");
     let joined = || scene.described()["members"].as_array().is_some_and(|all| all.len() == 2);
-    assert!(tenure_tests::servers::wait_until(crate::scene::LONGEST, joined));
+    assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, joined));
     scene.operate("move", &["orders/0", "--to", "bob"]);
     scene.says(&["orders/0"]);
 }
@@ -89,7 +89,7 @@ fn preparation_slow() {
     );
     drop(scene.runtime.spawn(run));
     let joined = || scene.described()["members"].as_array().is_some_and(|all| all.len() == 2);
-    assert!(tenure_tests::servers::wait_until(crate::scene::LONGEST, joined));
+    assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, joined));
     scene.operate("move", &["orders/0", "--to", "bob"]);
     scene.says(&["orders/0"]);
 }

@@ -4,15 +4,15 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_harness::cluster::Cluster;
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::proxy::Proxy;
+use tenure_harness::servers::wait_until;
 use tenure_model::{LoadSettings, TopicName};
 use tenure_sdk::testing::MemorySink;
 use tenure_sdk::{Consumer, Limits};
-use tenure_tests::cluster::Cluster;
-use tenure_tests::process::{Process, tenure_bin};
-use tenure_tests::proxy::Proxy;
-use tenure_tests::servers::wait_until;
 
-use crate::scene::{LONGEST, Scene, lease, orders, read_on};
+use crate::operate::scene::{LONGEST, Scene, lease, orders, read_on};
 
 /// A member that is a process of its own: it owns `name` once it has said so.
 fn lock(scene: &Scene, name: &str, ttl_ms: u32) -> Process {

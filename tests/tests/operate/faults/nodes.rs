@@ -4,11 +4,11 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use tempfile::TempDir;
-use tenure_tests::cluster::Cluster;
-use tenure_tests::process::{Process, tenure_bin};
+use tenure_harness::cluster::Cluster;
+use tenure_harness::process::{Process, tenure_bin};
 
-use crate::page::says;
-use crate::scene::{LONGEST, Scene};
+use crate::operate::page::says;
+use crate::operate::scene::{LONGEST, Scene};
 
 /// A group with one member on a node of its own, which is then changed.
 fn on_own_node(fault: &'static str, change: impl FnOnce(&mut Cluster)) -> Scene {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tenure_tests::servers::wait_until;
+use tenure_harness::servers::wait_until;
 
-use crate::scene::{LONGEST, Scene, read_on};
+use crate::operate::scene::{LONGEST, Scene, read_on};
 
 #[test]
 fn pause_forgotten() {

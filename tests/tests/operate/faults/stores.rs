@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tenure_harness::proxy::Proxy;
+use tenure_harness::servers::{Kafka, Postgres, require, unique_name};
 use tenure_kafka::mock::MockKafka;
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::TopicName;
@@ -13,10 +15,8 @@ use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Limits, Owned};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
-use tenure_tests::proxy::Proxy;
-use tenure_tests::servers::{Kafka, Postgres, require, unique_name};
 
-use crate::scene::{Scene, lease, orders, read_on};
+use crate::operate::scene::{Scene, lease, orders, read_on};
 
 async fn write(owned: Owned<SqliteSink>) -> Result<(), BoxError> {
     let (mut input, mut out) = owned.split();
@@ -132,7 +132,7 @@ fn records_gone() {
     scene.append(3);
     let ann = scene.member("ann");
     let has_read = || scene.described()["partitions"][0]["committed"] == 3;
-    assert!(tenure_tests::servers::wait_until(crate::scene::LONGEST, has_read));
+    assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, has_read));
     ann.stop(Duration::from_secs(5));
     scene.source = MemorySource::new();
     scene.source.create_topic(&orders(), 1);

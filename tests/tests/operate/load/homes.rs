@@ -8,6 +8,8 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::BaseRecord;
 use rdkafka::{Message as _, Offset, TopicPartitionList};
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{Kafka, Postgres};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::TopicName;
 use tenure_sdk::consumer::{Backoff, Batch, ErrorPolicy, Then};
@@ -16,12 +18,10 @@ use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::{Consumer, ConsumerBuilder, Limits, Owned, Stopper};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink};
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{Kafka, Postgres};
 use tokio::runtime::Runtime;
 
 use super::records::Record;
-use crate::scene::{LONGEST, lease};
+use crate::operate::scene::{LONGEST, lease};
 
 const LIMITS: Limits = Limits { records: 50, bytes: usize::MAX, wait: Duration::from_millis(20) };
 

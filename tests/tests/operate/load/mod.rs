@@ -11,19 +11,19 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::feed::{Feed, Rate};
+use tenure_harness::figures::tell;
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::servers::{Kafka, Postgres, require, unique_name, wait_until};
+use tenure_harness::tier::Tier;
 use tenure_proto::v1;
-use tenure_tests::cluster::{Cluster, SHORT_LENGTHS};
-use tenure_tests::feed::{Feed, Rate};
-use tenure_tests::figures::tell;
-use tenure_tests::process::{Process, tenure_bin};
-use tenure_tests::servers::{Kafka, Postgres, require, unique_name, wait_until};
-use tenure_tests::tier::Tier;
 use tokio::runtime::Runtime;
 
 use self::homes::{AT_COORDINATOR, Group, IS_MENDED, Service};
 use self::records::{Moved, wrong};
-use crate::commands::all_commands;
-use crate::scene::{LONGEST, Scene};
+use crate::operate::commands::all_commands;
+use crate::operate::scene::{LONGEST, Scene};
 
 const PARTITIONS: u16 = 3;
 const RATE: Rate = Rate { pause: Duration::from_millis(100), records: 3 };

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_harness::cluster::block_on;
+use tenure_harness::figures::tell;
+use tenure_harness::servers::{Chromium, require};
+use tenure_harness::tier::{Tier, has_time};
 use tenure_model::TopicName;
 use tenure_sdk::testing::MemorySource;
-use tenure_tests::cluster::block_on;
-use tenure_tests::figures::tell;
-use tenure_tests::servers::{Chromium, require};
-use tenure_tests::tier::{Tier, has_time};
 
 use super::super::names::use_up;
 use super::super::{Dev, LONGEST, group_member, until};

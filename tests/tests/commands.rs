@@ -1,0 +1,5 @@
+//! Suites that run the `tenure` program as an operator does.
+
+mod demo;
+mod operate;
+mod program;

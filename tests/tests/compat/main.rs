@@ -1,0 +1,1 @@
+//! Compatibility with the stored data and the interfaces of earlier releases.

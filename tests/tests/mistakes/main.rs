@@ -1,0 +1,1 @@
+//! Operator mistakes against real coordinator nodes.

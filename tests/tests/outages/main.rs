@@ -1,0 +1,1 @@
+//! Outages of Kafka and PostgreSQL: no record is lost and work resumes automatically.

@@ -1,0 +1,4 @@
+//! Suites that check the source tree and the manual.
+
+mod docs;
+mod layering;

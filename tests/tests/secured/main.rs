@@ -1,0 +1,1 @@
+//! Kafka and databases with TLS, authentication and least privilege.

@@ -10,16 +10,13 @@ use std::time::Duration;
 
 use tenure_model::{Clock, Tick};
 
-/// Production clock: `CLOCK_BOOTTIME`, which goes on counting while the machine is suspended.
+/// Production clock, which keeps counting while the machine is suspended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BootClock;
 
 impl Clock for BootClock {
     fn now(&self) -> Tick {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-        let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-        let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
-        Tick(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
+        Tick(tenure_platform::boot_time_ns())
     }
 }
 

@@ -100,7 +100,7 @@ impl std::fmt::Debug for SessionConfig {
 }
 
 fn client_name() -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = tenure_platform::host_name();
     let host = host.trim();
     let host = if host.is_empty() { "unknown-host" } else { host };
     format!("{host}:{}", std::process::id())

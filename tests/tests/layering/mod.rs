@@ -37,6 +37,7 @@ const LAYERS: &[Layer] = &[
         ours: &["tenure-model"],
         others: &["base64", "ed25519-dalek", "thiserror"],
     },
+    Layer { package: "tenure-platform", ours: &[], others: &["rustix"] },
     Layer { package: "tenure-planner", ours: &["tenure-model"], others: &[] },
     Layer {
         package: "tenure-proto",
@@ -47,6 +48,7 @@ const LAYERS: &[Layer] = &[
         package: "tenure-coordinator",
         ours: &[
             "tenure-model", "tenure-core", "tenure-planner", "tenure-proto", "tenure-token", "tenure-identity",
+            "tenure-platform",
         ],
         others: &[
             "axum", "bytes", "codeq", "crc32fast", "futures", "http-body-util", "openraft",
@@ -60,21 +62,21 @@ const LAYERS: &[Layer] = &[
         package: "tenure-identity",
         ours: &["tenure-model"],
         others: &[
-            "hyper-util", "rustls", "rustls-webpki", "sha2", "thiserror", "tokio", "tokio-rustls", "tonic",
+            "hyper-util", "rustls", "rustls-webpki", "sha2", "thiserror", "tokio", "tokio-rustls", "tonic", "x509-cert",
         ],
     },
     Layer {
         package: "tenure-sdk",
-        ours: &["tenure-model", "tenure-proto", "tenure-identity"],
+        ours: &["tenure-model", "tenure-proto", "tenure-identity", "tenure-platform"],
         others: &[
-            "async-trait", "bytes", "dashmap", "futures", "metrics", "parking_lot", "rand", "regex", "rustix",
+            "async-trait", "bytes", "dashmap", "futures", "metrics", "parking_lot", "rand", "regex",
             "thiserror", "tokio", "tokio-stream", "tonic", "tracing",
         ],
     },
     Layer {
         package: "tenure-kafka",
         ours: &["tenure-model", "tenure-sdk"],
-        others: &["bytes", "futures", "rdkafka", "rdkafka-sys", "thiserror", "tokio", "tracing"],
+        others: &["bytes", "futures", "openssl-probe", "rdkafka", "rdkafka-sys", "thiserror", "tokio", "tracing"],
     },
     Layer {
         package: "tenure-sink-sqlite",
@@ -84,7 +86,10 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure-sink-postgres",
         ours: &["tenure-model", "tenure-sdk"],
-        others: &["deadpool-postgres", "thiserror", "tokio", "tokio-postgres", "tracing"],
+        others: &[
+            "deadpool-postgres", "percent-encoding", "rustls", "rustls-native-certs", "thiserror", "tokio",
+            "tokio-postgres", "tokio-postgres-rustls", "tracing",
+        ],
     },
     Layer {
         package: "tenure-sink-postgres-sqlx",
@@ -99,7 +104,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure-sink-redis",
         ours: &["tenure-model", "tenure-sdk"],
-        others: &["redis", "tokio", "tracing"],
+        others: &["redis", "rustls", "tokio", "tracing"],
     },
     Layer {
         package: "tenure-sink-kafka",

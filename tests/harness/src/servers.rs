@@ -128,7 +128,7 @@ pub fn free_port() -> u16 {
 }
 
 /// Folder of downloads, where `tests/run` puts them; nothing where no cache folder is named.
-pub(crate) fn downloads() -> Option<PathBuf> {
+pub fn downloads() -> Option<PathBuf> {
     let named = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = named("XDG_CACHE_HOME").or_else(|| Some(named("HOME")?.join(".cache")))?;
     Some(cache.join("tenure/downloads"))

@@ -52,10 +52,8 @@ fn bench_of_commits_says_rates_and_times() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bench_of_tls_says_the_lower_of_its_ratios() {
-    if !has_time() {
-        return;
-    }
     let metrics = metrics("commits", &["--tls"], &["tls_ratio", "tls_heartbeats_per_s"]);
     let ratio = |name: &str| metrics[name].as_f64().unwrap();
     let lower = ratio("tls_commits_ratio").min(ratio("tls_heartbeats_ratio"));
@@ -63,10 +61,8 @@ fn bench_of_tls_says_the_lower_of_its_ratios() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bench_of_heartbeats_says_rates_and_times() {
-    if !has_time() {
-        return;
-    }
     let metrics =
         metrics("heartbeats", &[], &["rate_per_s", "p50_ms", "p99_ms", "fdatasync_p50_ms"]);
     is_above_0(&metrics, "rate_per_s");
@@ -74,47 +70,37 @@ fn bench_of_heartbeats_says_rates_and_times() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bench_of_failover_says_gaps() {
-    if !has_time() {
-        return;
-    }
     let metrics = metrics("failover", &[], &["gap_p50_ms", "gap_max_ms", "transfer_gap_max_ms"]);
     is_above_0(&metrics, "gap_p50_ms");
     assert!(metrics["gap_p50_ms"].as_f64() <= metrics["gap_max_ms"].as_f64(), "{metrics}");
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bench_of_recovery_says_how_long_and_how_large() {
-    if !has_time() {
-        return;
-    }
     let metrics = metrics("recovery", &[], &["reload_s", "rss_mib"]);
     is_above_0(&metrics, "reload_s");
     is_above_0(&metrics, "rss_mib");
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bench_of_the_largest_group_says_when_all_is_owned() {
-    if !has_time() {
-        return;
-    }
     let metrics = metrics("scale", &[], &["owned_s", "late_heartbeats", "rss_peak_mib"]);
     is_above_0(&metrics, "owned_s");
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bench_of_a_full_machine_counts_elections() {
-    if !has_time() {
-        return;
-    }
     metrics("steady", &[], &["elections", "p50_ms", "p99_ms"]);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bench_of_locks_says_rates_and_times() {
-    if !has_time() {
-        return;
-    }
     let metrics = metrics("locks", &[], &["lone_p50_ms", "busy_p50_ms"]);
     is_above_0(&metrics, "lone_per_s");
     is_above_0(&metrics, "busy_per_s");

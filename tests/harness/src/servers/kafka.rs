@@ -26,7 +26,7 @@ const PART: &str = "Kafka";
 /// Folder of the jars below the downloads; the version that `tests/run` fetches.
 const JARS: &str = "kafka-4.3.1";
 /// What [`class_path`] finds.
-pub(crate) const VERSION: &str = "Apache Kafka 4.3.1";
+pub const VERSION: &str = "Apache Kafka 4.3.1";
 /// Any valid id; it keeps clusters apart that share a disk, and these share none.
 const CLUSTER_ID: &str = "VGVudXJlVGVzdENsdXN0ZQ";
 /// A first start on a busy machine.
@@ -291,7 +291,7 @@ impl Kafka {
 }
 
 /// Runs `future` on this thread. Needs no runtime, so it also works beside one.
-pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
+pub fn block_on<F: Future>(future: F) -> F::Output {
     struct Unpark(Thread);
     impl Wake for Unpark {
         fn wake(self: Arc<Self>) {
@@ -309,7 +309,7 @@ pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 /// Hands a record to the client, again while its queue is full.
-pub(crate) fn send(producer: &BaseProducer, mut record: BaseRecord<'_, (), [u8]>) {
+pub fn send(producer: &BaseProducer, mut record: BaseRecord<'_, (), [u8]>) {
     while let Err((error, refused)) = producer.send(record) {
         let full = KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull);
         assert_eq!(error, full, "the client refuses a record");
@@ -342,7 +342,7 @@ auto.create.topics.enable=false
     )
 }
 
-pub(crate) fn format_storage(class_path: &str, settings: &Path) {
+pub fn format_storage(class_path: &str, settings: &Path) {
     let output = Command::new("java")
         .args(["-XX:TieredStopAtLevel=1", "-cp", class_path, "kafka.tools.StorageTool"])
         .args(["format", "-t", CLUSTER_ID, "-c"])
@@ -375,7 +375,7 @@ fn answers(bootstrap: &str) -> bool {
 /// # Errors
 ///
 /// [`Missing`] where Java or the jars are not found.
-pub(crate) fn class_path() -> Result<String, Missing> {
+pub fn class_path() -> Result<String, Missing> {
     find_java(PART)?;
     find_jars()
 }

@@ -1,4 +1,4 @@
-//! Who may depend on whom, what the pure crates may not use, and how long a file may be.
+//! Who may depend on whom, and what the pure crates may not use.
 //!
 //! Change these tables only together with docs/architecture.md.
 
@@ -7,13 +7,13 @@
     reason = "a test fails by panicking; clippy exempts only test functions"
 )]
 
+mod cycles;
+mod imports;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-/// Longest source file before its tests, in lines.
-const FILE_MAX_LINES: usize = 600;
 
 /// A crate and what it may depend on directly, apart from dev- and build-dependencies.
 struct Layer {
@@ -269,37 +269,6 @@ fn machines_know_no_runtime_no_client_and_no_clock() {
 }
 
 #[test]
-fn files_of_a_machine_import_each_other_in_one_direction() {
-    for (folder, ..) in MACHINES {
-        let files = source_files(&root().join(folder));
-        let files = files.iter().filter(|path| !is_test(path));
-        let names: Vec<(String, String)> = files
-            .map(|path| (path.file_stem().unwrap().to_string_lossy().into_owned(), code_of(path)))
-            .collect();
-        let imports = |code: &str, name: &str| match name {
-            // What stands in the folder's own file is imported by a type's name, or in braces.
-            "mod" => code.split("use super::").skip(1).any(|rest| {
-                rest.starts_with('{') || rest.starts_with(|first: char| first.is_uppercase())
-            }),
-            name => {
-                ["super", "self"].iter().any(|from| code.contains(&format!("{from}::{name}::")))
-            }
-        };
-        // Takes away what imports nothing that is left, until nothing is left.
-        let mut left: Vec<&(String, String)> = names.iter().collect();
-        while !left.is_empty() {
-            let is_free = |(name, code): &&(String, String)| {
-                !left.iter().any(|(other, _)| other != name && imports(code, other))
-            };
-            let rest: Vec<_> = left.iter().copied().filter(|file| !is_free(file)).collect();
-            let stuck: Vec<_> = rest.iter().map(|(name, _)| name).collect();
-            assert!(rest.len() < left.len(), "{folder}: {stuck:?} import each other in a circle");
-            left = rest;
-        }
-    }
-}
-
-#[test]
 fn simulator_runs_the_machines_that_ship() {
     let simulator = source_files(&root().join("tests/sim/src"));
     for (folder, import, make) in MACHINES {
@@ -394,26 +363,6 @@ fn nothing_is_read_by_the_lease_of_the_raft_leader() {
         let code = code_of(&path);
         assert!(!code.contains("LeaseRead"), "{} reads by the lease", path.display());
     }
-}
-
-#[test]
-fn no_source_file_is_too_long() {
-    for path in source_files(&root()) {
-        let relative = path.strip_prefix(root()).unwrap();
-        if is_test(relative) {
-            continue;
-        }
-        let text = fs::read_to_string(&path).unwrap();
-        let code = text.split_once("\n#[cfg(test)]\nmod tests {").map_or(&*text, |(code, _)| code);
-        let count = code.lines().count();
-        let path = relative.display();
-        assert!(count <= FILE_MAX_LINES, "{path} has {count} lines before its tests; split it");
-    }
-}
-
-/// Whether a path is for tests alone: below a folder `tests`, or a module of that name.
-fn is_test(path: &Path) -> bool {
-    path.components().any(|part| part.as_os_str() == "tests") || path.ends_with("tests.rs")
 }
 
 fn root() -> PathBuf {

@@ -100,8 +100,20 @@ fn published_files_hold_every_record_once() {
                 .args(["sink", "files", &store, &resource, "--output", "json"])
                 .output()
                 .unwrap();
-            serde_json::from_slice::<serde_json::Value>(&files.stdout).ok()?["next_offset"].as_i64()
+            let listed: serde_json::Value = serde_json::from_slice(&files.stdout).ok()?;
+            listed["files"].as_array().cloned()
         });
-        published.sum::<i64>() == RECORDS
+
+        let mut lines = Vec::new();
+        for file in published.flatten() {
+            let path = data.join("store").join(file["path"].as_str().unwrap());
+            lines.extend(std::fs::read_to_string(path).unwrap().lines().map(str::to_owned));
+        }
+
+        let mut expected: Vec<String> =
+            (0..RECORDS).map(|number| format!("order {number}")).collect();
+        lines.sort();
+        expected.sort();
+        lines == expected
     });
 }

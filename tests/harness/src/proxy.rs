@@ -73,6 +73,11 @@ impl Proxy {
         self.address.port()
     }
 
+    /// Forwards new connections to another loopback port, like a changed DNS record. Open connections stay.
+    pub fn redirect(&self, port: u16) {
+        self.shared.change(|state| state.redirect = Some((Ipv4Addr::LOCALHOST, port).into()));
+    }
+
     /// Holds one direction of all connections, later ones too.
     pub fn hold(&self, direction: Direction) {
         self.shared.change(|state| *state.held_mut(direction) = true);
@@ -182,6 +187,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
+    redirect: Option<SocketAddr>,
     to_server_held: bool,
     to_client_held: bool,
     pattern: Option<Vec<u8>>,
@@ -318,6 +324,7 @@ fn accept_all(listener: &TcpListener, server: SocketAddr, shared: &Arc<Shared>) 
 
 /// Connects to the server and starts a pump for each direction. An error drops the client.
 fn connect(client: TcpStream, server: SocketAddr, shared: &Arc<Shared>) -> io::Result<()> {
+    let server = shared.lock().redirect.unwrap_or(server);
     let server = TcpStream::connect(server)?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;

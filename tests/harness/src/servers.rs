@@ -3,9 +3,11 @@
 //! Each server has a temporary folder and a loopback port of its own. It ends with its value, and
 //! with the test process however that ends, so that an aborted run leaves nothing behind.
 
+pub mod certificates;
 pub mod chromium;
 pub mod kafka;
 pub mod mariadb;
+pub mod pgbouncer;
 pub mod postgres;
 pub mod python;
 pub mod redis;
@@ -24,14 +26,22 @@ use std::time::{Duration, Instant};
 
 use rand::Rng;
 
+pub use certificates::Certificates;
 pub use chromium::Chromium;
 pub use kafka::Kafka;
 pub use mariadb::MariaDb;
+pub use pgbouncer::PgBouncer;
 pub use postgres::Postgres;
 pub use redis::Redis;
 pub use s3_mock::S3Mock;
 
 use crate::tier::Tier;
+
+/// The unprivileged user of the secured databases.
+pub const SERVICE: &str = "service";
+
+/// Password of [`SERVICE`].
+pub const PASSWORD: &str = "s3cret-of-the-service";
 
 /// A real part that this machine does not have. The text says why and how to get it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -102,6 +102,11 @@ impl Guarded {
         self.server = next_pid(&mut self.pids);
     }
 
+    /// Path of a file in the server's directory.
+    pub(super) fn file(&self, name: &str) -> String {
+        self.folder.join(name).to_string_lossy().into_owned()
+    }
+
     /// Process id of the server.
     pub(super) fn pid(&self) -> u32 {
         self.server

@@ -8,7 +8,10 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::guarded::{Guarded, User};
-use super::{Missing, free_port, refuse_in_fast_tier, unique_name, wait_until};
+use super::{
+    Certificates, Missing, PASSWORD, SERVICE, free_port, refuse_in_fast_tier, unique_name,
+    wait_until,
+};
 
 const PART: &str = "MariaDB";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -19,8 +22,7 @@ const START_ATTEMPTS: usize = 3;
 /// durable as in production. Dropping it stops it and removes its data.
 #[derive(Debug)]
 pub struct MariaDb {
-    // Kept for its end.
-    _server: Guarded,
+    server: Guarded,
     programs: Programs,
     port: u16,
 }
@@ -43,6 +45,26 @@ impl MariaDb {
     ///
     /// When MariaDB is there and does not start.
     pub fn start() -> Result<Self, Missing> {
+        Self::start_with(false)
+    }
+
+    /// Starts a server with TLS. The user [`SERVICE`] must use it, and [`Certificates::CLIENT`] must present a
+    /// certificate. Neither has privileges.
+    ///
+    /// # Errors
+    ///
+    /// As [`MariaDb::start`].
+    pub fn start_secured() -> Result<Self, Missing> {
+        let server = Self::start_with(true)?;
+        let users = format!(
+            "CREATE USER {SERVICE} IDENTIFIED BY '{PASSWORD}' REQUIRE SSL; CREATE USER {} REQUIRE X509",
+            Certificates::CLIENT
+        );
+        server.sql("mysql", &users);
+        Ok(server)
+    }
+
+    fn start_with(has_tls: bool) -> Result<Self, Missing> {
         refuse_in_fast_tier(PART)?;
         let programs = Programs::find().ok_or_else(|| {
             Missing::new(
@@ -52,7 +74,7 @@ impl MariaDb {
         })?;
         let mut last_log = String::new();
         for _ in 0..START_ATTEMPTS {
-            match Self::start_once(&programs) {
+            match Self::start_once(&programs, has_tls) {
                 Ok(mariadb) => return Ok(mariadb),
                 Err(log) => last_log = log,
             }
@@ -69,6 +91,12 @@ impl MariaDb {
     pub fn shared() -> Result<&'static Self, Missing> {
         static SHARED: OnceLock<Result<MariaDb, Missing>> = OnceLock::new();
         SHARED.get_or_init(Self::start).as_ref().map_err(Clone::clone)
+    }
+
+    /// Path of one of the [`Certificates`] of a secured server.
+    #[must_use]
+    pub fn file(&self, name: &str) -> String {
+        self.server.file(name)
     }
 
     /// Port on 127.0.0.1.
@@ -103,7 +131,7 @@ impl MariaDb {
         String::from_utf8(output.stdout).expect("the client prints UTF-8").trim_end().to_owned()
     }
 
-    fn start_once(programs: &Programs) -> Result<Self, String> {
+    fn start_once(programs: &Programs, has_tls: bool) -> Result<Self, String> {
         let user = User::unprivileged();
         let folder =
             tempfile::Builder::new().prefix("tenure-mariadb-").tempdir().expect("a folder");
@@ -113,7 +141,7 @@ impl MariaDb {
         install(programs, folder.path(), user);
         let port = free_port();
         let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
-        let command = [
+        let mut command = vec![
             programs.server.to_string_lossy().into_owned(),
             "--no-defaults".into(),
             format!("--datadir={}", path("data")),
@@ -127,11 +155,16 @@ impl MariaDb {
             // Otherwise a paused client that is cut off fills the log.
             "--log-warnings=1".into(),
         ];
+        if has_tls {
+            Certificates::shared().write_to(folder.path());
+            let files = [("ca", "ca.pem"), ("cert", "server.pem"), ("key", "server.key")];
+            command.extend(files.map(|(option, file)| format!("--ssl-{option}={}", path(file))));
+        }
         let server = Guarded::spawn(folder, user, "KILL", &command);
         let is_ready = || server.log().contains("ready for connections");
         wait_until(START_TIMEOUT, || is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
-            Ok(Self { _server: server, programs: programs.clone(), port })
+            Ok(Self { server, programs: programs.clone(), port })
         } else {
             Err(server.log_tail())
         }

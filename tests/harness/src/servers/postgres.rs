@@ -7,13 +7,20 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use std::{env, fs};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use super::guarded::{Guarded, User};
-use super::{Missing, free_port, refuse_in_fast_tier, unique_name, wait_until};
+use super::{
+    Certificates, Missing, PASSWORD, SERVICE, free_port, refuse_in_fast_tier, unique_name,
+    wait_until,
+};
 
 const PART: &str = "PostgreSQL";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Another process may take the port between the look and the start.
 const START_ATTEMPTS: usize = 3;
+/// What a primary and a standby log when they have started.
+const READY: &str = "database system is ready to accept";
 
 /// A PostgreSQL server on a loopback port, with 200 connections and a superuser `tenure` without a
 /// password. Its commits are durable as in production. Dropping it stops it and removes its data.
@@ -35,6 +42,57 @@ impl Postgres {
     ///
     /// When PostgreSQL is there and does not start.
     pub fn start() -> Result<Self, Missing> {
+        Self::start_from(&init)
+    }
+
+    /// Starts a server that requires TLS of all but the superuser. The role [`SERVICE`] authenticates with SCRAM, and
+    /// [`Certificates::CLIENT`] with its certificate. Neither has privileges.
+    ///
+    /// # Errors
+    ///
+    /// As [`Postgres::start`].
+    pub fn start_secured() -> Result<Self, Missing> {
+        let server = Self::start_from(&init_secured)?;
+        let roles = format!(
+            "SET password_encryption = 'scram-sha-256'; \
+             CREATE ROLE {SERVICE} LOGIN PASSWORD '{PASSWORD}'; CREATE ROLE {} LOGIN",
+            Certificates::CLIENT
+        );
+        server.sql("postgres", &roles);
+        Ok(server)
+    }
+
+    /// Starts a streaming standby of this server.
+    ///
+    /// # Errors
+    ///
+    /// As [`Postgres::start`].
+    pub fn start_standby(&self) -> Result<Self, Missing> {
+        Self::start_from(&|programs, directory, user| {
+            let mut backup = Command::new(programs.join("pg_basebackup"));
+            backup.args(["-R", "-N", "-c", "fast", "-D", "data", "-d", &self.url()]);
+            if let Some(user) = user {
+                user.apply(&mut backup);
+            }
+            let output = backup.current_dir(directory).env("HOME", directory).output();
+            let output = output.expect("pg_basebackup starts");
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        })
+    }
+
+    /// Stops the server without a checkpoint, starts it again and waits for its recovery.
+    pub fn restart(&mut self) {
+        let starts = self.server.log().matches(READY).count();
+        let pid = Pid::from_raw(self.pid().cast_signed()).expect("a process id is positive");
+        kill_process(pid, Signal::QUIT).expect("the server runs");
+        assert!(wait_until(START_TIMEOUT, || !self.server.is_running()), "PostgreSQL did not stop");
+
+        self.server.restart();
+        let is_ready = || self.server.log().matches(READY).count() > starts;
+        assert!(wait_until(START_TIMEOUT, is_ready), "{}", self.server.log_tail());
+    }
+
+    fn start_from(create: &impl Fn(&Path, &Path, Option<User>)) -> Result<Self, Missing> {
         refuse_in_fast_tier(PART)?;
         let programs = find_programs().ok_or_else(|| {
             Missing::new(
@@ -44,7 +102,7 @@ impl Postgres {
         })?;
         let mut last_log = String::new();
         for _ in 0..START_ATTEMPTS {
-            match Self::start_once(&programs) {
+            match Self::start_once(&programs, create) {
                 Ok(postgres) => return Ok(postgres),
                 Err(log) => last_log = log,
             }
@@ -73,6 +131,19 @@ impl Postgres {
     #[must_use]
     pub fn url_of(&self, database: &str, port: u16) -> String {
         format!("postgres://tenure@127.0.0.1:{port}/{database}")
+    }
+
+    /// URL with which [`SERVICE`] reaches `database` of a secured server through `port`, with `verify-full`.
+    #[must_use]
+    pub fn secured_url(&self, database: &str, port: u16) -> String {
+        let tls = format!("sslmode=verify-full&sslrootcert={}", self.file("ca.pem"));
+        format!("postgres://{SERVICE}:{PASSWORD}@localhost:{port}/{database}?{tls}")
+    }
+
+    /// Path of one of the [`Certificates`] of a secured server.
+    #[must_use]
+    pub fn file(&self, name: &str) -> String {
+        self.server.file(name)
     }
 
     /// Port on 127.0.0.1.
@@ -118,13 +189,16 @@ impl Postgres {
         psql
     }
 
-    fn start_once(programs: &Path) -> Result<Self, String> {
+    fn start_once(
+        programs: &Path,
+        create: &impl Fn(&Path, &Path, Option<User>),
+    ) -> Result<Self, String> {
         let user = User::unprivileged();
         let folder = tempfile::Builder::new().prefix("tenure-pg-").tempdir().expect("a folder");
         if let Some(user) = user {
             chown(folder.path(), Some(user.uid), Some(user.gid)).expect("root may give a folder");
         }
-        init(programs, folder.path(), user);
+        create(programs, folder.path(), user);
         let port = free_port();
         let command = [
             programs.join("postgres").to_string_lossy().into_owned(),
@@ -141,7 +215,7 @@ impl Postgres {
         ];
         // SIGQUIT: PostgreSQL ends at once without waiting for clients.
         let server = Guarded::spawn(folder, user, "QUIT", &command);
-        let is_ready = || server.log().contains("database system is ready to accept connections");
+        let is_ready = || server.log().contains(READY);
         wait_until(START_TIMEOUT, || is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
             Ok(Self { server, programs: programs.to_owned(), port })
@@ -161,6 +235,25 @@ fn init(programs: &Path, folder: &Path, user: Option<User>) {
     }
     let output = initdb.output().expect("initdb starts");
     assert!(output.status.success(), "initdb: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+fn init_secured(programs: &Path, directory: &Path, user: Option<User>) {
+    init(programs, directory, user);
+    Certificates::shared().write_to(directory);
+
+    let at = directory.display();
+    let tls = format!(
+        "ssl = on\nssl_ca_file = '{at}/ca.pem'\nssl_cert_file = '{at}/server.pem'\nssl_key_file = '{at}/server.key'\n"
+    );
+    let access = format!(
+        "host all,replication tenure 127.0.0.1/32 trust\n\
+         hostssl all {} 127.0.0.1/32 cert\n\
+         hostssl all all 127.0.0.1/32 scram-sha-256\n",
+        Certificates::CLIENT
+    );
+    for (name, text) in [("data/postgresql.auto.conf", tls), ("data/pg_hba.conf", access)] {
+        fs::write(directory.join(name), text).expect("the data directory is writable");
+    }
 }
 
 /// Folder with initdb, postgres and psql: Debian's newest version, else what is in `PATH`.

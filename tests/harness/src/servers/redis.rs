@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::guarded::{Guarded, User};
-use super::{Missing, free_port, refuse_in_fast_tier, wait_until};
+use super::{Certificates, Missing, free_port, refuse_in_fast_tier, wait_until};
 
 const PART: &str = "Redis";
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,8 +18,7 @@ const START_ATTEMPTS: usize = 3;
 /// disk would stop it for seconds. Dropping it stops it and removes its data.
 #[derive(Debug)]
 pub struct Redis {
-    // Kept for its end.
-    _server: Guarded,
+    server: Guarded,
     client: PathBuf,
     port: u16,
 }
@@ -36,6 +35,19 @@ impl Redis {
     /// When Redis is there and does not start.
     pub fn start() -> Result<Self, Missing> {
         Self::start_with(&[])
+    }
+
+    /// Starts a server with a second port, which requires TLS and a client certificate. Returns that port too.
+    ///
+    /// # Errors
+    ///
+    /// As [`Redis::start`].
+    pub fn start_secured() -> Result<(Self, u16), Missing> {
+        let port = free_port();
+        let options = format!(
+            "--tls-port {port} --tls-ca-cert-file ca.pem --tls-cert-file server.pem --tls-key-file server.key"
+        );
+        Ok((Self::start_with(&options.split(' ').collect::<Vec<_>>())?, port))
     }
 
     /// Starts a replica of a server and waits until it has everything. `port` is that server's, or a proxy's in
@@ -73,6 +85,12 @@ impl Redis {
         panic!("Redis did not start; the end of its log:\n{last_log}");
     }
 
+    /// Path of one of the [`Certificates`] of a secured server.
+    #[must_use]
+    pub fn file(&self, name: &str) -> String {
+        self.server.file(name)
+    }
+
     /// Port on 127.0.0.1.
     #[must_use]
     pub fn port(&self) -> u16 {
@@ -101,6 +119,7 @@ impl Redis {
         if let Some(user) = user {
             chown(folder.path(), Some(user.uid), Some(user.gid)).expect("root may give a folder");
         }
+        Certificates::shared().write_to(folder.path());
         let port = free_port().to_string();
         let data = folder.path().to_string_lossy().into_owned();
         let server = server.to_string_lossy().into_owned();
@@ -131,7 +150,7 @@ impl Redis {
         wait_until(START_TIMEOUT, || is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
             let port = port.parse().expect("it was a number");
-            Ok(Self { _server: server, client: client.to_owned(), port })
+            Ok(Self { server, client: client.to_owned(), port })
         } else {
             Err(server.log_tail())
         }

@@ -1,0 +1,74 @@
+//! Certificates for servers that require TLS.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::Path;
+use std::sync::LazyLock;
+
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+
+/// A CA, and a server and a client certificate that it signed. Keys are PKCS #8; all files are PEM.
+///
+/// | File | Content |
+/// |---|---|
+/// | `ca.pem` | the CA |
+/// | `other-ca.pem` | an unrelated CA |
+/// | `server.pem`, `server.key` | valid for `localhost` only, so `127.0.0.1` is a wrong host name |
+/// | `client.pem`, `client.key` | the common name is [`Certificates::CLIENT`] |
+#[derive(Debug)]
+pub struct Certificates {
+    files: Vec<(String, String)>,
+}
+
+impl Certificates {
+    /// Common name of the client certificate.
+    pub const CLIENT: &str = "certified";
+
+    /// The certificates of this test process.
+    #[must_use]
+    pub fn shared() -> &'static Self {
+        static SHARED: LazyLock<Certificates> =
+            LazyLock::new(|| Certificates::generate().expect("the parameters are valid"));
+        &SHARED
+    }
+
+    /// Content of one file.
+    #[must_use]
+    pub fn pem(&self, file: &str) -> &str {
+        &self.files.iter().find(|(name, _)| name == file).expect("the file is in the table").1
+    }
+
+    /// Writes all files into `directory`, readable by its owner only.
+    pub fn write_to(&self, directory: &Path) {
+        let owner = fs::metadata(directory).expect("the directory exists");
+        for (name, pem) in &self.files {
+            let path = directory.join(name);
+            fs::write(&path, pem).expect("the directory is writable");
+            fs::set_permissions(&path, Permissions::from_mode(0o600)).expect("the file is ours");
+            chown(&path, Some(owner.uid()), None).expect("the file is ours");
+        }
+    }
+
+    fn generate() -> Result<Self, rcgen::Error> {
+        let (ca, issuer) = authority("Test CA")?;
+        let (other_ca, _) = authority("Other CA")?;
+        let mut files = vec![("ca.pem".into(), ca), ("other-ca.pem".into(), other_ca)];
+
+        for (file, name) in [("server", "localhost"), ("client", Self::CLIENT)] {
+            let key = KeyPair::generate()?;
+            let mut parameters = CertificateParams::new([name.to_owned()])?;
+            parameters.distinguished_name.push(DnType::CommonName, name);
+            files.push((format!("{file}.pem"), parameters.signed_by(&key, &issuer)?.pem()));
+            files.push((format!("{file}.key"), key.serialize_pem()));
+        }
+        Ok(Self { files })
+    }
+}
+
+fn authority(name: &str) -> Result<(String, Issuer<'static, KeyPair>), rcgen::Error> {
+    let key = KeyPair::generate()?;
+    let mut parameters = CertificateParams::default();
+    parameters.distinguished_name.push(DnType::CommonName, name);
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    Ok((parameters.self_signed(&key)?.pem(), Issuer::new(parameters, key)))
+}

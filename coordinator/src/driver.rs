@@ -20,7 +20,7 @@ use tonic::Status;
 
 use crate::blocking::off_thread;
 use crate::clock::wall_clock;
-use crate::grpc::error::CallError;
+use crate::error::CallError;
 use crate::leader::Leader;
 use crate::leader::member_status::Statuses;
 use crate::leader::messages::{Input, Outcome, Output};

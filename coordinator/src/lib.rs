@@ -1,35 +1,47 @@
 //! Coordinator of Tenure: raft, storage, the raft leader's driver, gRPC.
+//!
+//! The supported API is [`Node`], [`settings`] and [`recovery`]. Hidden modules exist for the simulator and the tests.
 
 mod access;
-mod admission;
 mod blocking;
 mod clock;
 mod cluster_monitor;
+#[doc(hidden)]
 pub mod codec;
 mod driver;
+#[doc(hidden)]
+pub mod error;
 #[cfg(test)]
 mod fuzz;
 mod grpc;
 #[doc(hidden)]
 pub mod leader;
 mod naming;
+mod net;
 mod node;
 mod proposer;
+#[doc(hidden)]
 pub mod raft;
 pub mod recovery;
+#[doc(hidden)]
 pub mod replica;
+#[doc(hidden)]
+pub mod session;
 pub mod settings;
+mod views;
 mod web;
 
 /// The parts without IO, for the simulator. Not an interface: they change with the code around them.
 #[doc(hidden)]
 pub mod parts {
-    pub use crate::access::Caller;
+    pub use crate::access::{Caller, Connection, Peer};
     pub use crate::blocking::block_in_place;
-    pub use crate::grpc::connection::{Connection, Peer};
-    pub use crate::grpc::{action_result, error, validate, verify};
+    pub use crate::error;
+    pub use crate::grpc::validate;
+    pub use crate::net::Dial;
     pub use crate::node::{Door, Ground};
-    pub use crate::raft::Dial;
+    pub use crate::session::action_result;
+    pub use crate::views::verify::verify;
 }
 
 pub use node::{Node, StartError};

@@ -17,13 +17,12 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::transport::Server;
 
-use crate::access::Access;
-use crate::admission::{Admitted, PortLimits, admit};
+use crate::access::{Access, Connection};
 use crate::clock::BootClock;
 use crate::cluster_monitor::ClusterMonitor;
 use crate::driver::{Driver, Parts};
-use crate::grpc::connection::Connection;
 use crate::grpc::{Entrance, Services, Signer};
+use crate::net::admission::{Admitted, PortLimits, admit};
 use crate::proposer::Proposer;
 use crate::raft::{
     Dial, NodeAddresses, NodeId, OpenError, RaftNode, RaftSettings, RaftTuning, Space, Start,
@@ -31,6 +30,7 @@ use crate::raft::{
 };
 use crate::replica::GroupMachine;
 use crate::settings::{NodeSettings, NodeSettingsError, StartMode};
+use crate::web;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -197,7 +197,7 @@ impl Node {
             reports,
             dial,
         );
-        entrance.open(services.routes().await?);
+        entrance.open(web::router(services.routes().await?, services).into());
         let tasks = vec![
             tokio::spawn(driver.run(closed.clone())),
             tokio::spawn(monitor.run(closed)),

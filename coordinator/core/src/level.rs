@@ -16,7 +16,7 @@ use crate::decide::Decided;
 use crate::{Event, Rejection, Reply, State};
 
 /// The highest level whose rules this build knows.
-pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 2 } else { 1 });
+pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 3 } else { 2 });
 
 /// A rule that is not what it was at the first level.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ impl Rule {
     const fn since(self) -> FeatureLevel {
         match self {
             #[cfg(feature = "next-level")]
-            Self::KeptMetadata => FeatureLevel(2),
+            Self::KeptMetadata => FeatureLevel(3),
         }
     }
 }

@@ -5,6 +5,10 @@
 //! Commands and the state are stored as they are declared: new fields and variants come last, see
 //! `coordinator/src/codec`.
 //! Reading order: [`command`], [`event`], [`state`], [`deadline`], [`intent`], [`reset`], [`history`], [`records`], `apply`, `decide`, [`level`], `evolve`, `resources`, `unit`, `reconcile`, `restore`, `snapshot`, [`shared_map`], [`queries`], `invariants`.
+//!
+//! This crate is internal to the coordinator and has no supported API.
+
+#![doc(hidden)]
 
 pub mod command;
 pub mod deadline;

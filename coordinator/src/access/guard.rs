@@ -20,11 +20,11 @@ use tonic::{Code, Status};
 use tower_layer::Layer;
 
 use super::audit::{Audit, Change, Outcome};
+use super::identity::Peer;
 use super::identity::{Caller, Identity};
 use super::permissions::{Refusal, Role, is_change, needs};
 use super::quotas::Usage;
-use crate::grpc::connection::Peer;
-use crate::grpc::error::CallError;
+use crate::error::CallError;
 
 /// Path of the health service, which answers everybody.
 const HEALTH: &str = "/grpc.health.v1.Health/";

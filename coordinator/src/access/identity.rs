@@ -13,7 +13,8 @@ use tonic::transport::server::TcpConnectInfo;
 
 use super::Access;
 use super::permissions::{Grant, Pattern, Refusal, Role, Table};
-use crate::raft::Dial;
+use crate::net::Dial;
+use crate::net::connection::{self, Party};
 
 /// Somebody who was identified, and what he may do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +85,12 @@ impl fmt::Display for Identity {
     }
 }
 
+/// An accepted connection with its caller.
+pub type Connection<S> = connection::Connection<S, Caller>;
+
+/// The other end of a [`Connection`], as requests carry it.
+pub type Peer = connection::Peer<Caller>;
+
 /// Whoever is at the other end of one connection. Clones are about the same one.
 #[derive(Clone)]
 pub struct Caller(pub(super) Arc<CallerState>);
@@ -149,12 +156,6 @@ impl Caller {
         }
     }
 
-    /// Whether the connection is to end; wakes the task later if not.
-    pub(crate) fn has_ended(&self, context: &Context<'_>) -> bool {
-        self.0.waker.register(context.waker());
-        self.0.has_ended.load(Ordering::Acquire)
-    }
-
     /// Who makes a call with this `authorization` header.
     pub(super) fn identify(
         &self,
@@ -197,6 +198,13 @@ impl Caller {
             self.0.end();
         }
         Ok(identity)
+    }
+}
+
+impl Party for Caller {
+    fn has_ended(&self, context: &Context<'_>) -> bool {
+        self.0.waker.register(context.waker());
+        self.0.has_ended.load(Ordering::Acquire)
     }
 }
 
@@ -246,11 +254,12 @@ mod tests {
     use tonic::codegen::http::{Request, Uri};
 
     use super::super::audit::Audit;
-    use super::super::quotas::{Quota, Quotas};
+    use super::super::quotas::Quotas;
     use super::super::{Current, State, admit};
     use super::*;
     use crate::fuzz::try_all;
-    use crate::grpc::connection::{Peer, PeerClosed};
+    use crate::net::admission::Quota;
+    use crate::net::connection::PeerClosed;
 
     fn access(token: &str) -> Access {
         let token = fingerprint(token.as_bytes());

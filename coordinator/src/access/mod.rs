@@ -23,12 +23,11 @@ use rustls::ServerConfig;
 use tenure_identity::{Connector, Credentials, FileError};
 
 pub(crate) use guard::{Call, GuardLayer, admit};
-pub use identity::Caller;
+pub use identity::{Caller, Connection, Peer};
 use permissions::Table;
-pub(crate) use quotas::Quota;
 use quotas::Quotas;
 
-use crate::raft::Dial;
+use crate::net::Dial;
 use crate::settings::NodeSettings;
 use audit::Audit;
 use identity::CallerState;

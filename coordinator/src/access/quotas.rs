@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tenure_proto::Rpc;
 
 use super::permissions::Refusal;
+use crate::net::admission::Quota;
 
 /// What may be taken at once: so much of the time's allowance.
 const BURST: Duration = Duration::from_secs(1);
@@ -21,13 +22,6 @@ const BURST: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 const MIB: u64 = 1024 * 1024;
-
-/// What an identity may take in a second.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Quota {
-    pub(crate) calls: u64,
-    pub(crate) mib: u64,
-}
 
 /// What everybody has taken, by name.
 #[derive(Debug)]

@@ -20,11 +20,11 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::identity::Connection;
 use super::identity::{Caller, Proof};
 use super::permissions::{Refusal, Table};
 use super::{Access, Current, Files};
-use crate::admission::Admitted;
-use crate::grpc::connection::Connection;
+use crate::net::admission::Admitted;
 
 /// How long a client may take to prove itself.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(5);

@@ -7,9 +7,9 @@ use tenure_model::{ClusterSettings, Index};
 use tenure_proto::v1;
 use tonic::{Request, Response, Status};
 
-use super::error::CallError;
 use super::{Services, validate};
 use crate::access::Call;
+use crate::error::CallError;
 use crate::raft::{ChangeError, NodeAddresses, NodeId, NodeStatus, RaftStatus, Room};
 
 /// How long a change may take until it is answered. Below the patience of a client, so that it hears the reason.

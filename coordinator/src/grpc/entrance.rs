@@ -15,7 +15,7 @@ use tonic::codegen::http::header::CONTENT_TYPE;
 use tonic::codegen::http::{Request, Response, StatusCode};
 use tonic::service::Routes;
 
-use super::error::CallError;
+use crate::error::CallError;
 use crate::raft::NodeId;
 
 /// The services of a node, once it has them. Clones share them.

@@ -2,10 +2,12 @@
 
 use tenure_proto::v1;
 
-use super::{Services, cluster, describe, ownership};
+use super::metrics::Metrics;
+use super::{Services, cluster};
+use crate::net::host_of;
 use crate::raft::NodeId;
-use crate::web::metrics::Metrics;
-use crate::web::origin::host_of;
+use crate::views::describe;
+use crate::views::heard::heard;
 
 impl Services {
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -37,7 +39,7 @@ impl Services {
     pub(crate) async fn groups(&self) -> Vec<v1::GroupSummary> {
         let statuses = self.statuses(None).await;
         let listed = self.look(move |state| {
-            describe::list_groups(state, ownership::heard(state, statuses.as_ref())).groups
+            describe::list_groups(state, heard(state, statuses.as_ref())).groups
         });
         // Said in the log where it failed.
         listed.await.unwrap_or_default()

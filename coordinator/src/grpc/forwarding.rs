@@ -10,7 +10,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
 use super::Services;
-use crate::raft::Dial;
+use crate::net::Dial;
 
 /// Metadata key of a question that another node has forwarded. Who gets it answers by itself: no question goes round
 /// while nodes disagree on who leads.

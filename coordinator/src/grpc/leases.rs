@@ -17,11 +17,10 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::Services;
-use super::error::CallError;
-use super::membership::action_result;
-use super::offsets::unexpected;
-use super::secret::secret;
 use crate::access::Call;
+use crate::error::{CallError, unexpected};
+use crate::session::action_result;
+use crate::session::validate::secret;
 use one_shot::OneShotSession;
 use validate::Named;
 

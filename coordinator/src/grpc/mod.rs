@@ -1,22 +1,17 @@
 //! The services that members, operators and observers call.
 
 mod cluster;
-pub(crate) mod connection;
-pub(crate) mod describe;
-mod diagnosis;
+pub(crate) mod descriptors;
 mod entrance;
-pub mod error;
 mod facts;
 mod forwarding;
 mod health;
-mod history;
-mod lag;
 mod leases;
 mod membership;
+mod metrics;
 mod offsets;
 mod operator;
 mod ownership;
-mod records;
 mod secret;
 mod signing;
 mod status_layer;
@@ -25,15 +20,13 @@ pub mod validate;
 mod watching;
 
 pub(crate) use entrance::Entrance;
-pub use membership::action_result;
-pub use ownership::verify;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tenure_model::limits::REQUEST_BYTES_MAX;
-use tenure_model::{Clock, ClusterSettings, Index};
+use tenure_model::{Clock, ClusterSettings, GroupId, Index};
 use tenure_proto::v1::cluster_server::ClusterServer;
 use tenure_proto::v1::leases_server::LeasesServer;
 use tenure_proto::v1::membership_server::MembershipServer;
@@ -44,16 +37,15 @@ use tokio::sync::{OnceCell, watch};
 use tonic::service::Routes;
 
 use crate::access::GuardLayer;
-use crate::admission::Places;
 use crate::cluster_monitor::Reports;
 use crate::driver::DriverHandle;
+use crate::error::CallError;
+use crate::net::admission::Places;
 use crate::proposer::Proposer;
 use crate::raft::{Dial, NodeId, ProposeError, RaftNode};
 use crate::replica::GroupMachine;
 use crate::settings::NodeSettings;
-use crate::web;
-use crate::web::metrics::Metrics;
-use error::CallError;
+use metrics::Metrics;
 pub(crate) use signing::Signer;
 use status_layer::StatusLayer;
 use troubles::RefusedJoins;
@@ -120,8 +112,8 @@ impl Services {
         }))
     }
 
-    /// All services, with health and reflection, and what the node says to browsers.
-    pub(crate) async fn routes(self) -> Result<Routes, tonic_reflection::server::Error> {
+    /// All services, with health and reflection.
+    pub(crate) async fn routes(&self) -> Result<axum::Router, tonic_reflection::server::Error> {
         let (health, health_service) = tonic_health::server::health_reporter();
         health::set(&health, tonic_health::ServingStatus::Serving).await;
         let room = self.0.raft.space().changes();
@@ -156,8 +148,13 @@ impl Services {
             .add_service(StatusLayer::new(operator, metrics))
             .add_service(StatusLayer::new(cluster, metrics));
         // Health answers everybody; the page, probes and metrics are asked in their own way.
-        let guarded = routes.into_axum_router().layer(GuardLayer);
-        Ok(web::router(guarded, self).into())
+        Ok(routes.into_axum_router().layer(GuardLayer))
+    }
+
+    /// What a caller is told of a refusal in `group`.
+    fn refusal(&self, group: &GroupId, refused: impl Into<CallError>) -> CallError {
+        let refused = refused.into();
+        self.0.raft.with_machine(|machine| refused.named(machine.state(), group))
     }
 
     /// What holds for the whole cluster.

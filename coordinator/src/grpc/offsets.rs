@@ -1,15 +1,16 @@
 //! Service `Offsets`.
 
 use tenure_core::{Command, Rejection, Reply, State};
-use tenure_model::{ErrorCode, GroupId, Partition};
+use tenure_model::{GroupId, Partition};
 use tenure_proto::convert::partition_to_wire;
 use tenure_proto::v1;
 use tonic::{Request, Response, Status};
 
-use super::error::CallError;
-use super::{Services, lag, validate};
+use super::{Services, validate};
 use crate::access::Call;
 use crate::driver;
+use crate::error::unexpected;
+use crate::views::lag;
 
 #[tonic::async_trait]
 impl v1::offsets_server::Offsets for Services {
@@ -92,12 +93,6 @@ impl v1::offsets_server::Offsets for Services {
         self.0.driver.send(driver::Request::Ends { group, ends }).await;
         Ok(Response::new(v1::ReportEndsResponse {}))
     }
-}
-
-/// A bug in this node: the state answered another question.
-pub(super) fn unexpected(what: &'static str) -> CallError {
-    tracing::error!(what, "the state answered another question");
-    CallError::new(ErrorCode::Internal, format!("the node mixed up the answer to a {what}"))
 }
 
 fn fetch(

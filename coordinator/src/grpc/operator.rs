@@ -1,17 +1,14 @@
 //! Service `Operator`. A dry run computes what would happen and changes nothing.
 
-use std::sync::Arc;
-
 use tenure_core::command::{
     ChangeIntent, EvictMember, MovePartition, OperatorContext, RebalanceGroup, ResetOffsets,
 };
-use tenure_core::intent::IntentId;
 use tenure_core::reply::PlannedMove;
 use tenure_core::state::Group;
-use tenure_core::{Command, Context, Rejection, Reply, State};
+use tenure_core::{Command, Rejection, Reply, State};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
 use tenure_model::{
-    ErrorCode, GroupId, Index, MemberId, OffsetTarget, Partition, SettingsError, TopicName,
+    ErrorCode, GroupId, MemberId, OffsetTarget, Partition, SettingsError, TopicName,
 };
 use tenure_planner::Evenness;
 use tenure_proto::convert::{
@@ -22,12 +19,11 @@ use tenure_proto::v1;
 use tonic::{Request, Response, Status};
 
 use super::cluster::settings_to_wire;
-use super::error::CallError;
-use super::offsets::unexpected;
 use super::{Services, validate};
 use crate::access::Call;
-use crate::leader::planner_input::{self, Limits, Measured, Rebalance};
-use crate::naming::with_topic_names;
+use crate::error::{CallError, unexpected};
+use crate::leader::planner_input::{self, Limits, Rebalance};
+use crate::views::dry_run::{contradictions, wanted, would_happen};
 
 /// How often a rebalance is planned because the group moved on meanwhile.
 const REBALANCE_ATTEMPTS: usize = 5;
@@ -310,23 +306,6 @@ impl Services {
     }
 }
 
-/// The intent that a command makes.
-#[allow(clippy::wildcard_enum_match_arm, reason = "all others make none")]
-fn wanted(command: &Command) -> Option<IntentId> {
-    match command {
-        Command::MovePartition(wish) => Some(IntentId::Pin(wish.partition)),
-        Command::ChangeIntent(change) if !change.lift => Some(change.id.clone()),
-        _ => None,
-    }
-}
-
-/// Which intents yield to the one that was made, or make it yield.
-fn contradictions(state: &State, group: &GroupId, wanted: Option<&IntentId>) -> Vec<String> {
-    let (Ok(found), Some(wanted)) = (state.group(group), wanted) else { return Vec::new() };
-    let found = found.contradictions(wanted);
-    found.iter().map(|found| with_topic_names(state, group, &found.to_string())).collect()
-}
-
 /// What goes with a group, or with one of its topics; nothing where there is no such topic.
 fn to_delete(group: &Group, topic: Option<&TopicName>) -> Option<v1::Deleted> {
     let removable = topic.map(|topic| group.removable_lives(topic));
@@ -379,44 +358,6 @@ fn asked<Q>(
     let (mut operator, dry_run) = validate::operator(context)?;
     operator.actor = call.change(group.unwrap_or_default(), &operator.actor, &operator.reason);
     Ok((operator, dry_run))
-}
-
-/// Applies `command` to a copy of its group, in a state of nothing else, and looks at the answer and at what yields.
-fn would_happen(
-    state: &State,
-    group: &GroupId,
-    command: &Command,
-    measured: Measured,
-) -> Result<(Reply, Index, Vec<String>), Rejection> {
-    let mut copy = State {
-        epoch_counter: state.epoch_counter,
-        applied: state.applied,
-        now: state.now,
-        settings: state.settings,
-        sizes: state.sizes,
-        ..State::default()
-    };
-    let found = state.group(group)?;
-    copy.groups.insert(group.clone(), Arc::new(found.clone()));
-    let index = Index(state.applied.0 + 1);
-    let context = Context { index, time: state.time, proposed_at: state.now };
-    let reply = copy.apply(context, command).result?;
-    // Where partitions go because of intents and evictions is the next plan's answer.
-    // For a fence, owners are asked for what they have, whatever the next plan gives them.
-    let is_fence = wanted(command) == Some(IntentId::Fence);
-    let is_planned_later = matches!(
-        command,
-        Command::ChangeIntent(_) | Command::EvictMember(_) | Command::ResumeGroup { .. }
-    ) && !is_fence;
-    let reply = if let Reply::Operated { request, group_epoch, .. } = &reply
-        && is_planned_later
-    {
-        let moves = planner_input::next_moves(group, found, copy.group(group)?, measured);
-        Reply::Operated { request: request.clone(), group_epoch: *group_epoch, moves }
-    } else {
-        reply
-    };
-    Ok((reply, state.applied, contradictions(&copy, group, wanted(command).as_ref())))
 }
 
 const fn evenness_to_wire(found: Evenness) -> v1::Evenness {

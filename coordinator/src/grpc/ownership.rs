@@ -4,26 +4,26 @@ use std::time::Duration;
 
 use tenure_core::history::Past;
 use tenure_core::{Rejection, State};
-use tenure_model::{
-    Epoch, ErrorCode, GroupId, Home, Incarnation, Index, MemberId, Partition, Timestamp,
-};
-use tenure_proto::convert::{name, offset_target_to_wire, partition};
+use tenure_model::{ErrorCode, GroupId, Incarnation, Index, Timestamp};
+use tenure_proto::convert::{name, partition};
 use tenure_proto::v1;
 use tenure_proto::v1::history_request::At;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::error::CallError;
-use super::offsets::unexpected;
-use super::records::Question;
-use super::{Services, describe, history, records, validate, watching};
+use super::{Services, validate, watching};
 use crate::access::Call;
 use crate::blocking::off_thread;
-use crate::leader::member_status::Statuses;
+use crate::error::{CallError, unexpected};
 use crate::leader::reasons;
 use crate::raft::ProposeError;
 use crate::replica::GroupMachine;
+use crate::session::join::check_incarnation;
+use crate::views::heard::heard;
+use crate::views::records::Question;
+use crate::views::verify::verify;
+use crate::views::{describe, history, records};
 
 /// How long a node that is behind waits for a revision before it refers to the raft leader.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
@@ -191,14 +191,6 @@ impl v1::ownership_server::Ownership for Services {
     }
 }
 
-/// What this node heard of members, if it leads.
-pub(super) const fn heard<'a>(
-    state: &State,
-    statuses: Option<&'a Statuses>,
-) -> describe::Heard<'a> {
-    describe::Heard { statuses, now: state.now, stalled_after_ms: state.settings.stalled_after_ms }
-}
-
 impl Services {
     /// Looks at the whole state as it is now. It takes long where there are many partitions: entries do not wait for it.
     pub(super) async fn look<T: Send + 'static>(
@@ -211,8 +203,7 @@ impl Services {
 
     /// Refuses a caller that has seen a later incarnation of the cluster.
     pub(super) fn check_incarnation(&self, seen: Incarnation) -> Result<Incarnation, CallError> {
-        let own = self.0.raft.with_machine(|machine| machine.state().incarnation);
-        if seen > own { Err(CallError::outdated_node(seen, own)) } else { Ok(own) }
+        self.0.raft.with_machine(|machine| check_incarnation(machine.state(), seen))
     }
 
     /// The raft leader answers with everything committed; another node that answers by itself with what it has, and its
@@ -255,41 +246,4 @@ impl Services {
             ),
         ))
     }
-}
-
-/// Verdicts on grants that `member` believes to hold.
-pub fn verify(
-    state: &State,
-    group: &GroupId,
-    member: &MemberId,
-    grants: &[(Partition, Epoch)],
-) -> Result<v1::VerifyResponse, Rejection> {
-    let known = state.group(group)?;
-    let home = known.settings.home;
-    let verdicts = grants.iter().map(|(partition, epoch)| {
-        match state.check_owner(group, member, *partition, *epoch) {
-            Ok(found) => v1::VerifyVerdict {
-                error: None,
-                next_offset: match home {
-                    Home::Coordinator => {
-                        found.committed.as_ref().map(|committed| committed.next_offset.get())
-                    }
-                    Home::Sink | Home::KafkaTransaction => None,
-                },
-                home_initialised: found.home_initialised,
-                starts_at_earliest: known.starts_at_earliest(*partition),
-                reset: found.pending_reset().map(|reset| v1::PendingReset {
-                    request: reset.request.to_string(),
-                    to: Some(offset_target_to_wire(reset.wanted())),
-                    found: reset.stage.found().map(|found| found.to.get()),
-                }),
-                fence_holds: known.is_fenced(),
-            },
-            Err(rejection) => v1::VerifyVerdict {
-                error: Some(CallError::from(rejection).named(state, group).to_wire()),
-                ..v1::VerifyVerdict::default()
-            },
-        }
-    });
-    Ok(v1::VerifyResponse { verdicts: verdicts.collect(), index: state.applied.0 })
 }

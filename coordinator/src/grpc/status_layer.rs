@@ -15,7 +15,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 use tonic::{Code, Status};
 
-use crate::web::metrics::Metrics;
+use super::metrics::Metrics;
 
 /// A service whose refusals all carry a code, and whose calls are counted.
 #[derive(Clone)]

@@ -17,11 +17,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::Services;
-use super::error::CallError;
 use crate::access::Call;
-use crate::admission::{Place, TooMany};
-use crate::grpc::history::{Cursor, Page, page};
+use crate::error::CallError;
+use crate::net::admission::{Place, TooMany};
 use crate::raft::ProposeError;
+use crate::views::history::{Cursor, Page, page};
 
 pub(super) type WatchStream = ReceiverStream<Result<v1::WatchResponse, Status>>;
 

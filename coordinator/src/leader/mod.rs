@@ -12,6 +12,7 @@
 mod answers;
 mod assignment;
 pub mod clock;
+mod explanation;
 mod follow;
 pub mod leases;
 mod loads;

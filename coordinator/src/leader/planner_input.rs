@@ -10,7 +10,7 @@ use tenure_core::{Command, State};
 use tenure_model::{GroupId, LoadSettings, LoadUnit, MemberId, Partition, Timestamp, TopicName};
 use tenure_planner::{Evenness, Input, Loads, Member, Owners, Topic};
 
-use super::reasons;
+use super::explanation;
 
 /// What the partitions of a group do, as far as it matters to a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -257,7 +257,7 @@ pub fn rebalance(mut input: Input, limits: Limits) -> Rebalance {
     let moves = tenure_planner::moves(&input.current, &target);
     let moved: Vec<Partition> = moves.iter().map(|step| step.partition).collect();
     let why = tenure_planner::explain(&input, &target, &moved);
-    let why = why.iter().map(|line| (line.partition, reasons::text(&input, line))).collect();
+    let why = why.iter().map(|line| (line.partition, explanation::text(&input, line))).collect();
     Rebalance { target, before, after, why }
 }
 

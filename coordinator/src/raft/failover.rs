@@ -23,7 +23,7 @@ use super::machine::Machine;
 use super::service::Library;
 use super::space::{Room, Space};
 use super::types::{Metrics, NodeId, Vote};
-use crate::grpc::connection::Peer;
+use crate::access::Peer;
 
 /// How much later each further voter asks for votes: two at once could split them.
 const STAGGER: Duration = Duration::from_millis(15);

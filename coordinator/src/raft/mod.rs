@@ -12,6 +12,7 @@
 
 mod background;
 pub(crate) mod backup;
+mod call_errors;
 mod contact;
 mod effects;
 mod failover;

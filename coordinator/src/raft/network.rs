@@ -38,6 +38,7 @@ use super::settings::RaftTuning;
 use super::stored::SnapshotAnnouncement;
 use super::types::{NodeAddresses, NodeId, Snapshot, TypeConfig, Vote};
 use super::wire::{Introduction, MESSAGE_BYTES_MAX, Wire};
+pub use crate::net::Dial;
 
 /// Piece of a snapshot in one packet.
 const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
@@ -60,10 +61,6 @@ enum Method {
     TransferLeader,
     Ask,
 }
-
-/// Makes a connection of an endpoint at the first call over it, in place of TCP: the seam for simulations.
-#[doc(hidden)]
-pub type Dial = Arc<dyn Fn(Endpoint) -> Channel + Send + Sync>;
 
 /// Connections to the other nodes. Clones share them.
 #[derive(Clone)]

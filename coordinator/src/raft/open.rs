@@ -36,8 +36,8 @@ use super::snapshot::SnapshotStore;
 use super::types::NodeId;
 use super::wire::{Introduction, Wire};
 use super::{Inner, LOG_FOLDER, Leadership, Members, RaftNode, SNAPSHOT_FOLDER};
+use crate::access::Connection;
 use crate::blocking::off_thread;
-use crate::grpc::connection::Connection;
 
 /// How long closing the listener waits for calls of other nodes to end.
 const FAREWELL: Duration = Duration::from_secs(1);

@@ -33,7 +33,7 @@ use super::space::{Room, Space};
 use super::stored::SnapshotAnnouncement;
 use super::types::{NodeId, Snapshot, TypeConfig};
 use super::wire::{Introduction, KnownMembership, MESSAGE_BYTES_MAX, Wire};
-use crate::grpc::connection::Peer;
+use crate::access::Peer;
 
 /// Most bytes that a snapshot's announcement may make this node reserve at once; the rest grows as it arrives.
 const SNAPSHOT_RESERVED_BYTES_MAX: u64 = 64 * 1024 * 1024;

@@ -6,8 +6,7 @@ use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 
 use super::{NodeSettingsError, range};
-use crate::access::Quota;
-use crate::admission::{Places, PortLimits};
+use crate::net::admission::{Places, PortLimits, Quota};
 
 /// Fewest connections of clients that a node starts with.
 const CONNECTIONS_LEAST: u64 = 16;

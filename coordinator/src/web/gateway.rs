@@ -24,9 +24,9 @@ use tokio::time::timeout;
 use tonic::codegen::Service as _;
 use tonic::{Code, Status};
 
-use super::{DESCRIPTORS, PACKAGE};
+use crate::access::Peer;
 use crate::grpc::Services;
-use crate::grpc::connection::Peer;
+use crate::grpc::descriptors::{DESCRIPTORS, PACKAGE};
 
 /// Bytes before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;

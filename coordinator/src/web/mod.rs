@@ -8,10 +8,10 @@
 //! | `/live`, `/ready` | one word for probes |
 
 mod gateway;
-pub(crate) mod metrics;
-pub(crate) mod origin;
+mod metrics;
+mod origin;
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -19,21 +19,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 
-use prost_reflect::DescriptorPool;
-
 use crate::access;
+use crate::error::CallError;
 use crate::grpc::Services;
-use crate::grpc::error::CallError;
 use gateway::Gateway;
-
-/// Package of the services that members, operators and observers call.
-const PACKAGE: &str = "tenure.v1";
-
-/// What the services and their messages look like.
-static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let pool = DescriptorPool::decode(tenure_proto::DESCRIPTORS);
-    pool.expect("the descriptors were compiled with this program")
-});
 
 const PAGE: &str = include_str!("page.html");
 

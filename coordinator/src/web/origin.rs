@@ -6,6 +6,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::grpc::Services;
+use crate::net::host_of;
 
 pub(super) async fn check(
     State(services): State<Services>,
@@ -48,15 +49,6 @@ fn foreign(
     let origin = text(header::ORIGIN.as_str())?;
     let own_page = origin.split_once("://").is_some_and(|(_, origin)| origin == address);
     (!own_page).then_some("it was sent by the page of another site")
-}
-
-/// The host of `host:port`, without the brackets of IPv6.
-pub(crate) fn host_of(address: &str) -> &str {
-    let host = match address.rsplit_once(':') {
-        Some((host, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => host,
-        Some(_) | None => address,
-    };
-    host.trim_start_matches('[').trim_end_matches(']')
 }
 
 #[cfg(test)]

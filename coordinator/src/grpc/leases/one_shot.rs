@@ -12,9 +12,9 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::super::Services;
-use super::super::error::CallError;
 use super::{Granted, granted};
 use crate::driver::{Down, Request, StreamClosed};
+use crate::error::CallError;
 use crate::leader::member_status::{Held, Phase};
 use crate::leader::sessions::{Heartbeat, Report, SessionId};
 use crate::raft::ProposeError;

@@ -9,8 +9,8 @@ use tenure_model::{
 use tenure_proto::convert::{Malformed, epoch, name};
 use tenure_proto::v1;
 
-use super::super::secret::secret;
 use super::super::validate::text;
+use crate::session::validate::secret;
 
 /// A resource and who asks for it.
 pub(super) struct Named {

@@ -172,7 +172,7 @@ fn heartbeat_names_its_grants_in_one_form_and_only_offsets_that_can_be() {
             as_listed: Some(v1::HeldAsListed { version: 5, positions, lags: vec![] }),
             ..v1::Heartbeat::default()
         };
-        crate::grpc::validate::report(beat).map_err(|malformed| malformed.to_string())
+        crate::session::validate::report(beat).map_err(|malformed| malformed.to_string())
     };
     let short =
         Report::AsListed { version: Index(5), positions: vec![1, u64::MAX >> 1], lags: vec![] };

@@ -12,8 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Sleep, sleep, timeout};
 use tonic::transport::server::Connected;
 
-use crate::access::Caller;
-use crate::admission::Place;
+use super::admission::Place;
 
 /// How long the peer's end is waited for before this side ends a connection: HTTP/2 ends it as soon as the peer has said
 /// good-bye, and the end itself may be on its way still.
@@ -44,18 +43,24 @@ impl PeerClosed {
     }
 }
 
+/// The authenticated party at the other end of a connection.
+pub trait Party: Clone + Send + Sync + Unpin + 'static {
+    /// Whether the connection must close. If not, the task is woken when that changes.
+    fn has_ended(&self, context: &Context<'_>) -> bool;
+}
+
 /// What a connection says of its other end.
 #[derive(Clone)]
-pub struct Peer {
+pub struct Peer<P> {
     pub(crate) closed: PeerClosed,
-    pub(crate) caller: Caller,
+    pub(crate) caller: P,
 }
 
 /// A connection of a client or of another node. It ends when it does not say anything soon, and when what its other end
 /// may do has changed.
-pub struct Connection<S> {
+pub struct Connection<S, P> {
     stream: S,
-    peer: Peer,
+    peer: Peer<P>,
     /// Nothing once it was said.
     greeting: Option<Greeting>,
     ending: Ending,
@@ -77,7 +82,7 @@ enum Ending {
     Over,
 }
 
-impl<S: Connected<ConnectInfo: Into<Caller>>> Connection<S> {
+impl<S: Connected<ConnectInfo: Into<P>>, P> Connection<S, P> {
     /// A connection that no limits were asked about.
     pub fn new(stream: S) -> Self {
         let caller = stream.connect_info().into();
@@ -85,11 +90,11 @@ impl<S: Connected<ConnectInfo: Into<Caller>>> Connection<S> {
     }
 }
 
-impl<S> Connection<S> {
+impl<S, P> Connection<S, P> {
     /// Connection to `caller`, which has to say something within `greeting`.
     pub(crate) fn over(
         stream: S,
-        caller: Caller,
+        caller: P,
         greeting: Option<Duration>,
         place: Option<Place>,
     ) -> Self {
@@ -100,7 +105,7 @@ impl<S> Connection<S> {
     }
 
     /// Who is at the other end.
-    pub(crate) const fn caller(&self) -> &Caller {
+    pub(crate) const fn caller(&self) -> &P {
         &self.peer.caller
     }
 
@@ -123,7 +128,7 @@ impl<S> Connection<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> Connection<S> {
+impl<S: AsyncRead + Unpin, P: Party> Connection<S, P> {
     /// Reads what is left, until the peer's end or `LAST_READ`.
     fn poll_last_read(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if matches!(self.ending, Ending::Open) {
@@ -152,15 +157,15 @@ fn is_of_the_peer(kind: io::ErrorKind) -> bool {
     matches!(kind, BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
 }
 
-impl<S> Connected for Connection<S> {
-    type ConnectInfo = Peer;
+impl<S, P: Party> Connected for Connection<S, P> {
+    type ConnectInfo = Peer<P>;
 
-    fn connect_info(&self) -> Peer {
+    fn connect_info(&self) -> Peer<P> {
         self.peer.clone()
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
+impl<S: AsyncRead + Unpin, P: Party> AsyncRead for Connection<S, P> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -183,7 +188,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Connection<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin, P: Party> AsyncWrite for Connection<S, P> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -227,6 +232,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::access::Connection;
 
     /// A stream whose other end does not answer any more.
     struct Cut;

@@ -8,7 +8,7 @@ use tenure_model::{GroupId, Partition};
 use tenure_proto::convert::{Malformed, at_most, name, next_offset, partition};
 use tenure_proto::v1;
 
-use super::describe::{Heard, is_reading};
+use super::heard::{Heard, is_reading};
 use crate::leader::member_status::Held;
 use crate::leader::reported_ends::ReportedEnd;
 
@@ -16,7 +16,7 @@ use crate::leader::reported_ends::ReportedEnd;
 const REPORT_HOLDS_MS: u64 = 60_000;
 
 /// Reads a report.
-pub(super) fn ends(
+pub(crate) fn ends(
     wire: &v1::ReportEndsRequest,
 ) -> Result<(GroupId, Vec<(Partition, ReportedEnd)>), Malformed> {
     at_most("ends", wire.ends.len(), REQUEST_PARTITIONS_MAX)?;

@@ -11,23 +11,23 @@ use tenure_model::{GroupId, NameError, NextOffset, Partition, Timestamp, TopicNa
 use tenure_proto::convert::{Malformed, name, partition, partition_to_wire};
 use tenure_proto::v1;
 
-use super::describe::is_reading;
-use super::validate::labels;
+use super::heard::is_reading;
 use crate::leader::member_status::{Phase, Statuses};
+use crate::session::validate::labels;
 
 /// Most members that are named of those who handled later records.
 const OTHERS_NAMED_MAX: usize = 5;
 
 /// What is asked for.
-pub(super) struct Question {
-    pub(super) group: GroupId,
+pub(crate) struct Question {
+    pub(crate) group: GroupId,
     selection: Selection,
     topic: Option<TopicName>,
     from: Option<Partition>,
 }
 
 impl Question {
-    pub(super) fn read(wire: &v1::FindRecordsRequest) -> Result<Self, Malformed> {
+    pub(crate) fn read(wire: &v1::FindRecordsRequest) -> Result<Self, Malformed> {
         let selection = Selection {
             labels: labels("labels", &wire.labels)?,
             member: optional("member", &wire.member)?,
@@ -56,7 +56,7 @@ where
 }
 
 /// Answers with as many partitions as one reset takes.
-pub(super) fn find(
+pub(crate) fn find(
     state: &State,
     question: &Question,
     statuses: Option<&Statuses>,

@@ -4,7 +4,7 @@
 macro_rules! problems {
     ($($problem:ident = $text:literal,)+) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(in crate::grpc) enum Problem { $($problem),+ }
+        pub(in crate::views) enum Problem { $($problem),+ }
 
         impl Problem {
             #[cfg(test)]

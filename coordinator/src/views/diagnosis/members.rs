@@ -9,7 +9,11 @@ use super::{Diagnosis, Known, Problem, seconds};
 
 impl Known<'_> {
     /// What is wrong with a member itself.
-    pub(in crate::grpc) fn of_member(&self, name: &MemberId, member: &Member) -> Option<Diagnosis> {
+    pub(in crate::views) fn of_member(
+        &self,
+        name: &MemberId,
+        member: &Member,
+    ) -> Option<Diagnosis> {
         let group = self.group;
         if member.absence.is_some() {
             let wait = self.until(&Deadline::Return(name.clone())).unwrap_or_default();

@@ -10,7 +10,7 @@ use tenure_model::{Epoch, GroupId, Index, MemberId, NextOffset, Partition, Reque
 use tenure_proto::convert::partition_to_wire;
 use tenure_proto::v1;
 
-use super::describe::labels_to_wire;
+use super::wire::labels_to_wire;
 
 /// Changes that are looked at for one page, wanted or not. Entries wait meanwhile.
 const PAGE_LOOKS_MAX: usize = 5_000;

@@ -11,10 +11,12 @@ use tenure_core::history::PastGrant;
 use tenure_core::intent::{Intent, IntentId, Scope, Selector};
 use tenure_core::reset::OffsetReset;
 use tenure_core::state::{Group, Member, Ownership, PartitionState, Topic};
+use tenure_model::limits::SINK_UNREACHABLE_AFTER;
 use tenure_model::{GroupId, MemberId, Partition, TopicName};
 use tenure_proto::v1;
 
-use super::describe::{Heard, held_by, is_sink_unreachable};
+use super::heard::{Heard, held_by};
+use super::wire::count;
 use crate::leader::member_status::{Held, Phase};
 use crate::naming::{partition_name, with_topic_names};
 
@@ -577,6 +579,19 @@ impl Known<'_> {
     fn until(&self, deadline: &Deadline) -> Option<String> {
         self.group.deadlines.end(deadline).map(|end| seconds(end.since(self.state.time)))
     }
+}
+
+/// Whether one member after the other could not reach a sink. The partition is tried again all the same, ever more
+/// rarely, and by each member that may own it.
+pub(super) fn is_sink_unreachable(
+    group: &Group,
+    partition: Partition,
+    found: &PartitionState,
+) -> bool {
+    let Some(failed) = found.failed_acquires.as_ref() else { return false };
+    let may_own = |member: &&MemberId| group.may_own(member, partition);
+    let members = count(group.members.keys().filter(may_own).count()).max(1);
+    failed.last.sink.is_some() && failed.count >= members.min(SINK_UNREACHABLE_AFTER)
 }
 
 fn seconds(ms: u64) -> String {

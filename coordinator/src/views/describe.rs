@@ -7,33 +7,21 @@ use tenure_core::command::ReleaseReason;
 use tenure_core::deadline::Deadline;
 use tenure_core::event::{FreeCause, OperatorAction};
 use tenure_core::intent::{Intent, IntentId, Scope, Selector};
-use tenure_core::records::Labels;
 use tenure_core::reset::OffsetReset;
 use tenure_core::state::{Group, Member, Ownership, PartitionState};
-use tenure_model::limits::SINK_UNREACHABLE_AFTER;
-use tenure_model::{GroupId, InstanceId, LabelName, MemberId, Partition, Timestamp};
+use tenure_model::{GroupId, InstanceId, MemberId, Partition};
 use tenure_proto::convert::{
     group_settings_to_wire, offset_move_to_wire, offset_target_to_wire, partition_to_wire,
 };
 use tenure_proto::v1;
 
-use super::diagnosis::{Diagnosis, Known};
+use super::diagnosis::{Diagnosis, Known, is_sink_unreachable};
+use super::heard::{Heard, held_by};
 use super::history::operated;
 use super::lag::Lags;
-use crate::leader::member_status::{
-    Held, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses, Vanished,
-};
+use super::wire::{count, label, labels_to_wire};
+use crate::leader::member_status::{Held, Phase};
 use crate::naming::with_topic_names;
-
-/// What the raft leader knows from the heartbeats of members; nothing where it was not asked.
-#[derive(Clone, Copy)]
-pub(crate) struct Heard<'a> {
-    pub(crate) statuses: Option<&'a Statuses>,
-    /// Time of the state.
-    pub(crate) now: Timestamp,
-    /// After how long a partition whose position does not change counts as stalled.
-    pub(crate) stalled_after_ms: u64,
-}
 
 /// All groups.
 pub(crate) fn list_groups(state: &State, heard: Heard<'_>) -> v1::ListGroupsResponse {
@@ -44,67 +32,6 @@ pub(crate) fn list_groups(state: &State, heard: Heard<'_>) -> v1::ListGroupsResp
         ..summary(state, id, group)
     });
     v1::ListGroupsResponse { groups: groups.collect(), revision: state.applied.0 }
-}
-
-impl Heard<'_> {
-    /// Partitions of a group that have stalled. Nothing while an owner that may have a stalled one was not heard.
-    fn stalled(&self, id: &GroupId, group: &Group) -> Option<u32> {
-        let mut stalled = 0;
-        for (name, member) in &group.members {
-            let owned =
-                || member.owned.iter().filter_map(|partition| group.partitions.get(partition));
-            match self.report(id, name) {
-                Some(status) => {
-                    let held = status.held.iter();
-                    stalled += held.filter(|held| held.is_stalled(self.stalled_after_ms)).count();
-                }
-                None if owned().all(|found| self.is_new(found)) => {}
-                None => return None,
-            }
-        }
-        self.statuses.map(|_| count(stalled))
-    }
-
-    /// Whether a partition cannot have stalled yet, whatever its owner will say. Never at a node that hears no owner: it
-    /// may be behind.
-    fn is_new(&self, found: &PartitionState) -> bool {
-        let age_ms = self.now.0.saturating_sub(found.granted.time.0);
-        self.statuses.is_some() && (!found.runs() || age_ms < self.stalled_after_ms)
-    }
-
-    fn status(&self, group: &GroupId, member: &MemberId) -> Option<&MemberStatus> {
-        self.statuses?.members.get(group)?.get(member)
-    }
-
-    /// Targets of a group that were refused one after the other.
-    pub(super) fn refused(&self, group: &GroupId) -> Option<&RefusedTarget> {
-        self.statuses?.refused.get(group)
-    }
-
-    /// Many members that vanished at once.
-    pub(super) fn vanished(&self) -> Option<Vanished> {
-        self.statuses?.vanished
-    }
-
-    /// Whether a group is not even although it has made all moves that it may make for that.
-    pub(super) fn is_held_up(&self, group: &GroupId) -> bool {
-        self.statuses.is_some_and(|statuses| statuses.held_up.contains(group))
-    }
-
-    /// The last process that was not let into a group.
-    pub(super) fn refused_join(&self, group: &GroupId) -> Option<&RefusedJoin> {
-        self.statuses?.refused_joins.get(group)
-    }
-
-    /// Whether the disk of the raft leader is nearly full.
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.statuses.is_some_and(|statuses| statuses.is_disk_full)
-    }
-
-    /// The status of a member that has said what it holds.
-    pub(super) fn report(&self, group: &GroupId, member: &MemberId) -> Option<&MemberStatus> {
-        self.status(group, member).filter(|status| status.has_reported)
-    }
 }
 
 fn summary(state: &State, id: &GroupId, group: &Group) -> v1::GroupSummary {
@@ -133,10 +60,6 @@ fn summary(state: &State, id: &GroupId, group: &Group) -> v1::GroupSummary {
         }),
         diagnosis: None,
     }
-}
-
-fn count(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 /// One group with its members and partitions.
@@ -221,14 +144,6 @@ pub(crate) fn describe_group(
         diagnosis: gravest.map(|found| found.to_wire()),
         intents: intents.collect(),
     }
-}
-
-fn label((name, value): (&LabelName, &String)) -> v1::Label {
-    v1::Label { name: name.to_string(), value: value.clone() }
-}
-
-pub(super) fn labels_to_wire(labels: &Labels) -> v1::Labels {
-    v1::Labels { labels: labels.iter().map(label).collect() }
 }
 
 fn intent_info(state: &State, group: &Group, id: &IntentId, intent: &Intent) -> v1::Intent {
@@ -390,40 +305,6 @@ fn reset_info(state: &State, reset: &OffsetReset) -> v1::OffsetReset {
 fn kept_for<'a>(group: &'a Group, target: Option<&MemberId>) -> Option<&'a InstanceId> {
     let member = group.members.get(target?)?;
     member.absence.and(member.instance.as_ref())
-}
-
-/// Whether one member after the other could not reach a sink. The partition is tried again all the same, ever more
-/// rarely, and by each member that may own it.
-pub(super) fn is_sink_unreachable(
-    group: &Group,
-    partition: Partition,
-    found: &PartitionState,
-) -> bool {
-    let Some(failed) = found.failed_acquires.as_ref() else { return false };
-    let may_own = |member: &&MemberId| group.may_own(member, partition);
-    let members = count(group.members.keys().filter(may_own).count()).max(1);
-    failed.last.sink.is_some() && failed.count >= members.min(SINK_UNREACHABLE_AFTER)
-}
-
-/// What the owner's last heartbeat says of this very grant.
-pub(super) fn held_by(
-    report: &MemberStatus,
-    partition: Partition,
-    found: &PartitionState,
-) -> Option<Held> {
-    let same = |held: &&Held| held.partition == partition && Some(held.epoch) == found.epoch;
-    // Members name them in order, as a rule.
-    let place = report.held.binary_search_by_key(&partition, |held| held.partition);
-    let held = place.ok().and_then(|place| report.held.get(place)).filter(same);
-    held.or_else(|| report.held.iter().find(same)).cloned()
-}
-
-/// Whether the position of a partition in this phase means something.
-pub(super) const fn is_reading(phase: Phase) -> bool {
-    match phase {
-        Phase::Running | Phase::Draining | Phase::Parked | Phase::Frozen => true,
-        Phase::Registering | Phase::Verifying | Phase::Resuming => false,
-    }
 }
 
 fn error(found: &PartitionState, held: Option<&Held>) -> String {

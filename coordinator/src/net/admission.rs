@@ -200,14 +200,21 @@ impl Seldom {
     }
 }
 
+/// What an identity may take in a second.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Quota {
+    pub(crate) calls: u64,
+    pub(crate) mib: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use futures::StreamExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::access::Caller;
-    use crate::grpc::connection::{Connection, GREETING_BYTES};
+    use crate::access::{Caller, Connection};
+    use crate::net::connection::GREETING_BYTES;
 
     const LIMITS: PortLimits = PortLimits {
         port: "client_listen",

@@ -1,0 +1,10 @@
+//! The server side of one member's stream. No IO and no clock: the gRPC service and the simulator both drive it.
+//!
+//! [`join`] decides about the first message, and [`Session`] about all later ones.
+
+pub mod join;
+mod open;
+mod racks;
+pub mod validate;
+
+pub use open::{Action, ActionId, Received, Session, action_result};

@@ -1,0 +1,107 @@
+//! Read access to what members reported in their heartbeats.
+
+use tenure_core::State;
+use tenure_core::state::{Group, PartitionState};
+use tenure_model::{GroupId, MemberId, Partition, Timestamp};
+
+use super::wire::count;
+use crate::leader::member_status::{
+    Held, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses, Vanished,
+};
+
+/// What the raft leader knows from the heartbeats of members; nothing where it was not asked.
+#[derive(Clone, Copy)]
+pub(crate) struct Heard<'a> {
+    pub(crate) statuses: Option<&'a Statuses>,
+    /// Time of the state.
+    pub(crate) now: Timestamp,
+    /// After how long a partition whose position does not change counts as stalled.
+    pub(crate) stalled_after_ms: u64,
+}
+
+/// What this node heard of members, if it leads.
+pub(crate) const fn heard<'a>(state: &State, statuses: Option<&'a Statuses>) -> Heard<'a> {
+    Heard { statuses, now: state.now, stalled_after_ms: state.settings.stalled_after_ms }
+}
+
+impl Heard<'_> {
+    /// Partitions of a group that have stalled. Nothing while an owner that may have a stalled one was not heard.
+    pub(super) fn stalled(&self, id: &GroupId, group: &Group) -> Option<u32> {
+        let mut stalled = 0;
+        for (name, member) in &group.members {
+            let owned =
+                || member.owned.iter().filter_map(|partition| group.partitions.get(partition));
+            match self.report(id, name) {
+                Some(status) => {
+                    let held = status.held.iter();
+                    stalled += held.filter(|held| held.is_stalled(self.stalled_after_ms)).count();
+                }
+                None if owned().all(|found| self.is_new(found)) => {}
+                None => return None,
+            }
+        }
+        self.statuses.map(|_| count(stalled))
+    }
+
+    /// Whether a partition cannot have stalled yet, whatever its owner will say. Never at a node that hears no owner: it
+    /// may be behind.
+    pub(super) fn is_new(&self, found: &PartitionState) -> bool {
+        let age_ms = self.now.0.saturating_sub(found.granted.time.0);
+        self.statuses.is_some() && (!found.runs() || age_ms < self.stalled_after_ms)
+    }
+
+    pub(super) fn status(&self, group: &GroupId, member: &MemberId) -> Option<&MemberStatus> {
+        self.statuses?.members.get(group)?.get(member)
+    }
+
+    /// Targets of a group that were refused one after the other.
+    pub(super) fn refused(&self, group: &GroupId) -> Option<&RefusedTarget> {
+        self.statuses?.refused.get(group)
+    }
+
+    /// Many members that vanished at once.
+    pub(super) fn vanished(&self) -> Option<Vanished> {
+        self.statuses?.vanished
+    }
+
+    /// Whether a group is not even although it has made all moves that it may make for that.
+    pub(super) fn is_held_up(&self, group: &GroupId) -> bool {
+        self.statuses.is_some_and(|statuses| statuses.held_up.contains(group))
+    }
+
+    /// The last process that was not let into a group.
+    pub(super) fn refused_join(&self, group: &GroupId) -> Option<&RefusedJoin> {
+        self.statuses?.refused_joins.get(group)
+    }
+
+    /// Whether the disk of the raft leader is nearly full.
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.statuses.is_some_and(|statuses| statuses.is_disk_full)
+    }
+
+    /// The status of a member that has said what it holds.
+    pub(super) fn report(&self, group: &GroupId, member: &MemberId) -> Option<&MemberStatus> {
+        self.status(group, member).filter(|status| status.has_reported)
+    }
+}
+
+/// What the owner's last heartbeat says of this very grant.
+pub(super) fn held_by(
+    report: &MemberStatus,
+    partition: Partition,
+    found: &PartitionState,
+) -> Option<Held> {
+    let same = |held: &&Held| held.partition == partition && Some(held.epoch) == found.epoch;
+    // Members name them in order, as a rule.
+    let place = report.held.binary_search_by_key(&partition, |held| held.partition);
+    let held = place.ok().and_then(|place| report.held.get(place)).filter(same);
+    held.or_else(|| report.held.iter().find(same)).cloned()
+}
+
+/// Whether the position of a partition in this phase means something.
+pub(super) const fn is_reading(phase: Phase) -> bool {
+    match phase {
+        Phase::Running | Phase::Draining | Phase::Parked | Phase::Frozen => true,
+        Phase::Registering | Phase::Verifying | Phase::Resuming => false,
+    }
+}

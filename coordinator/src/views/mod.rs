@@ -1,0 +1,11 @@
+//! Read-only responses, computed from the state and the members' heartbeats. No IO and no clock.
+
+pub(crate) mod describe;
+mod diagnosis;
+pub(crate) mod dry_run;
+pub(crate) mod heard;
+pub(crate) mod history;
+pub(crate) mod lag;
+pub(crate) mod records;
+pub(crate) mod verify;
+mod wire;

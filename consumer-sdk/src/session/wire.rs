@@ -108,6 +108,7 @@ pub(super) fn offset_commit(commit: &OffsetCommit) -> v1::OffsetCommit {
         sequence: commit.sequence.0,
         next_offset: commit.next_offset.get(),
         metadata: commit.metadata.clone(),
+        leader_epoch: None,
     }
 }
 

@@ -381,6 +381,8 @@ mod tests {
             error: String::new(),
             sink: String::new(),
             seen_epoch: 0,
+            fault: None,
+            position: None,
         };
         assert!(releases("leave.partitions", &[released(1), released(2)]).is_ok());
         let twice = releases("leave.partitions", &[released(1), released(1)]).unwrap_err();

@@ -283,6 +283,7 @@ fn partition_info(
         frozen: group.frozen_by(partition).is_some(),
         offset_reset: None,
         fenced: group.is_shut(found),
+        fault: None,
     }
 }
 

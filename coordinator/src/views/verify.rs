@@ -34,6 +34,7 @@ pub fn verify(
                     found: reset.stage.found().map(|found| found.to.get()),
                 }),
                 fence_holds: known.is_fenced(),
+                position: None,
             },
             Err(rejection) => v1::VerifyVerdict {
                 error: Some(CallError::from(rejection).named(state, group).to_wire()),

@@ -94,6 +94,7 @@ fn line_of(grant: &v1::Assigned, next_offset: u64) -> v1::OffsetCommit {
         sequence: 6,
         next_offset,
         metadata: vec![],
+        leader_epoch: None,
     }
 }
 

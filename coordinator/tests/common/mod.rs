@@ -207,6 +207,7 @@ impl Client {
                 sequence,
                 next_offset,
                 metadata: vec![],
+                leader_epoch: None,
             }],
             secret: SECRET.to_vec(),
         };

@@ -40,6 +40,7 @@ async fn below_the_reserve_members_stay_and_changes_are_refused() {
                 sequence: 1,
                 next_offset: 41,
                 metadata: vec![],
+                leader_epoch: None,
             }],
             secret: SECRET.to_vec(),
         };

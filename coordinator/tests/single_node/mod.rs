@@ -83,6 +83,7 @@ async fn member_joins_is_granted_acquires_commits_and_leaves() {
         position: 57,
         phase_ms: 12,
         error: String::new(),
+        fault: None,
     };
     ann.heartbeat_with(vec![held]).await.unwrap();
     let described = client.describe().await;

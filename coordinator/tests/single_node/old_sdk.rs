@@ -126,6 +126,7 @@ fn write(version: &str) {
                     sequence: 1,
                     next_offset: 42,
                     metadata: b"note".to_vec(),
+                    leader_epoch: None,
                 }],
                 secret: SECRET.to_vec(),
             }

@@ -21,6 +21,7 @@ async fn stranger_neither_commits_nor_rejoins_nor_ends_a_membership() {
             sequence: 1 << 63,
             next_offset: 5_000_000_000,
             metadata: vec![],
+            leader_epoch: None,
         }],
         secret: secret.clone(),
     };

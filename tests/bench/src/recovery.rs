@@ -131,6 +131,7 @@ async fn fill_one(leader: &str, channel: Channel, shape: Shape) -> Result<(), Be
             sequence: 1,
             next_offset: 1_000_000,
             metadata: Vec::new(),
+            leader_epoch: None,
         });
         let (group, member) = (shape.group.clone(), member.clone());
         let (commits, secret) = (commits.collect(), SECRET.to_vec());

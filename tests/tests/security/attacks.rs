@@ -44,6 +44,7 @@ fn in_its_name(lease: &v1::Lease) -> Vec<(&'static str, Vec<u8>)> {
         sequence: 1 << 62,
         next_offset: 5_000_000_000,
         metadata: vec![],
+        leader_epoch: None,
     };
     let join = v1::Join {
         group: group.clone(),

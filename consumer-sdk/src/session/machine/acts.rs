@@ -68,6 +68,8 @@ impl Release {
             error: self.failure.error.clone(),
             sink: self.failure.sink.clone().unwrap_or_default(),
             seen_epoch: self.failure.seen_epoch.map_or(0, Epoch::get),
+            fault: None,
+            position: None,
         }
     }
 }

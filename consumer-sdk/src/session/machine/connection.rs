@@ -258,6 +258,8 @@ impl Machine {
                 takes_as_held: true,
                 as_listed: Some(as_listed),
                 held: vec![],
+                setup_error: String::new(),
+                checkpoints: Vec::new(),
             },
             None => {
                 let mut heartbeat = self.grants.heartbeat(live.sequence, now);

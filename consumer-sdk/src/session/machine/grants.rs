@@ -197,6 +197,7 @@ impl Grants {
                 Phase::Registering | Phase::Verifying | Phase::Resuming | Phase::Draining => 0,
             },
             end_offset: held.end_offset.map(NextOffset::get),
+            fault: None,
         });
         v1::Heartbeat {
             sequence,
@@ -204,6 +205,8 @@ impl Grants {
             assignment_version: self.version.0,
             takes_as_held: true,
             as_listed: None,
+            setup_error: String::new(),
+            checkpoints: Vec::new(),
         }
     }
 

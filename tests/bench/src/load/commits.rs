@@ -61,6 +61,7 @@ impl Committer {
             sequence: 0,
             next_offset: 0,
             metadata: Vec::new(),
+            leader_epoch: None,
         });
         let request = v1::CommitRequest {
             group: group.to_owned(),

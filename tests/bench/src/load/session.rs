@@ -241,6 +241,7 @@ impl Session {
                 error: String::new(),
                 still_ms: 0,
                 end_offset: None,
+                fault: None,
             };
             self.held.insert(key, held);
         }

@@ -216,6 +216,7 @@ const fn takes_space(command: &Command) -> bool {
         | Command::DeleteTopic { .. }
         | Command::RaiseFeatureLevel { .. }
         | Command::MarkDigest
+        | Command::IdentifyCluster { .. }
         | Command::CompareDigest { .. } => false,
     }
 }
@@ -265,6 +266,7 @@ fn weight(command: &Command) -> usize {
         | Command::DeleteTopic { .. }
         | Command::EndDue
         | Command::MarkDigest
+        | Command::IdentifyCluster { .. }
         | Command::CompareDigest { .. } => 1024,
     }
 }

@@ -4,11 +4,15 @@ use std::collections::BTreeSet;
 
 use tenure_model::GroupId;
 
+use crate::level::Rule;
 use crate::{Applied, Command, Context, Event, State};
 
 /// In a debug build the invariants of groups up to this size are checked after every command; a release build, and
 /// larger groups, leave it to whoever calls [`State::invariants`].
 const CHECKED_PARTITIONS_MAX: usize = 2_000;
+
+/// Difference between the wall clocks of two nodes that counts as normal, in milliseconds.
+const CLOCK_SKEW_MS: u64 = 2_000;
 
 impl State {
     /// Applies one command of a committed entry: the verdict, and everything that follows from it.
@@ -46,10 +50,15 @@ impl State {
         commands.iter().map(|command| self.apply(context, command)).collect()
     }
 
-    /// Neither time ever runs backwards.
+    /// Cluster time never runs backwards. The wall clock does so only to undo the effect of a clock that was ahead.
     pub(crate) fn follow_context(&mut self, context: Context) {
         self.applied = context.index;
-        self.now = self.now.max(context.proposed_at);
+        // Entries that Raft itself appends carry no time.
+        let was_ahead =
+            (1..self.now.0.saturating_sub(CLOCK_SKEW_MS)).contains(&context.proposed_at.0);
+        if context.proposed_at > self.now || (was_ahead && self.follows(Rule::ClockCorrection)) {
+            self.now = context.proposed_at;
+        }
         self.time = self.time.max(context.time);
     }
 

@@ -11,6 +11,7 @@ use tenure_model::{
 };
 
 use crate::intent::IntentId;
+use crate::lineage::ClusterId;
 
 /// What the log says of the entry that a command came in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +89,8 @@ pub enum Command {
     MarkDigest,
     /// The digest that a majority of the voters took as of an earlier entry; a replica with another one stops.
     CompareDigest { index: Index, digest: StateDigest },
+    /// The Raft leader assigns the cluster its ID.
+    IdentifyCluster { id: ClusterId },
 }
 
 /// Join of one member.
@@ -414,6 +417,7 @@ impl Command {
             | Self::FoundCluster { .. }
             | Self::ChangeSettings { .. }
             | Self::RaiseFeatureLevel { .. }
+            | Self::IdentifyCluster { .. }
             | Self::MarkDigest
             | Self::CompareDigest { .. } => None,
         }

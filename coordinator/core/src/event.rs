@@ -12,6 +12,7 @@ use tenure_model::{
 use crate::command::{Failure, OffsetCommit, ReleaseReason, TargetChange};
 use crate::history::ChangeKind;
 use crate::intent::{Intent, IntentId};
+use crate::lineage::ClusterId;
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
 
@@ -216,6 +217,9 @@ pub enum Event {
     FeatureLevelRaised {
         level: FeatureLevel,
     },
+    ClusterIdentified {
+        id: ClusterId,
+    },
     OperatorActed {
         request: RequestId,
         actor: String,
@@ -386,6 +390,7 @@ impl Event {
             | Self::OffsetCommitted { group, .. }
             | Self::OffsetResetChanged { group, .. } => Some(group),
             Self::ClusterFounded { .. }
+            | Self::ClusterIdentified { .. }
             | Self::ClusterRestored { .. }
             | Self::SettingsChanged { .. }
             | Self::EpochFloorRaised { .. }
@@ -466,6 +471,7 @@ impl Event {
             | Self::OffsetCommitted { .. }
             | Self::OffsetResetChanged { .. }
             | Self::ClusterFounded { .. }
+            | Self::ClusterIdentified { .. }
             | Self::ClusterRestored { .. }
             | Self::SettingsChanged { .. }
             | Self::EpochFloorRaised { .. }

@@ -16,6 +16,7 @@ use crate::command::OffsetCommit;
 use crate::deadline::{Deadline, Timing};
 use crate::event::MemberJoined;
 use crate::intent::IntentId;
+use crate::lineage::Lineage;
 use crate::records::{LabelSetId, Records};
 use crate::shared_map::SharedSet;
 use crate::state::{
@@ -256,6 +257,9 @@ impl State {
                     group.deadlines.clear(&Deadline::FormerLeases);
                     Ok(())
                 });
+            }
+            Event::ClusterIdentified { id } => {
+                self.lineage = Some(Lineage::new(*id, self.incarnation))
             }
             Event::SettingsChanged { settings } => self.settings = *settings,
             Event::EpochFloorRaised { floor } => {

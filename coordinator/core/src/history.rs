@@ -19,7 +19,7 @@ use crate::state::{Ownership, PartitionState};
 pub struct Moment {
     /// Index of the entry.
     pub revision: Index,
-    /// When that entry was proposed; never runs backwards.
+    /// When that entry was proposed. Runs backwards only after a Raft leader with a wrong clock.
     pub time: Timestamp,
 }
 

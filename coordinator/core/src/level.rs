@@ -20,18 +20,21 @@ pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 
 
 /// A rule that is not what it was at the first level.
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(feature = "next-level"), allow(dead_code, reason = "no rule has changed yet"))]
 pub(crate) enum Rule {
+    /// The cluster has an ID.
+    ClusterId,
+    /// The wall clock of the state follows a Raft leader whose clock is well behind it.
+    ClockCorrection,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
 }
 
-#[cfg_attr(not(feature = "next-level"), allow(dead_code, reason = "no rule has changed yet"))]
 impl Rule {
     /// The level from which on it is decided the new way.
     const fn since(self) -> FeatureLevel {
         match self {
+            Self::ClusterId | Self::ClockCorrection => FeatureLevel(2),
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(3),
         }
@@ -45,13 +48,21 @@ pub static GATE_REMOVED: std::sync::atomic::AtomicBool = std::sync::atomic::Atom
 
 impl State {
     /// Whether `rule` is decided the new way.
-    #[cfg_attr(not(feature = "next-level"), allow(dead_code, reason = "no rule has changed yet"))]
     pub(crate) fn follows(&self, rule: Rule) -> bool {
         #[cfg(feature = "next-level")]
-        if GATE_REMOVED.load(std::sync::atomic::Ordering::Relaxed) {
+        if rule.since() == NEWEST && GATE_REMOVED.load(std::sync::atomic::Ordering::Relaxed) {
             return true;
         }
         self.level >= rule.since()
+    }
+
+    /// Rejects a command that exists only under `rule`.
+    pub(crate) fn require(&self, rule: Rule) -> Result<(), Rejection> {
+        if self.follows(rule) {
+            return Ok(());
+        }
+        let what = format!("this requires feature level {}: upgrade all nodes", rule.since());
+        Err(Rejection::Invalid { what })
     }
 
     pub(crate) fn raise_feature_level(&self, level: FeatureLevel) -> Decided {

@@ -16,6 +16,7 @@ pub mod event;
 pub mod history;
 pub mod intent;
 pub mod level;
+pub mod lineage;
 pub mod records;
 pub mod rejection;
 pub mod reply;

@@ -16,6 +16,7 @@ use crate::deadline::{Deadline, Deadlines, Timing};
 use crate::event::{FreeCause, OperatorAction};
 use crate::history::{Changes, Moment, PastGrants};
 use crate::intent::{Intent, IntentId};
+use crate::lineage::Lineage;
 use crate::records::{LabelSetId, LabelSets, Labels, Records};
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
@@ -32,7 +33,7 @@ pub struct State {
     pub epoch_counter: u64,
     /// Index of the last entry applied.
     pub applied: Index,
-    /// Highest `proposed_at` seen.
+    /// Wall clock time, from `proposed_at`.
     pub now: Timestamp,
     /// What all deadlines are moments of.
     pub time: ClusterTime,
@@ -48,6 +49,9 @@ pub struct State {
     pub operations: VecDeque<Arc<Operation>>,
     /// What watchers are told.
     pub changes: Changes,
+    /// Set once, from feature level 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
     /// The first deadline of each group that has any. Follows from the groups.
     #[serde(skip)]
     pub first_deadlines: BTreeSet<(ClusterTime, GroupId)>,
@@ -307,6 +311,32 @@ impl Ownership {
 }
 
 impl State {
+    /// Returns a copy that decides commands for one group as this state does. It has no other group and no history.
+    #[must_use]
+    pub fn for_dry_run(&self, group: &GroupId) -> Self {
+        let found = self.groups.get(group);
+        let first_deadline = found.and_then(|found| found.first_deadline());
+
+        // Names every field, so that a new one cannot silently get its default.
+        Self {
+            level: self.level,
+            incarnation: self.incarnation,
+            epoch_counter: self.epoch_counter,
+            applied: self.applied,
+            now: self.now,
+            time: self.time,
+            is_founded: self.is_founded,
+            settings: self.settings,
+            former_leases_end: self.former_leases_end,
+            groups: found.map(|found| (group.clone(), Arc::clone(found))).into_iter().collect(),
+            operations: VecDeque::new(),
+            changes: Changes::default(),
+            lineage: self.lineage.clone(),
+            first_deadlines: first_deadline.map(|end| (end, group.clone())).into_iter().collect(),
+            sizes: self.sizes,
+        }
+    }
+
     /// Makes everything derived anew. Called once after a state was put together from a snapshot.
     pub fn rebuild_derived(&mut self) {
         self.first_deadlines.clear();

@@ -1,7 +1,5 @@
 //! Predicts the result of an operator command without changing the state.
 
-use std::sync::Arc;
-
 use tenure_core::intent::IntentId;
 use tenure_core::{Command, Context, Rejection, Reply, State};
 use tenure_model::{GroupId, Index};
@@ -16,16 +14,8 @@ pub(crate) fn would_happen(
     command: &Command,
     measured: Measured,
 ) -> Result<(Reply, Index, Vec<String>), Rejection> {
-    let mut copy = State {
-        epoch_counter: state.epoch_counter,
-        applied: state.applied,
-        now: state.now,
-        settings: state.settings,
-        sizes: state.sizes,
-        ..State::default()
-    };
     let found = state.group(group)?;
-    copy.groups.insert(group.clone(), Arc::new(found.clone()));
+    let mut copy = state.for_dry_run(group);
     let index = Index(state.applied.0 + 1);
     let context = Context { index, time: state.time, proposed_at: state.now };
     let reply = copy.apply(context, command).result?;

@@ -154,6 +154,7 @@ fn what(event: &Event) -> Option<String> {
         | Event::TargetConfirmed { .. }
         | Event::IntentSet { .. }
         | Event::PartitionPlanned { .. }
+        | Event::ClusterIdentified { .. }
         | Event::FeatureLevelRaised { .. }
         | Event::ClusterFounded { .. } => return None,
         Event::GroupWeighed { .. }

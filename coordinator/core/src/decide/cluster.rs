@@ -6,9 +6,20 @@ use super::Decided;
 use super::operator::{Wish, acted, check_operator};
 use crate::command::OperatorContext;
 use crate::event::OperatorAction;
+use crate::level::Rule;
+use crate::lineage::ClusterId;
 use crate::{Event, Rejection, Reply, State};
 
 impl State {
+    pub(super) fn identify_cluster(&self, id: ClusterId) -> Decided {
+        self.require(Rule::ClusterId)?;
+        if !self.is_founded || self.lineage.is_some() {
+            let what = "a cluster receives its ID once, after it is bootstrapped".to_owned();
+            return Err(Rejection::NothingToDo { what });
+        }
+        Ok((Reply::Done, vec![Event::ClusterIdentified { id }]))
+    }
+
     /// The first raft leader's settings become those of the cluster. Once.
     pub(super) fn found_cluster(&self, settings: ClusterSettings, first_epoch: Epoch) -> Decided {
         if self.is_founded {

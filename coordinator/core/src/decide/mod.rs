@@ -69,6 +69,7 @@ impl State {
             Command::DeleteTopic { operator, group, topic } => {
                 self.delete_topic(operator, group, topic)
             }
+            Command::IdentifyCluster { id } => self.identify_cluster(*id),
             Command::RaiseFeatureLevel { level } => self.raise_feature_level(*level),
             // What they are about is outside of the state: the replica's driver of this machine looks at them.
             Command::MarkDigest | Command::CompareDigest { .. } => Ok((Reply::Done, Vec::new())),

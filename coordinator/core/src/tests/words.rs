@@ -147,6 +147,7 @@ fn describe_event(event: &Event) -> String {
         Event::FormerLeasesEnded { .. } => "former leases have ended".to_owned(),
         Event::SettingsChanged { .. } => "settings changed".to_owned(),
         Event::EpochFloorRaised { floor } => format!("floor {floor}"),
+        Event::ClusterIdentified { id } => format!("cluster {id}"),
         Event::FeatureLevelRaised { level } => format!("level {level}"),
         Event::OperatorActed { request, .. } => format!("{request} logged"),
     }

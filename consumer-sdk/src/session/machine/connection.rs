@@ -260,6 +260,7 @@ impl Machine {
                 held: vec![],
                 setup_error: String::new(),
                 checkpoints: Vec::new(),
+                refused_writes: Vec::new(),
             },
             None => {
                 let mut heartbeat = self.grants.heartbeat(live.sequence, now);

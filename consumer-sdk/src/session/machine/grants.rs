@@ -207,6 +207,7 @@ impl Grants {
             as_listed: None,
             setup_error: String::new(),
             checkpoints: Vec::new(),
+            refused_writes: Vec::new(),
         }
     }
 

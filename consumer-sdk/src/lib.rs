@@ -8,11 +8,14 @@
 
 mod backoff;
 pub mod consumer;
+mod coordinator;
+mod counters;
 pub mod grant;
+mod handler_error;
 pub mod lease;
-mod memory;
 pub mod metrics;
 pub mod offsets;
+#[doc(hidden)]
 pub mod partition;
 pub mod resource;
 pub mod session;

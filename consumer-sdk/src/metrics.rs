@@ -3,15 +3,12 @@
 //! Nothing is measured for it on the way of a record: once a second, and at the end, the counts that are kept anyway
 //! are handed over. A process without a recorder pays nothing.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_model::GroupId;
 
-use crate::consumer::{Coordinator, Counters, Grants, Unread};
-
-/// How often counts and gauges are handed over.
-const INTERVAL: Duration = Duration::from_secs(1);
+use crate::counters::Counters;
 
 /// Label of every metric: the group of the consumer.
 const GROUP: &str = "group";
@@ -74,6 +71,17 @@ pub fn all() -> Vec<Metric> {
     counters.chain(gauges).chain(histograms).collect()
 }
 
+/// Current values of a consumer's gauges.
+#[derive(Debug, Default)]
+pub(crate) struct Gauges {
+    pub(crate) parked_count: usize,
+    pub(crate) frozen_count: usize,
+    pub(crate) is_ready: bool,
+    pub(crate) stalled_max: Duration,
+    /// Largest and total lag, in records.
+    pub(crate) lags: Option<(u64, u64)>,
+}
+
 /// Metrics of one consumer: its group tells them from those of others in the same process.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
@@ -95,17 +103,17 @@ impl Metrics {
 
     /// Hands over what is known now. Of the counts, what was added since `told`: another consumer of the group, beside this
     /// one or before it, has counted there too.
-    fn publish(&self, told: &mut [u64], counters: &Counters, grants: &Grants, is_ready: bool) {
+    pub(crate) fn publish(&self, told: &mut [u64], counters: &Counters, gauges: &Gauges) {
         for ((name, value), told) in Counters::METRICS.iter().zip(counters.values()).zip(told) {
             let added = value - std::mem::replace(told, value);
             metrics::counter!(*name, GROUP => Arc::clone(&self.group)).increment(added);
         }
-        self.set(PARTITIONS_PARKED, grants.unread(Unread::Parked) as f64);
-        self.set(PARTITIONS_FROZEN, grants.unread(Unread::Frozen) as f64);
-        self.set(READY, f64::from(u8::from(is_ready)));
-        self.set(STILL_SECONDS, grants.still_max().as_secs_f64());
+        self.set(PARTITIONS_PARKED, gauges.parked_count as f64);
+        self.set(PARTITIONS_FROZEN, gauges.frozen_count as f64);
+        self.set(READY, f64::from(u8::from(gauges.is_ready)));
+        self.set(STILL_SECONDS, gauges.stalled_max.as_secs_f64());
         // Nothing for a source that does not tell: 0 would be a claim.
-        if let Some((max, sum)) = grants.lags() {
+        if let Some((max, sum)) = gauges.lags {
             self.set(LAG_MAX_RECORDS, rounded(max));
             self.set(LAG_RECORDS, rounded(sum));
         }
@@ -116,31 +124,6 @@ impl Metrics {
 #[allow(clippy::cast_precision_loss, reason = "a lag of more than 2^53 records need not be exact")]
 const fn rounded(count: u64) -> f64 {
     count as f64
-}
-
-/// Hands over every second; never ends by itself. Dropped, it hands over once more.
-pub(crate) async fn publish(
-    metrics: Metrics,
-    counters: Arc<Counters>,
-    grants: Arc<Grants>,
-    coordinator: Weak<dyn Coordinator>,
-) {
-    struct Last<F: FnMut()>(F);
-    impl<F: FnMut()> Drop for Last<F> {
-        fn drop(&mut self) {
-            (self.0)();
-        }
-    }
-    let mut told = vec![0; Counters::METRICS.len()];
-    let mut last = Last(|| {
-        let is_ready = coordinator.upgrade().is_some_and(|coordinator| coordinator.is_ready());
-        metrics.publish(&mut told, &counters, &grants, is_ready);
-    });
-    let mut due = tokio::time::interval(INTERVAL);
-    loop {
-        due.tick().await;
-        (last.0)();
-    }
 }
 
 #[cfg(test)]
@@ -192,7 +175,7 @@ mod tests {
         let (counters, mut told) = (Counters::default(), vec![0; Counters::METRICS.len()]);
         for count in delivered {
             counters.add_records_delivered(*count);
-            metrics.publish(&mut told, &counters, &Grants::default(), true);
+            metrics.publish(&mut told, &counters, &Gauges::default());
         }
     }
 

@@ -6,7 +6,7 @@ use std::error::Error;
 use tenure_model::ErrorCode;
 use tokio::task::JoinError;
 
-use super::policy::HandlerError;
+use crate::handler_error::HandlerError;
 use crate::offsets::{CommitError, grant_is_over};
 use crate::partition::{HandlerEnd, LostCause, StepError};
 use crate::session::CallError;

@@ -3,12 +3,9 @@
 //! Each grant has a task of its own: acquire, handler, drain, release. Grants share nothing that one of them could
 //! hold up for the others.
 
-mod batcher;
 mod buffer;
 mod builder;
 mod control;
-mod coordinator;
-mod counters;
 mod driver;
 mod errors;
 mod home;
@@ -19,6 +16,7 @@ mod owned;
 mod policy;
 mod prepare;
 mod probe;
+mod publish;
 mod range;
 mod resets;
 mod run;
@@ -39,16 +37,14 @@ use tenure_model::{Clock, GroupId, TopicName};
 use tokio::sync::{mpsc, watch};
 
 pub use self::builder::{AcquireStep, BuildError, ConsumerBuilder};
-pub(crate) use self::coordinator::{Coordinator, OffsetMark};
-pub use self::counters::Counters;
 pub use self::input::{Batch, HandlerPhase, Input, Limits};
 pub use self::inspect::Inspector;
-pub(crate) use self::inspect::{Grants, Unread};
+use self::inspect::{Grants, Unread};
 pub use self::lifecycle::{LIFECYCLE_EVENTS_MAX, Lifecycle, LifecycleEvents};
 pub(crate) use self::owned::Handler;
 pub use self::owned::Owned;
 use self::owned::{AnyHandler, any_handler};
-pub use self::policy::{DeadLetter, DeadLetterSink, ErrorPolicy, HandlerError, Then};
+pub use self::policy::{DeadLetter, DeadLetterSink, ErrorPolicy, Then};
 pub use self::prepare::Preparation;
 use self::prepare::Preparations;
 pub use self::probe::Probe;
@@ -56,7 +52,11 @@ use self::run::{Parts, Running};
 pub use self::stream::{Finish, Ownership, OwnershipStream, Work};
 use self::topics::Subscription;
 pub use crate::backoff::Backoff;
+use crate::coordinator::{Coordinator, SessionCoordinator};
+pub use crate::counters::Counters;
+pub use crate::handler_error::HandlerError;
 use crate::offsets::CoordinatorOffsets;
+#[doc(inline)]
 pub use crate::partition::End;
 use crate::session::{EndCause, Session, SessionConfig, SessionEvent};
 use crate::sink::{BoxError, FencedSink};
@@ -252,7 +252,7 @@ impl Member {
             }
             self.session.topics = subscription.names();
             let (session, events) = Session::start(self.session.clone());
-            let coordinator = Arc::new(coordinator::SessionCoordinator::new(session));
+            let coordinator = Arc::new(SessionCoordinator::new(session));
             self.run_on(coordinator, events, handler, subscription).await
         })
     }

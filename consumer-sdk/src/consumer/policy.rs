@@ -3,10 +3,8 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_model::NextOffset;
 
 use crate::backoff::Backoff;
 use crate::grant::Grant;
@@ -87,7 +85,7 @@ impl Then {
     /// Hands the failing record to `sink`, and skips it once that answered `Ok`; an error or a panic of `sink` is
     /// tried again, with the policy's pauses, while the partition is owned.
     ///
-    /// The failing record is the one that the handler names by [`HandlerError::failed_at`], or else the first one that
+    /// The failing record is the one that the handler names by [`HandlerError::failed_at`](super::HandlerError::failed_at), or else the first one that
     /// the home does not have. A failure without a delivered record to blame gives the partition back, as
     /// [`Then::Fail`].
     ///
@@ -133,37 +131,4 @@ pub struct DeadLetter {
     pub attempts: u32,
     /// The grant that it failed under, for a fenced sink.
     pub grant: Grant,
-}
-
-/// Error of a handler that says more than that it failed. It counts anywhere in the chain of what the handler returns.
-#[derive(Debug, thiserror::Error)]
-pub enum HandlerError {
-    /// One record is to blame.
-    #[error("record {offset}: {source}")]
-    FailedAt {
-        /// Offset of the record.
-        offset: NextOffset,
-        /// What went wrong.
-        source: BoxError,
-    },
-    /// Nothing is to blame: the handler is run again after a pause. Never counted as a failure.
-    #[error("paused for {length:?}: {source}")]
-    PauseFor {
-        /// How long.
-        length: Duration,
-        /// What is waited for, shown to operators.
-        source: BoxError,
-    },
-}
-
-impl HandlerError {
-    /// Blames one record.
-    pub fn failed_at(record: &Record, source: impl Into<BoxError>) -> Self {
-        Self::FailedAt { offset: record.offset, source: source.into() }
-    }
-
-    /// Asks to be run again after `length`, without this being a failure; `reason` is shown to operators meanwhile.
-    pub fn pause_for(length: Duration, reason: impl Into<BoxError>) -> Self {
-        Self::PauseFor { length, source: reason.into() }
-    }
 }

@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::buffer::{Buffer, size_of};
-use super::coordinator::Coordinator;
 use super::errors::panic_text;
+use crate::coordinator::Coordinator;
 use crate::session::Preparing;
 use crate::session::machine::Act;
 use crate::sink::BoxError;

@@ -13,14 +13,14 @@ use tracing::Instrument as _;
 
 use super::builder::AcquireHook;
 use super::control::Control;
-use super::coordinator::Coordinator;
 use super::home::{AnyHome, LettersAtHome};
 use super::lifecycle::{EventSender, Lifecycle};
 use super::owned::AnyHandler;
 use super::prepare::Preparations;
 use super::range::RangeChecks;
 use super::topics::Subscription;
-use super::{ConsumerError, Counters, ErrorPolicy, Grants, Stopped, driver, topics};
+use super::{ConsumerError, Counters, ErrorPolicy, Grants, Stopped, driver, publish, topics};
+use crate::coordinator::Coordinator;
 use crate::grant::Grant;
 use crate::metrics::{self, Metrics};
 use crate::offsets::{CoordinatorOffsets, OffsetMirror};
@@ -129,7 +129,7 @@ impl Running {
             running.parts.settings.topics_interval,
             Arc::clone(&joined),
         ));
-        background.spawn(metrics::publish(
+        background.spawn(publish::publish(
             running.parts.metrics.clone(),
             Arc::clone(&running.parts.counters),
             Arc::clone(&running.parts.grants),

@@ -10,8 +10,8 @@ use tenure_model::TopicName;
 use tenure_model::limits::SUBSCRIPTION_TOPICS_MAX;
 use tokio::sync::Notify;
 
-use super::coordinator::Coordinator;
 use crate::backoff::{Backoff, Pauses};
+use crate::coordinator::Coordinator;
 use crate::session::machine::Act;
 use crate::source::{RecordSource, SourceError};
 

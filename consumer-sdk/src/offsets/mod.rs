@@ -19,8 +19,10 @@ use tenure_model::{CommitSequence, Epoch, ErrorCode, Home, NextOffset, Partition
 
 pub use self::mirror::{MirroredOffset, OffsetMirror};
 pub(crate) use self::tracker::{Tracker, grant_is_over};
-use crate::consumer::{Coordinator, Counters, HandlerError, OffsetMark};
+use crate::coordinator::{Coordinator, OffsetMark};
+use crate::counters::Counters;
 use crate::grant::Grant;
+use crate::handler_error::HandlerError;
 use crate::lease::LeaseEnded;
 use crate::sink::{
     Capabilities, Enforcement, FencedSink, FencedWriter, Registered, Resolved, Scope, SinkError,

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use super::delivered::Delivered;
 use super::{CommitError, MetadataTooLarge, MirroredOffset, OffsetMirror, UNDONE_RECORDS_MAX};
-use crate::consumer::{Coordinator, Counters, OffsetMark};
+use crate::coordinator::{Coordinator, OffsetMark};
+use crate::counters::Counters;
 use crate::grant::Grant;
 use crate::lease::LeaseEnded;
 use crate::session::{CallError, Refused};

@@ -5,7 +5,7 @@ use std::fmt;
 use tenure_model::{Epoch, ErrorCode, MemberEpoch, NextOffset, Partition, Tick, TopicName};
 
 use crate::grant::Grant;
-pub use crate::partition::{Failure, LostCause, Phase, ReleaseReason};
+pub use crate::partition::{Failure, LostCause, PendingReset, Phase, ReleaseReason};
 
 /// What happened to the membership or to one of its grants.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! The member's half of the protocol: one session with the coordinator.
 //!
-//! [`machine`] decides and does no IO; the driver runs it on a thread of its own, so that no handler, sink or Kafka
+//! A state machine decides and does no IO; the driver runs it on a thread of its own, so that no handler, sink or Kafka
 //! client can delay a heartbeat; [`CoordinatorClient`] makes the unary calls.
 
 mod attempts;
@@ -10,6 +10,7 @@ mod connect;
 mod driver;
 mod event;
 mod handle;
+#[doc(hidden)]
 pub mod machine;
 mod nodes;
 mod secret;
@@ -22,8 +23,10 @@ pub use config::SessionConfig;
 #[doc(hidden)]
 pub use connect::Dial;
 pub use driver::Session;
+#[doc(inline)]
 pub use event::{
-    EndCause, Failure, LostCause, Phase, Preparing, Progress, ReleaseReason, SessionEvent,
+    EndCause, Failure, LostCause, PendingReset, Phase, Preparing, Progress, ReleaseReason,
+    SessionEvent,
 };
 pub use handle::SessionHandle;
 pub use secret::Secret;

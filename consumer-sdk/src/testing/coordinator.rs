@@ -14,9 +14,8 @@ use tenure_model::{
 };
 use tokio::sync::{mpsc, watch};
 
-use crate::consumer::{
-    Consumer, ConsumerError, Coordinator, OffsetMark, Owned, Preparation, Stopped,
-};
+use crate::consumer::{Consumer, ConsumerError, Owned, Preparation, Stopped};
+use crate::coordinator::{Coordinator, OffsetMark};
 use crate::grant::{Grant, GrantToken, Resource};
 use crate::lease::{Lease, LeaseCheck};
 use crate::partition::PendingReset;

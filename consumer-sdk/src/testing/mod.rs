@@ -6,6 +6,7 @@
 
 mod coordinator;
 mod drill;
+mod memory;
 
 use tenure_model::{
     Clock, Epoch, GroupId, Index, MemberId, Partition, PartitionIndex, Tick, TopicId, TopicName,
@@ -14,9 +15,9 @@ use tokio::time::Instant;
 
 pub use self::coordinator::MemoryCoordinator;
 pub use self::drill::{Drill, DrillReport, Fault, STOPS_MAX};
+pub use self::memory::{MemoryRow, MemorySink, MemorySource, MemoryWriter};
 use crate::grant::{Grant, GrantToken, Resource};
 use crate::lease::Lease;
-pub use crate::memory::{MemoryRow, MemorySink, MemorySource, MemoryWriter};
 
 /// Clock of the tokio runtime: it stands still and jumps with a paused one. Made within the runtime.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,7 @@ use futures::FutureExt;
 
 use super::*;
 use crate::grant::Resource;
-use crate::memory::MemoryWriter;
-use crate::testing::MemorySink;
+use crate::testing::{MemorySink, MemoryWriter};
 
 /// Offsets of letters, in the order in which they were put.
 type Letters = Arc<Mutex<Vec<u64>>>;

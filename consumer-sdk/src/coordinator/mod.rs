@@ -1,5 +1,7 @@
 //! The coordinator as the run loop sees it; tests put one in memory behind it.
 
+mod batcher;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use async_trait::async_trait;
 use tenure_model::{CommitSequence, Epoch, NextOffset, OffsetMove, Partition, RequestId};
 use tokio::sync::{mpsc, oneshot};
 
-use super::batcher::{Queued, send_batches};
+use self::batcher::{Queued, send_batches};
 use crate::grant::Grant;
 use crate::partition::PendingReset;
 use crate::session::machine::Act;
@@ -79,7 +81,7 @@ pub(crate) struct OffsetMark {
 }
 
 /// Session with a real coordinator.
-pub(super) struct SessionCoordinator {
+pub(crate) struct SessionCoordinator {
     session: SessionHandle,
     commits: mpsc::UnboundedSender<Queued<OffsetCommit, ()>>,
     verifies: mpsc::UnboundedSender<Queued<(Partition, Epoch), VerifyOk>>,
@@ -87,7 +89,7 @@ pub(super) struct SessionCoordinator {
 
 impl SessionCoordinator {
     /// Of a session; commits and verifies go out in batches until it is dropped.
-    pub(super) fn new(session: SessionHandle) -> Self {
+    pub(crate) fn new(session: SessionHandle) -> Self {
         let (commits, queue) = mpsc::unbounded_channel();
         let coordinator = session.coordinator();
         drop(tokio::spawn(send_batches(queue, move |group, member, commits, deadline| {

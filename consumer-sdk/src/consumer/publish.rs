@@ -1,0 +1,44 @@
+//! Publishes the metrics of a running consumer.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use super::{Grants, Unread};
+use crate::coordinator::Coordinator;
+use crate::counters::Counters;
+use crate::metrics::{Gauges, Metrics};
+
+/// How often counts and gauges are handed over.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Hands over every second; never ends by itself. Dropped, it hands over once more.
+pub(super) async fn publish(
+    metrics: Metrics,
+    counters: Arc<Counters>,
+    grants: Arc<Grants>,
+    coordinator: Weak<dyn Coordinator>,
+) {
+    struct Last<F: FnMut()>(F);
+    impl<F: FnMut()> Drop for Last<F> {
+        fn drop(&mut self) {
+            (self.0)();
+        }
+    }
+    let mut told = vec![0; Counters::METRICS.len()];
+    let mut last = Last(|| {
+        let is_ready = coordinator.upgrade().is_some_and(|coordinator| coordinator.is_ready());
+        let gauges = Gauges {
+            parked_count: grants.unread(Unread::Parked),
+            frozen_count: grants.unread(Unread::Frozen),
+            is_ready,
+            stalled_max: grants.still_max(),
+            lags: grants.lags(),
+        };
+        metrics.publish(&mut told, &counters, &gauges);
+    });
+    let mut due = tokio::time::interval(INTERVAL);
+    loop {
+        due.tick().await;
+        (last.0)();
+    }
+}

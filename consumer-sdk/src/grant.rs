@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tenure_model::{
-    Epoch, GroupId, Index, MemberId, Partition, PartitionIndex, TopicId, TopicName,
+    Epoch, GroupId, Index, MemberId, NextOffset, Partition, PartitionIndex, TopicId, TopicName,
 };
 
 use crate::lease::Lease;
@@ -196,6 +196,14 @@ impl Grant {
     #[must_use]
     pub fn held_by(self, holder: MemberId) -> Self {
         Self { member: holder, ..self }
+    }
+
+    /// The source's leader epoch of the record before `next`, for a sink to store in the commit of that offset.
+    ///
+    /// `None` if it is unknown: the sink then clears what it has stored.
+    #[must_use]
+    pub fn leader_epoch(&self, next: NextOffset) -> Option<i32> {
+        self.lease.journal().leader_epoch(next)
     }
 }
 

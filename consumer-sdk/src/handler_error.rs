@@ -1,9 +1,11 @@
 //! Errors with which a handler blames a record or requests a pause.
 
+use std::fmt;
 use std::time::Duration;
 
 use tenure_model::NextOffset;
 
+use crate::failure::Failure;
 use crate::sink::BoxError;
 use crate::source::Record;
 
@@ -11,7 +13,6 @@ use crate::source::Record;
 #[derive(Debug, thiserror::Error)]
 pub enum HandlerError {
     /// One record is to blame.
-    #[error("record {offset}: {source}")]
     FailedAt {
         /// Offset of the record.
         offset: NextOffset,
@@ -19,7 +20,6 @@ pub enum HandlerError {
         source: BoxError,
     },
     /// Nothing is to blame: the handler is run again after a pause. Never counted as a failure.
-    #[error("paused for {length:?}: {source}")]
     PauseFor {
         /// How long.
         length: Duration,
@@ -37,5 +37,20 @@ impl HandlerError {
     /// Asks to be run again after `length`, without this being a failure; `reason` is shown to operators meanwhile.
     pub fn pause_for(length: Duration, reason: impl Into<BoxError>) -> Self {
         Self::PauseFor { length, source: reason.into() }
+    }
+}
+
+impl fmt::Display for HandlerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::FailedAt { offset, source } => {
+                Failure::declare(|failure| failure.record = Some(*offset));
+                write!(f, "record {offset}: {source}")
+            }
+            Self::PauseFor { length, source } => {
+                Failure::declare(|failure| failure.pause = Some(*length));
+                write!(f, "paused for {length:?}: {source}")
+            }
+        }
     }
 }

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use tenure_model::{Clock, Tick};
 
+use crate::journal::Journal;
+
 /// Production clock, which keeps counting while the machine is suspended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BootClock;
@@ -39,6 +41,8 @@ pub struct Lease {
     /// Nanoseconds of the [`Tick`] at which the grant ends; 0 once it was stopped for good.
     ends_at: Arc<AtomicU64>,
     check: LeaseCheck,
+    /// Carried here because every writer gets the lease, and `Grant` can have no private field.
+    journal: Arc<Journal>,
 }
 
 impl std::fmt::Debug for Lease {
@@ -54,7 +58,7 @@ impl Lease {
     /// Makes the lease of a new grant.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, ends_at: Tick, check: LeaseCheck) -> Self {
-        Self { clock, ends_at: Arc::new(AtomicU64::new(ends_at.0)), check }
+        Self { clock, ends_at: Arc::new(AtomicU64::new(ends_at.0)), check, journal: Arc::default() }
     }
 
     /// Lease that never ends by itself, for tokens that something else hands out.
@@ -117,6 +121,10 @@ impl Lease {
     #[must_use]
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
+    }
+
+    pub(crate) const fn journal(&self) -> &Arc<Journal> {
+        &self.journal
     }
 }
 

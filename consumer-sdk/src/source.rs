@@ -208,6 +208,16 @@ pub trait RecordSource: Send + Sync + 'static {
         Err(SourceError::Fatal("this source lists no topics: name them".into()))
     }
 
+    /// Checks that the consumer may read a topic. It is not ready until this has succeeded once for each of its topics.
+    /// The default checks nothing.
+    ///
+    /// # Errors
+    ///
+    /// Any [`SourceError`]. `tenure why` shows its message, which should name the cause and the fix.
+    async fn check_access(&self, _topic: &TopicName) -> Result<(), SourceError> {
+        Ok(())
+    }
+
     /// First (`Earliest`), next (`Latest`) or timed (`Timestamp`) offset of a partition at this moment.
     ///
     /// # Errors
@@ -249,6 +259,32 @@ pub trait RecordSource: Send + Sync + 'static {
         from: NextOffset,
         read_ahead: ReadAhead,
     ) -> Result<RecordStream, SourceError>;
+
+    /// As [`RecordSource::open`], and validates that the record before `from` has `leader_epoch`. The default ignores it.
+    ///
+    /// # Errors
+    ///
+    /// Any [`SourceError`]. [`SourceError::Truncated`] may also arrive on the stream, before the first record.
+    async fn open_at_epoch(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        from: NextOffset,
+        _leader_epoch: Option<i32>,
+        read_ahead: ReadAhead,
+    ) -> Result<RecordStream, SourceError> {
+        self.open(topic, partition, from, read_ahead).await
+    }
+
+    /// Leader epoch of the record before `next`, for any offset read since the partition was last opened. Does not block.
+    fn leader_epoch(&self, _partition: Partition, _next: NextOffset) -> Option<i32> {
+        None
+    }
+
+    /// After [`SourceError::Truncated`]: the first offset at which the log differs from what was read. Does not block.
+    fn divergence(&self, _partition: Partition) -> Option<NextOffset> {
+        None
+    }
 
     /// Stops to read a partition. Once it answers, nothing more is put into the partition's stream; a partition that
     /// is not open is fine.

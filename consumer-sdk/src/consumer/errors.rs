@@ -6,7 +6,7 @@ use std::error::Error;
 use tenure_model::ErrorCode;
 use tokio::task::JoinError;
 
-use crate::handler_error::HandlerError;
+use crate::failure::{ErrorClass, Failure};
 use crate::offsets::{CommitError, grant_is_over};
 use crate::partition::{HandlerEnd, LostCause, StepError};
 use crate::session::CallError;
@@ -123,26 +123,22 @@ pub(super) fn handler_end(result: Result<Result<(), BoxError>, JoinError>) -> Ha
             return HandlerEnd::Failed { error, record: None, retry_after: None };
         }
     };
-    let (mut record, mut pause, mut retry_after) = (None, None, None);
-    let mut link: Option<&(dyn Error + 'static)> = Some(&*error);
-    while let Some(current) = link {
-        let sink = current.downcast_ref::<SinkError>();
-        let commit = current.downcast_ref::<CommitError>().and_then(cause_of_commit);
-        if let Some(cause) = sink.and_then(cause_of_sink).or(commit) {
-            return HandlerEnd::Lost { cause, error: current.to_string() };
-        }
-        if let Some(SinkError::Transient { retry_after: Some(asked_for), .. }) = sink {
-            retry_after = Some(*asked_for);
-        }
-        match current.downcast_ref::<HandlerError>() {
-            Some(HandlerError::FailedAt { offset, .. }) => record = Some(*offset),
-            Some(HandlerError::PauseFor { length, .. }) => pause = Some(*length),
-            None => {}
-        }
-        link = current.source();
+    let mut chain =
+        std::iter::successors(Some(&*error as &(dyn Error + 'static)), |link| (*link).source());
+    let lost = chain.find_map(|link| link.downcast_ref::<CommitError>().and_then(cause_of_commit));
+    let failure = Failure::of(&*error);
+    let Failure { message: error, record, retry_after, .. } = failure;
+    if let Some(cause) = lost {
+        return HandlerEnd::Lost { cause, error };
     }
-    let error = describe(&*error);
-    match pause {
+    if failure.class == ErrorClass::Fenced {
+        let cause = match failure.is_refused_by_sink {
+            true => LostCause::FencedBySink { current: failure.seen_epoch },
+            false => LostCause::LeaseEnded,
+        };
+        return HandlerEnd::Lost { cause, error };
+    }
+    match failure.pause {
         Some(length) => HandlerEnd::Paused { length, reason: error },
         None => HandlerEnd::Failed { error, record, retry_after },
     }
@@ -155,20 +151,4 @@ pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
         .map(|text| (*text).to_owned())
         .or_else(|| panic.downcast_ref::<String>().cloned());
     format!("panicked: {}", text.as_deref().unwrap_or("no text"))
-}
-
-/// An error with its causes, in one line.
-pub(super) fn describe(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(current) = cause {
-        let more = current.to_string();
-        // Many errors print their cause already.
-        if !text.ends_with(&more) {
-            text.push_str(": ");
-            text.push_str(&more);
-        }
-        cause = current.source();
-    }
-    text
 }

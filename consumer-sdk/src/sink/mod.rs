@@ -1,32 +1,33 @@
 //! Fenced sinks: where a stale owner is refused by the resource itself.
 //!
-//! The order of an acquire (DESIGN.md, section 8) is built into the types: a [`FencedSink`] only registers; the resume
+//! The order of an acquire is built into the types: a [`FencedSink`] only registers; the resume
 //! point is read with a [`Verified`] in hand, which only the SDK makes, after the coordinator confirmed the grant.
 
 pub mod conformance;
 mod doubt;
 mod driver;
+mod error;
 mod fence;
+mod recorder;
 mod store;
 
 pub use doubt::look_up;
 pub use driver::{answer_within, check_table};
+pub use error::{BoxError, SinkError};
 pub use fence::{Fencing, Role, Standing};
+pub use recorder::Recorder;
 pub use store::{FenceStore, FenceTransaction, FenceWriter, WriteAtOnce};
 pub use tenure_model::FenceRow;
 
-use std::fmt;
+use std::error::Error;
 use std::future::Future;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_model::{DamagedFence, Epoch, Home, NextOffset};
+use tenure_model::{Epoch, Home, NextOffset};
 
+pub use crate::failure::ErrorClass;
 use crate::grant::Grant;
-use crate::lease::LeaseEnded;
-
-/// Any error of a driver or of the service's code.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 
 /// What a stale writer cannot damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,6 +163,66 @@ pub trait FencedSink: Send + Sync + 'static {
         &self,
         grant: &Grant,
     ) -> impl Future<Output = Result<Registered<Self::Writer>, SinkError>> + Send;
+
+    /// Checks that the sink is reachable and set up. A consumer is not ready until this has succeeded once.
+    ///
+    /// `grant` is a placeholder in the consumer's group and must not be registered. The default checks nothing.
+    ///
+    /// # Errors
+    ///
+    /// Any [`SinkError`]. `tenure why` shows its message, which should name the cause and the fix.
+    fn check_access(&self, _grant: &Grant) -> impl Future<Output = Result<(), SinkError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    /// Classifies an error of the sink's driver that a handler returned unconverted; `None` for any other type.
+    ///
+    /// Called for the handler's error and for each of its sources.
+    fn classify(&self, _error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        None
+    }
+
+    /// Reads the committed offset, so that an idle owner notices a restore or a lossy failover. May run while the
+    /// grant's writer is in use. The default returns `None`: not supported.
+    ///
+    /// # Errors
+    ///
+    /// [`SinkError::Fenced`] or [`SinkError::FenceRegressed`] if the fence has another epoch; any other.
+    fn stored_offset(
+        &self,
+        _grant: &Grant,
+    ) -> impl Future<Output = Result<Option<NextOffset>, SinkError>> + Send {
+        std::future::ready(Ok(None))
+    }
+
+    /// Reads the [leader epoch](Grant::leader_epoch) that the last commit stored. Called in each acquire.
+    ///
+    /// # Errors
+    ///
+    /// Any [`SinkError`].
+    fn stored_leader_epoch(
+        &self,
+        _grant: &Grant,
+    ) -> impl Future<Output = Result<StoredLeaderEpoch, SinkError>> + Send {
+        std::future::ready(Ok(StoredLeaderEpoch::Unsupported))
+    }
+}
+
+/// The source's leader epoch, as a home has stored it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoredLeaderEpoch {
+    /// The sink does not store leader epochs.
+    Unsupported,
+    /// None is stored for this partition.
+    Absent,
+    /// A pair that one commit stored. It is ignored unless the fence has the same offset.
+    At {
+        /// The committed offset.
+        next_offset: NextOffset,
+        /// Leader epoch of the record before it.
+        leader_epoch: i32,
+    },
 }
 
 /// A registration that is in.
@@ -248,6 +309,16 @@ pub trait RegisterOnly: Send + Sync + 'static {
         Box::pin(std::future::ready(()))
     }
 
+    /// As [`FencedSink::check_access`].
+    fn check_access_only<'a>(&'a self, _grant: &'a Grant) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// As [`FencedSink::classify`].
+    fn classify_only(&self, _error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        None
+    }
+
     /// As [`FencedSink::register`]; answers the displaced epoch.
     fn register_only<'a>(
         &'a self,
@@ -278,6 +349,14 @@ impl<S: FencedSink> RegisterOnly for S {
         Box::pin(self.make_ready())
     }
 
+    fn check_access_only<'a>(&'a self, grant: &'a Grant) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(self.check_access(grant))
+    }
+
+    fn classify_only(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        self.classify(error)
+    }
+
     fn register_only<'a>(
         &'a self,
         grant: &'a Grant,
@@ -297,110 +376,5 @@ impl<S: FencedSink> RegisterOnly for S {
                 Some(_) | None => Ok(()),
             }
         })
-    }
-}
-
-/// Why a sink did not do what was asked.
-#[derive(Debug, thiserror::Error)]
-pub enum SinkError {
-    /// A newer epoch is registered. Ends the grant; nothing was written.
-    #[error("fenced: given {ours}, current is {}: stop writing", Seen(*seen))]
-    Fenced {
-        /// Epoch of the writer.
-        ours: Epoch,
-        /// Epoch at the resource, if it said so.
-        seen: Option<Epoch>,
-    },
-    /// The lease has ended locally; nothing was sent.
-    #[error(transparent)]
-    LeaseEnded(#[from] LeaseEnded),
-    /// The offset at the home is not the expected one, under the same epoch: an own write whose answer was lost, or a
-    /// bug. Nothing was written.
-    #[error("offset conflict: expected {expected}, found {found}")]
-    OffsetConflict {
-        /// What the writer expected.
-        expected: NextOffset,
-        /// What is there.
-        found: NextOffset,
-    },
-    /// It may or may not have happened: resolve before anything else.
-    #[error("outcome unknown: {0}")]
-    Unknown(#[source] BoxError),
-    /// It certainly did not happen; may be tried again.
-    #[error("failed for now, nothing was written: {source}")]
-    Transient {
-        /// Pause that the resource asked for.
-        retry_after: Option<Duration>,
-        /// Cause.
-        #[source]
-        source: BoxError,
-    },
-    /// The data was refused (a constraint, a type): for the error policy.
-    #[error("data refused: {0}")]
-    Rejected(#[source] BoxError),
-    /// The sink is not what it must be: no fence row, wrong isolation, a missing table. An acquire that meets it ends:
-    /// the partition is given back, with a warning.
-    #[error("misconfigured: {0}")]
-    Misconfigured(String),
-    /// The fence at the resource is below ours: it was restored or failed over. Stop; never raised silently.
-    #[error("fence regressed: ours is {ours}, the resource has {}: it lost history, stop", Seen(*seen))]
-    FenceRegressed {
-        /// Epoch of the writer.
-        ours: Epoch,
-        /// Epoch at the resource; nothing when the fence is gone.
-        seen: Option<Epoch>,
-    },
-}
-
-impl SinkError {
-    /// It certainly did not happen; may be tried again.
-    #[must_use]
-    pub fn transient(source: impl Into<BoxError>) -> Self {
-        Self::Transient { retry_after: None, source: source.into() }
-    }
-
-    /// The same error about something that may have happened: what would be `Transient` is `Unknown`.
-    #[must_use]
-    pub fn in_doubt(self) -> Self {
-        match self {
-            Self::Transient { source, .. } => Self::Unknown(source),
-            Self::Fenced { .. }
-            | Self::LeaseEnded(_)
-            | Self::OffsetConflict { .. }
-            | Self::Unknown(_)
-            | Self::Rejected(_)
-            | Self::Misconfigured(_)
-            | Self::FenceRegressed { .. } => self,
-        }
-    }
-
-    /// Refusal of a writer of the epoch `ours` by a resource that has another one, or none.
-    #[must_use]
-    pub fn of_epochs(ours: Epoch, seen: Option<Epoch>) -> Self {
-        match seen {
-            Some(older) if older < ours => Self::FenceRegressed { ours, seen },
-            // Also of the same epoch, in the hands of another.
-            Some(_) => Self::Fenced { ours, seen },
-            None => Self::Misconfigured(
-                "no fence row: the grant is not registered here, or the table was emptied".into(),
-            ),
-        }
-    }
-}
-
-impl From<DamagedFence> for SinkError {
-    fn from(damaged: DamagedFence) -> Self {
-        Self::Misconfigured(damaged.to_string())
-    }
-}
-
-struct Seen(Option<Epoch>);
-
-impl fmt::Display for Seen {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(epoch) => fmt::Display::fmt(&epoch, f),
-            None => f.write_str("not known"),
-        }
     }
 }

@@ -1,13 +1,15 @@
 //! One trait for sinks that keep their fence in a row or a key, and one writer over all of them.
 
+use std::error::Error;
 use std::future::Future;
 use std::ops::{Deref, DerefMut};
 
+use futures::future::BoxFuture;
 use tenure_model::{FenceRow, Home, NextOffset};
 
 use super::{
-    Capabilities, Enforcement, FencedSink, FencedWriter, Fencing, Registered, Resolved, Role,
-    Scope, SinkError, Standing, Takeover, Verified, look_up,
+    Capabilities, Enforcement, ErrorClass, FencedSink, FencedWriter, Fencing, Recorder, Registered,
+    Resolved, Role, Scope, SinkError, Standing, StoredLeaderEpoch, Takeover, Verified, look_up,
 };
 use crate::grant::Grant;
 
@@ -99,6 +101,32 @@ pub trait FenceStore: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<FenceRow>, SinkError>> + Send {
         async { Ok(self.begin(grant).await?.1) }
     }
+
+    /// As [`FencedSink::check_access`]. The default reads the grant's row.
+    ///
+    /// # Errors
+    ///
+    /// Any [`SinkError`].
+    fn check_access(&self, grant: &Grant) -> impl Future<Output = Result<(), SinkError>> + Send {
+        async { self.read(grant).await.map(drop) }
+    }
+
+    /// As [`FencedSink::classify`].
+    fn classify(&self, _error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        None
+    }
+
+    /// As [`FencedSink::stored_leader_epoch`].
+    ///
+    /// # Errors
+    ///
+    /// Any [`SinkError`].
+    fn stored_leader_epoch(
+        &self,
+        _grant: &Grant,
+    ) -> impl Future<Output = Result<StoredLeaderEpoch, SinkError>> + Send {
+        std::future::ready(Ok(StoredLeaderEpoch::Unsupported))
+    }
 }
 
 /// A store that takes a whole write in one trip: comparison, data, offset and commit.
@@ -152,8 +180,33 @@ impl<S: FenceStore> FencedSink for S {
         let displaced = row.displaced;
         tracing::debug!(sink = FenceStore::name(self), resource = %grant.resource, epoch = %grant.epoch,
             ?displaced, "epoch registered");
-        writer.registered = Some(row);
+
+        // An earlier writer of this grant may have left a write that can still be applied.
+        writer.registered = match grant.lease.journal().in_doubt() {
+            Some(sequence) if sequence == row.sequence => self.settle(grant, sequence).await?,
+            Some(_) | None => Some(row),
+        };
+        writer.recorder.set_in_doubt(None);
         Ok(Registered { writer, displaced })
+    }
+
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        FenceStore::check_access(self, grant).await
+    }
+
+    fn classify(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        FenceStore::classify(self, error)
+    }
+
+    async fn stored_offset(&self, grant: &Grant) -> Result<Option<NextOffset>, SinkError> {
+        let row = self.read(grant).await?;
+        let mut standing = Standing::new(grant.epoch, Role::Home, self.fencing());
+        let stored = standing.resume(row.as_ref(), &Verified::without_coordinator(false))?;
+        Ok(Some(stored.unwrap_or(NextOffset::ZERO)))
+    }
+
+    async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
+        FenceStore::stored_leader_epoch(self, grant).await
     }
 }
 
@@ -163,6 +216,7 @@ pub struct FenceWriter<S> {
     store: S,
     grant: Grant,
     standing: Standing,
+    recorder: Recorder,
     /// The row as the registration left it. From then until the grant is verified nobody but this writer could change it;
     /// it is the resume point, once.
     registered: Option<FenceRow>,
@@ -180,7 +234,14 @@ impl<S: FenceStore> FenceWriter<S> {
 
     fn new(store: &S, grant: &Grant, role: Role) -> Self {
         let standing = Standing::new(grant.epoch, role, store.fencing());
-        Self { store: store.clone(), grant: grant.clone(), standing, registered: None, known: None }
+        Self {
+            store: store.clone(),
+            grant: grant.clone(),
+            standing,
+            recorder: Recorder::new(grant, role),
+            registered: None,
+            known: None,
+        }
     }
 
     /// Opens a transaction that has compared epoch and offset.
@@ -190,8 +251,9 @@ impl<S: FenceStore> FenceWriter<S> {
     /// [`SinkError::LeaseEnded`], [`SinkError::Fenced`], [`SinkError::OffsetConflict`], [`SinkError::Unknown`] while an
     /// earlier write is not resolved, [`SinkError::Transient`] when the sink is not reachable; any other.
     pub async fn begin(&mut self) -> Result<FenceTransaction<'_, S>, SinkError> {
-        let (transaction, row) = self.open().await?;
-        let row = self.standing.admit(row)?;
+        let opened = self.open().await;
+        let (transaction, row) = self.recorder.record(opened)?;
+        let row = self.recorder.record(self.standing.admit(row))?;
         Ok(FenceTransaction { writer: self, transaction, row })
     }
 
@@ -226,9 +288,14 @@ impl<S: FenceStore> FenceWriter<S> {
     ) -> Result<(), SinkError> {
         // Who gives up waiting does not know either what counts now.
         self.known = None;
-        self.standing.sent(&row, target);
+        self.sent(&row, target);
         let committed = self.store.commit(&self.grant, transaction, &row, target).await;
         self.answered(row, target, committed).await
+    }
+
+    fn sent(&mut self, row: &FenceRow, target: NextOffset) {
+        self.standing.sent(row, target);
+        self.recorder.set_in_doubt(Some(row.sequence));
     }
 
     /// Judges the answer to a write that follows `row`; looks a lost one up.
@@ -238,6 +305,10 @@ impl<S: FenceStore> FenceWriter<S> {
         target: NextOffset,
         answer: Result<(), SinkError>,
     ) -> Result<(), SinkError> {
+        if !matches!(answer, Err(SinkError::Unknown(_))) {
+            self.recorder.set_in_doubt(None);
+        }
+
         let failure = match answer {
             Ok(()) => {
                 self.standing.landed(target);
@@ -264,7 +335,24 @@ impl<S: WriteAtOnce> FenceWriter<S> {
     ///
     /// As [`FenceWriter::begin`] and [`FenceTransaction::commit`]; [`SinkError::Misconfigured`] beside the home, where a
     /// replay must be told by [`FenceTransaction::applied`] first.
-    pub async fn write(&mut self, data: S::Data<'_>, next: NextOffset) -> Result<(), SinkError> {
+    // Boxed, with one lifetime: the compiler cannot prove an `async fn` over `Data<'_>` to be `Send` (rust-lang/rust#100013).
+    pub fn write<'a>(
+        &'a mut self,
+        data: S::Data<'a>,
+        next: NextOffset,
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move {
+            let recorder = self.recorder.clone();
+            recorder.admit(next)?;
+            recorder.record_commit(next, self.write_at_once(data, next).await)
+        })
+    }
+
+    async fn write_at_once<'a>(
+        &'a mut self,
+        data: S::Data<'a>,
+        next: NextOffset,
+    ) -> Result<(), SinkError> {
         if self.standing.role() == Role::Also {
             return Err(SinkError::Misconfigured(
                 "beside the home a write may be a replay: begin, and skip what is applied".into(),
@@ -278,7 +366,7 @@ impl<S: WriteAtOnce> FenceWriter<S> {
         };
         let row = self.standing.admit(row)?;
         let target = self.standing.target(&row, next)?;
-        self.standing.sent(&row, target);
+        self.sent(&row, target);
         let written = self.store.write(&self.grant, &row, data, target).await;
         self.answered(row, target, written).await
     }
@@ -305,14 +393,21 @@ impl<S: FenceStore> FencedWriter for FenceWriter<S> {
     }
 
     async fn resolve(&mut self) -> Result<Resolved, SinkError> {
-        let row = match self.standing.in_doubt() {
+        let in_doubt = self.standing.in_doubt();
+        let row = match in_doubt {
             Some(sequence) => {
                 let settled = self.store.settle(&self.grant, sequence).await;
                 self.standing.note(settled).map_err(SinkError::in_doubt)?
             }
             None => None,
         };
-        self.standing.resolve(row.as_ref())
+
+        let resolved = self.standing.resolve(row.as_ref())?;
+        self.recorder.set_in_doubt(None);
+        match (in_doubt, resolved) {
+            (Some(_), Resolved::Applied(next)) => self.recorder.record_commit(next, Ok(resolved)),
+            (None, _) | (_, Resolved::NotApplied(_)) => Ok(resolved),
+        }
     }
 
     async fn retire(self) -> Result<(), SinkError> {
@@ -345,9 +440,12 @@ impl<S: FenceStore> FenceTransaction<'_, S> {
     /// written.
     pub async fn commit(self, next: NextOffset) -> Result<(), SinkError> {
         let Self { writer, transaction, row } = self;
-        let target = writer.standing.target(&row, next)?;
+        let target = writer.recorder.record(writer.standing.target(&row, next))?;
         writer.grant.lease.check()?;
-        writer.finish(transaction, row, target).await
+        writer.recorder.admit(next)?;
+
+        let committed = writer.finish(transaction, row, target).await;
+        writer.recorder.record_commit(next, committed)
     }
 
     /// Gives the transaction up.

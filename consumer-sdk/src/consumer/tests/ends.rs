@@ -212,7 +212,10 @@ async fn fence_inside_a_handlers_error_is_a_quiet_end() {
         Err(Wrapped(crate::sink::SinkError::Fenced { ours: Epoch::FIRST, seen }).into())
     })
     .await;
-    assert_eq!(line, "release 0 e2 Fenced at -: fenced: given e1, current is e9: stop writing");
+    assert_eq!(
+        line,
+        "release 0 e2 Fenced at -: row 7 was not written: fenced: given e1, current is e9: stop writing"
+    );
 }
 
 #[tokio::test(start_paused = true)]

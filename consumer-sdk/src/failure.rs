@@ -1,0 +1,91 @@
+//! Finds the class of an error, whatever it is wrapped in.
+//!
+//! `anyhow` and `#[error(transparent)]` hide the wrapped error from `downcast_ref`, and `Error::provide` is unstable.
+//! They do forward `Display`. So the SDK's errors declare their fields while [`Failure::of`] formats them.
+
+use std::cell::RefCell;
+use std::error::Error;
+use std::time::Duration;
+
+use tenure_model::{Epoch, NextOffset};
+
+thread_local! {
+    /// Set only within [`Failure::of`].
+    static INSPECTED: RefCell<Option<Failure>> = const { RefCell::new(None) };
+}
+
+/// Decides how a consumer reacts to an error. Of several classes in one error, the greatest applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ErrorClass {
+    /// The record or the handler is at fault: the error policy applies.
+    #[default]
+    Data,
+    /// Nothing was written, and a retry may succeed.
+    Transient,
+    /// The sink lacks a table, a column or a privilege. Retries succeed once that is fixed.
+    Misconfigured,
+    /// The write may have been applied.
+    Unknown,
+    /// The grant has ended.
+    Fenced,
+}
+
+impl ErrorClass {
+    /// Whether the consumer waits and retries, without counting the error against a record.
+    #[must_use]
+    pub const fn is_outage(self) -> bool {
+        match self {
+            Self::Transient | Self::Misconfigured | Self::Unknown => true,
+            Self::Data | Self::Fenced => false,
+        }
+    }
+}
+
+/// What the SDK knows about an error.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Failure {
+    pub(crate) class: ErrorClass,
+    /// The error and its causes, in one line.
+    pub(crate) message: String,
+    /// Minimum pause that the sink requested.
+    pub(crate) retry_after: Option<Duration>,
+    /// Whether a sink refused the epoch, as opposed to the local lease check.
+    pub(crate) is_refused_by_sink: bool,
+    /// The sink's newer epoch.
+    pub(crate) seen_epoch: Option<Epoch>,
+    /// The record that the handler blames.
+    pub(crate) record: Option<NextOffset>,
+    /// The pause that the handler requested.
+    pub(crate) pause: Option<Duration>,
+}
+
+impl Failure {
+    pub(crate) fn of(error: &(dyn Error + 'static)) -> Self {
+        INSPECTED.set(Some(Self::default()));
+        let message = describe(error);
+        Self { message, ..INSPECTED.take().unwrap_or_default() }
+    }
+
+    /// Adds to the failure under inspection, if there is one. Called from `Display`.
+    pub(crate) fn declare(add: impl FnOnce(&mut Self)) {
+        // An error may be formatted while the thread's locals are destroyed.
+        let _declared = INSPECTED.try_with(|inspected| inspected.borrow_mut().as_mut().map(add));
+    }
+}
+
+/// An error with its causes, in one line.
+pub(crate) fn describe(error: &(dyn Error + 'static)) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(current) = cause {
+        let more = current.to_string();
+        // Many errors print their cause already.
+        if !text.ends_with(&more) {
+            text.push_str(": ");
+            text.push_str(&more);
+        }
+        cause = current.source();
+    }
+    text
+}

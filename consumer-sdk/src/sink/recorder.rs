@@ -1,0 +1,99 @@
+//! Reports the outcome of a writer's calls to the consumer.
+
+use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
+
+use tenure_model::NextOffset;
+
+use super::{Role, SinkError};
+use crate::failure::Failure;
+use crate::grant::Grant;
+use crate::journal::Journal;
+
+/// Reports errors and commits to the consumer, whatever the handler does with them. Cheap to clone.
+///
+/// [`FenceWriter`](super::FenceWriter) has one built in. A sink needs its own for the data methods of its transaction,
+/// and for a writer that is not a `FenceWriter`.
+#[derive(Clone)]
+pub struct Recorder {
+    journal: Arc<Journal>,
+    is_home: bool,
+}
+
+// No foreign code runs while the journal is locked.
+impl UnwindSafe for Recorder {}
+impl RefUnwindSafe for Recorder {}
+
+impl fmt::Debug for Recorder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Recorder").field("is_home", &self.is_home).finish_non_exhaustive()
+    }
+}
+
+impl Recorder {
+    /// Creates the recorder of a writer. With [`Role::Home`], every commit must go through [`Recorder::commit`].
+    #[must_use]
+    pub fn new(grant: &Grant, role: Role) -> Self {
+        let journal = Arc::clone(grant.lease.journal());
+        let is_home = role == Role::Home;
+        if is_home {
+            journal.add_home_writer();
+        }
+        Self { journal, is_home }
+    }
+
+    /// Records the error of a call that moves no offset, and returns `result`.
+    ///
+    /// # Errors
+    ///
+    /// That of `result`.
+    pub fn record<T>(&self, result: Result<T, SinkError>) -> Result<T, SinkError> {
+        result.inspect_err(|error| self.journal.failed(Failure::of(error), None))
+    }
+
+    /// Runs `write`, which moves the offset to `next`, and records its outcome.
+    ///
+    /// # Errors
+    ///
+    /// That of `write`. [`SinkError::Transient`], without running it, if `next` lies beyond a batch that an outage kept
+    /// from being written.
+    pub async fn commit<T>(
+        &self,
+        next: NextOffset,
+        write: impl Future<Output = Result<T, SinkError>>,
+    ) -> Result<T, SinkError> {
+        self.admit(next)?;
+        self.record_commit(next, write.await)
+    }
+
+    pub(crate) fn admit(&self, next: NextOffset) -> Result<(), SinkError> {
+        if self.journal.admits(self.is_home, next) {
+            return Ok(());
+        }
+
+        let cause = self.journal.failure().unwrap_or_default().message;
+        Err(SinkError::transient(format!(
+            "a commit up to offset {next} would skip a batch that was not written: {cause}"
+        )))
+    }
+
+    pub(crate) fn record_commit<T>(
+        &self,
+        next: NextOffset,
+        result: Result<T, SinkError>,
+    ) -> Result<T, SinkError> {
+        match &result {
+            Ok(_) => self.journal.committed(self.is_home, next),
+            Err(error) => self.journal.failed(Failure::of(error), Some(next)),
+        }
+        result
+    }
+
+    /// Leaves the unresolved write, if any, to the next writer of the grant.
+    pub(super) fn set_in_doubt(&self, sequence: Option<u64>) {
+        if self.is_home {
+            self.journal.set_in_doubt(sequence);
+        }
+    }
+}

@@ -295,10 +295,10 @@ fn bytes_of_every_command_are_frozen() {
     check_frozen("frozen_commands.txt", &lines.join("\n"));
 }
 
-/// Compares a stored form with the file that holds it. `TENURE_WRITE_TRANSCRIPTS=1` writes the file anew.
+/// Compares a stored form with the file that holds it. `TENURE_WRITE_TRANSCRIPTS=1` creates a missing file.
 fn check_frozen(file: &str, found: &str) {
     let path = std::path::Path::new("src/codec").join(file);
-    if std::env::var_os("TENURE_WRITE_TRANSCRIPTS").is_some() {
+    if std::env::var_os("TENURE_WRITE_TRANSCRIPTS").is_some() && !path.exists() {
         std::fs::write(&path, format!("{found}\n")).unwrap();
     }
     let frozen = std::fs::read_to_string(path).unwrap();

@@ -1,9 +1,13 @@
 //! Golden transcripts: what commands of the past come to, for each feature level.
 //!
 //! `core/tests/transcripts/level-N/*.txt` hold the commands in their stored form with everything that they came to.
-//! A rule that changes without a level of its own shows here. `TENURE_WRITE_TRANSCRIPTS=1` writes the files anew: right
-//! after a type was renamed, and for a new level; never because a rule has changed.
+//! A rule that changes without a level of its own shows here. Stored bytes and digests must match exactly; the other
+//! lines may gain fields, and rejections may be reworded. `TENURE_WRITE_TRANSCRIPTS=1` freezes the newest level for a
+//! release, and never changes an existing transcript.
 
+mod scenarios;
+
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -85,34 +89,75 @@ fn commands_of_the_past_come_to_what_they_came_to_at_every_level() {
     if std::env::var_os("TENURE_WRITE_TRANSCRIPTS").is_some() {
         write_all();
     }
-    for level in 1..=NEWEST.0.min(NEWEST_WRITTEN) {
-        let level = FeatureLevel(level);
-        let mut files: Vec<PathBuf> =
-            fs::read_dir(folder(level)).unwrap().map(|file| file.unwrap().path()).collect();
-        files.sort();
-        assert!(!files.is_empty(), "level {level} has transcripts");
-        for file in files {
+    for level in (1..=NEWEST.0).map(FeatureLevel).filter(|level| is_released(*level)) {
+        for file in files(&folder(level)) {
             let want = fs::read_to_string(&file).unwrap();
             let found = play(level, entries(&want));
-            let differs = found.lines().zip(want.lines()).find(|(found, want)| found != want);
-            assert!(found == want, "{}: {differs:#?}", file.display());
+            for (found, want) in found.lines().zip(want.lines()) {
+                assert!(agrees(found, want), "{}:\n{found}\nwas\n{want}", file.display());
+            }
+            assert_eq!(found.lines().count(), want.lines().count(), "{}", file.display());
         }
     }
 }
 
-/// The level of the tests of upgrades has no transcripts.
-const NEWEST_WRITTEN: u32 = 1;
+#[test]
+fn every_event_kind_is_in_a_transcript() {
+    let (recorded, newest) = (scenarios::recorded(), newest_transcripts());
+    let mut covered: BTreeSet<&str> = recorded.split_whitespace().collect();
+    for (_, text) in &newest {
+        covered.extend(text.lines().filter_map(|line| line.strip_prefix("  + ")).map(variant_name));
+    }
 
-fn write_all() {
-    let level = NEWEST;
-    let folder = folder(level);
-    fs::create_dir_all(&folder).unwrap();
+    let source = fs::read_to_string("core/src/event.rs").unwrap();
+    let body = source.lines().skip_while(|line| *line != "pub enum Event {");
+    let body = body.take_while(|line| *line != "}").filter_map(|line| line.strip_prefix("    "));
+    let kinds: BTreeSet<&str> = body.map(variant_name).filter(|name| !name.is_empty()).collect();
+    assert!(kinds.contains("GroupCreated") && kinds.contains("OperatorActed"), "{kinds:?}");
+
+    let missing: Vec<_> = kinds.difference(&covered).collect();
+    assert!(missing.is_empty(), "add commands that cause {missing:?} to `newest_transcripts`");
+}
+
+/// The transcripts that a release of the newest level freezes, by file name.
+fn newest_transcripts() -> Vec<(&'static str, String)> {
     let is_of_level = |command: &Command| !matches!(command, Command::RaiseFeatureLevel { .. });
     let story = busy_commands().into_iter().chain(commands().into_iter().filter(is_of_level));
-    let texts = [("story", play(level, story)), ("walk", play(level, walk(level)))];
-    for (name, text) in texts {
-        fs::write(folder.join(format!("{name}.txt")), text).unwrap();
+    vec![("story", play(NEWEST, story)), ("walk", play(NEWEST, walk(NEWEST)))]
+}
+
+fn is_released(level: FeatureLevel) -> bool {
+    level == FeatureLevel::FIRST || folder(level).exists()
+}
+
+fn write_all() {
+    if is_released(NEWEST) {
+        return;
     }
+    fs::create_dir_all(folder(NEWEST)).unwrap();
+    for (name, text) in newest_transcripts() {
+        fs::write(folder(NEWEST).join(format!("{name}.txt")), text).unwrap();
+    }
+}
+
+fn files(directory: &Path) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
+    let files: BTreeSet<PathBuf> = paths.filter(|path| path.is_file()).collect();
+    assert!(!files.is_empty(), "{} has no transcripts", directory.display());
+    files
+}
+
+/// Whether a line has all the words of its recorded form, in order. Bytes and digests are single words.
+fn agrees(found: &str, recorded: &str) -> bool {
+    if recorded.starts_with("  no: ") {
+        return found.starts_with("  no: ");
+    }
+    let mut found = found.split([' ', ',']);
+    recorded.split([' ', ',']).all(|word| found.any(|other| other == word))
+}
+
+fn variant_name(text: &str) -> &str {
+    text.split(|character: char| !character.is_alphanumeric()).next().unwrap()
 }
 
 /// A walk of members, targets and offsets, half of it refused. The same at every run.

@@ -5,6 +5,7 @@
 
 mod deadlines;
 mod deletion;
+mod frozen;
 mod history;
 mod intents;
 mod membership;

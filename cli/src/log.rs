@@ -3,10 +3,9 @@
 use std::io::IsTerminal as _;
 
 use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::reload;
+use tracing_subscriber::{EnvFilter, reload};
 
-use crate::args::Command;
+use crate::commands::Command;
 
 /// What a node tells after SIGUSR1.
 const MORE: &str = "info,openraft=error,tenure_coordinator=debug";
@@ -25,7 +24,7 @@ pub(crate) fn start(command: &Command) -> Log {
         ("info", false)
     } else if matches!(command, Command::ReportLag(_)) {
         // What the Kafka client says of brokers that are away would be all that is left in it.
-        ("warn,tenure::lag=info,librdkafka=off", false)
+        ("warn,tenure::commands::report_lag=info,librdkafka=off", false)
     } else {
         // What Kafka's client meets is in the error of the command.
         ("warn,librdkafka=off", false)

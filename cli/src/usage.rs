@@ -1,12 +1,76 @@
-//! Wrong usage, in one line with the next step.
+//! Parses the command line, and reports a usage error in one line with the next step.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Command, CommandFactory as _};
+use clap::{Arg, Args as _, Command, CommandFactory as _, FromArgMatches as _};
 
-use crate::args::Cli;
-use crate::{exit, output};
+use crate::client::QueryArgs;
+use crate::commands::Cli;
+use crate::error::exit;
+use crate::input::time::duration_ms;
+use crate::render::complain;
+
+/// Parses the arguments of the process, starting with the program name.
+pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let mut root = Cli::definition();
+    let words = attach_wait_duration(command_first(&root, words));
+    let matches = root.try_get_matches_from_mut(words)?;
+    Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut root))
+}
+
+/// Moves connection and output flags from before the command name to after it.
+///
+/// As global flags of the root, they would be accepted and ignored by commands that do not connect.
+fn command_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
+    let shared = QueryArgs::augment_args(Command::new("shared"));
+    let mut words = words.into_iter().peekable();
+    let mut path = Vec::from_iter(words.next());
+    let mut flags = Vec::new();
+
+    let mut command = root;
+    while command.has_subcommands()
+        && let Some(word) = words.peek().and_then(|word| word.to_str())
+    {
+        if let Some(below) = command.find_subcommand(word) {
+            command = below;
+            path.extend(words.next());
+        } else if let Some(count) = shared.get_arguments().find_map(|flag| word_count(flag, word)) {
+            flags.extend(words.by_ref().take(count));
+        } else {
+            // A misspelled command or --help, which clap should see first.
+            path.extend(words.next());
+            break;
+        }
+    }
+
+    path.into_iter().chain(flags).chain(words).collect()
+}
+
+/// If `word` is `flag`, the number of words that the flag and its value occupy.
+fn word_count(flag: &Arg, word: &str) -> Option<usize> {
+    let attached = match word.strip_prefix("--") {
+        Some(long) => long
+            .strip_prefix(flag.get_long()?)
+            .filter(|rest| rest.is_empty() || rest.starts_with('='))?,
+        None => word.strip_prefix('-')?.strip_prefix(flag.get_short()?)?,
+    };
+    Some(if attached.is_empty() && flag.get_action().takes_values() { 2 } else { 1 })
+}
+
+/// Rewrites `--wait 10m` to `--wait=10m`. The value is optional, so in `--wait billing` the word stays an argument.
+fn attach_wait_duration(mut words: Vec<OsString>) -> Vec<OsString> {
+    let flag = words.iter().take_while(|word| *word != "--").position(|word| word == "--wait");
+    if let Some(at) = flag
+        && let Some(value) = words.get(at + 1).and_then(|word| word.to_str())
+        && duration_ms(value).is_ok()
+    {
+        words[at] = format!("--wait={value}").into();
+        words.remove(at + 1);
+    }
+    words
+}
 
 /// Says what is wrong with the command line; prints help and version where these are asked for.
 pub(crate) fn explain(error: &clap::Error) -> ExitCode {
@@ -20,7 +84,7 @@ pub(crate) fn explain(error: &clap::Error) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     let command = meant(Cli::command(), &words);
     let text = one_line(&error.render().to_string());
-    output::complain(format_args!("{text}; next: `{command} --help`"));
+    complain(format_args!("{text}; next: `{command} --help`"));
     ExitCode::from(exit::USAGE)
 }
 
@@ -57,6 +121,26 @@ fn one_line(rendered: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flags_are_normalized_up_to_the_arguments_of_a_child_process() {
+        for (typed, expected) in [
+            ("-c a:1 --wide groups", "groups -c a:1 --wide"),
+            ("--context groups offsets -ojson show g", "offsets show --context groups -ojson g"),
+            (
+                "--context=prod lock l -- sh -c x --wait 1s",
+                "lock --context=prod l -- sh -c x --wait 1s",
+            ),
+            ("-c a:1 grups", "grups -c a:1"),
+            ("fence g --wait 10m", "fence g --wait=10m"),
+            ("fence --wait g", "fence --wait g"),
+        ] {
+            let words =
+                ["tenure"].into_iter().chain(typed.split(' ')).map(OsString::from).collect();
+            let words = attach_wait_duration(command_first(&Cli::command(), words));
+            assert_eq!(words[1..], expected.split(' ').collect::<Vec<_>>());
+        }
+    }
 
     #[test]
     fn wrong_usage_is_one_line_with_all_that_is_missing_and_what_is_similar() {

@@ -38,6 +38,7 @@ const LAYERS: &[Layer] = &[
         others: &["base64", "ed25519-dalek", "thiserror"],
     },
     Layer { package: "tenure-platform", ours: &[], others: &["rustix"] },
+    Layer { package: "tenure-text", ours: &[], others: &[] },
     Layer { package: "tenure-planner", ours: &["tenure-model"], others: &[] },
     Layer {
         package: "tenure-proto",
@@ -47,7 +48,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure-coordinator",
         ours: &[
-            "tenure-model", "tenure-core", "tenure-planner", "tenure-proto", "tenure-token", "tenure-identity",
+            "tenure-model", "tenure-text", "tenure-core", "tenure-planner", "tenure-proto", "tenure-token", "tenure-identity",
             "tenure-platform",
         ],
         others: &[
@@ -60,7 +61,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "tenure-identity",
-        ours: &["tenure-model"],
+        ours: &["tenure-model", "tenure-text"],
         others: &[
             "hyper-util", "rustls", "rustls-webpki", "sha2", "thiserror", "tokio", "tokio-rustls", "tonic", "x509-cert",
         ],
@@ -75,7 +76,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "tenure-kafka",
-        ours: &["tenure-model", "tenure-sdk"],
+        ours: &["tenure-model", "tenure-text", "tenure-sdk"],
         others: &["bytes", "futures", "openssl-probe", "rdkafka", "rdkafka-sys", "thiserror", "tokio", "tracing"],
     },
     Layer {

@@ -60,14 +60,21 @@ pub(crate) fn all_commands() -> &'static [Described] {
     &COMMANDS
 }
 
+/// The names under all headings that end in "commands".
+fn listed_commands(help: &str) -> Vec<&str> {
+    let sections = help.split("\n\n").filter_map(|section| section.split_once("ommands:\n"));
+    sections
+        .flat_map(|(_, list)| list.lines())
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+        .filter(|name| !name.is_empty() && *name != "help")
+        .collect()
+}
+
 fn find_commands(above: &str, folder: &Path, found: &mut Vec<Described>) {
     let output = tenure(&words(&format!("{above} --help")), folder);
     let help = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{above}: {help}");
-    let below = help.split("\nCommands:\n").nth(1).map(|rest| rest.split("\n\n").next().unwrap());
-    let below =
-        below.into_iter().flat_map(str::lines).filter_map(|line| line.split_whitespace().next());
-    let below: Vec<&str> = below.filter(|name| *name != "help").collect();
+    let below = listed_commands(&help);
     // `tenure cluster` works without a further word, too.
     if below.is_empty() || help.contains("[COMMAND]") {
         found.push(Described { name: above.to_owned(), help: help.clone() });
@@ -158,7 +165,7 @@ fn examples(scene: &Scene) -> BTreeMap<&'static str, String> {
         ("FILE", "backup"),
         ("signing-key FILE", "signing.key"),
         ("certs show FILE", "certs/authority.pem"),
-        ("FOLDER", "manual"),
+        ("DIRECTORY", "manual"),
         ("SHELL", "bash"),
         ("NAME", "prod"),
         ("NAME=VALUE", "version=1.4.2"),

@@ -91,7 +91,7 @@ fn completions_and_manual_pages_have_every_command() {
     let written = user.run(&["man", folder.to_str().unwrap()], &[]);
     assert!(written.status.success(), "{}", said(&written));
     let help = said(&user.run(&["--help"], &[]));
-    let commands = help.split("Commands:").nth(1).unwrap().split("\n\n").next().unwrap();
+    let commands = help.split("\nOptions:").next().unwrap();
     let names: Vec<&str> =
         commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
     assert!(names.contains(&"why") && names.contains(&"playground"), "{help}");

@@ -1,0 +1,113 @@
+//! `tenure delete`: groups and topics that are over.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use tenure_proto::v1;
+
+use crate::client::operator::{OperatorArgs, context};
+use crate::client::{Cluster, Operator};
+use crate::error::Failure;
+use crate::render::line;
+use crate::render::tables::home;
+
+/// Delete an unused group or topic and its offsets.
+#[derive(Debug, Subcommand)]
+pub(crate) enum DeleteCommand {
+    /// Delete a group that has no members.
+    #[command(after_help = "Examples:\n  tenure delete group billing -r 'service retired'")]
+    Group(DeleteGroupArgs),
+    /// Delete a topic from a group in which no member subscribes to it.
+    #[command(after_help = "Examples:\n  tenure delete topic billing refunds -r 'topic retired'")]
+    Topic(DeleteTopicArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteGroupArgs {
+    /// Name of the group.
+    pub(crate) group: String,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteTopicArgs {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Name of the topic, or of the lock or schedule.
+    pub(crate) topic: String,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+}
+
+pub(crate) async fn run(command: &DeleteCommand) -> Result<(), Failure> {
+    match command {
+        DeleteCommand::Group(args) => {
+            let cluster = Cluster::new(&args.operator.query);
+            let request = v1::DeleteGroupRequest {
+                context: Some(context(&args.operator)),
+                group: args.group.clone(),
+            };
+            let response = cluster.change(Operator::delete_group, request).await?;
+            report(&cluster, &args.operator, &format!("group {}", args.group), &response);
+        }
+        DeleteCommand::Topic(args) => {
+            let cluster = Cluster::new(&args.operator.query);
+            let request = v1::DeleteTopicRequest {
+                context: Some(context(&args.operator)),
+                group: args.group.clone(),
+                topic: args.topic.clone(),
+            };
+            let response = cluster.change(Operator::delete_topic, request).await?;
+            let what = format!("topic {} of group {}", args.topic, args.group);
+            report(&cluster, &args.operator, &what, &response);
+        }
+    }
+    Ok(())
+}
+
+/// Says what is gone, and what stays in sinks.
+fn report(cluster: &Cluster, args: &OperatorArgs, what: &str, response: &v1::DeleteResponse) {
+    let deleted = response.deleted.as_ref();
+    let settings = deleted.and_then(|deleted| deleted.settings.as_ref());
+    let home = home(settings);
+    let sinks: Vec<&str> =
+        settings.iter().flat_map(|known| &known.sinks).map(|sink| sink.name.as_str()).collect();
+    let json = json!({
+        "request_id": response.request_id,
+        "dry_run": args.dry_run,
+        "index": response.index,
+        "deleted": deleted.map(|deleted| json!({
+            "partitions": deleted.partitions,
+            "offsets": deleted.offsets,
+            "earlier_lives_only": deleted.earlier_lives_only,
+            "home": home,
+            "sinks": sinks,
+        })),
+    });
+    cluster.print(json, || {
+        let Some(deleted) = deleted else {
+            return line(format_args!("{what} was removed by this request before"));
+        };
+        let done = match (deleted.earlier_lives_only, args.dry_run) {
+            (true, true) => "is in use, earlier lives of it would be removed",
+            (true, false) => "is in use, earlier lives of it are removed",
+            (false, true) => "would be removed",
+            (false, false) => "is removed",
+        };
+        line(format_args!(
+            "{what} {done}: {} partitions, {} offsets that the coordinator kept",
+            deleted.partitions, deleted.offsets
+        ));
+        if home != "coordinator" {
+            line(format_args!(
+                "its offsets stay where they live ({home}): a group of this name goes on from there"
+            ));
+        }
+        if !sinks.is_empty() {
+            line(format_args!(
+                "fences stay in {}, so that a former owner is refused there; leave them",
+                sinks.join(", ")
+            ));
+        }
+    });
+}

@@ -1,0 +1,165 @@
+//! The stage of the demo, for its user to play on: it stays up, says what to try, and tells what happens.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::Value;
+use tenure_coordinator::settings::NodeSettings;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::ledger::Ledger;
+use super::now_us;
+use super::orders::Production;
+use super::story::{DemoArgs, GROUP, Story, TTL_MS, WORKERS, refused};
+use crate::error::Failure;
+use crate::render::line;
+use crate::signals::asked_to_stop;
+
+/// Run a local cluster with three consumers and the web UI until Ctrl-C.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  tenure playground")]
+pub(crate) struct PlaygroundArgs {}
+
+/// Pause between two rounds of orders. What they are copied to grows by some 20 MB an hour.
+const ROUND: Duration = Duration::from_millis(500);
+
+/// Owners are told once nothing has changed for so long.
+const QUIET: Duration = Duration::from_millis(500);
+
+pub(crate) async fn run(_args: &PlaygroundArgs) -> Result<(), Failure> {
+    let asked = asked_to_stop();
+    let folder = tempfile::tempdir();
+    let folder =
+        folder.map_err(|error| Failure::failed(format!("no temporary folder: {error}")))?;
+    let args = DemoArgs { kafka: None, no_fencing: false, keep: None, json: false };
+    let port = NodeSettings::default().client_listen.port();
+    let story = Story::set(&args, folder.path().to_owned(), Some(port)).await;
+    let mut story = story.map_err(Failure::failed)?;
+    let mut production = None;
+    let outcome = tokio::select! {
+        () = asked => Ok(()),
+        () = terminal_is_gone() => Ok(()),
+        Err(broken) = play(&mut story, &mut production) => Err(Failure::failed(broken)),
+    };
+    // In this order: nothing writes into the folder any more when it is removed.
+    if let Some(production) = production
+        && let Err(error) = production.stop().await
+    {
+        tracing::debug!(error, "the producer had ended");
+    }
+    for worker in &mut story.workers {
+        worker.end().await;
+    }
+    story.cluster.end().await;
+    drop(story);
+    folder
+        .close()
+        .map_err(|error| Failure::failed(format!("the temporary folder stays: {error}")))?;
+    outcome
+}
+
+async fn terminal_is_gone() {
+    match signal(SignalKind::hangup()) {
+        Ok(mut hangup) => drop(hangup.recv().await),
+        // Without a handler the signal ends the process by itself.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Goes on until the processes are gone.
+async fn play(story: &mut Story, production: &mut Option<Production>) -> Result<(), String> {
+    *production = Some(story.open(ROUND).await?);
+    line(suggestions(story));
+    let mut told = String::new();
+    loop {
+        match tokio::time::timeout(QUIET, story.events.recv()).await {
+            Ok(Some((process, event))) => note(story, &process, &event),
+            Ok(None) => return Err("all processes are gone".to_owned()),
+            Err(_quiet) => {
+                let owners = owners(&story.ledger);
+                if owners != told {
+                    story.say(&owners);
+                    told = owners;
+                }
+            }
+        }
+    }
+}
+
+fn note(story: &mut Story, process: &str, event: &Value) {
+    story.ledger.note(process, event);
+    let ledger = &story.ledger;
+    let last_refusal = |what, refusals: &[_]| refusals.last().map(|one| refused(what, one));
+    let text = match event["event"].as_str().unwrap_or_default() {
+        "refused_sink_write" => last_refusal("SQLite refused a write", &ledger.refused_sink_writes),
+        "refused_offset_commit" => {
+            last_refusal("the coordinator refused an offset commit", &ledger.refused_offset_commits)
+        }
+        "refused_locally" => Some(format!(
+            "{process} refused its own write to partition {}: its lease had ended, nothing was sent",
+            event["partition"]
+        )),
+        "gone" => {
+            story.ledger.gone(process, now_us());
+            Some(format!("{process} has ended"))
+        }
+        _ => None,
+    };
+    if let Some(text) = text {
+        story.say(text);
+    }
+}
+
+fn owners(ledger: &Ledger) -> String {
+    let owned = WORKERS.map(|worker| {
+        let partitions: Vec<String> =
+            ledger.working_on(worker).iter().map(u64::to_string).collect();
+        match partitions.as_slice() {
+            [] => format!("{worker} nothing"),
+            _ => format!("{worker} {}", partitions.join(" ")),
+        }
+    });
+    format!("partitions: {}", owned.join(", "))
+}
+
+/// What to do next, as commands that work when they are copied.
+fn suggestions(story: &Story) -> String {
+    let mut tenure = std::env::args().next().unwrap_or_else(|| "tenure".to_owned());
+    // The other terminal may be in another folder.
+    if tenure.contains('/')
+        && let Ok(path) = std::path::absolute(&tenure)
+    {
+        tenure = path.display().to_string();
+    }
+    let tenure = quoted(&tenure);
+    let address = story.cluster.addresses.first().map_or("", String::as_str);
+    let [frozen, drained, _] = WORKERS;
+    let (process, seconds) = (story.workers[0].id(), TTL_MS / 1_000);
+    format!(
+        "
+Open http://{address}/ in a browser, and try in another terminal:
+
+  kill -TSTP {process}; sleep {sleep}; kill -CONT {process}
+      freezes {frozen} for longer than its lease of {seconds} s; what it writes when it wakes is refused
+  {tenure} drain {GROUP} --label worker={drained} -c {address} --reason 'to try it'
+      gives the partitions of {drained} to the others
+  {tenure} why {GROUP} -c {address}
+      says that {drained} owns nothing now, and how it gets partitions again
+  {tenure} cluster transfer -c {address} --reason 'to try it'
+      makes another node the raft leader; nobody loses a partition
+
+What happens is told here. Ctrl-C ends everything and leaves nothing behind.
+",
+        sleep = 3 * seconds,
+    )
+}
+
+/// A word as a shell takes it.
+fn quoted(word: &str) -> Cow<'_, str> {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || "/._-+".contains(char);
+    if word.chars().all(is_plain) {
+        return Cow::Borrowed(word);
+    }
+    Cow::Owned(format!("'{}'", word.replace('\'', r"'\''")))
+}

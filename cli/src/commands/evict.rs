@@ -1,0 +1,42 @@
+//! `tenure evict`.
+
+use clap::Args;
+use tenure_proto::v1;
+
+use crate::client::operator::{OperatorArgs, context, operated};
+use crate::client::{Cluster, Operator};
+use crate::error::Failure;
+
+/// Remove a dead member without waiting for its lease to expire.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+If the process is still running, it is notified, and its offset commits and fenced writes are refused. If the \
+group's takeover mode is 'lease', stop the process or its host first.
+
+Examples:
+  tenure evict billing worker-2 -r 'host is powered off'")]
+pub(crate) struct EvictArgs {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Member; `tenure members GROUP` lists them.
+    #[arg(required_unless_present = "former_owners")]
+    pub(crate) member: Option<String>,
+    /// Evict all owners from before a cluster restore, without waiting for their leases to expire.
+    #[arg(long, conflicts_with = "member")]
+    pub(crate) former_owners: bool,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+}
+
+pub(crate) async fn run(args: &EvictArgs) -> Result<(), Failure> {
+    let cluster = Cluster::new(&args.operator.query);
+    let request = v1::EvictRequest {
+        context: Some(context(&args.operator)),
+        group: args.group.clone(),
+        member: args.member.clone().unwrap_or_default(),
+        former_owners: args.former_owners,
+    };
+    let response = cluster.change(Operator::evict, request).await?;
+    operated(&cluster, &args.operator, &response);
+    Ok(())
+}

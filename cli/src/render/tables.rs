@@ -1,0 +1,418 @@
+//! Groups, members and partitions as tables and as JSON.
+
+use serde_json::{Value, json};
+use tenure_proto::v1;
+
+use crate::render::metadata::Metadata;
+use crate::render::{Table, length, line, optional, or_dash, time, when};
+
+/// From how long on a partition's standing still is shown in tables.
+const STILL_SHOWN_MS: u64 = 5_000;
+
+/// From what age on a lag is shown with it. Reports come every 10 s.
+const LAG_OLD_MS: u64 = 30_000;
+
+/// Stands where the node that answers does not know it, because it could not ask the raft leader.
+const NOT_KNOWN: &str = "?";
+
+pub(crate) fn home(settings: Option<&v1::GroupSettings>) -> &'static str {
+    match settings.map(|settings| v1::Home::try_from(settings.home)) {
+        Some(Ok(v1::Home::Sink)) => "sink",
+        Some(Ok(v1::Home::KafkaTransaction)) => "kafka-transaction",
+        Some(Ok(v1::Home::Unspecified | v1::Home::Coordinator) | Err(_)) | None => "coordinator",
+    }
+}
+
+fn state(info: &v1::PartitionInfo) -> &'static str {
+    match v1::OwnershipState::try_from(info.state) {
+        Ok(v1::OwnershipState::Held) if info.not_advancing == Some(true) => "not advancing",
+        Ok(v1::OwnershipState::Held) if info.acquired => "held",
+        Ok(v1::OwnershipState::Held) => "acquiring",
+        Ok(v1::OwnershipState::Revoking) => "revoking",
+        Ok(v1::OwnershipState::Free) if info.fenced => "fenced",
+        Ok(v1::OwnershipState::Free) if info.paused => "paused",
+        Ok(v1::OwnershipState::Free | v1::OwnershipState::Unspecified) | Err(_) => "free",
+    }
+}
+
+/// How many records are not read yet, with the age of that once it is old; and how long the oldest has waited.
+pub(crate) fn lag_cells(lag: Option<&v1::Lag>) -> [String; 2] {
+    let Some(lag) = lag else { return ["-", "-"].map(str::to_owned) };
+    let mut records = lag.records.to_string();
+    if lag.unknown > 0 {
+        records += " + ?";
+    }
+    if lag.age_ms >= LAG_OLD_MS {
+        records += &format!(", {} ago", length(lag.age_ms));
+    }
+    [records, optional(lag.waiting_ms.map(length))]
+}
+
+/// Adds the lag to what programs are told; null where it is not known.
+fn add_lag(json: &mut Value, lag: Option<&v1::Lag>) {
+    json["lag"] = json!(lag.map(|lag| lag.records));
+    json["lag_waiting_ms"] = json!(lag.and_then(|lag| lag.waiting_ms));
+    json["lag_age_ms"] = json!(lag.map(|lag| lag.age_ms));
+}
+
+/// As [`add_lag`], for several partitions.
+fn add_lag_of_all(json: &mut Value, lag: Option<&v1::Lag>) {
+    add_lag(json, lag);
+    json["lag_unknown_partitions"] = json!(lag.map(|lag| lag.unknown));
+}
+
+/// Whether its owner gets no further, as far as the coordinator knows.
+pub(crate) fn stands_still(info: &v1::PartitionInfo) -> bool {
+    info.not_advancing == Some(true) || info.error.as_ref().is_some_and(|error| !error.is_empty())
+}
+
+pub(crate) fn reset_json(reset: &v1::OffsetReset) -> Value {
+    let to = tenure_proto::convert::offset_target("to", &reset.to.unwrap_or_default());
+    json!({
+        "request_id": reset.request_id,
+        "to": to.ok().map(|to| to.to_string()),
+        "from_offset": reset.found.and_then(|found| found.from),
+        "to_offset": reset.found.map(|found| found.to),
+        "done": reset.done,
+        "asked": time(reset.asked_unix_ms),
+        "asked_unix_ms": reset.asked_unix_ms,
+        "actor": reset.actor,
+        "reason": reset.reason,
+    })
+}
+
+/// How long the partition stands still, once that is worth a look.
+fn still(info: &v1::PartitionInfo) -> String {
+    match info.still_ms {
+        Some(still_ms) if still_ms < STILL_SHOWN_MS => "-".to_owned(),
+        still_ms => heard(info, still_ms.map(|still_ms| format!("{} s", still_ms / 1_000))),
+    }
+}
+
+/// A cell of what the owner's heartbeats say; where none was heard, `?`.
+fn heard<T: ToString>(info: &v1::PartitionInfo, value: Option<T>) -> String {
+    if value.is_none() && info.error.is_none() { NOT_KNOWN.to_owned() } else { optional(value) }
+}
+
+pub(crate) fn partition_name(partition: Option<&v1::Partition>, topic: &str) -> String {
+    partition.map_or_else(|| "-".to_owned(), |partition| format!("{topic}/{}", partition.index))
+}
+
+pub(crate) fn not_advancing(group: &v1::GroupSummary) -> String {
+    known(group.not_advancing)
+}
+
+/// A cell that the answering node may not know.
+fn known<T: ToString>(value: Option<T>) -> String {
+    value.map_or_else(|| NOT_KNOWN.to_owned(), or_dash)
+}
+
+pub(crate) fn summary_json(group: &v1::GroupSummary) -> Value {
+    let mut json = json!({
+        "group": group.group,
+        "group_epoch": group.group_epoch,
+        "members": group.members,
+        "partitions": group.partitions,
+        "unowned": group.unowned,
+        "revoking": group.revoking,
+        "not_advancing": group.not_advancing,
+        "halted": group.halted,
+        "home": home(group.settings.as_ref()),
+        "co_partitioned": group.settings.as_ref().map(|settings| &settings.co_partitioned),
+        "removed_in_ms": group.removed_in_ms,
+        "diagnosis": diagnosis_json(group.diagnosis.as_ref()),
+        "paused": group.paused,
+        "fence": group.fence.as_ref().map(|fence| json!({
+            "actor": fence.actor,
+            "reason": fence.reason,
+            "missing": fence.missing,
+        })),
+    });
+    add_lag_of_all(&mut json, group.lag.as_ref());
+    json
+}
+
+pub(crate) fn labels_json(known: &v1::Labels) -> Value {
+    known.labels.iter().map(|label| (label.name.clone(), json!(label.value))).collect()
+}
+
+pub(crate) fn member_json(member: &v1::MemberInfo) -> Value {
+    let mut json = json!({
+        "member": member.member,
+        "member_epoch": member.member_epoch,
+        "instance_id": member.instance_id,
+        "topics": member.topics,
+        "client": member.client,
+        "ttl_ms": member.ttl_ms,
+        "heartbeat_interval_ms": member.heartbeat_interval_ms,
+        "draining": member.draining,
+        "owned": member.owned,
+        "records_per_second": member.records_per_second,
+        "joined_at_unix_ms": member.joined_at_unix_ms,
+        "joined_at": time(member.joined_at_unix_ms),
+        "lease_remaining_ms": member.lease_remaining_ms,
+        "returning_within_ms": member.returning_within_ms,
+        "awaited_by": member.awaited_by,
+        "labels": member.labels.as_ref().map(labels_json),
+        "diagnosis": diagnosis_json(member.diagnosis.as_ref()),
+    });
+    add_lag_of_all(&mut json, member.lag.as_ref());
+    json
+}
+
+pub(crate) fn partitions_json(partitions: &[v1::PartitionInfo], metadata: &Metadata) -> Vec<Value> {
+    let with_metadata = |info: &v1::PartitionInfo| {
+        let mut json = partition_json(info);
+        metadata.add_json(info, &mut json);
+        json
+    };
+    partitions.iter().map(with_metadata).collect()
+}
+
+fn partition_json(info: &v1::PartitionInfo) -> Value {
+    let partition = info.partition.clone().unwrap_or_default();
+    let mut json = json!({
+        "topic": info.topic,
+        "topic_id": partition.topic_id,
+        "index": partition.index,
+        "state": state(info),
+        "member": info.member,
+        "epoch": info.epoch,
+        "committed": info.committed,
+        "position": info.position,
+        "end_offset": info.end_offset,
+        "still_ms": info.still_ms,
+        "not_advancing": info.not_advancing,
+        "target_member": info.target_member,
+        "pinned": info.pinned,
+        "paused": info.paused,
+        "fenced": info.fenced,
+        "frozen": info.frozen,
+        "since_unix_ms": info.since_unix_ms,
+        "since": (info.since_unix_ms > 0).then(|| time(info.since_unix_ms)),
+        "cause": info.cause,
+        "error": info.error,
+        "offset_reset": info.offset_reset.as_ref().map(reset_json),
+        "diagnosis": diagnosis_json(info.diagnosis.as_ref()),
+    });
+    add_lag(&mut json, info.lag.as_ref());
+    json
+}
+
+/// Why the row of `name` is marked, and whether it is: what passes by itself is not.
+fn diagnosis(name: &str, found: Option<&v1::Diagnosis>) -> (String, bool) {
+    let Some(v1::Diagnosis { cause, passes, .. }) = found else { return ("-".to_owned(), false) };
+    // The row has the name already.
+    let cause = cause.strip_prefix(name).map_or(cause.as_str(), str::trim_start);
+    (cause.to_owned(), !passes)
+}
+
+pub(crate) fn diagnosis_json(found: Option<&v1::Diagnosis>) -> Value {
+    let json = |found: &v1::Diagnosis| {
+        json!({
+            "problem": found.problem,
+            "cause": found.cause,
+            "next": found.next,
+            "passes": found.passes,
+        })
+    };
+    found.map_or(Value::Null, json)
+}
+
+pub(crate) fn groups_table(groups: &[v1::GroupSummary], wide: bool) {
+    if groups.is_empty() {
+        return line("no groups: a group is made by its first member");
+    }
+    let headings = [
+        "GROUP",
+        "EPOCH",
+        "MEMBERS",
+        "PARTITIONS",
+        "UNOWNED",
+        "PAUSED",
+        "REVOKING",
+        "STUCK",
+        "LAG",
+        "BEHIND",
+        "HOME",
+        "REMOVED IN",
+        "FENCED",
+        "WHY",
+    ];
+    let mut table = Table::new(&headings).fit(wide, &["EPOCH"]);
+    for group in groups {
+        let is_stuck = group.not_advancing.is_some_and(|count| count > 0);
+        let is_unowned = group.unowned > 0 && group.members > 0;
+        let problem = group.diagnosis.as_ref().filter(|found| !found.passes);
+        let [lag, behind] = lag_cells(group.lag.as_ref());
+        let cells = vec![
+            group.group.clone(),
+            group.group_epoch.to_string(),
+            group.members.to_string(),
+            group.partitions.to_string(),
+            group.unowned.to_string(),
+            if group.paused == 0 { "-".to_owned() } else { group.paused.to_string() },
+            group.revoking.to_string(),
+            not_advancing(group),
+            lag,
+            behind,
+            home(group.settings.as_ref()).to_owned(),
+            optional(group.removed_in_ms.map(length)),
+            optional(group.fence.as_ref().map(fence)),
+            problem.map_or_else(|| "-".to_owned(), |found| found.cause.clone()),
+        ];
+        table.checked_row(is_stuck || is_unowned || problem.is_some(), cells);
+    }
+    table.print();
+}
+
+/// Who has fenced the group, why, and how far that is.
+pub(crate) fn fence(fence: &v1::FenceInfo) -> String {
+    let v1::FenceInfo { actor, reason, missing } = fence;
+    let missing = if *missing > 0 { format!(", {missing} to go") } else { String::new() };
+    format!("by {actor}: {reason}{missing}")
+}
+
+pub(crate) fn members_table(members: &[v1::MemberInfo], wide: bool) {
+    if members.is_empty() {
+        return line("no members");
+    }
+    let mut headings = vec![
+        "MEMBER", "OWNED", "LAG", "BEHIND", "LEASE", "TTL", "JOINED", "DRAINING", "INSTANCE",
+        "LABELS", "CLIENT", "WHY",
+    ];
+    // Only where members are to be even by it.
+    let has_load = members.iter().any(|member| member.records_per_second.is_some());
+    if has_load {
+        headings.insert(2, "RECORDS/S");
+    }
+    let mut table = Table::new(&headings).fit(wide, &["TTL", "JOINED", "CLIENT"]);
+    for member in members {
+        let (why, is_wrong) = diagnosis(&member.member, member.diagnosis.as_ref());
+        let [lag, behind] = lag_cells(member.lag.as_ref());
+        let mut cells = vec![
+            member.member.clone(),
+            member.owned.to_string(),
+            lag,
+            behind,
+            lease(member),
+            format!("{} ms", member.ttl_ms),
+            when(member.joined_at_unix_ms, wide),
+            if member.draining { "yes" } else { "-" }.to_owned(),
+            instance(member),
+            known(member.labels.as_ref().map(labels)),
+            or_dash(&member.client),
+            why,
+        ];
+        if has_load {
+            cells.insert(2, known(member.records_per_second));
+        }
+        table.checked_row(is_wrong, cells);
+    }
+    table.print();
+}
+
+fn lease(member: &v1::MemberInfo) -> String {
+    match (member.returning_within_ms, member.lease_remaining_ms) {
+        (Some(within), _) => format!("away, kept {within} ms"),
+        (None, Some(remaining)) => format!("{remaining} ms"),
+        (None, None) => NOT_KNOWN.to_owned(),
+    }
+}
+
+pub(crate) fn labels(known: &v1::Labels) -> String {
+    let labels = known.labels.iter().map(|label| format!("{}={}", label.name, label.value));
+    labels.collect::<Vec<_>>().join(",")
+}
+
+fn instance(member: &v1::MemberInfo) -> String {
+    match member.awaited_by.as_deref() {
+        None | Some("") => or_dash(&member.instance_id),
+        Some(process) => format!("{} (awaited by {process})", member.instance_id),
+    }
+}
+
+pub(crate) fn partitions_table(partitions: &[v1::PartitionInfo], metadata: &Metadata, wide: bool) {
+    if partitions.is_empty() {
+        return line("no partitions");
+    }
+    let headings = [
+        "PARTITION",
+        "STATE",
+        "OWNER",
+        "SINCE",
+        "EPOCH",
+        "COMMITTED",
+        "POSITION",
+        "LAG",
+        "BEHIND",
+        "STILL",
+        "TARGET",
+        "CAUSE",
+        "ERROR",
+        "WHY",
+        "METADATA",
+    ];
+    let details = &["EPOCH", "POSITION", "STILL", "TARGET", "CAUSE", "ERROR", "METADATA"];
+    let mut table = Table::new(&headings).fit(wide, details);
+    for info in partitions {
+        let name = partition_name(info.partition.as_ref(), &info.topic);
+        let (why, is_wrong) = diagnosis(&name, info.diagnosis.as_ref());
+        let [lag, behind] = lag_cells(info.lag.as_ref());
+        let cells = vec![
+            name,
+            state(info).to_owned(),
+            or_dash(&info.member),
+            when(info.since_unix_ms, wide),
+            info.epoch.to_string(),
+            optional(info.committed),
+            heard(info, info.position),
+            heard(info, info.lag.map(|_| lag)),
+            behind,
+            still(info),
+            or_dash(&info.target_member),
+            or_dash(&info.cause),
+            known(info.error.as_ref()),
+            why,
+            metadata.cell(info),
+        ];
+        table.checked_row(is_wrong, cells);
+    }
+    table.print();
+}
+
+/// What is known of one partition, a line each.
+pub(crate) fn partition_facts(info: &v1::PartitionInfo, why: &str) {
+    let pinned = match (info.paused, info.pinned, info.frozen) {
+        _ if info.fenced => " (fenced by an operator)",
+        (true, ..) => " (paused by an operator)",
+        (_, true, _) => " (pinned by an operator)",
+        (.., true) => " (frozen by an operator)",
+        (false, false, false) => "",
+    };
+    let since = match info.since_unix_ms {
+        0 => "-".to_owned(),
+        since => format!("{}, {}", when(since, false), time(since)),
+    };
+    let [lag, behind] = lag_cells(info.lag.as_ref());
+    let mut table =
+        Table::new(&["PARTITION", &partition_name(info.partition.as_ref(), &info.topic)]);
+    for (fact, value) in [
+        ("state", state(info).to_owned()),
+        ("since", since),
+        ("owner", or_dash(&info.member)),
+        ("target", format!("{}{pinned}", or_dash(&info.target_member))),
+        ("why", or_dash(why)),
+        ("epoch", info.epoch.to_string()),
+        ("committed", optional(info.committed)),
+        ("position", heard(info, info.position)),
+        ("lag", heard(info, info.lag.map(|_| lag))),
+        ("behind", behind),
+        ("still", still(info)),
+        ("cause", or_dash(&info.cause)),
+        ("error", known(info.error.as_ref())),
+    ] {
+        table.row(vec![fact.to_owned(), value]);
+    }
+    table.print();
+}

@@ -1,0 +1,23 @@
+//! Opens and checks the sinks that users name by URL.
+
+pub(crate) mod check;
+mod kafka;
+#[cfg(feature = "sink-mysql")]
+mod mysql;
+mod postgres;
+#[cfg(feature = "sink-redis")]
+mod redis;
+mod report;
+mod sqlite;
+#[cfg(feature = "sink-object-store")]
+pub(crate) mod store;
+mod trial;
+
+/// What to do about a sink whose driver is a feature that this build was made without.
+#[cfg(not(all(feature = "sink-mysql", feature = "sink-redis", feature = "sink-object-store")))]
+pub(crate) fn without_driver(sink: &str, feature: &str) -> crate::error::Failure {
+    crate::error::Failure::usage(format!(
+        "this build has no driver for {sink}\n\
+         next: build the program with `cargo build --release --features {feature}`"
+    ))
+}

@@ -1,4 +1,4 @@
-//! What a consumer tells the `metrics` facade; docs/metrics.md has the same list.
+//! What a consumer tells the `metrics` facade; docs/reference/metrics.md has the same list.
 //!
 //! Nothing is measured for it on the way of a record: once a second, and at the end, the counts that are kept anyway
 //! are handed over. A process without a recorder pays nothing.

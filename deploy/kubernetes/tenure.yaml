@@ -106,7 +106,7 @@ spec:
         - name: node
           image: tenure
           imagePullPolicy: IfNotPresent
-          # A node that lost its volume comes back under a new id: docs/deploying.md.
+          # A node that lost its volume comes back under a new id: docs/operate/deploy.md.
           command:
             - sh
             - -c

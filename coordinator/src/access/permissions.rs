@@ -40,7 +40,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// The role that a call needs. `docs/security.md` has the same table for people.
+/// The role that a call needs. `docs/reference/access.md` has the same table for people.
 #[must_use]
 pub(crate) const fn needs(call: Rpc) -> Role {
     match call {

@@ -1,4 +1,4 @@
-//! Metrics of a node, as Prometheus reads them; docs/metrics.md has the same list.
+//! Metrics of a node, as Prometheus reads them; docs/reference/metrics.md has the same list.
 //!
 //! Times and refusals are counted as they happen. Everything else is a fact about the state, and is read when somebody
 //! asks for it.

@@ -140,7 +140,7 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let read = |name: &str| std::fs::read_to_string(docs.join(name)).unwrap();
-    let page = read("metrics.md");
+    let page = read("reference/metrics.md");
     let rows: String = page
         .lines()
         .filter(|line| line.starts_with("| `tenure_") && !line.starts_with("| `tenure_consumer_"))
@@ -148,7 +148,7 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         .filter(|line| !line.starts_with("| `tenure_identity_"))
         .filter_map(|line| line.split('|').nth(1))
         .collect();
-    assert_eq!(metrics_in(&rows), exported, "docs/metrics.md");
+    assert_eq!(metrics_in(&rows), exported, "docs/reference/metrics.md");
     for file in ["monitoring/alerts.yml", "monitoring/dashboard.json"] {
         let text = read(file);
         let named = metrics_in(&text);

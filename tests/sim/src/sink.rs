@@ -1,4 +1,4 @@
-//! The model sink: one resource per partition that registers, compares and writes as DESIGN.md, sections 8 and 9.
+//! The model sink: one resource per partition that registers, compares and writes as in docs/concepts.md.
 
 use tenure_model::Epoch;
 

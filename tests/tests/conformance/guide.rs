@@ -1,4 +1,4 @@
-//! `docs/sinks/postgres.md` runs as written.
+//! `docs/reference/sinks/postgres.md` runs as written.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::conformance::postgres::Database;
 
 /// The block of a language in the page.
 fn block(language: &str) -> String {
-    let page = std::fs::read_to_string("../docs/sinks/postgres.md").unwrap();
+    let page = std::fs::read_to_string("../docs/reference/sinks/postgres.md").unwrap();
     let (_, after) = page.split_once(&format!("```{language}\n")).unwrap();
     after.split("```").next().unwrap().to_owned()
 }

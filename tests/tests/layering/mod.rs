@@ -1,6 +1,6 @@
 //! Who may depend on whom, and what the pure crates may not use.
 //!
-//! Change these tables only together with docs/architecture.md.
+//! Change these tables only together with docs/internals/architecture.md.
 
 #![allow(
     clippy::unwrap_used,
@@ -138,6 +138,7 @@ const TOP: &[&str] = &[
     "tenure-tests",
     "tenure-harness",
     "tenure-bench",
+    "tenure-manual",
     "tenure-sim",
     "tenure-upgrade",
 ];
@@ -169,7 +170,7 @@ fn each_layer_depends_only_on_what_the_table_allows() {
 
 #[test]
 fn no_layer_reaches_another_of_ours_through_a_third() {
-    // Two seams of DESIGN.md that a direct list cannot show: the SDK and what stands on it know
+    // Two seams that a direct list cannot show: the SDK and what stands on it know
     // nothing of the coordinator's logic, and the pure crates reach no runtime.
     for package in [
         "tenure-sdk",

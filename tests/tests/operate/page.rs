@@ -1,4 +1,4 @@
-//! The table of docs/faults.md: what each fault is called, and what `tenure why` says of it.
+//! The table of docs/reference/problems.md: what each fault is called, and what `tenure why` says of it.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
@@ -27,8 +27,9 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 fn rows() -> Vec<Vec<String>> {
     // Tests run in the folder of their package.
-    let page = std::fs::read_to_string("../docs/faults.md").unwrap();
-    let rows = page.lines().filter(|line| line.starts_with("| `"));
+    let page = std::fs::read_to_string("../docs/reference/problems.md").unwrap();
+    let (_, messages) = page.split_once("## Messages").unwrap();
+    let rows = messages.lines().filter(|line| line.starts_with("| `"));
     rows.map(|row| {
         let cells = row.trim_matches('|').split('|');
         cells.map(|cell| cell.trim().to_owned()).collect()
@@ -39,8 +40,8 @@ fn rows() -> Vec<Vec<String>> {
 /// Asks until the first two lines of an answer are those that the page has for `fault`.
 pub(crate) fn says(fault: &str, mut ask: impl FnMut() -> Output) {
     let row = rows().into_iter().find(|row| row[0] == format!("`{fault}`"));
-    let Some([_, _, cause, next]) = row.as_deref() else {
-        panic!("docs/faults.md has no row of four cells for `{fault}`")
+    let Some([_, cause, next]) = row.as_deref() else {
+        panic!("docs/reference/problems.md has no row of three cells for `{fault}`")
     };
     let started = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! The steps of docs/security.md, as somebody would copy them.
+//! The steps of docs/operate/security.md, as somebody would copy them.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -40,7 +40,7 @@ fn page_leads_from_nothing_to_a_secured_cluster() {
             .replace("7401", &raft_port)
             .replace("CLIENT_PORT", &client_port)
     };
-    let commands = blocks("security.md", "sh");
+    let commands = blocks("operate/security.md", "sh");
     let made = run(folder.path(), &local(&commands[0]));
     assert!(made.status.success(), "{made:?}");
     assert!(commands[0].lines().count() <= 10, "ten lines are promised");
@@ -48,8 +48,9 @@ fn page_leads_from_nothing_to_a_secured_cluster() {
     let token = format!("tokens = [\"{}\"]\n", fingerprint(b"token-of-ann"));
     std::fs::write(&access, std::fs::read_to_string(&access).unwrap() + &token).unwrap();
 
-    let settings = blocks("operations.md", "toml")[0].clone();
-    let settings = settings.replace("trust_network = true\n", &blocks("security.md", "toml")[0]);
+    let settings = blocks("operate/deploy.md", "toml")[0].clone();
+    let settings =
+        settings.replace("trust_network = true\n", &blocks("operate/security.md", "toml")[0]);
     let mut nodes = Vec::new();
     for node in 1..=3 {
         let data = folder.path().join(format!("data-{node}"));

@@ -1,4 +1,4 @@
-//! Every role and every call, as docs/security.md has them.
+//! Every role and every call, as docs/reference/access.md has them.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn path(rpc: Rpc) -> String {
 
 /// Position in `ROLES` of the role that each call needs, from the page.
 fn documented() -> BTreeMap<String, usize> {
-    let page = std::fs::read_to_string("../docs/security.md").unwrap();
+    let page = std::fs::read_to_string("../docs/reference/access.md").unwrap();
     let mut calls = BTreeMap::new();
     for (position, role) in ROLES.iter().enumerate() {
         let row = page.lines().find_map(|line| line.strip_prefix(&format!("| `{role}` |")));

@@ -2,7 +2,7 @@
 //!
 //! The offset's row is the fence. Every write locks it, compares epoch and offset, and only then sends data; data,
 //! offset and the comparison are one transaction. What it protects, what it cannot, and every failure:
-//! `docs/sinks/mysql.md`.
+//! `docs/reference/sinks/mysql.md`.
 //!
 //! ```no_run
 //! use tenure_model::NextOffset;

@@ -2,7 +2,7 @@
 //!
 //! The offset's row is the fence. Every write locks it, compares epoch and offset, and only then sends data; data,
 //! offset and the comparison are one transaction. What it protects, what it cannot, and every failure:
-//! `docs/sinks/postgres.md`.
+//! `docs/reference/sinks/postgres.md`.
 //!
 //! ```no_run
 //! use tenure_model::NextOffset;

@@ -1,5 +1,5 @@
 //! The fence as SQL, for every driver. `tenure_fence` stands for the table of the settings, and begins the names of its
-//! functions. How they are used, statement by statement: `docs/sinks/postgres.md`.
+//! functions. How they are used, statement by statement: `docs/reference/sinks/postgres.md`.
 
 use std::time::Duration;
 

@@ -473,7 +473,7 @@ fn rejoin(join: &JoinGroup, member: &Member, draft: &mut Draft) -> Result<Member
     let mut record = record_of(join, member.epoch);
     // Operators name members by labels: those of the first join count.
     record.labels.clone_from(&member.labels);
-    // The member may still count on the longer lease (DESIGN.md, section 5, rule 9).
+    // The member may still count on the longer lease.
     record.ttl_ms = record.ttl_ms.max(member.ttl_ms);
     record.heartbeat_interval_ms = record.heartbeat_interval_ms.max(member.heartbeat_interval_ms);
     if member.silent_until.is_some() {

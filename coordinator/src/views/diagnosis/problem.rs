@@ -1,6 +1,6 @@
 //! Names of what can be wrong.
 
-/// Kinds of problems, the gravest first. Each has a row in docs/operations.md.
+/// Kinds of problems, the gravest first. Each has a row in docs/reference/problems.md.
 macro_rules! problems {
     ($($problem:ident = $text:literal,)+) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

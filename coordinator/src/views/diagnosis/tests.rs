@@ -522,8 +522,8 @@ fn each_problem_is_found_by_its_name_with_cause_and_next_step() {
 }
 
 #[test]
-fn every_problem_has_a_row_in_the_operations_page_and_no_row_lacks_a_problem() {
-    let page = include_str!("../../../../docs/operations.md");
+fn every_problem_has_a_row_in_the_manual_and_no_row_lacks_a_problem() {
+    let page = include_str!("../../../../docs/reference/problems.md");
     let section = page.split("| problem | ").nth(1).unwrap().split("\n\n").next().unwrap();
     let rows: Vec<&str> = section.lines().filter_map(|row| row.split('`').nth(1)).collect();
     let problems: Vec<&str> = Problem::ALL.iter().map(|problem| problem.as_str()).collect();

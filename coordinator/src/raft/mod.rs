@@ -23,6 +23,7 @@ mod incarnation;
 mod log;
 mod machine;
 mod membership;
+mod messages;
 mod network;
 mod open;
 mod refusals;

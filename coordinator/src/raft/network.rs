@@ -25,8 +25,6 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RPCTypes};
 use parking_lot::Mutex;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tenure_proto::raft::Packet;
 use tenure_proto::raft::raft_client::RaftClient;
 use tonic::transport::{Channel, Endpoint};
@@ -34,10 +32,10 @@ use tonic::{Code, Response, Status};
 
 use self::append_call::{AppendCall, Appended, Appending};
 use super::incarnation::KnownIncarnation;
+use super::messages::SnapshotAnnouncement;
 use super::settings::RaftTuning;
-use super::stored::SnapshotAnnouncement;
 use super::types::{NodeAddresses, NodeId, Snapshot, TypeConfig, Vote};
-use super::wire::{Introduction, MESSAGE_BYTES_MAX, Wire};
+use super::wire::{Introduction, MESSAGE_BYTES_MAX, Message, Wire};
 pub use crate::net::Dial;
 
 /// Piece of a snapshot in one packet.
@@ -103,7 +101,7 @@ impl Network {
         node: NodeId,
         address: &str,
     ) -> Result<Introduction, Status> {
-        let packet = self.wire.pack(node, &())?;
+        let packet = self.wire.packet(node, Bytes::new());
         let call = self.send(Method::Identify, Lane::Liveness, address, packet);
         let timeout = self.tuning.connect_timeout * 2;
         let answer = tokio::time::timeout(timeout, call).await;
@@ -183,7 +181,7 @@ impl Network {
             .inspect_err(|status| self.wire.incarnation().read_refusal(status))
     }
 
-    fn unpack<T: DeserializeOwned>(&self, node: NodeId, packet: &Packet) -> Result<T, Status> {
+    fn unpack<T: Message>(&self, node: NodeId, packet: &Packet) -> Result<T, Status> {
         let (from, value) = self.wire.unpack(packet)?;
         if from != node {
             return Err(wrong_node(from, node));
@@ -225,7 +223,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    async fn call<Q: Serialize, A: DeserializeOwned>(
+    async fn call<Q: Message, A: Message>(
         &mut self,
         method: Method,
         lane: Lane,
@@ -288,7 +286,7 @@ impl Peer {
     async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Packet, Status> {
         let Snapshot { meta, snapshot: body } = snapshot;
         let wire = self.network.wire.clone();
-        let first = wire.pack(self.target, &SnapshotAnnouncement::new(vote, &meta, &body))?;
+        let first = wire.pack(self.target, &SnapshotAnnouncement::new(vote, meta, &body))?;
         let target = self.target;
         let chunks = std::iter::successors(split(body), |(_, rest)| split(rest.clone()))
             .map(move |(chunk, _)| wire.packet(target, chunk));

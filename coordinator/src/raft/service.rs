@@ -13,8 +13,6 @@ use futures::{StreamExt as _, TryFutureExt as _};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
 use parking_lot::RwLock;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tenure_model::ErrorCode;
 use tenure_proto::raft::Packet;
 use tenure_proto::raft::raft_server::{self, Raft as RaftRpc, RaftServer};
@@ -28,11 +26,11 @@ use tonic::{Request, Response, Status, Streaming};
 use super::contact::LastContact;
 use super::failover::Callers;
 use super::machine::{Machine, Replica};
+use super::messages::SnapshotAnnouncement;
 use super::settings::RaftSettings;
 use super::space::{Room, Space};
-use super::stored::SnapshotAnnouncement;
 use super::types::{NodeId, Snapshot, TypeConfig};
-use super::wire::{Introduction, KnownMembership, MESSAGE_BYTES_MAX, Wire};
+use super::wire::{Introduction, KnownMembership, MESSAGE_BYTES_MAX, Message, Wire};
 use crate::access::Peer;
 
 /// Most bytes that a snapshot's announcement may make this node reserve at once; the rest grows as it arrives.
@@ -135,16 +133,13 @@ impl<M: Machine> Service<M> {
         Status::unavailable(format!("node {} does not take part", self.wire.me()))
     }
 
-    fn unpack<T: DeserializeOwned>(
-        &self,
-        request: &Request<Packet>,
-    ) -> Result<(NodeId, T), Status> {
+    fn unpack<T: Message>(&self, request: &Request<Packet>) -> Result<(NodeId, T), Status> {
         let (from, value) = self.wire.unpack(request.get_ref())?;
         check_sender(request, from)?;
         Ok((from, value))
     }
 
-    fn answer<T: Serialize>(&self, to: NodeId, value: &T) -> Result<Response<Packet>, Status> {
+    fn answer<T: Message>(&self, to: NodeId, value: &T) -> Result<Response<Packet>, Status> {
         self.wire.pack(to, value).map(Response::new)
     }
 }
@@ -203,7 +198,8 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 #[tonic::async_trait]
 impl<M: Machine> RaftRpc for Service<M> {
     async fn identify(&self, request: Request<Packet>) -> Result<Response<Packet>, Status> {
-        let (from, ()) = self.unpack(&request)?;
+        let from = self.wire.check(request.get_ref())?;
+        check_sender(&request, from)?;
         let mut introduction = self.introduction.read().clone();
         if let Some(library) = self.current() {
             let metrics = library.metrics();
@@ -294,11 +290,7 @@ impl<M: Machine> RaftRpc for Service<M> {
         let received = timeout(self.snapshot_timeout, self.receive(&announcement, &mut packets));
         let snapshot =
             received.await.map_err(|_elapsed| Status::deadline_exceeded("too slow"))??;
-        let meta = announcement
-            .meta
-            .into_meta()
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let snapshot = Snapshot { meta, snapshot };
+        let snapshot = Snapshot { meta: announcement.meta, snapshot };
         // Others may have taken the space meanwhile.
         self.check_space(size_bytes)?;
         let reply: SnapshotResponse<TypeConfig> =

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 
-use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use serde::{Deserialize, Serialize};
@@ -137,7 +136,7 @@ impl codeq::Decode for EntryRecord {
 }
 
 #[derive(Serialize, Deserialize)]
-struct EntryBody {
+pub(crate) struct EntryBody {
     at: LogIdRecord,
     content: Content,
 }
@@ -161,7 +160,7 @@ impl From<&Entry> for EntryBody {
 }
 
 impl EntryBody {
-    fn into_entry(self) -> io::Result<Entry> {
+    pub(crate) fn into_entry(self) -> io::Result<Entry> {
         let payload = match self.content {
             Content::Blank => EntryPayload::Blank,
             Content::Payload(payload) => EntryPayload::Normal(payload),
@@ -224,26 +223,6 @@ impl SnapshotMetaRecord {
             last_log_id: self.last.map(Into::into),
             last_membership: StoredMembership::new(self.membership_at.map(Into::into), membership),
         })
-    }
-}
-
-/// Wire form of a snapshot's announcement: whose vote, of what, and how much follows.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SnapshotAnnouncement {
-    pub(crate) vote: Vote,
-    pub(crate) meta: SnapshotMetaRecord,
-    pub(crate) size_bytes: u64,
-    pub(crate) checksum: u32,
-}
-
-impl SnapshotAnnouncement {
-    pub(crate) fn new(vote: Vote, meta: &SnapshotMeta, body: &Bytes) -> Self {
-        Self {
-            vote,
-            meta: meta.into(),
-            size_bytes: body.len() as u64,
-            checksum: crc32fast::hash(body),
-        }
     }
 }
 

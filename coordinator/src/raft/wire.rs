@@ -1,6 +1,7 @@
 //! The envelope of everything that goes between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
@@ -12,6 +13,7 @@ use tonic::Status;
 use super::identity::{Identity, Stage};
 use super::incarnation::KnownIncarnation;
 use super::settings::{RaftSettings, Start};
+use super::stored::invalid;
 use super::types::{NodeAddresses, NodeId};
 
 /// Version of the bodies.
@@ -19,6 +21,24 @@ const FORMAT: u32 = 1;
 
 /// Largest message between nodes, in bytes: one entry of the largest size fits.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 72 * 1024 * 1024;
+
+/// A value that nodes exchange.
+pub(crate) trait Message: Sized {
+    /// What is encoded. It contains no type of the Raft library, whose fields change between versions.
+    type Body: Serialize + DeserializeOwned;
+
+    fn to_body(&self) -> Self::Body;
+
+    fn from_body(body: Self::Body) -> io::Result<Self>;
+
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        postcard::to_stdvec(&self.to_body()).map_err(invalid)
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<Self> {
+        Self::from_body(postcard::from_bytes(bytes).map_err(invalid)?)
+    }
+}
 
 /// Packs and checks packets for one node.
 #[derive(Clone, Debug)]
@@ -56,8 +76,8 @@ impl Wire {
         }
     }
 
-    pub(crate) fn pack<T: Serialize>(&self, to: NodeId, value: &T) -> Result<Packet, Status> {
-        match postcard::to_stdvec(value) {
+    pub(crate) fn pack<T: Message>(&self, to: NodeId, value: &T) -> Result<Packet, Status> {
+        match value.encode() {
             Ok(body) => Ok(self.packet(to, body.into())),
             Err(error) => Err(Status::internal(format!("cannot encode: {error}"))),
         }
@@ -85,12 +105,9 @@ impl Wire {
         Ok(NodeId(*from))
     }
 
-    pub(crate) fn unpack<T: DeserializeOwned>(
-        &self,
-        packet: &Packet,
-    ) -> Result<(NodeId, T), Status> {
+    pub(crate) fn unpack<T: Message>(&self, packet: &Packet) -> Result<(NodeId, T), Status> {
         let from = self.check(packet)?;
-        match postcard::from_bytes(&packet.body) {
+        match T::decode(&packet.body) {
             Ok(value) => Ok((from, value)),
             Err(error) => Err(Status::invalid_argument(format!("cannot decode the body: {error}"))),
         }
@@ -133,5 +150,17 @@ impl Introduction {
             voters: BTreeSet::new(),
             membership: None,
         }
+    }
+}
+
+impl Message for Introduction {
+    type Body = Self;
+
+    fn to_body(&self) -> Self {
+        self.clone()
+    }
+
+    fn from_body(body: Self) -> io::Result<Self> {
+        Ok(body)
     }
 }

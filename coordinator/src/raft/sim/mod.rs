@@ -18,11 +18,12 @@ mod log;
 #[path = "../machine.rs"]
 #[allow(dead_code, unreachable_pub, reason = "what is public there has other callers")]
 mod machine;
+#[path = "../messages.rs"]
+mod messages;
 #[path = "../snapshot.rs"]
 #[allow(dead_code, reason = "the node's own folders are not looked at here")]
 mod snapshot;
 #[path = "../stored.rs"]
-#[allow(dead_code, reason = "snapshots are announced over gRPC alone")]
 mod stored;
 
 mod changes;
@@ -42,7 +43,7 @@ use openraft::{AsyncRuntime as _, Instant as _};
 use openraft_rt_sim::{SimInstant, SimRuntime};
 
 // The real files look for them beside themselves.
-use super::{incarnation, space};
+use super::{incarnation, space, wire};
 use clients::Outcome;
 use cluster::{Cluster, Doors, NODES};
 use machine::Replica;

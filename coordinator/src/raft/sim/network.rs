@@ -18,12 +18,11 @@ use openraft::raft::{
 use openraft::{AsyncRuntime as _, OptionalSend, RPCTypes};
 use openraft_rt_sim::SimRuntime;
 use parking_lot::{Mutex, MutexGuard};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tonic::Status;
 
-use super::super::wire::Wire;
+use super::super::wire::{Message, Wire};
 use super::machine::Replica;
+use super::messages::SnapshotAnnouncement;
 use super::oracle::Watched;
 use super::types::{NodeAddresses, NodeId, Snapshot, TypeConfig, Vote};
 use super::{Library, Rng};
@@ -142,8 +141,8 @@ impl Peer {
         run: Run,
     ) -> Result<A, RPCError<TypeConfig>>
     where
-        Q: Serialize + DeserializeOwned + Send + 'static,
-        A: Serialize + DeserializeOwned + Send + 'static,
+        Q: Message + Send + 'static,
+        A: Message + Send + 'static,
         F: Future<Output = Result<A, Status>> + Send,
         Run: FnOnce(Library, Q) -> F + Send + 'static,
     {
@@ -242,10 +241,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let limit = option.soft_ttl();
-        let sent = (vote, snapshot.meta, snapshot.snapshot.to_vec());
-        let run = |library: Library, (vote, meta, body): (Vote, _, Vec<u8>)| async move {
-            let snapshot = Snapshot { meta, snapshot: Bytes::from(body) };
-            library.install_full_snapshot(vote, snapshot).await.map_err(stopped)
+        let Snapshot { meta, snapshot } = snapshot;
+        let sent = SnapshotAnnouncement::new(vote, meta, &snapshot);
+        let run = |library: Library, announced: SnapshotAnnouncement| async move {
+            let snapshot = Snapshot { meta: announced.meta, snapshot };
+            library.install_full_snapshot(announced.vote, snapshot).await.map_err(stopped)
         };
         Ok(self.call(RPCTypes::InstallSnapshot, &sent, limit, run).await?)
     }

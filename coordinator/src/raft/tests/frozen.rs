@@ -1,5 +1,7 @@
 //! Bytes on disk that later versions must still read.
 
+mod messages;
+
 use std::fs;
 
 use codeq::{Decode as _, Encode as _};
@@ -12,6 +14,7 @@ use crate::raft::stored::{EntryRecord, LogIdRecord, VoteRecord};
 use crate::raft::types::{
     Entry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
+use crate::raft::wire::Message as _;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -137,8 +140,8 @@ fn damaged_entries_and_messages_of_other_nodes_cause_no_panic() {
         entries,
         leader_commit: None,
     };
-    let sent = [postcard::to_stdvec(&append).unwrap()];
+    let sent = [append.encode().unwrap()];
     crate::fuzz::try_all("append", &sent, |bytes| {
-        postcard::from_bytes::<openraft::raft::AppendEntriesRequest<TypeConfig>>(bytes).is_ok()
+        openraft::raft::AppendEntriesRequest::<TypeConfig>::decode(bytes).is_ok()
     });
 }

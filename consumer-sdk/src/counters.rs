@@ -59,6 +59,8 @@ counters! {
     handler_failures, add_handler_failures;
     /// Handlers that were run again after a failure.
     handler_retries, add_handler_retries;
+    /// Runs of a handler that ended because a sink was unavailable or misconfigured.
+    sink_outages, add_sink_outages;
     /// Records that became dead letters.
     dead_letters, add_dead_letters;
     /// Partitions that were parked.

@@ -50,6 +50,8 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     /// Minimum pause that the sink requested.
     pub(crate) retry_after: Option<Duration>,
+    /// Whether a sink has classified it.
+    pub(crate) is_from_sink: bool,
     /// Whether a sink refused the epoch, as opposed to the local lease check.
     pub(crate) is_refused_by_sink: bool,
     /// The sink's newer epoch.
@@ -65,6 +67,11 @@ impl Failure {
         INSPECTED.set(Some(Self::default()));
         let message = describe(error);
         Self { message, ..INSPECTED.take().unwrap_or_default() }
+    }
+
+    /// Of two failures, the one with the greater severity decides.
+    pub(crate) const fn severity(&self) -> (ErrorClass, bool) {
+        (self.class, self.is_refused_by_sink)
     }
 
     /// Adds to the failure under inspection, if there is one. Called from `Display`.

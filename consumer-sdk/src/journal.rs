@@ -3,6 +3,7 @@
 //! The input and the writers record this themselves, so a handler that discards an error cannot hide it. They reach the
 //! journal through the grant's lease.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use tenure_model::NextOffset;
 use tokio::sync::Notify;
 
 use crate::failure::{ErrorClass, Failure};
+use crate::partition::Delivery;
 
 /// Returns the source's leader epoch for an offset that is about to be committed.
 pub(crate) type LeaderEpochs = Box<dyn Fn(NextOffset) -> Option<i32> + Send + Sync>;
@@ -27,7 +29,7 @@ pub(crate) struct Journal {
     is_interrupted: AtomicBool,
     interrupted: Notify,
     state: Mutex<State>,
-    leader_epochs: Option<LeaderEpochs>,
+    leader_epochs: OnceLock<LeaderEpochs>,
 }
 
 #[derive(Default)]
@@ -38,11 +40,19 @@ struct State {
     written: Option<NextOffset>,
     /// The most severe failure since then.
     failure: Option<Failure>,
+    /// End of what was delivered at the last failure.
+    failed_end: Option<NextOffset>,
     /// A commit beyond this offset could pass over records that were not written.
     commit_max: Option<NextOffset>,
     /// Fence sequence that precedes a write whose outcome is unknown.
     in_doubt: Option<u64>,
     has_ended: bool,
+}
+
+impl State {
+    fn is_fenced(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| failure.class == ErrorClass::Fenced)
+    }
 }
 
 fn load(offset: &AtomicU64) -> NextOffset {
@@ -67,10 +77,10 @@ impl Journal {
             state.commit_max = Some(next.unwrap_or(end));
         }
 
-        let severity = |failure: &Failure| (failure.class, failure.is_refused_by_sink);
-        if state.failure.as_ref().is_none_or(|known| severity(known) < severity(&failure)) {
+        if state.failure.as_ref().is_none_or(|known| known.severity() < failure.severity()) {
             state.failure = Some(failure);
         }
+        state.failed_end = Some(load(&self.batch_end));
         self.has_failure.store(true, Ordering::SeqCst);
     }
 
@@ -92,10 +102,13 @@ impl Journal {
             return;
         }
         state.written = Some(next);
+        if state.commit_max.is_none_or(|max| max <= next) {
+            self.clear_failure(&mut state);
+        }
+    }
 
-        let is_fenced = state.failure.as_ref().is_some_and(|it| it.class == ErrorClass::Fenced);
-        let is_repeated = state.commit_max.is_none_or(|max| max <= next);
-        if is_repeated && !is_fenced && !self.is_interrupted() {
+    fn clear_failure(&self, state: &mut State) {
+        if !state.is_fenced() && !self.is_interrupted() {
             (state.failure, state.commit_max) = (None, None);
             self.has_failure.store(false, Ordering::SeqCst);
         }
@@ -110,19 +123,73 @@ impl Journal {
     }
 
     pub(crate) fn leader_epoch(&self, next: NextOffset) -> Option<i32> {
-        self.leader_epochs.as_ref()?(next)
+        self.leader_epochs.get()?(next)
     }
 }
 
 /// The consumer's side.
 impl Journal {
+    /// The journal of the grant's next run.
+    pub(crate) fn successor(&self) -> Self {
+        let mut state = self.state.lock();
+        state.has_ended = true;
+        Self {
+            state: Mutex::new(State { in_doubt: state.in_doubt, ..State::default() }),
+            ..Self::default()
+        }
+    }
+
+    /// Starts the run, with the home at `resume` and the source open.
+    pub(crate) fn start(&self, resume: NextOffset, leader_epochs: LeaderEpochs) {
+        self.leader_epochs.get_or_init(|| leader_epochs);
+        let mut state = self.state.lock();
+        state.written = Some(resume);
+        self.clear_failure(&mut state);
+    }
+
     /// Records a batch of `len` records, before the handler sees it.
-    #[allow(dead_code, reason = "for the input and the conformance kit")]
     pub(crate) fn delivered(&self, first: NextOffset, len: usize, next: NextOffset) {
         self.previous_batch_end.store(self.batch_end.load(Ordering::Relaxed), Ordering::Relaxed);
         self.batch_first.store(first.get(), Ordering::Relaxed);
         self.batch_len.store(len as u64, Ordering::Relaxed);
         self.batch_end.store(next.get(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn last_delivery(&self) -> Option<Delivery> {
+        let len = usize::try_from(self.batch_len.load(Ordering::Relaxed)).ok()?;
+        Delivery::new(load(&self.batch_first), len, self.handled())
+    }
+
+    /// End of the batches after which the handler has taken another.
+    pub(crate) fn handled(&self) -> NextOffset {
+        load(&self.previous_batch_end)
+    }
+
+    pub(crate) fn committed_at_home(&self) -> Option<NextOffset> {
+        let state = self.state.lock();
+        state.written.filter(|_| state.has_home_writer)
+    }
+
+    /// Interrupts a handler that requests more records instead of repeating a failed write.
+    pub(crate) fn more_requested(&self) {
+        if self.has_failure() {
+            let state = self.state.lock();
+            if state.is_fenced() || (state.has_home_writer && state.commit_max.is_some()) {
+                self.interrupt();
+            }
+        }
+    }
+
+    /// With the offsets at the coordinator: the handler has declared everything before `next` as done.
+    pub(crate) fn done(&self, next: NextOffset) {
+        let mut state = self.state.lock();
+        if state.failed_end <= Some(next) {
+            self.clear_failure(&mut state);
+        }
+    }
+
+    pub(crate) fn has_failure(&self) -> bool {
+        self.has_failure.load(Ordering::SeqCst)
     }
 
     pub(crate) fn failure(&self) -> Option<Failure> {
@@ -133,6 +200,13 @@ impl Journal {
     pub(crate) fn interrupt(&self) {
         self.is_interrupted.store(true, Ordering::SeqCst);
         self.interrupted.notify_waiters();
+    }
+
+    pub(crate) async fn interrupted(&self) {
+        let notified = self.interrupted.notified();
+        if !self.is_interrupted() {
+            notified.await;
+        }
     }
 
     pub(crate) fn is_interrupted(&self) -> bool {

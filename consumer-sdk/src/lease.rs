@@ -123,6 +123,11 @@ impl Lease {
         &self.clock
     }
 
+    /// The same lease, for the run that `journal` records.
+    pub(crate) fn with_journal(&self, journal: Arc<Journal>) -> Self {
+        Self { journal, ..self.clone() }
+    }
+
     pub(crate) const fn journal(&self) -> &Arc<Journal> {
         &self.journal
     }

@@ -16,9 +16,8 @@ use tokio::sync::watch;
 
 use super::home::letters_at_home;
 use super::prepare::Preparations;
-use super::range::RangeChecks;
 use super::run::{Parts, Settings};
-use super::{Consumer, Counters, DeadLetter, ErrorPolicy, Member, Then};
+use super::{Consumer, Counters, DeadLetter, ErrorPolicy, Member, Then, TruncationPolicy};
 use crate::grant::Grant;
 use crate::lease::LeaseCheck;
 use crate::metrics::Metrics;
@@ -176,6 +175,8 @@ impl ConsumerBuilder<CoordinatorOffsets> {
                 read_ahead: ReadAhead::default(),
                 topics_interval: Duration::from_secs(30),
                 on_error: ErrorPolicy::default(),
+                on_truncation: TruncationPolicy::default(),
+                idle_check_interval: Duration::from_secs(5),
             },
             partition: Arc::new(partition::Settings {
                 sinks: Vec::new(),
@@ -186,7 +187,7 @@ impl ConsumerBuilder<CoordinatorOffsets> {
             hook: None,
             events: Arc::default(),
             grants: Arc::default(),
-            ranges: RangeChecks::default(),
+            setup: Arc::default(),
             preparations: Preparations::default(),
             mirror: None,
             letters: None,
@@ -386,7 +387,7 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
-    /// How long an acquire may take before the partition is given back. Default 30 s.
+    /// How long an acquire or a sink outage may last before the partition is released. Default 30 s.
     #[must_use]
     pub fn acquire_deadline(mut self, length: Duration) -> Self {
         self.partition().acquire_deadline = length;
@@ -404,6 +405,21 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     #[must_use]
     pub fn on_error(mut self, policy: ErrorPolicy) -> Self {
         self.parts().settings.on_error = policy;
+        self
+    }
+
+    /// What to do when the source has lost records that were already processed. Default [`TruncationPolicy::Stop`].
+    #[must_use]
+    pub fn on_truncation(mut self, policy: TruncationPolicy) -> Self {
+        self.parts().settings.on_truncation = policy;
+        self
+    }
+
+    /// How often a partition without commits reads its offset from a sink home, to detect a restore or a lossy failover.
+    /// Default 5 s. The interval is multiplied by the number of owned partitions in hundreds, rounded up.
+    #[must_use]
+    pub fn idle_check_interval(mut self, interval: Duration) -> Self {
+        self.parts().settings.idle_check_interval = interval;
         self
     }
 
@@ -529,6 +545,7 @@ fn check_nothing_is_zero(parts: &Parts, session: &SessionConfig) -> Result<(), B
         ("read_ahead.bytes", parts.settings.read_ahead.bytes == 0),
         ("acquire_deadline", parts.partition.acquire_deadline.is_zero()),
         ("topics_interval", parts.settings.topics_interval.is_zero()),
+        ("idle_check_interval", parts.settings.idle_check_interval.is_zero()),
         ("partitions_max", session.partitions_max == Some(0)),
         ("weight", session.weight == 0),
     ];

@@ -75,10 +75,9 @@ impl Control {
         self.position.store(next.get(), Ordering::Relaxed);
     }
 
-    /// Whether the position has moved since this was last asked.
-    pub(crate) fn take_moved(&self) -> bool {
-        let position = self.position.load(Ordering::Relaxed);
-        self.seen_position.swap(position, Ordering::Relaxed) != position
+    /// Whether `offset` has moved since this was last asked.
+    pub(crate) fn take_moved(&self, offset: NextOffset) -> bool {
+        self.seen_position.swap(offset.get(), Ordering::Relaxed) != offset.get()
     }
 
     pub(crate) fn set_holds_records(&self, holds: bool) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tenure_model::{NextOffset, Tick};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -17,12 +18,13 @@ use super::run::Running;
 use super::steps::{Closed, Scope, Tools};
 use crate::grant::Grant;
 use crate::metrics;
-use crate::offsets::{CommitError, MirroredOffset, Tracker};
+use crate::offsets::{CommitError, Tracker};
 use crate::partition::{
-    End, Failure, HandlerEnd, Input, LostCause, Machine, Now, Output, Phase, ReleaseReason, Step,
+    End, Failure, Fault, FaultKind, HandlerEnd, Input, LostCause, Machine, Now, Output, Phase,
+    ReleaseReason, Step,
 };
 use crate::session::Progress;
-use crate::session::machine::Act;
+use crate::session::machine::{Act, Status};
 
 /// Longest wait for the source to close a partition; the input delivers nothing more already.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -47,7 +49,19 @@ pub(super) async fn serve(running: Arc<Running>, grant: Grant, control: Arc<Cont
         granted_at: Instant::now(),
         draining_since: None,
         report_at: Instant::now(),
-        scope: Arc::new(Scope { running, grant, control, abort: Notify::new() }),
+        status: Status::default(),
+        has_run: false,
+        home_check: None,
+        home_seen_at: Instant::now(),
+        home_fault: None,
+        scope: Arc::new(Scope {
+            running,
+            grant,
+            control,
+            abort: Notify::new(),
+            journal: Mutex::default(),
+            log: Mutex::default(),
+        }),
     };
     driver.run().await;
 }
@@ -68,6 +82,14 @@ struct Driver {
     granted_at: Instant,
     draining_since: Option<Instant>,
     report_at: Instant,
+    /// As last reported to the session.
+    status: Status,
+    has_run: bool,
+    home_check: Option<BoxFuture<'static, Option<Fault>>>,
+    /// Time of the last commit, or of the last check of the home.
+    home_seen_at: Instant,
+    /// Result of that check.
+    home_fault: Option<Fault>,
 }
 
 /// Waits for what is under way; for ever without anything.
@@ -91,7 +113,9 @@ impl Driver {
         loop {
             // The end of the grant comes before whatever it has brought about.
             let end = self.scope.control.ending().map(Input::End);
-            for input in end.into_iter().chain([input]) {
+            let has_progress = self.runs_handler || matches!(input, Input::HandlerEnded { .. });
+            let progress = has_progress.then(|| self.progress());
+            for input in end.into_iter().chain(progress).chain([input]) {
                 for output in self.machine.handle(input, self.now()) {
                     if let Output::Release { end, failure } = output {
                         return self.release(end, failure).await;
@@ -99,7 +123,65 @@ impl Driver {
                     self.apply(output);
                 }
             }
+            self.report_status();
             input = self.next_input().await;
+        }
+    }
+
+    fn progress(&self) -> Input {
+        let Scope { control, .. } = &*self.scope;
+        let committed = self.scope.committed().unwrap_or_else(|| self.scope.journal().handled());
+        let is_waiting = self.runs_handler && !control.holds_records();
+        Input::Progress { committed, idle_at: is_waiting.then(|| control.position()) }
+    }
+
+    /// What is wrong although the handler runs.
+    fn running_fault(&self) -> Option<Fault> {
+        let scope = &self.scope;
+        // The handler is retrying a write on its own.
+        if let Some(failure) = scope.journal().failure()
+            && failure.class.is_outage()
+            && scope.control.holds_records()
+        {
+            return Some(FaultKind::Sink.with(failure.message));
+        }
+
+        let trouble = scope.running.parts.source.trouble();
+        trouble.map(|trouble| FaultKind::Source.with(trouble)).or_else(|| self.home_fault.clone())
+    }
+
+    fn report_status(&mut self) {
+        let committed = self.scope.committed().or(self.status.committed);
+        if committed != self.status.committed {
+            (self.home_seen_at, self.home_fault) = (Instant::now(), None);
+        }
+
+        let running = if self.runs_handler { self.running_fault() } else { None };
+        let fault = running.or_else(|| self.machine.fault().cloned());
+        self.send_status(self.scope.status(committed, fault));
+    }
+
+    fn send_status(&mut self, status: Status) {
+        if status != self.status {
+            self.status = status.clone();
+            let Grant { partition, epoch, .. } = self.scope.grant;
+            self.scope.running.coordinator.act(Act::Status { partition, epoch, status });
+        }
+    }
+
+    /// Mirrors the offset of a sink home, and checks the home if nothing was committed for a while.
+    fn watch_home(&mut self) {
+        let scope = &self.scope;
+        let committed = scope.committed();
+        if let Some(committed) = committed {
+            scope.mirror(committed);
+        }
+
+        // A handler that holds records notices lost commits when it writes.
+        let is_needed = committed.is_none() || !scope.control.holds_records();
+        let is_due = self.home_seen_at.elapsed() >= scope.home_check_interval();
+        if is_needed && is_due && self.home_check.is_none() && scope.grant.lease.is_live() {
+            self.home_check = Some(Box::pin(Arc::clone(scope).check_home()));
         }
     }
 
@@ -122,12 +204,17 @@ impl Driver {
                 self.tools = tools;
                 if let Input::HandlerEnded { how, .. } = &input {
                     self.runs_handler = false;
+                    (self.home_check, self.home_fault) = (None, None);
                     scope.count_end(how);
                 }
                 input
             }
             error = failed(tracker.as_deref()) => {
                 scope.control.end(End::Lost { cause: cause_of(&error) });
+                Input::Tick
+            }
+            fault = under_way(&mut self.home_check) => {
+                (self.home_seen_at, self.home_fault) = (Instant::now(), fault);
                 Input::Tick
             }
             end_offset = under_way(&mut self.end_offset) => {
@@ -146,7 +233,7 @@ impl Driver {
 
     fn apply(&mut self, output: Output) {
         let scope = Arc::clone(&self.scope);
-        let Scope { running, grant, control, abort } = &*scope;
+        let Scope { running, grant, control, abort, .. } = &*scope;
         let counters = &running.parts.counters;
         let Grant { partition, epoch, .. } = *grant;
         match output {
@@ -187,6 +274,9 @@ impl Driver {
             }
             Output::Abort => {
                 counters.add_handlers_aborted(1);
+                if let Some(committed) = scope.committed() {
+                    scope.mirror(committed);
+                }
                 grant.lease.stop();
                 abort.notify_one();
             }
@@ -203,6 +293,7 @@ impl Driver {
             parts.grants.note_unread(&scope.grant, None);
             scope.control.set_loading(parts.preparations.preparer().is_some());
             (self.runs_handler, self.report_at) = (true, Instant::now());
+            (self.has_run, self.home_seen_at) = (true, Instant::now());
         } else if let Step::Open { .. } = &step {
             self.closed = None;
         } else if let Step::Settle = &step {
@@ -242,15 +333,13 @@ impl Driver {
             Phase::Registering | Phase::Verifying | Phase::Resuming | Phase::Draining => return,
         }
         if self.runs_handler {
-            scope.report(phase, error.map(str::to_owned).or_else(|| source.trouble()));
+            let fault = self.status.fault.as_ref().map(|fault| fault.message.as_str());
+            scope.report(phase, error.or(fault).map(str::to_owned));
             let end_offset = source.end_offset(grant.partition);
             let has_none = !control.holds_records() && end_offset.is_none_or(|end| end <= position);
-            scope.tell_progress(end_offset, has_none);
-            if let (None, Some(mirror)) = (scope.tracker(), &running.parts.mirror) {
-                // With a sink as home, what the handler has taken is all that is known here of what it has committed.
-                let Grant { partition, epoch, .. } = *grant;
-                let topic = grant.topic.clone();
-                mirror.note(MirroredOffset { topic, partition, epoch, next_offset: position });
+            scope.tell_progress(end_offset, has_none && self.machine.fault().is_none());
+            if scope.tracker().is_none() {
+                self.watch_home();
             }
         } else if self.end_offset.is_none()
             && self.asked_at.is_none_or(|last| last.elapsed() >= END_INTERVAL)
@@ -262,6 +351,28 @@ impl Driver {
                 scope.running.parts.source.find_end(topic, *partition).await
             }));
         }
+    }
+
+    /// Reports what goes with the release: the final offset, the fault, and a write that a sink refused.
+    fn report_end(&mut self, end: &End, next_offset: Option<NextOffset>) {
+        let scope = Arc::clone(&self.scope);
+        let committed = next_offset.or_else(|| scope.committed()).or(self.status.committed);
+        let truncation = committed.and_then(|committed| scope.pending_truncation(committed));
+        let fault = truncation.or_else(|| self.machine.fault().cloned());
+        if let Some(Fault { kind: FaultKind::Sink | FaultKind::Source, .. }) = fault {
+            scope.running.parts.setup.recheck();
+        }
+        self.send_status(scope.status(committed, fault));
+
+        let recorded = scope.journal().failure().filter(|failure| failure.is_refused_by_sink);
+        let seen_epoch = match (end, recorded) {
+            (End::Lost { cause: LostCause::FencedBySink { current } }, _) => *current,
+            (_, Some(failure)) => failure.seen_epoch,
+            (_, None) => return,
+        };
+        let Grant { partition, epoch, .. } = scope.grant;
+        scope.running.parts.counters.add_refused_by_sink(1);
+        scope.running.coordinator.act(Act::RefusedWrite { partition, epoch, seen_epoch });
     }
 
     /// Gives the grant back at its final offset. After this, nothing of it is written by this process.
@@ -283,13 +394,15 @@ impl Driver {
         if let Some(tracker) = &tracker {
             scope.flush_metadata(tracker, end.deadline()).await;
         }
+        self.home_check = None;
+        if self.has_run && parts.mirror.is_some() && grant.lease.is_live() {
+            scope.mirror_last(end.deadline()).await;
+        }
         grant.lease.stop();
         // From here on nothing more becomes done: the release carries the last word.
         parts.offsets.forget(partition, epoch);
         let next_offset = tracker.and_then(|tracker| tracker.low_water());
-        if let End::Lost { cause: LostCause::FencedBySink { .. } } = end {
-            parts.counters.add_refused_by_sink(1);
-        }
+        self.report_end(&end, next_offset);
         if reason == ReleaseReason::Revoked {
             parts.counters.add_handoffs(1);
             if let Some(since) = self.draining_since {
@@ -330,7 +443,8 @@ impl Scope {
 
     fn tell_progress(&self, end_offset: Option<NextOffset>, is_idle: bool) {
         let (position, is_loading) = (self.control.position(), self.control.is_loading());
-        let goes_on = self.control.take_moved() || is_idle || is_loading;
+        let goes_on =
+            self.control.take_moved(self.committed().unwrap_or(position)) || is_idle || is_loading;
         self.running.parts.grants.note_progress(&self.grant, goes_on, end_offset);
         if !is_loading {
             let Grant { partition, epoch, .. } = self.grant;
@@ -355,9 +469,30 @@ impl Scope {
         let is_failure = match how {
             HandlerEnd::Failed { .. } => true,
             HandlerEnd::Returned => !self.control.has_ended(),
-            HandlerEnd::Paused { .. } | HandlerEnd::Lost { .. } => false,
+            HandlerEnd::Outage { .. } | HandlerEnd::Paused { .. } | HandlerEnd::Lost { .. } => {
+                false
+            }
         };
         self.running.parts.counters.add_handler_failures(usize::from(is_failure));
+        self.running
+            .parts
+            .counters
+            .add_sink_outages(usize::from(matches!(how, HandlerEnd::Outage { .. })));
+    }
+
+    /// Mirrors the final offset. With the offsets at the coordinator, that takes a commit ahead of the release.
+    async fn mirror_last(&self, deadline: Option<Tick>) {
+        let mirror = async {
+            if let Some(tracker) = self.tracker() {
+                tracker.flush().await?;
+            }
+            self.mirror_home().await
+        };
+
+        let left = deadline.map_or(CLOSE_MAX, |deadline| deadline.since(self.running.clock.now()));
+        if !matches!(tokio::time::timeout(left.min(CLOSE_MAX), mirror).await, Ok(Ok(()))) {
+            tracing::warn!("the final offset was not mirrored");
+        }
     }
 
     /// Has the last offset committed where metadata goes with it.

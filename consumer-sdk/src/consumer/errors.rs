@@ -6,11 +6,11 @@ use std::error::Error;
 use tenure_model::ErrorCode;
 use tokio::task::JoinError;
 
-use crate::failure::{ErrorClass, Failure};
+use crate::failure::{ErrorClass, Failure, describe};
 use crate::offsets::{CommitError, grant_is_over};
 use crate::partition::{HandlerEnd, LostCause, StepError};
 use crate::session::CallError;
-use crate::sink::{BoxError, SinkError};
+use crate::sink::{BoxError, RegisterOnly, SinkError};
 use crate::source::SourceError;
 
 fn transient(error: impl ToString) -> StepError {
@@ -58,9 +58,9 @@ impl From<SinkError> for StepError {
         }
         match error {
             SinkError::Transient { retry_after, .. } => {
-                Self::Transient { error: error.to_string(), retry_after }
+                Self::Transient { error: describe(&error), retry_after }
             }
-            SinkError::Unknown(_) => Self::Unknown { error: error.to_string() },
+            SinkError::Unknown(_) => Self::Unknown { error: describe(&error) },
             SinkError::Fenced { .. }
             | SinkError::LeaseEnded(_)
             | SinkError::OffsetConflict { .. }
@@ -110,37 +110,56 @@ impl From<SourceError> for StepError {
     }
 }
 
-/// How a handler has ended. A fence or an ended lease anywhere in the chain of its error is a quiet end of the grant.
-pub(super) fn handler_end(result: Result<Result<(), BoxError>, JoinError>) -> HandlerEnd {
+/// How a handler has ended, judged by its result and by the failure that its writers have `recorded`.
+pub(super) fn handler_end(
+    result: Result<Result<(), BoxError>, JoinError>,
+    recorded: Option<Failure>,
+    sinks: &[&dyn RegisterOnly],
+) -> HandlerEnd {
+    let recorded = recorded.filter(|failure| failure.class != ErrorClass::Data);
     let error = match result {
-        Ok(Ok(())) => return HandlerEnd::Returned,
+        Ok(Ok(())) => return recorded.map_or(HandlerEnd::Returned, end_after),
         Ok(Err(error)) => error,
-        Err(error) => {
-            let error = match error.try_into_panic() {
-                Ok(panic) => format!("handler {}", panic_text(&*panic)),
-                Err(_cancelled) => "handler was cancelled".to_owned(),
-            };
-            return HandlerEnd::Failed { error, record: None, retry_after: None };
-        }
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => format!("handler {}", panic_text(&*panic)).into(),
+            Err(_cancelled) => "handler was cancelled".into(),
+        },
     };
-    let mut chain =
-        std::iter::successors(Some(&*error as &(dyn Error + 'static)), |link| (*link).source());
-    let lost = chain.find_map(|link| link.downcast_ref::<CommitError>().and_then(cause_of_commit));
-    let failure = Failure::of(&*error);
-    let Failure { message: error, record, retry_after, .. } = failure;
-    if let Some(cause) = lost {
-        return HandlerEnd::Lost { cause, error };
+
+    let mut returned = Failure::of(&*error);
+    let mut link: Option<&(dyn Error + 'static)> = Some(&*error);
+    while let Some(current) = link {
+        if let Some(cause) = current.downcast_ref::<CommitError>().and_then(cause_of_commit) {
+            return HandlerEnd::Lost { cause, error: current.to_string() };
+        }
+        // A sink's own classification knows more than the driver's error below it.
+        if !returned.is_from_sink {
+            let classes = sinks.iter().filter_map(|sink| sink.classify_only(current));
+            returned.class = classes.fold(returned.class, Ord::max);
+        }
+        link = current.source();
     }
-    if failure.class == ErrorClass::Fenced {
-        let cause = match failure.is_refused_by_sink {
-            true => LostCause::FencedBySink { current: failure.seen_epoch },
-            false => LostCause::LeaseEnded,
-        };
-        return HandlerEnd::Lost { cause, error };
+
+    match recorded {
+        Some(recorded) if recorded.severity() > returned.severity() => {
+            end_after(Failure { pause: returned.pause, ..recorded })
+        }
+        Some(_) | None => end_after(returned),
     }
-    match failure.pause {
-        Some(length) => HandlerEnd::Paused { length, reason: error },
-        None => HandlerEnd::Failed { error, record, retry_after },
+}
+
+fn end_after(failure: Failure) -> HandlerEnd {
+    let Failure { message: error, record, retry_after, seen_epoch: current, .. } = failure;
+    match (failure.class, failure.pause) {
+        (ErrorClass::Fenced, _) if failure.is_refused_by_sink => {
+            HandlerEnd::Lost { cause: LostCause::FencedBySink { current }, error }
+        }
+        (ErrorClass::Fenced, _) => HandlerEnd::Lost { cause: LostCause::LeaseEnded, error },
+        (_, Some(length)) => HandlerEnd::Paused { length, reason: error },
+        (ErrorClass::Transient | ErrorClass::Misconfigured | ErrorClass::Unknown, None) => {
+            HandlerEnd::Outage { error, retry_after }
+        }
+        (ErrorClass::Data, None) => HandlerEnd::Failed { error, record },
     }
 }
 

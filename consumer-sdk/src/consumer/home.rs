@@ -8,7 +8,9 @@ use tenure_model::NextOffset;
 
 use super::DeadLetter;
 use crate::grant::Grant;
-use crate::sink::{BoxError, FencedSink, FencedWriter, RegisterOnly, SinkError, Verified};
+use crate::sink::{
+    BoxError, FencedSink, FencedWriter, RegisterOnly, SinkError, StoredLeaderEpoch, Verified,
+};
 
 /// A [`FencedSink`] of any type.
 pub(crate) trait AnyHome: RegisterOnly {
@@ -17,6 +19,18 @@ pub(crate) trait AnyHome: RegisterOnly {
         &'a self,
         grant: &'a Grant,
     ) -> BoxFuture<'a, Result<Box<dyn AnyWriter>, SinkError>>;
+
+    /// As [`FencedSink::stored_offset`].
+    fn read_stored_offset<'a>(
+        &'a self,
+        grant: &'a Grant,
+    ) -> BoxFuture<'a, Result<Option<NextOffset>, SinkError>>;
+
+    /// As [`FencedSink::stored_leader_epoch`].
+    fn read_leader_epoch<'a>(
+        &'a self,
+        grant: &'a Grant,
+    ) -> BoxFuture<'a, Result<StoredLeaderEpoch, SinkError>>;
 }
 
 impl<S: FencedSink> AnyHome for S {
@@ -28,6 +42,20 @@ impl<S: FencedSink> AnyHome for S {
             let registered = FencedSink::register(self, grant).await?;
             Ok(Box::new(registered.writer) as Box<dyn AnyWriter>)
         })
+    }
+
+    fn read_stored_offset<'a>(
+        &'a self,
+        grant: &'a Grant,
+    ) -> BoxFuture<'a, Result<Option<NextOffset>, SinkError>> {
+        Box::pin(self.stored_offset(grant))
+    }
+
+    fn read_leader_epoch<'a>(
+        &'a self,
+        grant: &'a Grant,
+    ) -> BoxFuture<'a, Result<StoredLeaderEpoch, SinkError>> {
+        Box::pin(self.stored_leader_epoch(grant))
     }
 }
 

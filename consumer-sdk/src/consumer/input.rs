@@ -10,8 +10,10 @@ use tokio::time::Instant;
 use super::buffer::{Buffer, Room};
 use super::run::Parts;
 use super::steps::Scope;
+use super::truncation::MISMATCH;
+use crate::journal::Journal;
 use crate::offsets::Tracker;
-use crate::partition::{End, LostCause, Phase};
+use crate::partition::{End, LostCause, Phase, Ramp};
 use crate::source::{Record, RecordStream};
 
 /// How much one batch takes.
@@ -51,6 +53,9 @@ pub enum HandlerPhase {
 }
 
 /// Records of one owned partition, in order. Ends when the partition is asked for, lost, or the consumer shuts down.
+///
+/// It also ends, as [`End::Lost`], when the handler must restart at the home's offset: after a failed write that it did not
+/// repeat, or when the home or the source has lost data.
 pub struct Input {
     pub(super) scope: Arc<Scope>,
     pub(super) stream: RecordStream,
@@ -62,6 +67,8 @@ pub struct Input {
     pub(super) skipped: BTreeSet<NextOffset>,
     /// Batches of records before it hold one record each.
     pub(super) singly_before: NextOffset,
+    pub(super) ramp: Ramp,
+    pub(super) journal: Arc<Journal>,
     pub(super) tracker: Option<Arc<Tracker>>,
     /// Nothing before it is delivered: a stream that was opened early may still hold some.
     pub(super) resume: NextOffset,
@@ -100,12 +107,14 @@ impl Input {
     /// Cancel-safe: dropped before it answers, it has taken nothing. With the offsets at the coordinator it also
     /// waits while [`UNDONE_RECORDS_MAX`](crate::offsets::UNDONE_RECORDS_MAX) delivered records are not done.
     pub async fn next_batch(&mut self, limits: &Limits) -> Option<Batch> {
-        let control = Arc::clone(&self.scope.control);
+        let (control, journal) = (Arc::clone(&self.scope.control), Arc::clone(&self.journal));
+        journal.more_requested();
         loop {
             let limits = self.limits_here(limits);
             tokio::select! {
                 biased;
                 _end = control.ended() => return None,
+                () = journal.interrupted() => return None,
                 () = self.fill(&limits) => {}
             }
             let batch = self.take(&limits);
@@ -119,6 +128,7 @@ impl Input {
     /// Waits for the next record; for work that is done one by one, at less cost than batches of one. Nothing: as
     /// [`Input::next_batch`], with which it may be mixed. Cancel-safe in the same way.
     pub async fn next_record(&mut self) -> Option<Record> {
+        self.journal.more_requested();
         loop {
             if self.has_ended() {
                 return None;
@@ -128,10 +138,11 @@ impl Input {
             {
                 return Some(record);
             }
-            let control = Arc::clone(&self.scope.control);
+            let (control, journal) = (Arc::clone(&self.scope.control), Arc::clone(&self.journal));
             tokio::select! {
                 biased;
                 _end = control.ended() => return None,
+                () = journal.interrupted() => return None,
                 () = self.fill(&Limits { records: 1, ..Limits::DEFAULT }) => {}
             }
         }
@@ -142,24 +153,43 @@ impl Input {
         if self.position() < self.singly_before {
             Limits { records: 1, ..*limits }
         } else {
-            *limits
+            Limits { records: limits.records.min(self.ramp.records()), ..*limits }
         }
     }
 
     /// How the ownership ends; nothing while it goes on.
     #[must_use]
     pub fn ending(&self) -> Option<End> {
-        self.scope.control.ending()
+        self.scope
+            .control
+            .ending()
+            .or_else(|| self.journal.is_interrupted().then(|| self.interruption()))
+    }
+
+    fn interruption(&self) -> End {
+        let cause = match self.journal.failure() {
+            Some(failure) => LostCause::Sink(failure.message),
+            None => LostCause::Source(MISMATCH.to_owned()),
+        };
+        End::Lost { cause }
+    }
+
+    async fn or_interrupted(&self, end: impl Future<Output = End>) -> End {
+        tokio::select! {
+            biased;
+            end = end => end,
+            () = self.journal.interrupted() => self.interruption(),
+        }
     }
 
     /// Waits until the ownership ends, for a `select!` in long work.
     pub async fn ended(&self) -> End {
-        self.scope.control.ended().await
+        self.or_interrupted(self.scope.control.ended()).await
     }
 
     /// Waits until the partition is lost; an orderly end (revoked, shutdown) is passed over.
     pub async fn lost(&self) -> End {
-        self.scope.control.lost().await
+        self.or_interrupted(self.scope.control.lost()).await
     }
 
     /// Waits until the member's lease is at risk: two heartbeats in a row have no answer. Answers when it ends, on the
@@ -244,8 +274,10 @@ impl Input {
                         self.first_at.get_or_insert_with(Instant::now);
                     }
                 }
+                Some(Err(error)) if self.scope.note_mismatch(&error) => {
+                    return self.journal.interrupt();
+                }
                 Some(Err(error)) => {
-                    self.parts().ranges.note(self.scope.grant.partition, &error);
                     self.scope
                         .control
                         .end(End::Lost { cause: LostCause::Source(error.to_string()) });
@@ -266,7 +298,7 @@ impl Input {
         if !self.scope.control.has_ended() && self.scope.grant.lease.check().is_err() {
             self.scope.control.end(End::Lost { cause: LostCause::LeaseEnded });
         }
-        self.scope.control.has_ended()
+        self.scope.control.has_ended() || self.journal.is_interrupted()
     }
 
     /// Takes a batch, in one step without a wait, unless the end was told meanwhile.
@@ -284,7 +316,11 @@ impl Input {
         self.note_delivered(&records, next);
         let next = self.pass_over_gap().unwrap_or(next);
         self.count();
-        Some(Batch { records, next })
+
+        let batch = Batch { records, next };
+        self.journal.delivered(batch.first(), batch.len(), next);
+        self.ramp.advance();
+        Some(batch)
     }
 
     fn take_one(&mut self) -> Option<Record> {
@@ -293,6 +329,7 @@ impl Input {
         }
         let record = self.buffer.pop()?;
         self.note_delivered(std::slice::from_ref(&record), record.next());
+        self.journal.delivered(record.offset, 1, record.next());
         if self.buffer.is_empty() {
             self.first_at = None;
             self.pass_over_gap();

@@ -41,7 +41,8 @@ struct Seen {
     phase: Phase,
     error: Option<String>,
     unread: Option<Unread>,
-    /// When its position last moved, or its handler had nothing to do.
+    has_run: bool,
+    /// When it last committed, or its handler had nothing to do.
     went_on_at: Instant,
     /// End of its partition, as the source last heard it.
     end_offset: Option<NextOffset>,
@@ -56,7 +57,7 @@ impl Seen {
     /// How long it has stood still.
     fn still(&self) -> Duration {
         // A frozen partition is tried again now and then, which is no progress.
-        if self.phase == Phase::Running || self.unread.is_some() {
+        if self.has_run || self.unread.is_some() {
             self.went_on_at.elapsed()
         } else {
             Duration::ZERO
@@ -72,6 +73,7 @@ impl Grants {
             phase: Phase::Registering,
             error: None,
             unread: None,
+            has_run: false,
             went_on_at: Instant::now(),
             end_offset: None,
         };
@@ -80,7 +82,8 @@ impl Grants {
 
     pub(super) fn note(&self, grant: &Grant, phase: Phase, error: Option<&String>) {
         if let Some(seen) = self.seen.lock().get_mut(&(grant.partition, grant.epoch)) {
-            if seen.phase != phase && seen.unread.is_none() {
+            // A retry passes through the phases again, which is no progress.
+            if phase == Phase::Running && !std::mem::replace(&mut seen.has_run, true) {
                 seen.went_on_at = Instant::now();
             }
             seen.phase = phase;

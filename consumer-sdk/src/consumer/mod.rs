@@ -5,6 +5,7 @@
 
 mod buffer;
 mod builder;
+mod committed;
 mod control;
 mod driver;
 mod errors;
@@ -17,12 +18,13 @@ mod policy;
 mod prepare;
 mod probe;
 mod publish;
-mod range;
 mod resets;
 mod run;
+mod setup;
 mod steps;
 mod stream;
 mod topics;
+mod truncation;
 
 use std::any::Any;
 use std::fmt;
@@ -49,8 +51,10 @@ pub use self::prepare::Preparation;
 use self::prepare::Preparations;
 pub use self::probe::Probe;
 use self::run::{Parts, Running};
+use self::setup::Setup;
 pub use self::stream::{Finish, Ownership, OwnershipStream, Work};
 use self::topics::Subscription;
+pub use self::truncation::TruncationPolicy;
 pub use crate::backoff::Backoff;
 use crate::coordinator::{Coordinator, SessionCoordinator};
 pub use crate::counters::Counters;
@@ -115,7 +119,10 @@ impl<S: FencedSink> Consumer<S> {
     /// Whether the consumer is in the group, from elsewhere.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
-        Readiness { coordinators: vec![self.member.coordinator.subscribe()] }
+        Readiness {
+            coordinators: vec![self.member.coordinator.subscribe()],
+            setups: vec![Arc::clone(&self.member.parts.setup)],
+        }
     }
 
     /// Looks into this consumer while it runs.
@@ -138,8 +145,8 @@ impl<S: FencedSink> Consumer<S> {
     ///
     /// The handler runs as a task of its own. It returns `Ok` once its input has ended; an early return gives the
     /// partition back, and the coordinator grants it again, later. What an error or a panic does is the
-    /// [`ErrorPolicy`]'s; by default it gives the partition back too. An error that has `Fenced` in its chain is a
-    /// quiet end: a newer owner exists.
+    /// [`ErrorPolicy`]'s; by default it gives the partition back too. After a sink outage the handler restarts, whatever
+    /// the policy. An error that has `Fenced` in its chain is a quiet end: a newer owner exists.
     ///
     /// A handler that does not return by its deadline is aborted, which takes effect at its next `.await`. One that is
     /// stuck in code without any is not stopped by this process: its lease is, so that its writes are refused locally,
@@ -271,7 +278,9 @@ impl Member {
         let Self { parts, session, pattern: _, stop, coordinator: shown } = self;
         shown.send_replace(Some(Arc::downgrade(&coordinator)));
         let clock: Arc<dyn Clock> = Arc::clone(&session.clock);
-        Running { parts, coordinator, handler, clock, topics }.run(events, stop.subscribe()).await
+        Running { parts, coordinator, handler, clock, topics }
+            .run(session.group, events, stop.subscribe())
+            .await
     }
 }
 
@@ -297,6 +306,7 @@ impl Stopper {
 #[derive(Clone)]
 pub struct Readiness {
     coordinators: Vec<watch::Receiver<Option<Weak<dyn Coordinator>>>>,
+    setups: Vec<Arc<Setup>>,
 }
 
 impl fmt::Debug for Readiness {
@@ -306,9 +316,14 @@ impl fmt::Debug for Readiness {
 }
 
 impl Readiness {
-    /// Whether the consumer has joined and its lease is live; of several, whether that is so for all of them.
+    /// Whether the consumer has reached its source and sinks once, has joined, and has a live lease. Of several
+    /// consumers, whether that holds for all.
     #[must_use]
     pub fn is_ready(&self) -> bool {
+        self.is_in_group() && self.setups.iter().all(|setup| setup.has_passed())
+    }
+
+    fn is_in_group(&self) -> bool {
         self.coordinators.iter().all(|coordinator| {
             let coordinator = coordinator.borrow().as_ref().and_then(Weak::upgrade);
             coordinator.is_some_and(|coordinator| coordinator.is_ready())
@@ -319,6 +334,7 @@ impl Readiness {
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.coordinators.extend(other.coordinators);
+        self.setups.extend(other.setups);
         self
     }
 }

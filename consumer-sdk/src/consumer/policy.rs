@@ -17,7 +17,11 @@ use crate::source::Record;
 /// The handler is run again on the same grant, from the offset that the home has, with a writer and an input of its
 /// own. It is run again at most `count` times in a row; once the home's offset has moved, the count starts anew. After
 /// a failure the input hands out one record at a time until the records that the failed run had are passed, so that a
-/// handler that commits each batch stops at the record that it fails on.
+/// handler that commits each batch stops at the record that it fails on. A failed batch is split this way even
+/// without retries.
+///
+/// The policy does not apply to [outages](crate::sink::ErrorClass::is_outage) of a sink: they use no retries, and never
+/// park a partition or make a dead letter.
 ///
 /// Nothing is run again once the partition is revoked, lost or shut down, after an error that says fenced, or after a
 /// handler that returned `Ok` though its input had not ended.
@@ -71,7 +75,7 @@ pub enum Then {
     /// The partition is given back with the error; the coordinator grants it again, later, perhaps elsewhere.
     #[default]
     Fail,
-    /// The partition stays owned and stands still, with the error shown, until it is revoked (an operator's move, a
+    /// The partition stays owned and stands still, with the error shown, until it is revoked (`tenure resume`, a move, a
     /// rebalance) or the process ends.
     Park,
     /// The failing record goes to a function and is skipped.

@@ -37,7 +37,7 @@ impl Readiness {
     ///
     /// | request      | answer                                                           |
     /// |--------------|------------------------------------------------------------------|
-    /// | `GET /ready` | 200 while the consumer is in its group with a live lease, else 503 |
+    /// | `GET /ready` | 200 while [`Readiness::is_ready`], else 503                      |
     /// | `GET /live`  | 200                                                              |
     /// | another      | 404                                                              |
     ///
@@ -111,6 +111,10 @@ fn answer(mut stream: TcpStream, readiness: &Readiness) -> io::Result<()> {
     let path = target.split('?').next().unwrap_or("");
     let (status, body) = match (method, path) {
         ("GET" | "HEAD", "/ready") if readiness.is_ready() => ("200 OK", "ready\n"),
+        ("GET" | "HEAD", "/ready") if readiness.is_in_group() => (
+            "503 Service Unavailable",
+            "not ready: the source or a sink was not reached; see the log or `tenure why`\n",
+        ),
         ("GET" | "HEAD", "/ready") => {
             ("503 Service Unavailable", "not ready: not in the group, or the lease has ended\n")
         }

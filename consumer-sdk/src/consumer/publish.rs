@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use super::setup::Setup;
 use super::{Grants, Unread};
 use crate::coordinator::Coordinator;
 use crate::counters::Counters;
@@ -16,6 +17,7 @@ pub(super) async fn publish(
     metrics: Metrics,
     counters: Arc<Counters>,
     grants: Arc<Grants>,
+    setup: Arc<Setup>,
     coordinator: Weak<dyn Coordinator>,
 ) {
     struct Last<F: FnMut()>(F);
@@ -26,7 +28,8 @@ pub(super) async fn publish(
     }
     let mut told = vec![0; Counters::METRICS.len()];
     let mut last = Last(|| {
-        let is_ready = coordinator.upgrade().is_some_and(|coordinator| coordinator.is_ready());
+        let is_ready = setup.has_passed()
+            && coordinator.upgrade().is_some_and(|coordinator| coordinator.is_ready());
         let gauges = Gauges {
             parked_count: grants.unread(Unread::Parked),
             frozen_count: grants.unread(Unread::Frozen),

@@ -31,17 +31,18 @@ impl Scope {
             return Ok(at.filter(|_| goes_back_only).map_or(found, |at| found.min(at)));
         };
         match at {
-            Some(at) if at == record => self.past_record(record, tools).await,
+            Some(at) if at <= record => self.past_record(at, record, tools).await,
             // It does not stand still there any more.
             Some(at) => Ok(at),
             None => self.find_start(tools.verified).await,
         }
     }
 
-    /// The offset after the first record from `first` on; `first` where there is none.
+    /// The offset after the first record from `first` on; `first` if there is none, or if `bad` names another record.
     async fn past_record(
         &self,
         first: NextOffset,
+        bad: NextOffset,
         tools: &mut Tools,
     ) -> Result<NextOffset, StepError> {
         let (source, Grant { topic, partition, .. }) = (&self.running.parts.source, &self.grant);
@@ -59,7 +60,9 @@ impl Scope {
             Ok(Some(Fetched::Passed(next))) => Ok(next),
             Ok(Some(fetched)) => {
                 let record = fetched.into_records()?.into_iter().next();
-                Ok(record.map_or(first, |record| record.next()))
+                Ok(record
+                    .filter(|record| first == bad || record.offset == bad)
+                    .map_or(first, |record| record.next()))
             }
             Ok(None) | Err(_) => {
                 let error = format!("the record at {first} did not come");

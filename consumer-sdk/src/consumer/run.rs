@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use tenure_model::{Clock, Epoch, Partition};
+use tenure_model::{Clock, Epoch, GroupId, Partition};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
@@ -17,8 +17,9 @@ use super::home::{AnyHome, LettersAtHome};
 use super::lifecycle::{EventSender, Lifecycle};
 use super::owned::AnyHandler;
 use super::prepare::Preparations;
-use super::range::RangeChecks;
+use super::setup::{self, Setup};
 use super::topics::Subscription;
+use super::truncation::TruncationPolicy;
 use super::{ConsumerError, Counters, ErrorPolicy, Grants, Stopped, driver, publish, topics};
 use crate::coordinator::Coordinator;
 use crate::grant::Grant;
@@ -48,6 +49,8 @@ pub(crate) struct Settings {
     pub(crate) read_ahead: ReadAhead,
     pub(crate) topics_interval: Duration,
     pub(crate) on_error: ErrorPolicy,
+    pub(crate) on_truncation: TruncationPolicy,
+    pub(crate) idle_check_interval: Duration,
 }
 
 /// What a consumer is made of.
@@ -63,10 +66,18 @@ pub(crate) struct Parts {
     pub(crate) hook: Option<AcquireHook>,
     pub(crate) events: Arc<EventSender>,
     pub(crate) grants: Arc<Grants>,
-    pub(crate) ranges: RangeChecks,
+    pub(crate) setup: Arc<Setup>,
     pub(crate) preparations: Preparations,
     pub(crate) mirror: Option<Arc<dyn OffsetMirror>>,
     pub(crate) letters: Option<LettersAtHome>,
+}
+
+impl Parts {
+    /// The secondary sinks and the home.
+    pub(super) fn sinks(&self) -> Vec<&dyn RegisterOnly> {
+        let home: &dyn RegisterOnly = &*self.home;
+        self.also.iter().map(Arc::as_ref).chain([home]).collect()
+    }
 }
 
 /// A consumer at work.
@@ -110,6 +121,7 @@ impl Running {
 
     pub(crate) async fn run(
         self,
+        group: GroupId,
         mut events: mpsc::UnboundedReceiver<SessionEvent>,
         mut stop: watch::Receiver<Option<Duration>>,
     ) -> Result<Stopped, ConsumerError> {
@@ -129,10 +141,12 @@ impl Running {
             running.parts.settings.topics_interval,
             Arc::clone(&joined),
         ));
+        background.spawn(setup::watch(Arc::clone(&running), group));
         background.spawn(publish::publish(
             running.parts.metrics.clone(),
             Arc::clone(&running.parts.counters),
             Arc::clone(&running.parts.grants),
+            Arc::clone(&running.parts.setup),
             Arc::downgrade(&running.coordinator),
         ));
         let mut slots = Slots::new(Arc::clone(&running));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use tenure_model::NextOffset;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -20,14 +21,19 @@ use super::owned::OwnedParts;
 use super::policy::{self, Then};
 use super::prepare::{Early, Loaded, Preparation, Preparer, ReadEarly, Task, load};
 use super::run::Running;
+use super::truncation::{LogState, MISMATCH};
 use crate::grant::Grant;
+use crate::journal::Journal;
 use crate::offsets::Tracker;
 use crate::partition::{Blame, DeadLetter, HandlerEnd, Input, PendingReset, Run, Step, StepError};
 use crate::sink::Verified;
-use crate::source::{Record, RecordStream, ResetPolicy, SourceError};
+use crate::source::{Record, RecordStream, ResetPolicy};
 
 /// Longest single verify; a node that does not answer is left for another in time.
 const VERIFY_CALL_MAX: Duration = Duration::from_secs(5);
+
+/// Pause before a partition is reopened whose offset the source has refused.
+const MISMATCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// One grant, and all that is done under it.
 pub(super) struct Scope {
@@ -36,6 +42,9 @@ pub(super) struct Scope {
     pub(super) control: Arc<Control>,
     /// The handler is to be aborted.
     pub(super) abort: Notify,
+    /// Of the current run, or of the one that is being acquired.
+    pub(super) journal: Mutex<Arc<Journal>>,
+    pub(super) log: Mutex<LogState>,
 }
 
 /// The source has closed the partition.
@@ -52,9 +61,9 @@ pub(super) struct Tools {
     pub(super) verified: Option<Verified>,
     /// What an operator wants done with the offset first.
     pub(super) reset: Option<PendingReset>,
-    stream: Option<RecordStream>,
+    pub(super) stream: Option<RecordStream>,
     /// Taken from the stream already.
-    buffer: Buffer,
+    pub(super) buffer: Buffer,
     /// To be waited for before the partition is opened anew.
     pub(super) closed: Option<Closed>,
     hooked: Option<AcquireStep>,
@@ -76,6 +85,15 @@ impl Scope {
         self.running.parts.offsets.tracker(self.grant.partition, self.grant.epoch)
     }
 
+    pub(super) fn journal(&self) -> Arc<Journal> {
+        Arc::clone(&self.journal.lock())
+    }
+
+    /// The grant for the current run: its writers record in that run's journal.
+    pub(super) fn run_grant(&self) -> Grant {
+        Grant { lease: self.grant.lease.with_journal(self.journal()), ..self.grant.clone() }
+    }
+
     pub(super) async fn take_step(
         self: &Arc<Self>,
         step: Step,
@@ -89,7 +107,9 @@ impl Scope {
                     Some(sink) => sink.register_only(grant).await.map(drop),
                     None => {
                         tools.writer = None;
-                        let registered = parts.home.register_any(grant).await;
+                        let journal = Arc::new(self.journal().successor());
+                        *self.journal.lock() = journal;
+                        let registered = parts.home.register_any(&self.run_grant()).await;
                         registered.map(|writer| tools.writer = Some(writer))
                     }
                 };
@@ -113,6 +133,7 @@ impl Scope {
                 }
                 let next = tools.writer().read_offset(&verified).await?;
                 self.control.set_position(next.unwrap_or(NextOffset::ZERO));
+                self.read_leader_epoch(next, &verified).await?;
                 Ok(Input::OffsetRead(next))
             }
             Step::FindStart => Ok(Input::StartFound(self.find_start(tools.verified).await?)),
@@ -140,11 +161,18 @@ impl Scope {
             }
             Step::Open { from } => {
                 self.open(from, tools).await?;
+                let (source, partition) = (Arc::downgrade(&parts.source), grant.partition);
+                let leader_epochs = move |next| source.upgrade()?.leader_epoch(partition, next);
+                self.journal().start(from, Box::new(leader_epochs));
                 Ok(Input::Opened)
             }
             Step::Run(run) => {
                 let how = self.run_handler(run, std::mem::take(tools)).await;
-                Ok(Input::HandlerEnded { how, position: self.control.position() })
+                Ok(Input::HandlerEnded {
+                    how,
+                    position: self.control.position(),
+                    last: self.journal().last_delivery(),
+                })
             }
             Step::Settle => {
                 let closed = std::mem::take(tools).closed;
@@ -185,35 +213,6 @@ impl Scope {
         Ok(parts.source.start(topic, self.grant.partition, policy).await?)
     }
 
-    /// Goes on with what was read early, if that continues from here; else opens the source.
-    async fn open(&self, from: NextOffset, tools: &mut Tools) -> Result<(), StepError> {
-        let (parts, Grant { topic, partition, .. }) = (&self.running.parts, &self.grant);
-        let source = &*parts.source;
-        if let Some(ahead) = tools.ahead.take() {
-            if let Some((buffer, stream)) = ahead.continue_from(from).await {
-                parts.counters.add_continued_early(1);
-                (tools.buffer, tools.stream) = (buffer, Some(stream));
-                return Ok(());
-            }
-            source.close(*partition).await;
-        }
-        let opened = match parts.ranges.check(source, topic, *partition, from).await {
-            Ok(()) => source.open(topic, *partition, from, parts.settings.read_ahead).await,
-            Err(error) => Err(error),
-        };
-        match opened {
-            Ok(stream) => {
-                (tools.buffer, tools.stream) = (Buffer::default(), Some(stream));
-                Ok(())
-            }
-            // It had an offset, so it was there once.
-            Err(error @ SourceError::UnknownPartition { .. }) if from > NextOffset::ZERO => {
-                Err(StepError::Frozen { error: error.to_string() })
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
     async fn run_handler(self: &Arc<Self>, run: Run, mut tools: Tools) -> HandlerEnd {
         let (scope, state) = (Arc::clone(self), tools.state.take());
         let mut owned = self.owned(run, tools);
@@ -230,17 +229,37 @@ impl Scope {
             }
             (scope.running.handler)(owned).await
         }));
+        let journal = self.journal();
         let result = tokio::select! {
             biased;
             result = &mut task.0 => result,
-            () = self.abort.notified() => {
+            () = self.overdue(&journal) => {
                 task.0.abort();
                 // Whatever it comes to: it did not end in time.
                 let _ended = (&mut task.0).await;
-                return HandlerEnd::Returned;
+                Ok(Ok(()))
             }
         };
-        handler_end(result)
+
+        let end = handler_end(result, journal.failure(), &self.running.parts.sinks());
+        if self.log.lock().mismatch.is_some() && !matches!(end, HandlerEnd::Lost { .. }) {
+            let reason = MISMATCH.to_owned();
+            return HandlerEnd::Paused { length: MISMATCH_PAUSE, reason };
+        }
+        end
+    }
+
+    /// Waits until the handler must be aborted.
+    async fn overdue(&self, journal: &Journal) {
+        let ignores_interruption = async {
+            journal.interrupted().await;
+            tokio::time::sleep(self.running.parts.partition.lost_grace).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.abort.notified() => {}
+            () = ignores_interruption => {}
+        }
     }
 
     /// What the handler is to get beside the partition: loaded early, or now.
@@ -263,7 +282,7 @@ impl Scope {
     }
 
     fn owned(self: &Arc<Self>, run: Run, tools: Tools) -> OwnedParts {
-        let Run { resume, skipped, singly_before, is_retry: _ } = run;
+        let Run { resume, skipped, singly_before, is_retry: _, ramp } = run;
         let Tools { writer, stream, buffer, .. } = tools;
         let input = Records {
             scope: Arc::clone(self),
@@ -273,6 +292,8 @@ impl Scope {
             buffer,
             skipped,
             singly_before,
+            ramp,
+            journal: self.journal(),
             tracker: self.tracker(),
             resume,
             done_before: self.running.parts.offsets.done_before(self.grant.partition),
@@ -280,7 +301,7 @@ impl Scope {
             uncounted: 0,
         };
         let writer = writer.expect("the home is registered at before the handler runs");
-        OwnedParts { grant: self.grant.clone(), resume, input, writer, loaded: None }
+        OwnedParts { grant: self.run_grant(), resume, input, writer, loaded: None }
     }
 
     /// Hands the failing record to whoever takes dead letters.
@@ -305,11 +326,11 @@ impl Scope {
         let error = match put.catch_unwind().await {
             Ok(Ok(true)) => None,
             Ok(Ok(false)) => return Ok(DeadLetter::NotFirst),
-            Ok(Err(error)) => match handler_end(Ok(Err(error))) {
+            Ok(Err(error)) => match handler_end(Ok(Err(error)), None, &[]) {
                 HandlerEnd::Lost { cause, error } => return Err(StepError::Lost { cause, error }),
-                HandlerEnd::Failed { error, .. } | HandlerEnd::Paused { reason: error, .. } => {
-                    Some(error)
-                }
+                HandlerEnd::Failed { error, .. }
+                | HandlerEnd::Outage { error, .. }
+                | HandlerEnd::Paused { reason: error, .. } => Some(error),
                 HandlerEnd::Returned => None,
             },
             Err(panic) => Some(panic_text(&*panic)),

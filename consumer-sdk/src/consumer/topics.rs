@@ -20,6 +20,7 @@ use crate::source::{RecordSource, SourceError};
 /// A topic that vanished stays in it: a look-up never takes anything away.
 #[derive(Debug)]
 pub(crate) struct Subscription {
+    named: Vec<TopicName>,
     pattern: Option<Regex>,
     state: Mutex<State>,
 }
@@ -34,8 +35,13 @@ struct State {
 
 impl Subscription {
     pub(crate) fn new(names: Vec<TopicName>, pattern: Option<Regex>) -> Self {
-        let state = State { names: names.into_iter().collect(), ..State::default() };
-        Self { pattern, state: Mutex::new(state) }
+        let state = State { names: names.iter().cloned().collect(), ..State::default() };
+        Self { named: names, pattern, state: Mutex::new(state) }
+    }
+
+    /// The topics that were given by name.
+    pub(super) fn named(&self) -> &[TopicName] {
+        &self.named
     }
 
     pub(crate) fn names(&self) -> Vec<TopicName> {

@@ -13,7 +13,7 @@ use self::batcher::{Queued, send_batches};
 use crate::grant::Grant;
 use crate::partition::PendingReset;
 use crate::session::machine::Act;
-use crate::session::{CallError, OffsetCommit, SessionHandle, VerifyOk};
+use crate::session::{CallError, OffsetCommit, SessionHandle, Verdict};
 use crate::sink::Verified;
 
 /// Session of one membership, and the coordinator behind it. No method but the futures waits for anything.
@@ -83,8 +83,8 @@ pub(crate) struct OffsetMark {
 /// Session with a real coordinator.
 pub(crate) struct SessionCoordinator {
     session: SessionHandle,
-    commits: mpsc::UnboundedSender<Queued<OffsetCommit, ()>>,
-    verifies: mpsc::UnboundedSender<Queued<(Partition, Epoch), VerifyOk>>,
+    commits: mpsc::UnboundedSender<Queued<(OffsetCommit, Option<i32>), ()>>,
+    verifies: mpsc::UnboundedSender<Queued<(Partition, Epoch), Verdict>>,
 }
 
 impl SessionCoordinator {
@@ -94,13 +94,15 @@ impl SessionCoordinator {
         let coordinator = session.coordinator();
         drop(tokio::spawn(send_batches(queue, move |group, member, commits, deadline| {
             let coordinator = coordinator.clone();
-            async move { coordinator.commit(&group, &member, commits, deadline).await }
+            async move {
+                coordinator.commit_with_leader_epochs(&group, &member, commits, deadline).await
+            }
         })));
         let (verifies, queue) = mpsc::unbounded_channel();
         let coordinator = session.coordinator();
         drop(tokio::spawn(send_batches(queue, move |group, member, grants, deadline| {
             let coordinator = coordinator.clone();
-            async move { coordinator.verify(&group, &member, &grants, deadline).await }
+            async move { coordinator.verify_with_positions(&group, &member, &grants, deadline).await }
         })));
         Self { session, commits, verifies }
     }
@@ -148,10 +150,11 @@ impl Coordinator for SessionCoordinator {
         deadline: Duration,
     ) -> Result<(Verified, Option<PendingReset>), CallError> {
         let part = (grant.partition, grant.epoch);
-        let ok = queue(&self.verifies, grant, part, deadline).await?;
+        let Verdict { ok, position } = queue(&self.verifies, grant, part, deadline).await?;
         let verified = Verified::new(ok.next_offset, ok.home_initialised)
             .starting_at_earliest(ok.starts_at_earliest)
-            .under_fence(ok.fence_holds);
+            .under_fence(ok.fence_holds)
+            .with_position(position);
         Ok((verified, ok.reset))
     }
 
@@ -183,7 +186,7 @@ impl Coordinator for SessionCoordinator {
             next_offset,
             metadata: metadata.to_vec(),
         };
-        queue(&self.commits, grant, commit, deadline).await
+        queue(&self.commits, grant, (commit, grant.leader_epoch(next_offset)), deadline).await
     }
 
     async fn committed_metadata(

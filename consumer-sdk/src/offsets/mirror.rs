@@ -26,6 +26,6 @@ pub struct MirroredOffset {
     pub partition: Partition,
     /// Epoch under which it was committed.
     pub epoch: Epoch,
-    /// The offset. With a sink as home, the first record that its handler has not taken yet.
+    /// The committed offset.
     pub next_offset: NextOffset,
 }

@@ -244,6 +244,8 @@ impl OffsetWriter {
     }
 
     /// Marks every delivered record before `next` as done.
+    ///
+    /// If that would pass over an earlier batch that a sink failed to write, the handler restarts at that batch instead.
     pub fn done_before(&mut self, next: NextOffset) {
         self.tracker.done_before(next);
     }

@@ -168,7 +168,10 @@ impl Tracker {
     }
 
     pub(super) fn done_before(&self, next: NextOffset) {
-        self.advance(|delivered| delivered.done_before(next));
+        let journal = self.grant.lease.journal();
+        if !journal.has_failure() || journal.admits(true, next) {
+            self.advance(|delivered| delivered.done_before(next));
+        }
     }
 
     /// Moves the low-water mark forward where nothing is delivered.
@@ -180,10 +183,14 @@ impl Tracker {
     /// Marks records and moves the low-water mark over what is done without a hole.
     fn advance(&self, mark: impl FnOnce(&mut Delivered) -> Option<NextOffset>) {
         let mut state = self.state();
-        if state.closed {
+        let journal = self.grant.lease.journal();
+        if state.closed || (journal.has_failure() && journal.is_interrupted()) {
             return;
         }
         let Some(low_water) = mark(&mut state.delivered) else { return };
+        if journal.has_failure() {
+            journal.done(low_water);
+        }
         // Behind already: the task that commits looks again by itself.
         let is_news = !state.is_behind() && low_water > state.committed;
         state.low_water = low_water;
@@ -202,6 +209,12 @@ impl Tracker {
     pub(crate) fn low_water(&self) -> Option<NextOffset> {
         let state = self.state();
         state.started.then_some(state.low_water)
+    }
+
+    /// The offset that the coordinator has acknowledged, if it is known.
+    pub(crate) fn committed(&self) -> Option<NextOffset> {
+        let state = self.state();
+        (state.started && !state.rewound).then_some(state.committed)
     }
 
     pub(super) fn set_metadata(&self, metadata: Vec<u8>) -> Result<(), MetadataTooLarge> {
@@ -382,7 +395,7 @@ impl Tracker {
     }
 
     /// Moves the offset to `to`, once for each `request`. Nothing may be done under this tracker meanwhile.
-    pub(super) async fn rewind(
+    pub(crate) async fn rewind(
         &self,
         to: NextOffset,
         request: &RequestId,

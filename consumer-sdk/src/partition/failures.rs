@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tenure_model::{NextOffset, Tick};
 
-use super::step::{Blame, Run};
+use super::ramp::Ramp;
+use super::stall::OUTAGE;
+use super::step::{Blame, Delivery, Run};
 use crate::backoff::{Backoff, Pauses};
 
 /// How long an error is shown after the handler was run again.
@@ -41,8 +43,7 @@ pub enum AfterRetries {
 struct Failure {
     error: String,
     record: Option<NextOffset>,
-    /// Least pause before the next run.
-    retry_after: Option<Duration>,
+    last: Option<Delivery>,
     /// The failed run had no records from here on.
     delivered: NextOffset,
 }
@@ -63,6 +64,8 @@ pub(super) struct Failures {
     singly_before: NextOffset,
     /// The offset when records were last handed out one by one to get to a failing one.
     led_up_from: Option<NextOffset>,
+    /// The offset when a failed batch was last split into single records.
+    split_at: Option<NextOffset>,
     /// A record that the home was to take, and what it said.
     letter: Option<(NextOffset, String)>,
     /// The last error, and until when it is shown at least.
@@ -96,6 +99,7 @@ impl Failures {
             skipped: BTreeSet::new(),
             singly_before: NextOffset::ZERO,
             led_up_from: None,
+            split_at: None,
             letter: None,
             shown: None,
         }
@@ -106,11 +110,43 @@ impl Failures {
         &mut self,
         error: String,
         record: Option<NextOffset>,
-        retry_after: Option<Duration>,
+        last: Option<Delivery>,
         delivered: NextOffset,
     ) -> bool {
-        self.open = Some(Failure { error, record, retry_after, delivered });
-        self.policy.retries == 0 && self.policy.then == AfterRetries::Release
+        self.open = Some(Failure { error, record, last, delivered });
+        last.is_none() && self.policy.retries == 0 && self.policy.then == AfterRetries::Release
+    }
+
+    /// The one record that the last failure is due to, if everything before it is committed.
+    pub(super) fn bad_record(&self, resume: NextOffset) -> Option<NextOffset> {
+        let failure = self.open.as_ref()?;
+        if failure.record == Some(resume) {
+            return Some(resume);
+        }
+
+        let Delivery { first, len, previous_end } = failure.last?;
+        (len == 1 && (previous_end..=first).contains(&resume)).then_some(first)
+    }
+
+    /// Whether the failed batch must be retried one record at a time to find the bad one.
+    fn needs_split(&self, failure: &Failure, resume: NextOffset) -> bool {
+        let uncommitted = resume..failure.delivered;
+        let is_found = match self.policy.then {
+            AfterRetries::Release | AfterRetries::Park => failure.record == Some(resume),
+            AfterRetries::DeadLetter | AfterRetries::DeadLetterAtHome => {
+                failure.record.is_some_and(|record| uncommitted.contains(&record))
+            }
+        };
+        let has_several =
+            failure.last.is_some_and(|last| last.len > 1 || last.previous_end > resume);
+        has_several && !uncommitted.is_empty() && !is_found && self.split_at != Some(resume)
+    }
+
+    /// Forgets which offsets failed: the home has moved back, and they may hold other records.
+    pub(super) fn rewound(&mut self) {
+        self.skipped.clear();
+        self.open = None;
+        (self.at, self.split_at, self.in_a_row) = (None, None, 0);
     }
 
     /// Decides what is done about the last failure, with the home at `resume`.
@@ -131,11 +167,16 @@ impl Failures {
         self.at = Some(resume);
         self.skipped = self.skipped.split_off(&resume);
         self.singly_before = self.singly_before.max(failure.delivered);
-        let (error, retry_after) = (failure.error.clone(), failure.retry_after);
+        let error = failure.error.clone();
         if self.in_a_row <= self.policy.retries {
             (self.open, self.is_retry) = (None, true);
             let error = format!("retry {} of {}: {error}", self.in_a_row, self.policy.retries);
-            return Decision::Wait { pause: self.pauses.pause_after(retry_after), error };
+            return Decision::Wait { pause: self.pauses.pause(), error };
+        }
+        if self.needs_split(failure, resume) {
+            (self.open, self.split_at) = (None, Some(resume));
+            self.in_a_row -= 1;
+            return Decision::Open;
         }
         match self.policy.then {
             AfterRetries::Release => Decision::Release { error },
@@ -146,7 +187,7 @@ impl Failures {
 
     /// The record to hand over before the handler runs again, with the source open from `resume` on.
     pub(super) fn blame(&self, resume: NextOffset) -> Option<Blame> {
-        let Failure { error, record, retry_after: _, delivered } = self.open.as_ref()?;
+        let Failure { error, record, last: _, delivered } = self.open.as_ref()?;
         let is_open = |record: &NextOffset| {
             (resume..*delivered).contains(record) && !self.skipped.contains(record)
         };
@@ -160,12 +201,13 @@ impl Failures {
     }
 
     /// What the next run of the handler begins with.
-    pub(super) fn run(&mut self, resume: NextOffset) -> Run {
+    pub(super) fn run(&mut self, resume: NextOffset, ramp: Ramp) -> Run {
         Run {
             resume,
             skipped: self.skipped.clone(),
             singly_before: self.singly_before,
             is_retry: std::mem::take(&mut self.is_retry),
+            ramp,
         }
     }
 
@@ -193,11 +235,12 @@ impl Failures {
 
     fn letter_refused(&mut self, record: NextOffset, error: &str) -> Decision {
         let error = format!("dead letter {record}: {error}");
-        Decision::Wait { pause: self.pauses.pause(), error }
+        Decision::Wait { pause: self.pauses.pause().min(OUTAGE.max), error }
     }
 
     fn letter_taken(&mut self) {
         (self.open, self.shown, self.in_a_row) = (None, None, 0);
+        self.split_at = None;
         self.pauses.reset();
     }
 

@@ -7,8 +7,11 @@ use tenure_model::{NextOffset, OffsetMove, Tick};
 
 use super::end::{End, Failure, LostCause};
 use super::failures::{Decision, Failures, RetryPolicy};
+use super::fault::{Fault, FaultKind};
+use super::ramp::Ramp;
+use super::stall::Stall;
 use super::step::{
-    DeadLetter, HandlerEnd, Input, Now, Output, PendingReset, Phase, Step, StepError,
+    DeadLetter, Delivery, HandlerEnd, Input, Now, Output, PendingReset, Phase, Step, StepError,
 };
 use crate::backoff::{Backoff, Pauses};
 
@@ -16,7 +19,10 @@ use crate::backoff::{Backoff, Pauses};
 const ATTEMPTS: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_secs(2) };
 
 /// How soon a frozen partition is tried again.
-const FROZEN: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(30) };
+const FROZEN: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(5) };
+
+/// Pause after [`StepError::Waiting`].
+const WAITING: Duration = Duration::from_secs(1);
 
 /// How long an aborted handler is waited for; then it is stuck in code without an `.await`.
 const ABORT_GRACE: Duration = Duration::from_millis(200);
@@ -53,9 +59,14 @@ pub struct Machine {
     /// What is still to be done with the offset before the partition is read.
     reset: Option<PendingReset>,
     is_acquired: bool,
-    /// Length and reason of a pause that the handler has asked for.
+    /// Length and reason of a pause before the next run.
     pause: Option<(Duration, String)>,
     failures: Failures,
+    stall: Stall,
+    /// Why the acquire under way, or the source, has failed.
+    step_fault: Option<Fault>,
+    /// For the next run.
+    ramp: Ramp,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +115,9 @@ impl Machine {
             reset: None,
             is_acquired: false,
             pause: None,
+            stall: Stall::new(seed.rotate_left(48)),
+            step_fault: None,
+            ramp: Ramp::NONE,
         }
     }
 
@@ -117,8 +131,11 @@ impl Machine {
         }
         match (self.state.clone(), input) {
             (_, Input::End(end)) => self.end(end, now, &mut out),
-            (State::Doing(Step::Run(_)), Input::HandlerEnded { how, position }) => {
-                self.handler_ended(how, position, now, &mut out);
+            (State::Doing(Step::Run(_)), Input::HandlerEnded { how, position, last }) => {
+                self.handler_ended(how, position, last, now, &mut out);
+            }
+            (State::Doing(Step::Run(_)), Input::Progress { committed, idle_at }) => {
+                self.stall.progress(committed, idle_at, now);
             }
             (State::Draining { .. }, Input::HandlerEnded { how, .. }) => {
                 self.drained(how, &mut out);
@@ -156,6 +173,12 @@ impl Machine {
         (self.phase, error)
     }
 
+    /// What keeps the grant from making progress. After the release: what did at the end.
+    #[must_use]
+    pub fn fault(&self) -> Option<&Fault> {
+        self.step_fault.as_ref().or(self.stall.fault())
+    }
+
     fn wake(&mut self, now: Tick, out: &mut Vec<Output>) {
         match self.state.clone() {
             State::New => {
@@ -164,7 +187,10 @@ impl Machine {
             }
             State::Doing(step) if step.is_of_acquire() && self.acquire_ends_at <= now => {
                 let within = self.settings.acquire_deadline;
-                let error = format!("{}: no answer within {within:?}", self.name_of(&step));
+                let timeout = format!("{}: no answer within {within:?}", self.name_of(&step));
+                // The error of an earlier attempt names the cause.
+                let error = self.error.take().unwrap_or(timeout);
+                self.step_failed(&step, &error);
                 let failure = self.failure_of(&step, error.clone());
                 self.release(LostCause::Acquire(error), failure, out);
             }
@@ -304,13 +330,15 @@ impl Machine {
 
     fn acquired(&mut self, out: &mut Vec<Output>) {
         self.frozen.reset();
+        self.step_fault = None;
         if !std::mem::replace(&mut self.is_acquired, true) {
             out.push(Output::Acquired { resume: self.resume });
         }
     }
 
     fn run(&mut self, now: Tick, out: &mut Vec<Output>) {
-        let run = self.failures.run(self.resume);
+        let run = self.failures.run(self.resume, std::mem::replace(&mut self.ramp, Ramp::NONE));
+        self.stall.run_started(self.resume, now);
         let error = self.failures.shown(self.resume, now).map(str::to_owned);
         self.say(Phase::Running, error, out);
         self.do_step(Step::Run(run), out);
@@ -318,11 +346,19 @@ impl Machine {
 
     /// The home is at `resume`: only now it is known how far a failed handler came.
     fn offset_known(&mut self, resume: NextOffset, now: Tick, out: &mut Vec<Output>) {
-        self.resume = resume;
+        if resume < self.resume {
+            self.failures.rewound();
+        }
+        (self.resume, self.step_fault) = (resume, None);
+        if let Some(record) = self.failures.bad_record(resume) {
+            self.stall.blame(record);
+        }
+
         let open = Step::Open { from: resume };
         match self.failures.decide(resume) {
             Decision::Open => self.begin(open, now, out),
             Decision::LetterTaken(record) => {
+                self.stall.end();
                 out.push(Output::DeadLettered { record });
                 self.begin(open, now, out);
             }
@@ -336,7 +372,7 @@ impl Machine {
             }
             Decision::Park { error } => {
                 let error = format!("parked: {error}");
-                tracing::warn!(%resume, error, "partition is parked until it is moved");
+                tracing::warn!(%resume, error, "partition is parked until it is resumed or moved");
                 out.push(Output::Parked);
                 self.stand_still(Phase::Parked, None, error, FIRST, now, out);
             }
@@ -356,6 +392,7 @@ impl Machine {
                     self.stand_still(Phase::Running, Some(pause), error, step, now, out);
                 }
                 Some(_taken) => {
+                    self.stall.end();
                     out.push(Output::DeadLettered { record });
                     self.run(now, out);
                 }
@@ -376,8 +413,16 @@ impl Machine {
         let name = self.name_of(&step);
         let (error, retry_after, next) = match (error, &step) {
             (StepError::Frozen { error }, _) => return self.freeze(&error, now, out),
+            (StepError::Waiting { reason }, _) => {
+                self.step_fault = None;
+                return self.stand_still(Phase::Resuming, Some(WAITING), reason, FIRST, now, out);
+            }
+            (StepError::Diverged { error, at }, _) => return self.stop(error, at, now, out),
             (StepError::Lost { cause, error }, _) => {
                 let failure = self.failure_of(&step, format!("{name}: {error}"));
+                if let LostCause::Acquire(_) = cause {
+                    self.step_failed(&step, &failure.error);
+                }
                 return self.release(cause, failure, out);
             }
             // Nothing may follow a write in doubt but the look at what became of it.
@@ -388,6 +433,7 @@ impl Machine {
             (StepError::Transient { error, retry_after }, _) => (error, retry_after, step),
         };
         let error = format!("{name}: {error}");
+        self.step_failed(&next, &error);
         let until = now.after(self.attempts.pause_after(retry_after));
         if next.is_of_acquire() && self.acquire_ends_at <= until {
             let failure = self.failure_of(&next, error.clone());
@@ -397,6 +443,23 @@ impl Machine {
         self.state = State::Waiting { until: Some(until), next: Next::Retry(next) };
     }
 
+    fn step_failed(&mut self, step: &Step, error: &str) {
+        let kind = step.fault_kind();
+        self.step_fault = kind.map(|kind| kind.with(error));
+        if kind == Some(FaultKind::Sink) {
+            // The same outage may have failed the handler, with an error that has no class.
+            self.failures.take_error();
+        }
+    }
+
+    /// Stops reading for the rest of the grant: a log that refills would hide the truncation from a retry.
+    fn stop(&mut self, error: String, at: Option<NextOffset>, now: Tick, out: &mut Vec<Output>) {
+        tracing::error!(error, "partition stopped");
+        self.step_fault = Some(FaultKind::LogDiverged { at }.with(&error));
+        out.push(Output::Frozen);
+        self.stand_still(Phase::Frozen, None, error, FIRST, now, out);
+    }
+
     /// What no other owner could read either stands still here, visibly, and is tried again now and then.
     fn freeze(&mut self, error: &str, now: Tick, out: &mut Vec<Output>) {
         let error = format!("frozen: {error}");
@@ -404,6 +467,8 @@ impl Machine {
             tracing::error!(error, "partition stands still");
             out.push(Output::Frozen);
         }
+        self.step_fault = None;
+        self.stall.end();
         let pause = self.frozen.pause();
         self.stand_still(Phase::Frozen, Some(pause), error, FIRST, now, out);
     }
@@ -412,21 +477,38 @@ impl Machine {
         &mut self,
         how: HandlerEnd,
         position: NextOffset,
+        last: Option<Delivery>,
         now: Tick,
         out: &mut Vec<Output>,
     ) {
         match how {
             HandlerEnd::Returned => {
                 let error = "handler returned early: its input had not ended".to_owned();
+                self.stall.handler_failed(&error, position);
                 self.release(LostCause::Handler(error.clone()), error, out);
             }
             HandlerEnd::Lost { cause, error } => self.release(cause, error, out),
             HandlerEnd::Paused { length, reason } => {
+                self.stall.end();
                 self.pause = Some((length, reason));
                 self.begin(Step::Settle, now, out);
             }
-            HandlerEnd::Failed { error, record, retry_after } => {
-                if self.failures.note(error.clone(), record, retry_after, position) {
+            HandlerEnd::Outage { error, retry_after } => {
+                let lasted = self.stall.sink_failed(&error, position, now);
+                // A sink that requests a pause is reachable, and another owner would not observe the pause.
+                if lasted >= self.settings.acquire_deadline && retry_after.is_none() {
+                    return self.release(LostCause::Sink(error.clone()), error, out);
+                }
+
+                let pause = self.stall.pause(retry_after);
+                tracing::warn!(error, ?pause, "sink failed, retrying");
+                self.ramp = last.map_or(Ramp::NONE, |last| Ramp::after(last.len));
+                self.pause = Some((pause, error));
+                self.begin(Step::Settle, now, out);
+            }
+            HandlerEnd::Failed { error, record } => {
+                self.stall.handler_failed(&error, position);
+                if self.failures.note(error.clone(), record, last, position) {
                     return self.release(LostCause::Handler(error.clone()), error, out);
                 }
                 self.error = Some(error);
@@ -465,9 +547,9 @@ impl Machine {
         let Some(end) = self.end.clone() else { return };
         let (end, error) = match how {
             HandlerEnd::Returned => (end.clone(), text_of(&end)),
-            HandlerEnd::Failed { error, .. } | HandlerEnd::Paused { reason: error, .. } => {
-                (end, error)
-            }
+            HandlerEnd::Failed { error, .. }
+            | HandlerEnd::Outage { error, .. }
+            | HandlerEnd::Paused { reason: error, .. } => (end, error),
             HandlerEnd::Lost { cause, error } => (End::Lost { cause }, error),
         };
         self.finish(end, error, out);
@@ -485,6 +567,9 @@ impl Machine {
 
     fn finish(&mut self, end: End, failure: impl Into<Failure>, out: &mut Vec<Output>) {
         self.state = State::Released;
+        if let End::Lost { cause: LostCause::Source(error) } = &end {
+            self.step_fault = Some(FaultKind::Source.with(error));
+        }
         let failure = Failure { seen_epoch: end.seen_epoch(), ..failure.into() };
         out.push(Output::Release { end, failure });
     }

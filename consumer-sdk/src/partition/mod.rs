@@ -35,20 +35,29 @@
 //! |--------------------------|-----------------------------|-------------------------------------------------------|
 //! | Run                      | revoked, shutdown, lost     | the handler ends by itself until its deadline, or is aborted |
 //! | Run                      | the handler fails           | Settle, acquire, then as [`RetryPolicy`] says         |
+//! | Run                      | it fails on several records | the same records one at a time, before the policy's last step |
+//! | Run                      | a sink has an outage        | Settle, a pause, acquire; released if it outlasts the acquire deadline |
+//! | Open                     | the log has diverged        | frozen until the grant ends                           |
 //! | Run                      | it asks for a pause         | Settle, the pause, acquire                            |
 //! | acquire                  | no owner could do better    | frozen: the partition stays, and is tried again later |
 //! | any other step, a pause  | revoked, shutdown, lost     | released at once                                      |
 
 mod end;
 mod failures;
+mod fault;
 mod machine;
+mod ramp;
+mod stall;
 mod step;
 
 pub use self::end::{End, Failure, LostCause, ReleaseReason};
 pub use self::failures::{AfterRetries, RetryPolicy};
+pub use self::fault::{Fault, FaultKind};
 pub use self::machine::{Machine, Settings};
+pub use self::ramp::Ramp;
 pub use self::step::{
-    Blame, DeadLetter, HandlerEnd, Input, Now, Output, PendingReset, Phase, Run, Step, StepError,
+    Blame, DeadLetter, Delivery, HandlerEnd, Input, Now, Output, PendingReset, Phase, Run, Step,
+    StepError,
 };
 
 #[cfg(test)]

@@ -6,6 +6,8 @@ use std::time::Duration;
 use tenure_model::{NextOffset, OffsetMove, OffsetTarget, RequestId, Tick};
 
 use super::end::{End, Failure, LostCause};
+use super::fault::FaultKind;
+use super::ramp::Ramp;
 
 /// How far a grant has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +106,23 @@ impl Step {
         }
     }
 
+    /// What is at fault if it fails; `None` for the coordinator and the handler.
+    pub(super) const fn fault_kind(&self) -> Option<FaultKind> {
+        match self {
+            Self::Register { .. }
+            | Self::ReadOffset
+            | Self::SetOffset { .. }
+            | Self::Resolve { .. } => Some(FaultKind::Sink),
+            Self::FindStart | Self::FindReset { .. } | Self::Open { .. } => Some(FaultKind::Source),
+            Self::Verify
+            | Self::NoteReset { .. }
+            | Self::FinishReset { .. }
+            | Self::Run(_)
+            | Self::Settle
+            | Self::DeadLetter(_) => None,
+        }
+    }
+
     /// Whether it counts towards the deadline of an acquire.
     pub(super) const fn is_of_acquire(&self) -> bool {
         matches!(self.phase(), Some(Phase::Registering | Phase::Verifying | Phase::Resuming))
@@ -132,6 +151,24 @@ pub struct Run {
     pub singly_before: NextOffset,
     /// A run before it has failed.
     pub is_retry: bool,
+    /// Limits the size of its batches.
+    pub ramp: Ramp,
+}
+
+/// One batch that a handler was given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Delivery {
+    pub(super) first: NextOffset,
+    pub(super) len: usize,
+    pub(super) previous_end: NextOffset,
+}
+
+impl Delivery {
+    /// A batch of `len` records from `first` on, after a batch that ended at `previous_end`; `None` if it is empty.
+    #[must_use]
+    pub fn new(first: NextOffset, len: usize, previous_end: NextOffset) -> Option<Self> {
+        (len > 0).then_some(Self { first, len, previous_end })
+    }
 }
 
 /// Where to look for the record that a handler fails on.
@@ -177,12 +214,21 @@ pub enum Input {
     Resolved,
     /// Records come.
     Opened,
+    /// How far the running handler is.
+    Progress {
+        /// Everything before it is committed.
+        committed: NextOffset,
+        /// Its position, if it is waiting for records.
+        idle_at: Option<NextOffset>,
+    },
     /// The handler has ended.
     HandlerEnded {
         /// How.
         how: HandlerEnd,
         /// No records from here on were delivered to it.
         position: NextOffset,
+        /// The last batch that it was given.
+        last: Option<Delivery>,
     },
     /// Nothing more of the failed run is committed or delivered.
     Settled,
@@ -203,6 +249,11 @@ pub enum HandlerEnd {
         error: String,
         /// The record that it blames.
         record: Option<NextOffset>,
+    },
+    /// A sink is unavailable or misconfigured. No record is at fault.
+    Outage {
+        /// For people.
+        error: String,
         /// Least pause that a sink asks for.
         retry_after: Option<Duration>,
     },
@@ -257,6 +308,18 @@ pub enum StepError {
     Frozen {
         /// For people.
         error: String,
+    },
+    /// Nothing is wrong, but the partition may not be read yet. The acquire is repeated without a deadline.
+    Waiting {
+        /// For people.
+        reason: String,
+    },
+    /// The log was truncated below the committed offset: the partition is not read again under this grant.
+    Diverged {
+        /// For people.
+        error: String,
+        /// The first offset that differs, or the end of the log.
+        at: Option<NextOffset>,
     },
     /// The grant ends.
     Lost {

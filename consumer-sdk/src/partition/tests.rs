@@ -55,20 +55,21 @@ fn input(line: &str) -> Input {
         "resolved" => Input::Resolved,
         "opened" => Input::Opened,
         "settled" => Input::Settled,
-        "returned" => Input::HandlerEnded { how: HandlerEnd::Returned, position: at("9") },
+        "returned" => {
+            Input::HandlerEnded { how: HandlerEnd::Returned, position: at("9"), last: None }
+        }
         "failed" => {
-            let retry_after = number.filter(|_| offset.is_none()).map(Duration::from_secs);
-            let how = HandlerEnd::Failed { error, record: offset, retry_after };
-            Input::HandlerEnded { how, position: at("9") }
+            let how = HandlerEnd::Failed { error, record: offset };
+            Input::HandlerEnded { how, position: at("9"), last: None }
         }
         "paused" => {
             let length = Duration::from_secs(number.unwrap());
             let how = HandlerEnd::Paused { length, reason: error };
-            Input::HandlerEnded { how, position: at("9") }
+            Input::HandlerEnded { how, position: at("9"), last: None }
         }
         "refused" => {
             let how = HandlerEnd::Lost { cause: LostCause::FencedBySink { current }, error };
-            Input::HandlerEnded { how, position: at("9") }
+            Input::HandlerEnded { how, position: at("9"), last: None }
         }
         "put" => {
             let error = (text != "no").then_some(error);
@@ -106,7 +107,7 @@ fn output(output: Output) -> String {
             Step::FinishReset { to } => format!("finish the reset to {to}"),
             Step::Resolve { .. } => "resolve".to_owned(),
             Step::Open { from } => format!("open {from}"),
-            Step::Run(Run { resume, skipped, singly_before, is_retry }) => {
+            Step::Run(Run { resume, skipped, singly_before, is_retry, ramp: _ }) => {
                 let skipped: Vec<u64> = skipped.iter().map(|offset| offset.get()).collect();
                 let again = if is_retry { " again" } else { "" };
                 format!("run{again} from {resume}, singly to {singly_before}, without {skipped:?}")

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::client::{CallError, Refused, Repeat};
+use super::connect::ConnectError;
 use super::wire;
 use crate::backoff::{Backoff, Pauses};
 
@@ -30,12 +31,21 @@ pub(super) struct Failure {
     pub(super) silent: Option<String>,
     /// It may have happened.
     is_in_doubt: bool,
+    /// Retried, because credentials get renewed, but reported as `UNAUTHENTICATED`.
+    is_of_credentials: bool,
 }
 
 impl Failure {
     fn of(code: ErrorCode, message: String) -> Self {
         let refused = Refused { code, message, current_epoch: None };
-        Self { refused, leader: None, broken: None, silent: None, is_in_doubt: false }
+        Self {
+            refused,
+            leader: None,
+            broken: None,
+            silent: None,
+            is_in_doubt: false,
+            is_of_credentials: false,
+        }
     }
 
     /// No connection came about, so nothing was sent: as certain as a node's own word that there is no raft leader.
@@ -43,6 +53,10 @@ impl Failure {
         let message = format!("{address} is not reachable: {error}");
         let silent = Some(address.to_owned());
         Self { broken: silent.clone(), silent, ..Self::of(ErrorCode::NoLeader, message) }
+    }
+
+    pub(super) fn not_connected(address: &str, error: &ConnectError) -> Self {
+        Self { is_of_credentials: error.is_of_credentials, ..Self::unreachable(address, error) }
     }
 
     /// It was sent, and no answer came in time.
@@ -58,9 +72,10 @@ impl Failure {
         let refused = wire::refused(&error);
         let leader = Some(error.leader_address).filter(|leader| !leader.is_empty());
         let is_in_doubt = refused.code.retry_class() == RetryClass::Unknown;
-        let is_broken = refused.code == ErrorCode::Unknown;
+        // Behind a load balancer, only a new connection can reach another node.
+        let is_broken = matches!(refused.code, ErrorCode::Unknown | ErrorCode::NotLeader);
         let broken = is_broken.then(|| address.to_owned());
-        Self { refused, leader, broken, silent: None, is_in_doubt }
+        Self { refused, leader, broken, silent: None, is_in_doubt, is_of_credentials: false }
     }
 
     /// Another node's answer, while the one that was asked first says nothing and may do it yet; `next` is asked next.
@@ -80,12 +95,22 @@ pub(super) struct Attempts {
     /// Whether one of them may have happened.
     in_doubt: bool,
     backoff: Pauses,
+    /// The last address that did not respond, and the error.
+    unreachable: Option<(String, String)>,
 }
 
 impl Attempts {
     pub(super) fn new(deadline: Duration) -> Self {
         let backoff = Backoff::for_nodes(PAUSE_MAX).start();
-        Self { started: Instant::now(), deadline, made: 0, redirects: 0, in_doubt: false, backoff }
+        Self {
+            started: Instant::now(),
+            deadline,
+            made: 0,
+            redirects: 0,
+            in_doubt: false,
+            backoff,
+            unreachable: None,
+        }
     }
 
     pub(super) fn left(&self) -> Duration {
@@ -99,6 +124,9 @@ impl Attempts {
         repeat: Repeat,
     ) -> Result<Option<Duration>, CallError> {
         self.made += 1;
+        if let Some(address) = &failure.silent {
+            self.unreachable = Some((address.clone(), failure.refused.message.clone()));
+        }
         match failure.refused.code.retry_class() {
             // An earlier attempt may have happened; this no is about the state after it.
             RetryClass::Never => return Err(failure.refused.into()),
@@ -107,7 +135,7 @@ impl Attempts {
         if failure.is_in_doubt {
             self.in_doubt = true;
             if repeat == Repeat::OnlyWhenNothingHappened {
-                return Err(self.give_up(failure.refused));
+                return Err(self.give_up(failure));
             }
         }
         if failure.leader.is_some() && self.redirects < REDIRECTS_MAX && !self.left().is_zero() {
@@ -116,13 +144,23 @@ impl Attempts {
         }
         let pause = self.backoff.pause();
         if pause >= self.left() {
-            return Err(self.give_up(failure.refused));
+            return Err(self.give_up(failure));
         }
         self.redirects = 0;
         Ok(Some(pause))
     }
 
-    fn give_up(&self, last: Refused) -> CallError {
+    fn give_up(&self, failure: Failure) -> CallError {
+        let mut last = failure.refused;
+        if failure.is_of_credentials {
+            last.code = ErrorCode::Unauthenticated;
+        }
+        if let Some((address, error)) = &self.unreachable
+            && failure.leader.as_ref() == Some(address)
+        {
+            last.message = format!("{}; the leader's advertised address {error}", last.message);
+        }
+
         if self.in_doubt {
             CallError::Unknown { attempts: self.made, last: last.to_string() }
         } else {
@@ -134,6 +172,16 @@ impl Attempts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn redirect_to_an_unreachable_leader_names_its_address() {
+        let mut attempts = Attempts::new(Duration::from_secs(60));
+        attempts.next(Failure::unreachable("b", "no such host"), Repeat::Safe).unwrap();
+
+        let status = tenure_proto::status_of_error(ErrorCode::NotLeader, "not the leader", "b");
+        let error = attempts.give_up(Failure::answered("a", &status)).to_string();
+        assert!(error.ends_with("advertised address b is not reachable: no such host"), "{error}");
+    }
 
     #[test]
     fn redirects_after_a_pause_are_followed_at_once_again() {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::attempts::{Attempts, Failure, PAUSE_MAX};
-use super::connect::{Dial, Transport, connect};
+use super::connect::{ConnectError, Dial, Transport, connect};
 use super::nodes::Nodes;
 use super::secret::Secret;
 use super::wire;
@@ -100,6 +100,13 @@ pub struct VerifyOk {
     pub reset: Option<PendingReset>,
     /// An operator's fence holds: the owner reads and writes nothing, and releases the partition.
     pub fence_holds: bool,
+}
+
+/// A [`VerifyOk`] with the offset and leader epoch that the coordinator has stored.
+#[derive(Debug)]
+pub(crate) struct Verdict {
+    pub(crate) ok: VerifyOk,
+    pub(crate) position: Option<(NextOffset, i32)>,
 }
 
 /// A committed offset.
@@ -196,13 +203,27 @@ impl CoordinatorClient {
         commits: Vec<OffsetCommit>,
         deadline: Duration,
     ) -> Result<Vec<Result<(), Refused>>, CallError> {
+        let commits = commits.into_iter().map(|commit| (commit, None)).collect();
+        self.commit_with_leader_epochs(group, member, commits, deadline).await
+    }
+
+    pub(crate) async fn commit_with_leader_epochs(
+        &self,
+        group: &GroupId,
+        member: &MemberId,
+        commits: Vec<(OffsetCommit, Option<i32>)>,
+        deadline: Duration,
+    ) -> Result<Vec<Result<(), Refused>>, CallError> {
         let started = Instant::now();
         let mut verdicts = Vec::with_capacity(commits.len());
         for part in commits.chunks(limits::REQUEST_PARTITIONS_MAX) {
             let request = v1::CommitRequest {
                 group: group.to_string(),
                 member: member.to_string(),
-                commits: part.iter().map(wire::offset_commit).collect(),
+                commits: part
+                    .iter()
+                    .map(|(commit, epoch)| wire::offset_commit(commit, *epoch))
+                    .collect(),
                 secret: Secret::of_this_process().to_bytes(),
             };
             let left = deadline.saturating_sub(started.elapsed());
@@ -241,7 +262,7 @@ impl CoordinatorClient {
         let request = v1::RewindRequest {
             group: group.to_string(),
             member: member.to_string(),
-            commit: Some(wire::offset_commit(&commit)),
+            commit: Some(wire::offset_commit(&commit, None)),
             request: request.to_string(),
             secret: Secret::of_this_process().to_bytes(),
         };
@@ -300,6 +321,17 @@ impl CoordinatorClient {
         grants: &[(Partition, Epoch)],
         deadline: Duration,
     ) -> Result<Vec<Result<VerifyOk, Refused>>, CallError> {
+        let verdicts = self.verify_with_positions(group, member, grants, deadline).await?;
+        Ok(verdicts.into_iter().map(|verdict| Ok(verdict?.ok)).collect())
+    }
+
+    pub(crate) async fn verify_with_positions(
+        &self,
+        group: &GroupId,
+        member: &MemberId,
+        grants: &[(Partition, Epoch)],
+        deadline: Duration,
+    ) -> Result<Vec<Result<Verdict, Refused>>, CallError> {
         let started = Instant::now();
         let mut verdicts = Vec::with_capacity(grants.len());
         for part in grants.chunks(limits::REQUEST_PARTITIONS_MAX) {
@@ -457,7 +489,7 @@ impl CoordinatorClient {
         let connect = tokio::time::timeout(CONNECT_MAX.min(limit), self.channel(address));
         let channel = match connect.await {
             Ok(Ok(channel)) => channel,
-            Ok(Err(error)) => return Err(Failure::unreachable(address, &error)),
+            Ok(Err(error)) => return Err(Failure::not_connected(address, &error)),
             Err(_elapsed) => return Err(Failure::unreachable(address, "no connection in time")),
         };
         match tokio::time::timeout(limit, send(channel)).await {
@@ -473,14 +505,16 @@ impl CoordinatorClient {
     ///
     /// No connection came about within `timeout`.
     pub async fn connect(&self, address: &str, timeout: Duration) -> Result<Channel, String> {
-        connect(address, timeout, KEEP_ALIVE, &self.shared.transport).await
+        connect(address, timeout, KEEP_ALIVE, &self.shared.transport)
+            .await
+            .map_err(|error| error.message)
     }
 
-    async fn channel(&self, address: &str) -> Result<Channel, String> {
+    async fn channel(&self, address: &str) -> Result<Channel, ConnectError> {
         if let Some(channel) = self.lock().channels.get(address) {
             return Ok(channel.clone());
         }
-        let channel = self.connect(address, CONNECT_MAX).await?;
+        let channel = connect(address, CONNECT_MAX, KEEP_ALIVE, &self.shared.transport).await?;
         self.lock().channels.insert(address.to_owned(), channel.clone());
         Ok(channel)
     }

@@ -1,11 +1,14 @@
 //! Connections.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_identity::{Channel, Connector, Credentials};
 use tonic::transport::{self, Endpoint, Error};
+
+use crate::failure::describe;
 
 /// Makes a connection of an endpoint in place of TCP: the seam for simulations.
 #[doc(hidden)]
@@ -28,17 +31,35 @@ impl From<Option<Credentials>> for Transport {
     }
 }
 
-/// Opens a fresh connection to `host:port`; its name is resolved now. Errors are texts for people.
+/// Why no connection was established.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct ConnectError {
+    pub(super) message: String,
+    /// A certificate was not accepted, or a key or token could not be read.
+    pub(super) is_of_credentials: bool,
+}
+
+impl ConnectError {
+    fn of(error: &(dyn std::error::Error + 'static)) -> Self {
+        let chain = std::iter::successors(Some(error), |link| (*link).source());
+        let mut io_errors = chain.filter_map(|link| link.downcast_ref::<io::Error>());
+        let is_of_credentials = io_errors.any(|error| error.kind() == io::ErrorKind::InvalidData);
+        Self { message: describe(error), is_of_credentials }
+    }
+}
+
+/// Opens a fresh connection to `host:port`; its name is resolved now.
 pub(super) async fn connect(
     address: &str,
     timeout: Duration,
     keep_alive: Duration,
     transport: &Transport,
-) -> Result<Channel, String> {
+) -> Result<Channel, ConnectError> {
     let url =
         if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
     let endpoint = Endpoint::from_shared(url)
-        .map_err(|error| with_causes(&error))?
+        .map_err(|error| ConnectError::of(&error))?
         .connect_timeout(timeout)
         .tcp_nodelay(true)
         // Without keep-alive a connection whose peer is gone without a word is used for ever.
@@ -49,7 +70,8 @@ pub(super) async fn connect(
         Transport::Identified(credentials) => credentials.authorization(),
         Transport::PlainText | Transport::Dial(_) => Ok(None),
     };
-    let token = token.map_err(|error| error.to_string())?;
+    let token = token
+        .map_err(|error| ConnectError { message: error.to_string(), is_of_credentials: true })?;
     let connecting = async {
         match transport {
             Transport::PlainText => endpoint.connect().await,
@@ -62,17 +84,10 @@ pub(super) async fn connect(
     // The connector's own timeout does not cover the look-up of the name.
     match tokio::time::timeout(timeout, connecting).await {
         Ok(Ok(channel)) => Ok(Channel::new(channel, token)),
-        Ok(Err(error)) => Err(with_causes(&error)),
-        Err(_elapsed) => Err(format!("no connection within {timeout:?}")),
+        Ok(Err(error)) => Err(ConnectError::of(&error)),
+        Err(_elapsed) => Err(ConnectError {
+            message: format!("no connection within {timeout:?}"),
+            is_of_credentials: false,
+        }),
     }
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        text = format!("{text}: {inner}");
-        cause = inner.source();
-    }
-    text
 }

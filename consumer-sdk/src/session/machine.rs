@@ -20,6 +20,7 @@
 mod acts;
 mod connection;
 mod grants;
+mod reports;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,6 +35,8 @@ use tenure_proto::v1;
 use self::acts::Acts;
 use self::connection::{Addresses, Connection};
 use self::grants::Grants;
+use self::reports::Reports;
+pub use self::reports::Status;
 use super::client::Refused;
 use super::event::{EndCause, Failure, LostCause, Phase, Preparing, Progress, ReleaseReason};
 use super::secret::Secret;
@@ -171,6 +174,29 @@ pub enum Act {
     Leave {
         /// For people.
         reason: String,
+    },
+    /// The committed offset or the fault of a grant has changed. The last status goes with the release.
+    Status {
+        /// The partition.
+        partition: Partition,
+        /// Epoch of the grant.
+        epoch: Epoch,
+        /// Replaces the previous one.
+        status: Status,
+    },
+    /// The result of checking the source and the sinks has changed.
+    SetupError {
+        /// The cause and the fix; `None` if the checks pass.
+        error: Option<String>,
+    },
+    /// A sink has refused a write or a registration. The grant may have ended already.
+    RefusedWrite {
+        /// The partition.
+        partition: Partition,
+        /// Epoch of the grant.
+        epoch: Epoch,
+        /// The sink's newer epoch, if it is known.
+        seen_epoch: Option<Epoch>,
     },
 }
 
@@ -315,6 +341,7 @@ pub struct Machine {
     backoff: Pauses,
     grants: Grants,
     acts: Acts,
+    reports: Reports,
     /// What the topics looked like last; goes with every `Join`.
     topics: Vec<TopicInfo>,
 }
@@ -336,6 +363,7 @@ impl Machine {
             backoff: Backoff::for_nodes(settings.lease.ttl() / 10).seeded(settings.seed),
             grants: Grants::default(),
             acts: Acts::new(settings.seed, settings.lease.ttl()),
+            reports: Reports::default(),
             topics: Vec::new(),
             settings,
         }

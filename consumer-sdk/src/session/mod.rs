@@ -16,6 +16,7 @@ mod nodes;
 mod secret;
 mod wire;
 
+pub(crate) use client::Verdict;
 pub use client::{
     CallError, CommittedOffset, CoordinatorClient, OffsetCommit, Refused, Repeat, VerifyOk,
 };

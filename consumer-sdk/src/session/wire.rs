@@ -8,9 +8,9 @@ use tenure_model::{Epoch, ErrorCode, Index, LabelName, NextOffset, Partition, To
 use tenure_proto::convert::{self, Malformed, partition_to_wire};
 use tenure_proto::v1;
 
-use super::client::{CommittedOffset, OffsetCommit, Refused, VerifyOk};
+use super::client::{CommittedOffset, OffsetCommit, Refused, Verdict, VerifyOk};
 use super::event::{Phase, ReleaseReason};
-use crate::partition::PendingReset;
+use crate::partition::{Fault, FaultKind, PendingReset};
 use crate::source::TopicInfo;
 
 /// A checked assignment.
@@ -101,14 +101,14 @@ pub(super) fn refused(wire: &v1::Error) -> Refused {
     }
 }
 
-pub(super) fn offset_commit(commit: &OffsetCommit) -> v1::OffsetCommit {
+pub(super) fn offset_commit(commit: &OffsetCommit, leader_epoch: Option<i32>) -> v1::OffsetCommit {
     v1::OffsetCommit {
         partition: Some(partition_to_wire(commit.partition)),
         epoch: commit.epoch.get(),
         sequence: commit.sequence.0,
         next_offset: commit.next_offset.get(),
         metadata: commit.metadata.clone(),
-        leader_epoch: None,
+        leader_epoch,
     }
 }
 
@@ -118,17 +118,32 @@ pub(super) fn grant(partition: Partition, epoch: Epoch) -> v1::GrantRef {
 
 pub(super) fn verify_verdict(
     wire: v1::VerifyVerdict,
-) -> Result<Result<VerifyOk, Refused>, Malformed> {
+) -> Result<Result<Verdict, Refused>, Malformed> {
     if let Some(error) = wire.error {
         return Ok(Err(refused(&error)));
     }
-    Ok(Ok(VerifyOk {
+    let ok = VerifyOk {
         next_offset: optional_offset("verdict.next_offset", wire.next_offset)?,
         reset: wire.reset.map(pending_reset).transpose()?,
         home_initialised: wire.home_initialised,
         starts_at_earliest: wire.starts_at_earliest,
         fence_holds: wire.fence_holds,
-    }))
+    };
+    Ok(Ok(Verdict { ok, position: wire.position.map(log_position).transpose()? }))
+}
+
+fn log_position(wire: v1::LogPosition) -> Result<(NextOffset, i32), Malformed> {
+    Ok((convert::next_offset("position.next_offset", wire.next_offset)?, wire.leader_epoch))
+}
+
+pub(super) fn fault(fault: &Fault) -> v1::Fault {
+    let (kind, offset) = match fault.kind {
+        FaultKind::Sink => (v1::FaultKind::Sink, None),
+        FaultKind::Source => (v1::FaultKind::Source, None),
+        FaultKind::Handler { record } => (v1::FaultKind::Handler, record),
+        FaultKind::LogDiverged { at } => (v1::FaultKind::LogDiverged, at),
+    };
+    v1::Fault { kind: kind.into(), offset: offset.map(NextOffset::get) }
 }
 
 fn pending_reset(wire: v1::PendingReset) -> Result<PendingReset, Malformed> {

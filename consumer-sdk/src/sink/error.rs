@@ -132,6 +132,7 @@ impl fmt::Display for SinkError {
 
 fn declare(error: &SinkError, failure: &mut Failure) {
     failure.class = failure.class.max(error.class());
+    failure.is_from_sink = true;
     if let SinkError::Fenced { seen, .. } = error {
         (failure.is_refused_by_sink, failure.seen_epoch) = (true, *seen);
     }

@@ -80,11 +80,18 @@ pub struct Verified {
     home_initialised: bool,
     starts_at_earliest: bool,
     fence_holds: bool,
+    position: Option<(NextOffset, i32)>,
 }
 
 impl Verified {
     pub(crate) const fn new(next_offset: Option<NextOffset>, home_initialised: bool) -> Self {
-        Self { next_offset, home_initialised, starts_at_earliest: false, fence_holds: false }
+        Self {
+            next_offset,
+            home_initialised,
+            starts_at_earliest: false,
+            fence_holds: false,
+            position: None,
+        }
     }
 
     pub(crate) const fn starting_at_earliest(self, starts_at_earliest: bool) -> Self {
@@ -93,6 +100,15 @@ impl Verified {
 
     pub(crate) const fn under_fence(self, fence_holds: bool) -> Self {
         Self { fence_holds, ..self }
+    }
+
+    pub(crate) const fn with_position(self, position: Option<(NextOffset, i32)>) -> Self {
+        Self { position, ..self }
+    }
+
+    /// The offset and leader epoch that the coordinator has stored.
+    pub(crate) const fn position(&self) -> Option<(NextOffset, i32)> {
+        self.position
     }
 
     /// Whether nothing may be read or written: an operator's fence holds.

@@ -264,16 +264,14 @@ impl<S: FenceStore> FenceWriter<S> {
         self.standing.note(opened)
     }
 
-    /// Moves the offset to what `place` makes of the present one, in a write without data. Answers the offset that counts.
-    async fn place(
-        &mut self,
-        place: impl FnOnce(Option<NextOffset>) -> NextOffset + Send,
-    ) -> Result<NextOffset, SinkError> {
+    /// Sets the offset in a write without data; with `if_absent`, only if there is none. Returns the offset that counts.
+    async fn place(&mut self, to: NextOffset, if_absent: bool) -> Result<NextOffset, SinkError> {
         let (transaction, row) = self.open().await?;
-        let placed =
-            row.clone().map(|row| FenceRow { next_offset: Some(place(row.next_offset)), ..row });
+        let kept = row.as_ref().and_then(|row| row.next_offset).filter(|_| if_absent);
+        let placed = row.clone().map(|row| FenceRow { next_offset: kept.or(Some(to)), ..row });
         let offset = self.standing.initialised(placed.as_ref())?;
-        if let Some(row) = row.filter(|row| row.next_offset != Some(offset)) {
+        // A reset to the same offset commits too: that clears the stored leader epoch.
+        if let Some(row) = row.filter(|_| kept.is_none()) {
             self.finish(transaction, row, offset).await?;
         }
         Ok(offset)
@@ -385,11 +383,11 @@ impl<S: FenceStore> FencedWriter for FenceWriter<S> {
     }
 
     async fn initialise(&mut self, start: NextOffset) -> Result<NextOffset, SinkError> {
-        self.place(|found| found.unwrap_or(start)).await
+        self.place(start, true).await
     }
 
     async fn reset(&mut self, to: NextOffset) -> Result<(), SinkError> {
-        self.place(|_found| to).await.map(drop)
+        self.place(to, false).await.map(drop)
     }
 
     async fn resolve(&mut self) -> Result<Resolved, SinkError> {

@@ -19,7 +19,7 @@ use crate::coordinator::{Coordinator, OffsetMark};
 use crate::grant::{Grant, GrantToken, Resource};
 use crate::lease::{Lease, LeaseCheck};
 use crate::partition::PendingReset;
-use crate::session::machine::Act;
+use crate::session::machine::{Act, Status};
 use crate::session::{CallError, EndCause, LostCause, Preparing, Progress, Refused, SessionEvent};
 use crate::sink::{BoxError, FencedSink, Verified};
 
@@ -62,6 +62,8 @@ struct Held {
     reset: Option<PendingReset>,
     metadata: Vec<u8>,
     progress: Option<(Epoch, Progress)>,
+    status: Status,
+    position: Option<(NextOffset, i32)>,
 }
 
 impl fmt::Debug for MemoryCoordinator {
@@ -309,6 +311,24 @@ impl MemoryCoordinator {
         }
     }
 
+    fn note_status(&self, partition: Partition, epoch: Epoch, status: Status) {
+        let mut state = self.state();
+        let held = state.partitions.entry(partition).or_default();
+        held.position = status.committed.zip(status.leader_epoch).or(held.position);
+        let is_new = held.status.fault != status.fault;
+        held.status = status.clone();
+        drop(state);
+
+        if is_new {
+            let fault = status.fault.map(|fault| format!("{:?}: {}", fault.kind, fault.message));
+            self.note(format!(
+                "fault {} {epoch} {}",
+                partition.index,
+                fault.as_deref().unwrap_or("ended")
+            ));
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.inner.state.lock()
     }
@@ -402,6 +422,16 @@ impl Coordinator for MemorySession {
                 let (index, error) = (partition.index, failure.error);
                 coordinator.note(format!("release {index} {epoch} {reason:?} at {next}: {error}"));
             }
+            Act::Status { partition, epoch, status } => {
+                coordinator.note_status(partition, epoch, status)
+            }
+            Act::SetupError { error } => {
+                coordinator
+                    .note(format!("setup of {member}: {}", error.as_deref().unwrap_or("ok")));
+            }
+            Act::RefusedWrite { partition, epoch, .. } => {
+                coordinator.note(format!("sink refused {} {epoch}", partition.index));
+            }
             Act::Leave { .. } => self.abandon(),
         }
     }
@@ -434,7 +464,10 @@ impl Coordinator for MemorySession {
         checked?;
         let mut state = self.coordinator.state();
         let held = state.partitions.entry(partition).or_default();
-        Ok((Verified::new(held.committed, held.initialised), held.reset.clone()))
+        Ok((
+            Verified::new(held.committed, held.initialised).with_position(held.position),
+            held.reset.clone(),
+        ))
     }
 
     async fn advance_reset(

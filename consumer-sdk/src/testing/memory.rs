@@ -15,8 +15,8 @@ use tokio::task::JoinHandle;
 
 use crate::grant::{Grant, Resource};
 use crate::sink::{
-    Capabilities, Enforcement, FencedSink, FencedWriter, Registered, Resolved, Scope, SinkError,
-    Takeover, Verified,
+    Capabilities, Enforcement, FencedSink, FencedWriter, Recorder, Registered, Resolved, Role,
+    Scope, SinkError, Takeover, Verified,
 };
 use crate::source::{
     Fetched, Payload, ReadAhead, Record, RecordSource, RecordStream, ResetPolicy, SourceError,
@@ -390,7 +390,11 @@ impl FencedSink for MemorySink {
             return Err(SinkError::Fenced { ours: grant.epoch, seen: displaced });
         }
         fence.epoch = Some(grant.epoch);
-        let writer = MemoryWriter { sink: self.clone(), grant: grant.clone() };
+        let writer = MemoryWriter {
+            sink: self.clone(),
+            grant: grant.clone(),
+            recorder: Recorder::new(grant, Role::Home),
+        };
         Ok(Registered { writer, displaced })
     }
 }
@@ -400,6 +404,7 @@ impl FencedSink for MemorySink {
 pub struct MemoryWriter {
     sink: MemorySink,
     grant: Grant,
+    recorder: Recorder,
 }
 
 impl MemoryWriter {
@@ -416,8 +421,9 @@ impl MemoryWriter {
         next: NextOffset,
     ) -> Result<(), SinkError> {
         self.grant.lease.check()?;
+        self.recorder.admit(next)?;
         let epoch = self.grant.epoch;
-        self.fenced(|fence| {
+        let written = self.fenced(|fence| {
             let found = fence.next_offset.unwrap_or(NextOffset::ZERO);
             if found != expected && self.sink.is_fenced {
                 return Err(SinkError::OffsetConflict { expected, found });
@@ -429,7 +435,8 @@ impl MemoryWriter {
             }));
             fence.next_offset = Some(next);
             Ok(())
-        })
+        });
+        self.recorder.record_commit(next, written)
     }
 
     /// Runs `act` on the fence if the fence is ours.

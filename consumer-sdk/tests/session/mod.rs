@@ -382,3 +382,32 @@ async fn refusal_is_final_and_silence_is_never_a_no() {
     assert!(matches!(verdict, Err(CallError::Unknown { .. })), "{verdict:?}");
     assert!(asked.elapsed() < Duration::from_secs(3));
 }
+
+/// A follower that names a leader at an address where nothing listens, and the socket that reserves that address.
+fn follower_of_unreachable_leader() -> (Node, tokio::net::TcpSocket) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let follower = Node::start();
+    follower.change(|state| state.redirect = Some(socket.local_addr().unwrap().to_string()));
+    (follower, socket)
+}
+
+/// Forwards connections to the nodes in turn.
+async fn balance(listener: tokio::net::TcpListener, nodes: [Node; 2]) {
+    for node in nodes.iter().cycle() {
+        let (mut client, _) = listener.accept().await.unwrap();
+        let mut server = tokio::net::TcpStream::connect(&node.address).await.unwrap();
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+    }
+}
+
+#[tokio::test]
+async fn call_reaches_the_leader_through_a_balancer_when_its_advertised_address_is_unreachable() {
+    let (follower, _reserved) = follower_of_unreachable_leader();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = CoordinatorClient::new(vec![listener.local_addr().unwrap().to_string()]);
+    tokio::spawn(balance(listener, [follower, Node::start()]));
+
+    let (group, member) = names();
+    assert_eq!(client.commit(&group, &member, vec![offset(0, 4)], WAIT).await.unwrap(), [Ok(())]);
+}

@@ -34,6 +34,9 @@ inputs!(OF_SESSION, name_of_session, machine::Input {
     machine::Input::Act(Act::Progress { .. }) => "session: progress",
     machine::Input::Act(Act::Release { .. }) => "session: release",
     machine::Input::Act(Act::Leave { .. }) => "session: leave",
+    machine::Input::Act(Act::Status { .. }) => "session: status",
+    machine::Input::Act(Act::SetupError { .. }) => "session: setup error",
+    machine::Input::Act(Act::RefusedWrite { .. }) => "session: refused write",
 });
 
 inputs!(OF_PARTITION, name_of_partition, partition::Input {
@@ -53,6 +56,8 @@ inputs!(OF_PARTITION, name_of_partition, partition::Input {
     partition::Input::OffsetSet(_) => "partition: offset set",
     partition::Input::Resolved => "partition: resolved",
     partition::Input::Opened => "partition: opened",
+    partition::Input::Progress { .. } => "partition: progress",
+    partition::Input::HandlerEnded { how: HandlerEnd::Outage { .. }, .. } => "partition: outage",
     partition::Input::HandlerEnded { how: HandlerEnd::Returned, .. } => "partition: returned",
     partition::Input::HandlerEnded { how: HandlerEnd::Failed { .. }, .. } => "partition: failed",
     partition::Input::HandlerEnded { how: HandlerEnd::Paused { .. }, .. } => "partition: paused",
@@ -64,7 +69,8 @@ inputs!(OF_PARTITION, name_of_partition, partition::Input {
     partition::Input::DeadLetter(DeadLetter::NoRecord) => "partition: no letter",
     partition::Input::Failed(StepError::Transient { .. }) => "partition: step transient",
     partition::Input::Failed(StepError::Unknown { .. }) => "partition: step unknown",
-    partition::Input::Failed(StepError::Frozen { .. }) => "partition: step frozen",
+    partition::Input::Failed(StepError::Waiting { .. }) => "partition: step waiting",
+    partition::Input::Failed(StepError::Frozen { .. } | StepError::Diverged { .. }) => "partition: step frozen",
     partition::Input::Failed(StepError::Lost { .. }) => "partition: step lost",
 });
 

@@ -1,6 +1,7 @@
 //! A member: the real session machine, and a run loop beside it, in a process that crashes, sleeps and starts anew.
 
 mod answers;
+mod handler;
 mod streams;
 pub mod work;
 
@@ -192,6 +193,7 @@ impl World {
         let (topic, topic_id) = (self.topic.clone(), self.topic_id);
         let topics = vec![TopicInfo { topic, topic_id, partition_count, racks }];
         self.act_of(member, Act::ReportTopics { topics });
+        self.check_setup(member);
         if self.rng.chance(10) {
             // A pattern has found one more topic, which nobody has reported yet.
             let topics = vec![self.topic.clone(), TopicName::new("u").expect("a name")];

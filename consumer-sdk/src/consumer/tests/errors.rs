@@ -162,7 +162,7 @@ async fn parked_partition_stays_owned_shows_its_error_and_ends_when_revoked() {
         tokio::time::sleep(SECOND * 3600).await;
         assert!(lease.is_live());
         assert_eq!(bench.lines(&["release"]), Vec::<String>::new());
-        assert_eq!(bench.lines(&["start"]).len(), 1 + retries as usize);
+        assert_eq!(bench.lines(&["start"]).len(), 2, "the batch, and the record alone");
         bench.coordinator.revoke(&bench.member, bench.partitions[0], epoch, SECOND);
         let line = bench.coordinator.logged("release 0 e1").await;
         assert_eq!(line, "release 0 e1 Revoked at 1: parked: bad row");
@@ -319,7 +319,7 @@ async fn pause_that_a_sink_asks_a_handler_for_is_the_least_that_is_waited() {
     });
     let _run = bench.run(consumer, handler).await;
     bench.grant(0);
-    bench.coordinator.logged("phase 0 e1 Running: retry 1 of 1: failed for now").await;
+    bench.coordinator.logged("phase 0 e1 Running: failed for now").await;
     let failed = tokio::time::Instant::now();
     bench.coordinator.logged("done 0 0").await;
     let waited = failed.elapsed();

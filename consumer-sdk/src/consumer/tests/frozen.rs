@@ -13,54 +13,33 @@ impl Bench {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offset_out_of_range_stands_still_and_is_never_reset() {
-    let bench = Bench::new(2);
-    bench.append(0, 3);
-    bench.append(1, 3);
-    bench.left_at(0, 10);
-    let consumer = bench.builder().build().unwrap();
-    let counters = consumer.counters();
-    let _run = bench.run(consumer, doing_all(&bench)).await;
-    bench.grant(0);
-    let line = bench.coordinator.logged("phase 0 e2 Frozen: frozen").await;
-    assert_eq!(
-        line,
-        "phase 0 e2 Frozen: frozen: offset 10 of t/0 is out of range: `tenure offsets reset` moves it"
-    );
-    bench.grant(1);
-    bench.coordinator.logged("deliver 1 e3 0..3").await;
-    tokio::time::sleep(SECOND * 600).await;
-    assert_eq!(bench.lines(&["release", "deliver 0"]), Vec::<String>::new());
-    assert_eq!((counters.frozen(), bench.committed(0)), (1, Some(10)));
-    // The records are there again: it goes on by itself.
-    bench.append(0, 9);
-    bench.coordinator.logged("deliver 0 e2 10..12").await;
-}
+async fn offset_beyond_the_end_stays_stopped_when_the_log_refills() {
+    for tells_on_stream in [false, true] {
+        let bench = Bench::new(2);
+        bench.append(0, 3);
+        bench.append(1, 3);
+        bench.left_at(0, 10);
+        let (source, coordinator) = (bench.source.clone(), bench.coordinator.clone());
+        let (open_takes, close_takes) = (Duration::ZERO, Duration::ZERO);
+        let source = SlowSource { source, coordinator, open_takes, close_takes, tells_on_stream };
+        let consumer = bench.builder_over(Arc::new(source)).build().unwrap();
+        let counters = consumer.counters();
+        let _run = bench.run(consumer, doing_all(&bench)).await;
 
-#[tokio::test(start_paused = true)]
-async fn offset_that_the_stream_says_is_out_of_range_ends_one_ownership_and_freezes_the_next() {
-    let bench = Bench::new(1);
-    bench.append(0, 3);
-    bench.left_at(0, 10);
-    let (source, coordinator) = (bench.source.clone(), bench.coordinator.clone());
-    let (open_takes, close_takes) = (Duration::ZERO, Duration::ZERO);
-    let tells_on_stream = true;
-    let source = SlowSource { source, coordinator, open_takes, close_takes, tells_on_stream };
-    let consumer = bench.builder_over(Arc::new(source)).build().unwrap();
-    let counters = consumer.counters();
-    let _run = bench.run(consumer, doing_all(&bench)).await;
-    bench.grant(0);
-    let text = "offset 10 of t/0 is out of range: `tenure offsets reset` moves it";
-    let line = bench.coordinator.logged("release 0 e2").await;
-    assert_eq!(line, format!("release 0 e2 HandlerFailed at 10: {text}"));
-    bench.grant(0);
-    let line = bench.coordinator.logged("phase 0 e3 Frozen: frozen").await;
-    assert_eq!(line, format!("phase 0 e3 Frozen: frozen: {text}"));
-    tokio::time::sleep(SECOND * 600).await;
-    assert_eq!(bench.lines(&["release", "opened"]).len(), 2, "{:?}", bench.coordinator.log());
-    assert_eq!((counters.frozen(), bench.committed(0)), (1, Some(10)));
-    bench.append(0, 9);
-    bench.coordinator.logged("deliver 0 e3 10..12").await;
+        bench.grant(0);
+        let line = bench.coordinator.logged("fault 0 e2 LogDiverged").await;
+        assert!(
+            line.contains("offset 10 of t/0 was beyond the end of the log, which ends at 3"),
+            "{line}"
+        );
+        bench.grant(1);
+        bench.coordinator.logged("deliver 1 e3 0..3").await;
+
+        bench.append(0, 9);
+        tokio::time::sleep(SECOND * 600).await;
+        assert_eq!(bench.lines(&["release", "deliver 0"]), Vec::<String>::new());
+        assert_eq!((counters.frozen(), bench.committed(0)), (1, Some(10)));
+    }
 }
 
 #[tokio::test(start_paused = true)]

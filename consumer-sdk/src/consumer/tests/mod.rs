@@ -7,9 +7,13 @@ mod events;
 mod frozen;
 mod letters;
 mod offsets;
+mod outages;
 mod patterns;
 mod progress;
 mod resets;
+mod setup;
+mod table;
+mod truncation;
 mod warm;
 
 use std::future::Future;

@@ -7,7 +7,7 @@ use tenure_model::{Epoch, ErrorCode, NextOffset, Partition, RACK_LABEL, RetryCla
 use tenure_proto::convert::partition_to_wire;
 use tenure_proto::v1;
 
-use super::{Act, Machine, Output, is_of_membership};
+use super::{Act, Machine, Output, Status, is_of_membership};
 use crate::backoff::{Backoff, Pauses};
 use crate::session::event::{EndCause, Failure, LostCause, Phase, ReleaseReason};
 use crate::session::wire;
@@ -56,6 +56,7 @@ struct Release {
     next_offset: Option<NextOffset>,
     reason: ReleaseReason,
     failure: Failure,
+    status: Status,
 }
 
 impl Release {
@@ -68,8 +69,8 @@ impl Release {
             error: self.failure.error.clone(),
             sink: self.failure.sink.clone().unwrap_or_default(),
             seen_epoch: self.failure.seen_epoch.map_or(0, Epoch::get),
-            fault: None,
-            position: None,
+            fault: self.status.fault.as_ref().map(wire::fault),
+            position: self.status.position(),
         }
     }
 }
@@ -104,6 +105,7 @@ impl Acts {
                 next_offset: None,
                 reason,
                 failure: Failure::default(),
+                status: Status::default(),
             })
             .collect();
         for part in fresh.chunks(limits::REQUEST_PARTITIONS_MAX) {
@@ -229,6 +231,7 @@ impl Acts {
             next_offset: None,
             reason: ReleaseReason::Shutdown,
             failure: Failure::default(),
+            status: Status::default(),
         }));
         if returning_within.is_some() {
             // A release that goes ahead would give the partition to another: what does not fit is freed by the leave
@@ -318,9 +321,11 @@ impl Machine {
             Act::Release { partition, epoch, next_offset, reason, mut failure } => {
                 if self.grants.holds(partition, epoch) {
                     self.acts.forget_acquired(partition);
+                    let status = self.grants.status(partition);
                     self.grants.end(partition, epoch, out);
                     failure.error = wire::error_text(failure.error);
-                    let release = Release { partition, epoch, next_offset, reason, failure };
+                    let release =
+                        Release { partition, epoch, next_offset, reason, failure, status };
                     if reason == ReleaseReason::Shutdown && self.settings.returning_within.is_some()
                     {
                         self.acts.keep_for_leave(release);
@@ -328,6 +333,13 @@ impl Machine {
                         self.acts.push(Said::Release(vec![release]));
                     }
                 }
+            }
+            Act::Status { partition, epoch, status } => {
+                self.grants.note_status((partition, epoch), status, now)
+            }
+            Act::SetupError { error } => self.reports.set_setup_error(error),
+            Act::RefusedWrite { partition, epoch, seen_epoch } => {
+                self.reports.add_refused_write(partition, epoch, seen_epoch)
             }
             Act::Leave { reason } => self.leave(reason, out),
         }

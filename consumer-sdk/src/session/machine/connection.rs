@@ -251,16 +251,13 @@ impl Machine {
         }
         let kept: Vec<_> = self.acts.kept_for_leave().collect();
         let is_short = live.knows_as_listed && kept.is_empty();
-        let heartbeat = match self.grants.as_listed(now).filter(|_| is_short) {
+        let mut heartbeat = match self.grants.as_listed(now).filter(|_| is_short) {
             Some(as_listed) => v1::Heartbeat {
                 sequence: live.sequence,
                 assignment_version: as_listed.version,
                 takes_as_held: true,
                 as_listed: Some(as_listed),
-                held: vec![],
-                setup_error: String::new(),
-                checkpoints: Vec::new(),
-                refused_writes: Vec::new(),
+                ..v1::Heartbeat::default()
             },
             None => {
                 let mut heartbeat = self.grants.heartbeat(live.sequence, now);
@@ -270,6 +267,8 @@ impl Machine {
                 heartbeat
             }
         };
+        heartbeat.checkpoints = self.grants.take_checkpoints();
+        self.reports.attach_to(&mut heartbeat);
         out.push(Output::Send(v1::SessionUp {
             up: Some(v1::session_up::Up::Heartbeat(heartbeat)),
         }));
@@ -417,6 +416,7 @@ impl Machine {
             live.last_answered = now;
             // Not before: a stream that breaks as soon as it is joined must not be opened over and over.
             self.backoff.reset();
+            self.reports.acknowledged(answer.sequence);
         }
         let signed = answer.signed.into_iter().map(wire::signed_grant);
         let signed = signed.collect::<Result<Vec<_>, _>>()?;

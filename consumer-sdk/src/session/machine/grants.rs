@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_model::{Epoch, Index, LeaseSettings, NextOffset, Partition, Tick, limits};
 use tenure_proto::v1;
 
-use super::{Granted, LeaseChange, Machine, Output};
+use super::{Granted, LeaseChange, Machine, Output, Status};
 use crate::session::event::{LostCause, Phase, Preparing, Progress, ReleaseReason};
 use crate::session::wire::{self, Assigned, Assignment};
 
@@ -62,9 +62,47 @@ struct Held {
     phase_since: Tick,
     position: NextOffset,
     end_offset: Option<NextOffset>,
-    /// When it last moved, or had nothing to do.
+    /// When it last committed, or had nothing to do.
     went_on_at: Tick,
     error: String,
+    status: Status,
+    has_committed: bool,
+    /// The offset of the last checkpoint on the current stream.
+    checkpointed: Option<NextOffset>,
+}
+
+impl Held {
+    fn move_to(&mut self, position: NextOffset, now: Tick) {
+        // The position counts as progress only where commits are not known.
+        let counts = self.status.committed.is_none() && self.status.fault.is_none();
+        if counts && self.position != position {
+            self.went_on_at = now;
+        }
+        self.position = position;
+    }
+
+    /// The error of the phase, or else that of the fault.
+    fn error(&self) -> String {
+        match &self.status.fault {
+            Some(fault) if self.error.is_empty() => wire::error_text(fault.message.clone()),
+            Some(_) | None => self.error.clone(),
+        }
+    }
+
+    /// One is due after the first commit, and after each commit whose leader epoch the coordinator stores.
+    fn take_checkpoint(&mut self, partition: Partition) -> Option<v1::Checkpoint> {
+        let committed = self.status.committed.filter(|_| self.has_committed)?;
+        let leader_epoch = self.status.leader_epoch;
+        let last = self.checkpointed.replace(committed);
+
+        let is_due = last.is_none_or(|last| last != committed && leader_epoch.is_some());
+        is_due.then(|| v1::Checkpoint {
+            partition: Some(tenure_proto::convert::partition_to_wire(partition)),
+            epoch: self.epoch.get(),
+            next_offset: committed.get(),
+            leader_epoch,
+        })
+    }
 }
 
 fn millis(length: Duration) -> u64 {
@@ -114,19 +152,47 @@ impl Grants {
         let Some(held) = self.held.get_mut(&partition).filter(|held| held.epoch == epoch) else {
             return;
         };
-        if held.position != position || held.phase != phase {
+        if held.phase != phase && held.status.fault.is_none() {
             held.went_on_at = now;
         }
         if held.phase != phase {
             held.phase = phase;
             held.phase_since = now;
         }
-        held.position = position;
+        held.move_to(position, now);
         held.error = wire::error_text(error);
     }
 
+    pub(super) fn note_status(
+        &mut self,
+        (partition, epoch): (Partition, Epoch),
+        status: Status,
+        now: Tick,
+    ) {
+        let Some(held) = self.held.get_mut(&partition).filter(|held| held.epoch == epoch) else {
+            return;
+        };
+        if held.status.committed.is_some() && status.committed > held.status.committed {
+            (held.went_on_at, held.has_committed) = (now, true);
+        }
+        held.status = status;
+    }
+
+    pub(super) fn status(&self, partition: Partition) -> Status {
+        self.held.get(&partition).map(|held| held.status.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn take_checkpoints(&mut self) -> Vec<v1::Checkpoint> {
+        let due =
+            self.held.iter_mut().filter_map(|(partition, held)| held.take_checkpoint(*partition));
+        due.take(limits::REQUEST_PARTITIONS_MAX).collect()
+    }
+
     /// A new stream: nothing that came down another one is known to its node.
-    pub(super) const fn begin_stream(&mut self) {
+    pub(super) fn begin_stream(&mut self) {
+        for held in self.held.values_mut() {
+            held.checkpointed = None;
+        }
         self.complete = None;
     }
 
@@ -148,6 +214,7 @@ impl Grants {
             held.phase == Phase::Running
                 && held.drain_ends_at.is_none()
                 && held.error.is_empty()
+                && held.status.fault.is_none()
                 && now.since(held.went_on_at) < STILL_SAID
         };
         let version = self.complete.filter(|_| self.held.values().all(runs))?.0;
@@ -174,10 +241,10 @@ impl Grants {
             return;
         };
         let Progress { position, end_offset, is_idle } = progress;
-        if is_idle || held.position != position {
+        if is_idle {
             held.went_on_at = now;
         }
-        held.position = position;
+        held.move_to(position, now);
         held.end_offset = end_offset;
     }
 
@@ -189,25 +256,27 @@ impl Grants {
             phase: wire::phase(held.phase),
             position: held.position.get(),
             phase_ms: millis(now.since(held.phase_since)),
-            error: held.error.clone(),
+            error: held.error(),
             still_ms: match held.phase {
                 Phase::Running | Phase::Parked | Phase::Frozen => {
+                    millis(now.since(held.went_on_at))
+                }
+                Phase::Registering | Phase::Verifying | Phase::Resuming
+                    if held.status.fault.is_some() =>
+                {
                     millis(now.since(held.went_on_at))
                 }
                 Phase::Registering | Phase::Verifying | Phase::Resuming | Phase::Draining => 0,
             },
             end_offset: held.end_offset.map(NextOffset::get),
-            fault: None,
+            fault: held.status.fault.as_ref().map(wire::fault),
         });
         v1::Heartbeat {
             sequence,
             held: held.collect(),
             assignment_version: self.version.0,
             takes_as_held: true,
-            as_listed: None,
-            setup_error: String::new(),
-            checkpoints: Vec::new(),
-            refused_writes: Vec::new(),
+            ..v1::Heartbeat::default()
         }
     }
 
@@ -532,6 +601,9 @@ impl Machine {
             end_offset: None,
             went_on_at: now,
             error: String::new(),
+            status: Status::default(),
+            has_committed: false,
+            checkpointed: None,
         };
         self.grants.insert(partition, held);
         out.push(Output::Granted(Granted {

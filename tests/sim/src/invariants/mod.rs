@@ -11,6 +11,7 @@ pub mod member_stops_first;
 pub mod no_early_end;
 pub mod offset_fenced;
 pub mod one_owner;
+pub mod only_bad_records_blamed;
 pub mod owned_again;
 pub mod records_remembered;
 pub mod replicas_equal;
@@ -49,6 +50,10 @@ pub enum Fact<'a> {
     Resumed { partition: Partition, epoch: Epoch, member: &'a MemberId, next: u64 },
     /// A member was told that its offset is committed.
     Acknowledged { partition: Partition, epoch: Epoch, next: u64 },
+    /// A record was named as the one that fails, or handed over as a dead letter. The handler fails on `bad`.
+    Blamed { partition: Partition, record: u64, bad: Option<u64> },
+    /// A handler took its first batch after an outage.
+    Retried { partition: Partition, failed_len: u64, len: u64 },
     /// The run is over, long enough after everything was healed.
     Ended { state: &'a State, healed_at: u64, progress: &'a [(Partition, u64)] },
 }
@@ -114,6 +119,7 @@ pub fn all() -> Vec<Box<dyn Property>> {
         Box::new(acquired_after_resume::AcquiredAfterResume::default()),
         Box::new(grant_to_live_subscriber::GrantToLiveSubscriber::default()),
         Box::new(effects_in_order::EffectsInOrder::default()),
+        Box::new(only_bad_records_blamed::OnlyBadRecordsBlamed),
         Box::new(reset_once::ResetOnce::default()),
         Box::new(replicas_equal::ReplicasEqual),
         Box::new(freed_in_time::FreedInTime::default()),

@@ -1,12 +1,8 @@
 //! What becomes of a question of a grant: answered, refused, or not known.
 
-use std::time::Duration;
-
 use tenure_model::{ErrorCode, RetryClass};
 use tenure_proto::v1;
 use tenure_sdk::partition::{DeadLetter, HandlerEnd, Input, LostCause, Step as Wanted, StepError};
-use tenure_sdk::session::Progress;
-use tenure_sdk::session::machine::Act;
 use tenure_sdk::sink::SinkError;
 
 use super::super::control::Protection;
@@ -106,6 +102,11 @@ impl World {
                 self.end_handler(member, grant, HandlerEnd::Lost { cause, error });
             }
             (_, SinkAnswer::Refused(SinkRefusal::OffsetConflict)) => self.look_up(member, grant),
+            // Some handlers return the error, and others repeat the write.
+            (_, SinkAnswer::Refused(SinkRefusal::Transient)) if epoch.get().is_multiple_of(3) => {
+                let error = "no connection".to_owned();
+                self.end_handler(member, grant, HandlerEnd::Outage { error, retry_after: None });
+            }
             (_, SinkAnswer::Refused(SinkRefusal::Transient)) => self.again(member, grant, ask),
             (_, SinkAnswer::Registered(_) | SinkAnswer::Written | SinkAnswer::Offset(_)) => {}
         }
@@ -289,56 +290,5 @@ impl World {
         let pace =
             if self.rng.chance(15) { self.rng.millis(0, 20) } else { self.rng.millis(100, 900) };
         self.after(pace, Event::Timer { member, boot, grant, id: 0 });
-    }
-
-    fn write_more(&mut self, member: usize, grant: GrantKey) {
-        let record_count = self.record_count();
-        let share = self.rng.within(1, 12);
-        let fails = self.healed_at.is_none() && self.rng.chance(2);
-        let Some(work) = self.work(member, grant).filter(|work| work.runs()) else { return };
-        let (Some(writer), None, false) = (work.writer, work.asked, work.is_ending) else {
-            return;
-        };
-        let (from, to) = (work.position, record_count.min(work.position + share));
-        if fails {
-            return self.fail(member, grant, to);
-        }
-        let (partition, epoch) = grant;
-        let (position, end_offset) = (offset(from), Some(offset(record_count)));
-        let progress = Progress { position, end_offset, is_idle: to <= from };
-        self.act_of(member, Act::Progress { partition, epoch, progress });
-        if to > from {
-            self.ask(member, grant, Ask::Write { writer, from, to });
-        } else {
-            self.go_on(member, grant);
-        }
-    }
-
-    /// A handler that has records up to `taken` in hand fails, or ends in another way that nobody asked for.
-    fn fail(&mut self, member: usize, grant: GrantKey, taken: u64) {
-        let from = self.work(member, grant).map_or(0, |work| work.position);
-        let how = match self.rng.below(10) {
-            0 => HandlerEnd::Returned,
-            1..3 => {
-                let length = Duration::from_nanos(self.rng.millis(0, 1_000));
-                HandlerEnd::Paused { length, reason: "rate limit".to_owned() }
-            }
-            _ => {
-                let is_named = taken > from && self.rng.chance(60);
-                let record = is_named.then(|| offset(self.rng.within(from, taken - 1)));
-                HandlerEnd::Failed { error: "bad row".to_owned(), record, retry_after: None }
-            }
-        };
-        if let Some(work) = self.work(member, grant) {
-            work.taken = taken;
-        }
-        self.end_handler(member, grant, how);
-    }
-
-    pub(super) fn end_handler(&mut self, member: usize, grant: GrantKey, how: HandlerEnd) {
-        let Some(work) = self.work(member, grant) else { return };
-        let position = offset(work.position.max(std::mem::take(&mut work.taken)));
-        work.step = None;
-        self.feed_work(member, grant, Input::HandlerEnded { how, position });
     }
 }

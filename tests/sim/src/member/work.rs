@@ -2,8 +2,8 @@
 
 use tenure_model::{ErrorCode, MemberId, NextOffset, OffsetMove, OffsetTarget};
 use tenure_sdk::partition::{
-    Blame, DeadLetter, End, Failure, Input, Machine, Now, Output, PendingReset, Settings,
-    Step as Wanted, StepError,
+    Blame, DeadLetter, End, Failure, Input, LostCause, Machine, Now, Output, PendingReset,
+    Settings, Step as Wanted, StepError,
 };
 use tenure_sdk::session::machine::Act;
 use tenure_sdk::session::{CallError, Refused};
@@ -18,6 +18,7 @@ use super::super::node::calls::{Call, What};
 use super::super::sink::Writer;
 use super::super::world::{Event, World};
 use super::GrantKey;
+use super::handler::Handler;
 
 /// How long an answer is waited for before its question counts as unknown, in milliseconds.
 const ANSWER_MS: u64 = 1_000;
@@ -81,7 +82,7 @@ impl Ask {
 pub struct Work {
     /// Member id of the grant.
     pub(super) id: MemberId,
-    machine: Machine,
+    pub(super) machine: Machine,
     /// Names the next wake of the machine.
     wake: u64,
     /// The step under way.
@@ -105,8 +106,7 @@ pub struct Work {
     pub(super) commits_last: bool,
     /// Next record to write.
     pub(super) position: u64,
-    /// The handler had records before it in hand when it failed.
-    pub(super) taken: u64,
+    pub(super) handler: Handler,
     pub(super) committed: u64,
     pub(super) sequence: u64,
     /// The question to a sink, or of an acquire, that has no answer yet.
@@ -184,7 +184,7 @@ impl World {
             is_ending: false,
             commits_last: self.rng.chance(50),
             position: 0,
-            taken: 0,
+            handler: Handler::default(),
             committed: 0,
             sequence: 0,
             asked: None,
@@ -207,6 +207,7 @@ impl World {
         for output in work.machine.handle(input, now) {
             self.apply_to_work(member, grant, output);
         }
+        self.report_status(member, grant);
         let found = &mut self.members[member];
         let (boot, clock, id) = (found.boot, found.clock, found.next_id + 1);
         let Some(work) = found.works.get_mut(&grant) else { return };
@@ -233,7 +234,8 @@ impl World {
                 let (home_initialised, resume) = (false, position);
                 self.act_of(member, Act::Acquired { partition, epoch, home_initialised, resume });
             }
-            Output::Parked | Output::DeadLettered { .. } => {}
+            Output::Parked => {}
+            Output::DeadLettered { .. } => work.handler.bad = None,
             Output::End(_) => {
                 work.is_ending = true;
                 self.go_on(member, grant);
@@ -251,7 +253,11 @@ impl World {
 
     fn release_work(&mut self, member: usize, grant: GrantKey, end: &End, failure: Failure) {
         let (partition, epoch) = grant;
+        self.report_status(member, grant);
         let Some(work) = self.members[member].works.remove(&grant) else { return };
+        if let End::Lost { cause: LostCause::FencedBySink { current } } = end {
+            self.act_of(member, Act::RefusedWrite { partition, epoch, seen_epoch: *current });
+        }
         let reason = end.reason();
         let is_known = self.home_is_coordinator() && work.is_open;
         let next_offset = (is_known && reason.carries_offset()).then(|| offset(work.position));
@@ -372,6 +378,7 @@ impl World {
                 let wanted = offset(from);
                 Input::Failed(SourceError::OutOfRange { topic, index, wanted }.into())
             }
+            5 if !is_healed => Input::Failed(StepError::Waiting { reason: "not yet".to_owned() }),
             _ => Input::Opened,
         };
         self.finish(member, grant, input);
@@ -402,7 +409,11 @@ impl World {
         let mut left =
             (first..blame.before.get()).filter(|record| !blame.skipped.contains(&offset(*record)));
         let record = blame.record.map(NextOffset::get).or_else(|| left.next());
-        let letter = match (record, work.writer) {
+        let (writer, bad) = (work.writer, work.handler.bad);
+        if let Some(record) = record {
+            self.fact(&Fact::Blamed { partition: grant.0, record, bad });
+        }
+        let letter = match (record, writer) {
             (None, _) => DeadLetter::NoRecord,
             (Some(record), _) if is_at_home && record > first => DeadLetter::NotFirst,
             (Some(from), Some(writer)) if is_at_home => {

@@ -1,6 +1,7 @@
 //! What a heartbeat says of grants that stand still.
 
 use super::*;
+use crate::partition::FaultKind;
 use crate::session::event::Progress;
 
 struct Rig(Machine);
@@ -32,16 +33,20 @@ impl Rig {
 
     /// What the heartbeat at this moment says of the grant.
     fn held(&mut self, ms: u64) -> v1::HeldPartition {
+        self.heartbeat(ms).held.remove(0)
+    }
+
+    fn heartbeat(&mut self, ms: u64) -> v1::Heartbeat {
         let outputs = self.0.handle(Input::Tick, at_ms(ms));
         let beat = outputs.into_iter().find_map(|output| {
             let Output::Send(up) = output else { return None };
             let Some(Up::Heartbeat(beat)) = up.up else { return None };
             Some(beat)
         });
-        let mut beat = beat.expect("a heartbeat is due");
+        let beat = beat.expect("a heartbeat is due");
         let answer = parse(&["answer", &beat.sequence.to_string(), "v5", "0:e1"]);
         self.0.handle(answer, at_ms(ms));
-        beat.held.remove(0)
+        beat
     }
 }
 
@@ -85,4 +90,44 @@ fn grant_that_is_loading_or_draining_does_not_stand_still() {
     assert_eq!(rig.held(1_010).still_ms, 0);
     rig.0.handle(phase(Phase::Running), at_ms(1_500));
     assert_eq!(rig.held(2_010).still_ms, 510, "it counts from the end of the loading");
+}
+
+fn status(committed: u64, fault: Option<FaultKind>) -> Input {
+    let (partition, epoch) = parse_grant("0:e1");
+    let status =
+        Status::new(NextOffset::new(committed).ok(), fault.map(|kind| kind.with("timeout")));
+    Input::Act(Act::Status { partition, epoch, status })
+}
+
+#[test]
+fn retries_without_a_commit_are_no_progress_and_keep_their_fault() {
+    let mut rig = Rig::new();
+    rig.0.handle(status(7, Some(FaultKind::Sink)), at_ms(20));
+    rig.progress(500, 9, false);
+    let ((partition, epoch), position) = (parse_grant("0:e1"), NextOffset::ZERO);
+    let retry = Act::Phase { partition, epoch, phase: Phase::Registering, position, error: None };
+    rig.0.handle(Input::Act(retry), at_ms(600));
+
+    let held = rig.held(1_010);
+    assert_eq!((held.still_ms, held.error.as_str()), (1_000, "timeout"));
+    assert_eq!(held.fault.unwrap().kind(), v1::FaultKind::Sink);
+}
+
+#[test]
+fn first_commit_and_refused_write_are_reported_once() {
+    let mut rig = Rig::new();
+    rig.0.handle(status(7, None), at_ms(20));
+    assert_eq!(rig.heartbeat(1_010).checkpoints, []);
+
+    let (partition, epoch) = parse_grant("3:e1");
+    rig.0
+        .handle(Input::Act(Act::RefusedWrite { partition, epoch, seen_epoch: None }), at_ms(1_400));
+    rig.0.handle(status(9, None), at_ms(1_500));
+    let beat = rig.heartbeat(2_010);
+    assert_eq!((beat.checkpoints[0].next_offset, beat.held[0].still_ms), (9, 510));
+    assert_eq!(beat.refused_writes.len(), 1);
+
+    rig.0.handle(status(12, None), at_ms(2_500));
+    let beat = rig.heartbeat(3_010);
+    assert_eq!((beat.checkpoints.len(), beat.refused_writes.len()), (0, 0));
 }

@@ -1,0 +1,130 @@
+//! Checks that the consumer can use its source and sinks, and reports what is wrong.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tenure_model::{Epoch, GroupId, TopicName};
+use tokio::sync::Notify;
+
+use super::run::Running;
+use crate::backoff::Backoff;
+use crate::failure::describe;
+use crate::grant::{Grant, Resource};
+use crate::session::machine::Act;
+use crate::sink::RegisterOnly;
+use crate::source::RecordSource;
+
+/// Timeout of one check.
+const CHECK_MAX: Duration = Duration::from_secs(8);
+
+/// Pauses between checks that fail.
+const RETRIES: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(3) };
+
+/// Result of the checks so far.
+#[derive(Debug, Default)]
+pub(crate) struct Setup {
+    has_passed: AtomicBool,
+    recheck: Notify,
+}
+
+impl Setup {
+    /// Whether the checks have passed once. A later outage does not change this.
+    pub(super) fn has_passed(&self) -> bool {
+        self.has_passed.load(Ordering::SeqCst)
+    }
+
+    /// Requests another round of checks, so that the coordinator learns of a member that is cut off.
+    pub(super) fn recheck(&self) {
+        self.recheck.notify_one();
+    }
+}
+
+/// Checks at the start and on request; never returns.
+pub(super) async fn watch(running: Arc<Running>, group: GroupId) {
+    let grant = placeholder(group, running.topics.names().into_iter().next());
+    loop {
+        check_until_passed(&running, &grant).await;
+        running.parts.setup.has_passed.store(true, Ordering::SeqCst);
+
+        tokio::time::sleep(RETRIES.max).await;
+        running.parts.setup.recheck.notified().await;
+    }
+}
+
+/// A grant in the group and under the name of one of its topics, for a partition that does not exist.
+fn placeholder(group: GroupId, topic: Option<TopicName>) -> Grant {
+    let name = Resource::named("access/check").expect("the constant is a name");
+    let grant = Grant::external(name, Epoch::FIRST);
+    let topic = topic.unwrap_or_else(|| grant.topic.clone());
+    Grant { topic, resource: Resource::of_partition(&group, grant.partition), group, ..grant }
+}
+
+async fn check_until_passed(running: &Running, grant: &Grant) {
+    let mut pauses = RETRIES.start();
+    let mut reported = None;
+    loop {
+        let error = check(running, grant).await;
+        if error != reported {
+            match &error {
+                Some(error) => tracing::error!(group = %grant.group, error, "access check failed"),
+                None => tracing::info!(group = %grant.group, "access check passed"),
+            }
+            running.coordinator.act(Act::SetupError { error: error.clone() });
+        }
+        if error.is_none() {
+            return;
+        }
+
+        reported = error;
+        tokio::time::sleep(pauses.pause()).await;
+    }
+}
+
+/// Returns all problems in one line.
+async fn check(running: &Running, grant: &Grant) -> Option<String> {
+    let source = check_source(&*running.parts.source, running.topics.named());
+    let sinks = join_all(running.parts.sinks().into_iter().map(|sink| check_sink(sink, grant)));
+    let (mut problems, sinks) = tokio::join!(source, sinks);
+
+    problems.extend(sinks.into_iter().flatten());
+    (!problems.is_empty()).then(|| problems.join("; "))
+}
+
+async fn check_sink(sink: &dyn RegisterOnly, grant: &Grant) -> Option<String> {
+    let error = in_time(sink.check_access_only(grant)).await.err()?;
+    Some(format!("sink {}: {error}", sink.name()))
+}
+
+async fn check_source(source: &dyn RecordSource, topics: &[TopicName]) -> Vec<String> {
+    let access = join_all(topics.iter().map(|topic| in_time(source.check_access(topic))));
+    let (access, found) = tokio::join!(access, in_time(source.topics(topics)));
+
+    let mut problems = Vec::new();
+    for (topic, access) in topics.iter().zip(access) {
+        match (&access, &found) {
+            (Err(error), _) | (Ok(()), Err(error)) => {
+                problems.push(format!("topic {topic}: {error}"))
+            }
+            (Ok(()), Ok(found)) if found.iter().any(|info| info.topic == *topic) => {}
+            (Ok(()), Ok(_)) => {
+                problems
+                    .push(format!("topic {topic} does not exist: check the name, or create it"));
+            }
+        }
+    }
+    problems
+}
+
+async fn in_time<T, E: Error + 'static>(
+    call: impl Future<Output = Result<T, E>>,
+) -> Result<T, String> {
+    match tokio::time::timeout(CHECK_MAX, call).await {
+        Ok(result) => result.map_err(|error| describe(&error)),
+        Err(_elapsed) => {
+            Err(format!("no response within {CHECK_MAX:?}: check the address and the network"))
+        }
+    }
+}

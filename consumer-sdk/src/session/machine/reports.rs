@@ -1,0 +1,77 @@
+//! What a member reports in its heartbeats, in addition to the partitions that it holds.
+
+use tenure_model::{Epoch, NextOffset, Partition, limits};
+use tenure_proto::convert::partition_to_wire;
+use tenure_proto::v1;
+
+use crate::partition::Fault;
+use crate::session::wire;
+
+/// Committed progress of one grant, and what prevents more.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The committed offset; `None` if unknown.
+    pub committed: Option<NextOffset>,
+    /// Its leader epoch, if the coordinator is to store it.
+    pub leader_epoch: Option<i32>,
+    /// What keeps the grant from making progress.
+    pub fault: Option<Fault>,
+}
+
+impl Status {
+    /// A status without a leader epoch.
+    #[must_use]
+    pub const fn new(committed: Option<NextOffset>, fault: Option<Fault>) -> Self {
+        Self { committed, leader_epoch: None, fault }
+    }
+
+    pub(super) fn position(&self) -> Option<v1::LogPosition> {
+        Some(v1::LogPosition {
+            next_offset: self.committed?.get(),
+            leader_epoch: self.leader_epoch?,
+        })
+    }
+}
+
+/// Reports about the process. They outlast a membership: a stale owner has usually lost its own.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    setup_error: String,
+    /// Each with the sequence of the last heartbeat that carried it.
+    refused_writes: Vec<(v1::RefusedWrite, Option<u64>)>,
+}
+
+impl Reports {
+    pub(super) fn set_setup_error(&mut self, error: Option<String>) {
+        self.setup_error = wire::error_text(error.unwrap_or_default());
+    }
+
+    pub(super) fn add_refused_write(
+        &mut self,
+        partition: Partition,
+        epoch: Epoch,
+        seen: Option<Epoch>,
+    ) {
+        if self.refused_writes.len() < limits::REQUEST_PARTITIONS_MAX {
+            let write = v1::RefusedWrite {
+                partition: Some(partition_to_wire(partition)),
+                epoch: epoch.get(),
+                seen_epoch: seen.map_or(0, Epoch::get),
+            };
+            self.refused_writes.push((write, None));
+        }
+    }
+
+    pub(super) fn attach_to(&mut self, heartbeat: &mut v1::Heartbeat) {
+        heartbeat.setup_error.clone_from(&self.setup_error);
+        for (write, sequence) in &mut self.refused_writes {
+            heartbeat.refused_writes.push(write.clone());
+            *sequence = Some(heartbeat.sequence);
+        }
+    }
+
+    pub(super) fn acknowledged(&mut self, sequence: u64) {
+        self.refused_writes.retain(|(_, sent)| *sent != Some(sequence));
+    }
+}

@@ -1,11 +1,15 @@
 //! What the fence of the PostgreSQL sink costs.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Instant;
 
-use tenure_model::{Epoch, NextOffset};
+use tenure_model::{Epoch, GroupId, MemberId, NextOffset, TopicName};
 use tenure_sdk::grant::{Grant, Resource};
+use tenure_sdk::lease::{BootClock, LeaseCheck};
 use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified};
+use tenure_sdk::testing::{MemoryCoordinator, MemorySource};
+use tenure_sdk::{Consumer, Owned};
 use tenure_sink_postgres::tokio_postgres::types::ToSql;
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter};
 
@@ -157,12 +161,44 @@ struct Samples {
     unfenced_bulk: Vec<f64>,
 }
 
+/// Runs the rounds inside a handler, where a service calls the writer.
 async fn measure(url: &str, rounds: u32) -> Result<Samples, BenchError> {
     let settings = PostgresSettings { connections_max: 2, ..Default::default() };
     let sink = PostgresSink::connect(url.parse()?, settings).await?;
     sink.migrate().await?;
+
+    let (group, topic, member) =
+        (GroupId::new("bench")?, TopicName::new("bulk")?, MemberId::new("m")?);
+    let source = MemorySource::new();
+    let partition = source.create_topic(&topic, 1)[0];
+    let coordinator = MemoryCoordinator::new(group.clone(), Arc::new(BootClock), LeaseCheck::On);
+    let builder =
+        Consumer::builder(group, vec![topic.clone()], Arc::new(source), vec!["unused:1".into()]);
+    let consumer = builder.home(sink.clone()).build()?;
+
+    let (sender, mut results) = tokio::sync::mpsc::unbounded_channel();
+    let handler = move |owned: Owned<PostgresSink>| {
+        let (sink, sender) = (sink.clone(), sender.clone());
+        async move { Ok(sender.send(run_rounds(sink, owned.split().1, rounds).await)?) }
+    };
+    let samples = async {
+        coordinator.logged("m joined").await;
+        coordinator.grant(&topic, partition, &member);
+        coordinator.logged("acquired").await;
+        results.recv().await.ok_or("the handler did not run")?
+    };
+    tokio::select! {
+        samples = samples => samples,
+        ended = coordinator.run(&member, consumer, handler) => Err(format!("the consumer ended: {ended:?}").into()),
+    }
+}
+
+async fn run_rounds(
+    sink: PostgresSink,
+    mut bulk: PostgresWriter,
+    rounds: u32,
+) -> Result<Samples, BenchError> {
     let mut rows = own(&sink, "bench/rows").await?;
-    let mut bulk = own(&sink, "bench/bulk").await?;
     let mut samples = Samples::default();
     for round in 0..WARM_UP_ROUNDS + rounds {
         let batch = Batch::of_round(round);

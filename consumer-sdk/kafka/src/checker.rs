@@ -13,7 +13,7 @@ use tenure_sdk::source::TopicInfo;
 
 use crate::command::Command;
 use crate::ffi::Waker;
-use crate::lookup::Lookup;
+use crate::lookup::{Lookup, Survey};
 
 /// Time between two checks; so long may records of a new life pass for those of the old one.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,8 +59,8 @@ fn check(
     let mut misses: BTreeMap<TopicName, u32> = BTreeMap::new();
     let mut failures = 0;
     while let Ok(names) = topics.recv() {
-        let found = match lookup.topics(&names) {
-            Ok(found) => found,
+        let Survey { found, failed, .. } = match lookup.survey(&names) {
+            Ok(survey) => survey,
             Err(error) => {
                 tracing::debug!(%error, "topics not checked");
                 failures += 1;
@@ -74,6 +74,7 @@ fn check(
         lookup.note_trouble(None);
         let missing = names.iter().filter(|name| found.iter().all(|info| info.topic != **name));
         misses = missing
+            .filter(|name| !failed.contains_key(name))
             .map(|name| (name.clone(), misses.get(name).copied().unwrap_or(0) + 1))
             .collect();
         let gone = misses.iter().filter(|(_, count)| **count >= MISSES);

@@ -7,6 +7,8 @@ use tenure_model::{NextOffset, Partition, TopicId, TopicName};
 use tenure_sdk::source::{ReadAhead, RecordStream, SourceError};
 use tokio::sync::oneshot;
 
+use crate::epochs::History;
+
 /// Stops the thread once the client is gone, and says so.
 pub(crate) type Stopped = oneshot::Sender<()>;
 
@@ -20,6 +22,7 @@ pub(crate) enum Command {
         topic: TopicName,
         partition: Partition,
         from: NextOffset,
+        history: History,
         read_ahead: ReadAhead,
         reply: Opened,
     },
@@ -34,23 +37,9 @@ pub(crate) enum Command {
     /// Make the client fail for good.
     #[cfg(test)]
     Break,
-    /// Let what is fetched for a partition go astray, until `end` is told, and wait for `on` before anything is taken.
-    #[cfg(test)]
-    Mislead {
-        partition: Partition,
-        begun: oneshot::Sender<()>,
-        end: Receiver<()>,
-        on: Receiver<()>,
-    },
-    /// Go on as if a partition had been read up to there, under a leader of that epoch.
-    #[cfg(test)]
-    Pretend { partition: Partition, next: NextOffset, leader_epoch: i32 },
     /// Wait for `on`, with all that is asked meanwhile.
     #[cfg(test)]
     Wait { begun: oneshot::Sender<()>, on: Receiver<()> },
-    /// Assign a partition past all that is kept of the open ones.
-    #[cfg(test)]
-    Occupy { topic: TopicName, partition: Partition },
     /// Say what there is.
     #[cfg(test)]
     Count { reply: oneshot::Sender<Counts> },
@@ -61,7 +50,5 @@ pub(crate) enum Command {
 pub(crate) struct Counts {
     /// So far.
     pub(crate) clients: u64,
-    /// Attempts to assign something with this client.
-    pub(crate) assign_calls: usize,
     pub(crate) open: usize,
 }

@@ -7,6 +7,7 @@ use rdkafka::types::RDKafkaErrorCode;
 use tenure_model::{NextOffset, TopicName};
 use tenure_sdk::source::{BufferOwner, Payload, Record, SourceError};
 
+use crate::fault::missing_acl;
 use crate::ffi::{Message, Messages};
 use crate::sender::Load;
 use crate::shared_buffer::{Borrow, Origin};
@@ -124,6 +125,8 @@ pub(crate) fn request_error(
 ) -> SourceError {
     if is_unknown(code) {
         SourceError::UnknownPartition { topic: topic.clone(), index }
+    } else if code == RDKafkaErrorCode::TopicAuthorizationFailed {
+        SourceError::Fatal(missing_acl("READ", "topic", topic.as_str()).into())
     } else if is_final(code) {
         SourceError::Fatal(text.into())
     } else {
@@ -150,6 +153,8 @@ pub(crate) fn is_final(code: RDKafkaErrorCode) -> bool {
             | RDKafkaErrorCode::GroupAuthorizationFailed
             | RDKafkaErrorCode::ClusterAuthorizationFailed
             | RDKafkaErrorCode::BadMessage
+            | RDKafkaErrorCode::BadCompression
+            | RDKafkaErrorCode::NotImplemented
             | RDKafkaErrorCode::InvalidMessage
             | RDKafkaErrorCode::InvalidMessageSize
             | RDKafkaErrorCode::MessageSizeTooLarge

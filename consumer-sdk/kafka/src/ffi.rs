@@ -1,20 +1,24 @@
 //! The parts of librdkafka's C interface that the safe wrapper does not reach. All unsafe code of the project.
 
-use std::collections::BTreeSet;
+mod admin;
+
 use std::ffi::{CStr, CString, c_char, c_void};
 use std::ops::Deref;
 use std::ptr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-#[cfg(test)]
-use rdkafka::TopicPartitionList;
 use rdkafka::bindings as rd;
-use rdkafka::client::{Client, ClientContext};
+use rdkafka::client::{Client, ClientContext, OAuthToken};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::RDKafkaErrorCode;
+use rdkafka::{Offset, TopicPartitionList};
+use tenure_sdk::sink::BoxError;
+
+pub(crate) use self::admin::{Described, describe_group, describe_topics};
 
 type Code = rd::rd_kafka_resp_err_t;
 
@@ -108,40 +112,66 @@ impl Drop for FanIn {
     }
 }
 
-/// Queue of one partition, led into the fan-in. Kept while the partition is open: without it the partition is mute.
-pub(crate) struct PartitionQueue {
+/// A partition that is being fetched, until this value is dropped.
+///
+/// This is librdkafka's simple consumer. `assign` would require a group ID and thus an ACL on that group, and it starts
+/// asynchronously, so that a validating seek cannot follow it reliably.
+pub(crate) struct Fetch {
     queue: QueuePointer,
-    _handle: Handle,
+    topic: TopicHandle,
+    index: i32,
 }
 
-impl PartitionQueue {
-    pub(crate) fn new<C>(consumer: &Arc<BaseConsumer<C>>, topic: &str, index: i32) -> Option<Self>
+impl Fetch {
+    /// Starts fetching at `offset` into the partition's own queue. The partition must not be fetched already.
+    ///
+    /// With the leader epoch of the preceding record, nothing is delivered until the leader has confirmed that its log
+    /// still contains that record.
+    pub(crate) fn start<C>(
+        consumer: &Arc<BaseConsumer<C>>,
+        name: &str,
+        index: i32,
+        offset: i64,
+        leader_epoch: Option<i32>,
+    ) -> KafkaResult<Self>
     where
         C: ConsumerContext + 'static,
     {
-        let topic = CString::new(topic).ok()?;
-        let client = consumer.client().native_ptr();
-        // SAFETY: client and text are alive during the call; a queue that is not null is ours to destroy.
-        let queue = unsafe { rd::rd_kafka_queue_get_partition(client, topic.as_ptr(), index) };
-        let _handle: Handle = Arc::<BaseConsumer<C>>::clone(consumer);
-        (!queue.is_null()).then_some(Self { queue: QueuePointer(queue), _handle })
+        let unavailable = || KafkaError::Subscription(format!("cannot fetch {name}/{index}"));
+        let topic = TopicHandle::new(consumer, name).ok_or_else(unavailable)?;
+        let mut position = TopicPartitionList::with_capacity(1);
+        position.add_partition_offset(name, index, Offset::Offset(offset))?;
+
+        // SAFETY: client and topic are alive; a queue that is not null is ours to destroy.
+        let queue = unsafe {
+            let name = rd::rd_kafka_topic_name(topic.topic);
+            rd::rd_kafka_queue_get_partition(consumer.client().native_ptr(), name, index)
+        };
+        if queue.is_null() {
+            return Err(unavailable());
+        }
+        let fetch = Self { queue: QueuePointer(queue), topic, index };
+
+        // SAFETY: the topic is alive, and `drop` stops the fetch.
+        if unsafe { rd::rd_kafka_consume_start(fetch.topic.topic, index, offset) } != 0 {
+            return Err(unavailable());
+        }
+
+        // Only a seek validates the epoch. It is queued behind the start and discards what was fetched in between.
+        if let Some(epoch) = leader_epoch {
+            // SAFETY: the list has one element.
+            unsafe {
+                rd::rd_kafka_topic_partition_set_leader_epoch((*position.ptr()).elems, epoch)
+            };
+            consumer.seek_partitions(position, Duration::ZERO)?;
+        }
+        Ok(fetch)
     }
 
     /// Leads the partition's records into `fan_in`, those that wait in the queue as well, in order.
     pub(crate) fn forward(&self, fan_in: &FanIn) {
         // SAFETY: both queues are alive.
         unsafe { rd::rd_kafka_queue_forward(self.queue.0, fan_in.queue.0) };
-    }
-
-    /// Leads the partition's records to the client's own queue.
-    #[cfg(test)]
-    pub(crate) fn mislead<C: ClientContext>(&self, client: &Client<C>) {
-        // SAFETY: client and queue are alive; the reference to the client's queue is given back.
-        unsafe {
-            let events = rd::rd_kafka_queue_get_consumer(client.native_ptr());
-            rd::rd_kafka_queue_forward(self.queue.0, events);
-            rd::rd_kafka_queue_destroy(events);
-        }
     }
 
     /// Keeps what is fetched from now on in this queue, until it is led again.
@@ -151,8 +181,10 @@ impl PartitionQueue {
     }
 }
 
-impl Drop for PartitionQueue {
+impl Drop for Fetch {
     fn drop(&mut self) {
+        // SAFETY: the topic is alive. The call waits for the client's main thread, not for a broker.
+        unsafe { rd::rd_kafka_consume_stop(self.topic.topic, self.index) };
         // SAFETY: made by this value and destroyed once.
         unsafe { rd::rd_kafka_queue_destroy(self.queue.0) };
     }
@@ -257,18 +289,21 @@ unsafe impl Send for Message {}
 // Headers are taken apart at the first look, hence `&mut` there.
 unsafe impl Sync for Message {}
 
-/// Names the leader epoch of a position in `list`, so that the client asks the broker whether its log still has what
-/// was read before it.
-#[cfg(test)]
-pub(crate) fn set_leader_epoch(list: &TopicPartitionList, topic: &str, index: i32, epoch: i32) {
-    let Ok(topic) = CString::new(topic) else { return };
-    // SAFETY: list and text are alive during the calls; an element that is not null is of the list.
-    unsafe {
-        let found = rd::rd_kafka_topic_partition_list_find(list.ptr(), topic.as_ptr(), index);
-        if !found.is_null() {
-            rd::rd_kafka_topic_partition_set_leader_epoch(found, epoch);
-        }
-    }
+/// Returns the offset after the last record or transaction marker taken from a partition, and its leader epoch.
+pub(crate) fn position<C: ClientContext>(
+    client: &Client<C>,
+    topic: &str,
+    index: i32,
+) -> (i64, Option<i32>) {
+    let mut list = TopicPartitionList::with_capacity(1);
+    list.add_partition(topic, index);
+    // SAFETY: client and list are alive, and the list has one element.
+    let (offset, epoch) = unsafe {
+        rd::rd_kafka_position(client.native_ptr(), list.ptr());
+        let element = (*list.ptr()).elems;
+        ((*element).offset, rd::rd_kafka_topic_partition_get_leader_epoch(element))
+    };
+    (offset, (epoch >= 0).then_some(epoch))
 }
 
 impl Message {
@@ -333,6 +368,20 @@ impl Message {
         // SAFETY: the client's texts live as long as the process.
         let cause = unsafe { text(rd::rd_kafka_err2str(Code::RD_KAFKA_RESP_ERR__LOG_TRUNCATION)) };
         self.reason().contains(&cause)
+    }
+
+    /// Offset at which a truncated log diverges. librdkafka reports it only in the text of the error.
+    pub(crate) fn divergence(&self) -> Option<i64> {
+        let reason = self.reason();
+        let (_, rest) = reason.split_once("broker end offset is ")?;
+        rest.split(' ').next()?.parse().ok()
+    }
+
+    /// Epoch of the leader that appended this record, if the broker has leader epochs.
+    pub(crate) fn leader_epoch(&self) -> Option<i32> {
+        // SAFETY: the message is alive.
+        let epoch = unsafe { rd::rd_kafka_message_leader_epoch(self.0) };
+        (epoch >= 0).then_some(epoch)
     }
 
     /// Bytes of key and value.
@@ -428,149 +477,37 @@ pub(crate) fn cached_high<C: ClientContext>(
     (code == Code::RD_KAFKA_RESP_ERR_NO_ERROR && high >= 0).then_some(high)
 }
 
-/// What the broker says of one topic.
-pub(crate) struct Described {
-    pub(crate) name: String,
-    /// Id (0 when the broker has none), and for each partition the racks of its replicas, as far as brokers have any.
-    pub(crate) outcome: Result<(u128, Vec<BTreeSet<String>>), RDKafkaErrorCode>,
+/// Whether a consumer without a group has events to serve.
+pub(crate) fn has_events<C: ClientContext>(client: &Client<C>) -> bool {
+    // SAFETY: the client is alive.
+    unsafe { rd::rd_kafka_outq_len(client.native_ptr()) > 0 }
 }
 
-/// Asks the cluster for ids and partition counts. Blocks up to about `timeout`. Names must differ.
-pub(crate) fn describe_topics<C: ClientContext>(
+/// Gives an OAuth token to a client whose refresh events are not served.
+pub(crate) fn set_token<C: ClientContext>(
     client: &Client<C>,
-    names: &[&str],
-    timeout: Duration,
-) -> Result<Vec<Described>, (RDKafkaErrorCode, String)> {
-    let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    let texts: Vec<CString> = names.iter().filter_map(|name| CString::new(*name).ok()).collect();
-    let mut pointers: Vec<*const c_char> = texts.iter().map(|text| text.as_ptr()).collect();
+    token: OAuthToken,
+) -> Result<(), BoxError> {
+    let (value, principal) = (CString::new(token.token)?, CString::new(token.principal_name)?);
     let mut message: [c_char; 256] = [0; 256];
-    // SAFETY: client, texts and array are alive during the calls; librdkafka copies what it keeps. Queue, collection,
-    // options and event are ours, and each is destroyed once. The answer is read before its event is destroyed.
+    // SAFETY: client and strings are alive during the call, which copies them and terminates `message` with a zero.
     unsafe {
-        let rk = client.native_ptr();
-        let queue = rd::rd_kafka_queue_new(rk);
-        let topics =
-            rd::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
-        let options = rd::rd_kafka_AdminOptions_new(
-            rk,
-            rd::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS,
-        );
-        let set = rd::rd_kafka_AdminOptions_set_request_timeout(
-            options,
-            timeout_ms,
+        let code = rd::rd_kafka_oauthbearer_set_token(
+            client.native_ptr(),
+            value.as_ptr(),
+            token.lifetime_ms,
+            principal.as_ptr(),
+            ptr::null_mut(),
+            0,
             message.as_mut_ptr(),
             message.len(),
         );
-        if set == Code::RD_KAFKA_RESP_ERR_NO_ERROR {
-            rd::rd_kafka_DescribeTopics(rk, topics, options, queue);
-        }
-        rd::rd_kafka_AdminOptions_destroy(options);
-        rd::rd_kafka_TopicCollection_destroy(topics);
-        let event = if set == Code::RD_KAFKA_RESP_ERR_NO_ERROR {
-            rd::rd_kafka_queue_poll(queue, timeout_ms.saturating_add(500))
+        if code == Code::RD_KAFKA_RESP_ERR_NO_ERROR {
+            Ok(())
         } else {
-            ptr::null_mut()
-        };
-        let answer = if set != Code::RD_KAFKA_RESP_ERR_NO_ERROR {
-            Err((set.into(), text(message.as_ptr())))
-        } else if event.is_null() {
-            Err((RDKafkaErrorCode::OperationTimedOut, "no answer in time".into()))
-        } else {
-            read_described(event)
-        };
-        if !event.is_null() {
-            rd::rd_kafka_event_destroy(event);
+            Err(text(message.as_ptr()).into())
         }
-        rd::rd_kafka_queue_destroy(queue);
-        answer
     }
-}
-
-/// # Safety
-///
-/// `event` is alive.
-unsafe fn read_described(
-    event: *mut rd::rd_kafka_event_t,
-) -> Result<Vec<Described>, (RDKafkaErrorCode, String)> {
-    // SAFETY: everything read here belongs to the event, which the caller keeps alive; nulls are tested.
-    unsafe {
-        let code = rd::rd_kafka_event_error(event);
-        if code != Code::RD_KAFKA_RESP_ERR_NO_ERROR {
-            return Err((code.into(), text(rd::rd_kafka_event_error_string(event))));
-        }
-        let result = rd::rd_kafka_event_DescribeTopics_result(event);
-        if result.is_null() {
-            return Err((RDKafkaErrorCode::InvalidType, "the answer is of another kind".into()));
-        }
-        let mut count = 0;
-        let topics = rd::rd_kafka_DescribeTopics_result_topics(result, &raw mut count);
-        let read = |position: usize| {
-            let topic = *topics.add(position);
-            let error = rd::rd_kafka_TopicDescription_error(topic);
-            let code = if error.is_null() {
-                Code::RD_KAFKA_RESP_ERR_NO_ERROR
-            } else {
-                rd::rd_kafka_error_code(error)
-            };
-            let outcome = if code == Code::RD_KAFKA_RESP_ERR_NO_ERROR {
-                Ok((uuid_bits(rd::rd_kafka_TopicDescription_topic_id(topic)), read_racks(topic)))
-            } else {
-                Err(code.into())
-            };
-            Described { name: text(rd::rd_kafka_TopicDescription_name(topic)), outcome }
-        };
-        Ok((0..count).map(read).collect())
-    }
-}
-
-/// Racks of the replicas of each partition, in the order of the partitions.
-///
-/// # Safety
-///
-/// `topic` is alive.
-unsafe fn read_racks(topic: *const rd::rd_kafka_TopicDescription_t) -> Vec<BTreeSet<String>> {
-    // SAFETY: partitions, replicas and texts belong to the topic; the counts are those of the arrays.
-    unsafe {
-        let mut count = 0;
-        let partitions = rd::rd_kafka_TopicDescription_partitions(topic, &raw mut count);
-        let mut racks = vec![BTreeSet::new(); count];
-        for position in 0..count {
-            let partition = *partitions.add(position);
-            let index = usize::try_from(rd::rd_kafka_TopicPartitionInfo_partition(partition));
-            let Some(racks) = index.ok().and_then(|index| racks.get_mut(index)) else { continue };
-            let mut replica_count = 0;
-            let replicas =
-                rd::rd_kafka_TopicPartitionInfo_replicas(partition, &raw mut replica_count);
-            for replica in 0..replica_count {
-                let node = *replicas.add(replica);
-                // Of a broker that is down only the id is known: the group keeps what it knows.
-                if node.is_null() || rd::rd_kafka_Node_host(node).is_null() {
-                    return vec![BTreeSet::new(); count];
-                }
-                racks.insert(text(rd::rd_kafka_Node_rack(node)));
-            }
-            racks.remove("");
-        }
-        racks
-    }
-}
-
-/// # Safety
-///
-/// `uuid` is null or alive.
-unsafe fn uuid_bits(uuid: *const rd::rd_kafka_Uuid_t) -> u128 {
-    if uuid.is_null() {
-        return 0;
-    }
-    // SAFETY: by the contract.
-    let (most, least) = unsafe {
-        (
-            rd::rd_kafka_Uuid_most_significant_bits(uuid),
-            rd::rd_kafka_Uuid_least_significant_bits(uuid),
-        )
-    };
-    (u128::from(most.cast_unsigned()) << 64) | u128::from(least.cast_unsigned())
 }
 
 /// A mock cluster that may be used from any thread.

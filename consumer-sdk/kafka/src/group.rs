@@ -1,19 +1,28 @@
 //! What an existing consumer group of Kafka has committed, to take it over from.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 use tenure_model::{NextOffset, TopicName};
 use tenure_sdk::source::TopicInfo;
 
-use crate::client::Context;
-use crate::settings::{KafkaSettings, SettingsError, create};
+use crate::connect::{RequestClient, Tokens, missing_acl};
+use crate::ffi::describe_group;
+use crate::oauth::TokenProvider;
+use crate::settings::{KafkaSettings, SettingsError};
 
 /// Longest wait for one answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Metadata of an offset that [`KafkaGroup::export`] has written.
+const EXPORT_METADATA: &str = "tenure export";
+
+/// Committed offsets with their metadata, by topic and partition index.
+pub(crate) type Commits = BTreeMap<(TopicName, u32), (NextOffset, String)>;
 
 /// Why a Kafka group could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +51,7 @@ pub enum GroupError {
 /// A consumer group of Kafka. Blocks: use it from a thread that may.
 pub struct KafkaGroup {
     name: String,
-    client: BaseConsumer<Context>,
+    client: RequestClient,
 }
 
 impl std::fmt::Debug for KafkaGroup {
@@ -58,13 +67,46 @@ impl KafkaGroup {
     ///
     /// [`GroupError`] when the settings are refused.
     pub fn new(settings: &KafkaSettings, name: &str) -> Result<Self, GroupError> {
+        Self::open(settings, name, &settings.tokens())
+    }
+
+    /// Like [`KafkaGroup::new`], with OAUTHBEARER tokens from `provider`.
+    ///
+    /// # Errors
+    ///
+    /// As [`KafkaGroup::new`].
+    pub fn with_token_provider(
+        settings: &KafkaSettings,
+        name: &str,
+        provider: Arc<dyn TokenProvider>,
+    ) -> Result<Self, GroupError> {
+        Self::open(settings, name, &Tokens::new(provider))
+    }
+
+    fn open(settings: &KafkaSettings, name: &str, tokens: &Tokens) -> Result<Self, GroupError> {
         settings.validate()?;
-        let mut config = settings.lookup();
-        config.set("client.id", format!("{}-group", settings.client_id));
-        config.set("group.id", name);
-        let client = create(&config, Context)
-            .map_err(|source| GroupError::Kafka { group: name.to_owned(), source })?;
+        Self::connect(settings, name, "group", tokens)
+            .map_err(|source| GroupError::Kafka { group: name.to_owned(), source })
+    }
+
+    pub(crate) fn connect(
+        settings: &KafkaSettings,
+        name: &str,
+        purpose: &str,
+        tokens: &Tokens,
+    ) -> Result<Self, KafkaError> {
+        let client = RequestClient::new(settings.auxiliary(purpose).set("group.id", name), tokens)?;
         Ok(Self { name: name.to_owned(), client })
+    }
+
+    /// Describes the error of the last call, including a missing ACL or the reason why the client cannot connect.
+    #[must_use]
+    pub fn explain(&self, error: &GroupError) -> String {
+        let GroupError::Kafka { source, .. } = error else { return error.to_string() };
+        if source.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) {
+            return missing_acl("READ", "group", &self.name);
+        }
+        self.client.context().fault().map_or_else(|| error.to_string(), |fault| fault.message)
     }
 
     fn failed(&self, source: KafkaError) -> GroupError {
@@ -77,14 +119,7 @@ impl KafkaGroup {
     ///
     /// [`GroupError::HasMembers`], or [`GroupError::Kafka`] when no broker answers.
     pub fn check_is_empty(&self) -> Result<(), GroupError> {
-        let list = self.client.fetch_group_list(Some(&self.name), TIMEOUT);
-        let list = list.map_err(|source| self.failed(source))?;
-        let members: Vec<String> = list
-            .groups()
-            .iter()
-            .filter(|group| group.name() == self.name)
-            .flat_map(|group| group.members().iter().map(|member| member.client_id().to_owned()))
-            .collect();
+        let members = self.members()?.unwrap_or_default();
         if members.is_empty() {
             return Ok(());
         }
@@ -100,27 +135,11 @@ impl KafkaGroup {
         &self,
         topics: &[TopicInfo],
     ) -> Result<BTreeMap<(TopicName, u32), NextOffset>, GroupError> {
-        let mut asked = TopicPartitionList::new();
-        for TopicInfo { topic, partition_count, .. } in topics {
-            for index in 0..*partition_count {
-                asked.add_partition(topic.as_str(), i32::try_from(index).unwrap_or(i32::MAX));
-            }
-        }
-        let found = self.client.committed_offsets(asked, TIMEOUT);
-        let found = found.map_err(|source| self.failed(source))?;
-        let mut committed = BTreeMap::new();
-        for line in found.elements() {
-            line.error().map_err(|source| self.failed(source))?;
-            let topic = topics.iter().find(|known| known.topic.as_str() == line.topic());
-            let index = u32::try_from(line.partition()).ok();
-            if let (Some(topic), Some(index), Offset::Offset(offset)) =
-                (topic, index, line.offset())
-                && let Ok(next) = NextOffset::from_signed(offset)
-            {
-                committed.insert((topic.topic.clone(), index), next);
-            }
-        }
-        Ok(committed)
+        let partitions = topics
+            .iter()
+            .flat_map(|info| (0..info.partition_count).map(|index| (info.topic.clone(), index)));
+        let commits = self.read(partitions)?;
+        Ok(commits.into_iter().map(|(partition, (next, _))| (partition, next)).collect())
     }
 
     /// Commits what is committed once more: the brokers refuse that while the group has members of either protocol,
@@ -136,25 +155,105 @@ impl KafkaGroup {
         if committed.is_empty() {
             return Ok(());
         }
-        let mut list = TopicPartitionList::with_capacity(committed.len());
-        for ((topic, index), next) in committed {
-            let index = i32::try_from(*index).unwrap_or(i32::MAX);
-            list.add_partition_offset(topic.as_str(), index, Offset::Offset(next.signed()))
-                .map_err(|source| self.failed(source))?;
+        self.write(&self.read(committed.keys().cloned())?)
+    }
+
+    /// Commits `offsets`, so that the group's own consumers continue from there.
+    ///
+    /// # Errors
+    ///
+    /// [`GroupError::HasMembers`], or [`GroupError::Kafka`].
+    pub fn export(
+        &self,
+        offsets: &BTreeMap<(TopicName, u32), NextOffset>,
+    ) -> Result<(), GroupError> {
+        let commits = offsets
+            .iter()
+            .map(|(partition, next)| (partition.clone(), (*next, EXPORT_METADATA.to_owned())));
+        self.write(&commits.collect())
+    }
+
+    /// Returns the client IDs of the members, or `None` if the group does not exist.
+    pub(crate) fn members(&self) -> Result<Option<Vec<String>>, GroupError> {
+        self.request(|| {
+            describe_group(self.client.client(), &self.name, TIMEOUT)
+                .map_err(|(code, _)| KafkaError::GroupListFetch(code))
+        })
+    }
+
+    /// Reads the commits of `partitions`, omitting those without one.
+    pub(crate) fn read(
+        &self,
+        partitions: impl IntoIterator<Item = (TopicName, u32)>,
+    ) -> Result<Commits, GroupError> {
+        let mut asked = TopicPartitionList::new();
+        for (topic, index) in partitions {
+            asked.add_partition(topic.as_str(), i32::try_from(index).unwrap_or(i32::MAX));
         }
-        match self.client.commit(&list, CommitMode::Sync) {
-            Ok(()) => Ok(()),
-            Err(error) => match error.rdkafka_error_code() {
+        let found = self.request(|| self.client.committed_offsets(asked.clone(), TIMEOUT))?;
+
+        let mut commits = Commits::new();
+        for element in found.elements() {
+            element.error().map_err(|source| self.failed(source))?;
+            if let Offset::Offset(offset) = element.offset()
+                && let Ok(next) = NextOffset::from_signed(offset)
+                && let Ok(topic) = TopicName::new(element.topic())
+                && let Ok(index) = u32::try_from(element.partition())
+            {
+                commits.insert((topic, index), (next, element.metadata().to_owned()));
+            }
+        }
+        Ok(commits)
+    }
+
+    /// Commits from outside the group, which the brokers accept only while it is empty.
+    pub(crate) fn write(&self, commits: &Commits) -> Result<(), GroupError> {
+        if commits.is_empty() {
+            return Ok(());
+        }
+
+        let mut list = TopicPartitionList::with_capacity(commits.len());
+        for ((topic, index), (next, metadata)) in commits {
+            let mut element =
+                list.add_partition(topic.as_str(), i32::try_from(*index).unwrap_or(i32::MAX));
+            element
+                .set_offset(Offset::Offset(next.signed()))
+                .map_err(|source| self.failed(source))?;
+            if !metadata.is_empty() {
+                element.set_metadata(metadata);
+            }
+        }
+        self.request(|| self.client.commit(&list, CommitMode::Sync))
+    }
+
+    /// Sends a request, and repeats it while the group's coordinator moves or loads.
+    fn request<T>(&self, send: impl Fn() -> Result<T, KafkaError>) -> Result<T, GroupError> {
+        use RDKafkaErrorCode as Code;
+
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let error = match send() {
+                Ok(response) => {
+                    self.client.context().clear_fault();
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
+
+            match error.rdkafka_error_code() {
                 Some(
-                    RDKafkaErrorCode::UnknownMemberId
-                    | RDKafkaErrorCode::IllegalGeneration
-                    | RDKafkaErrorCode::RebalanceInProgress,
+                    Code::NotCoordinator
+                    | Code::CoordinatorNotAvailable
+                    | Code::CoordinatorLoadInProgress,
+                ) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(50)),
+                Some(
+                    Code::UnknownMemberId | Code::IllegalGeneration | Code::RebalanceInProgress,
                 ) => {
                     let members = "the brokers refuse a commit from outside".to_owned();
-                    Err(GroupError::HasMembers { group: self.name.clone(), members })
+                    return Err(GroupError::HasMembers { group: self.name.clone(), members });
                 }
-                Some(_) | None => Err(self.failed(error)),
-            },
+                Some(_) | None => return Err(self.failed(error)),
+            }
         }
     }
 }

@@ -2,7 +2,10 @@
 //!
 //! [`KafkaSource`] never joins a consumer group and never stores an offset at the broker: who owns a partition, and
 //! where it goes on, is decided elsewhere. One thread owns the Kafka client, its queue of fetched records and every
-//! stream, so the answer of a close is a barrier. [`mock`] and [`producer`] are tools for tests and demonstrations.
+//! stream, so the answer of a close is a barrier.
+//!
+//! [`KafkaSettings::from_file`] reads TLS and SASL settings from a properties file. OpenSSL is compiled in by default; to
+//! link the system's, disable the default features and enable `system-openssl`.
 
 #![warn(missing_docs)]
 #![allow(
@@ -15,11 +18,16 @@ mod client;
 mod command;
 mod convert;
 mod ends;
+mod epochs;
+mod fault;
 mod ffi;
 mod group;
+mod identity;
 mod lookup;
 mod mirror;
+mod oauth;
 mod owner;
+mod properties;
 mod reader;
 mod sender;
 mod settings;
@@ -27,10 +35,16 @@ mod shared_buffer;
 mod source;
 mod starts;
 
+#[doc(hidden)]
+pub mod connect;
+#[doc(hidden)]
 pub mod mock;
+#[doc(hidden)]
 pub mod producer;
 
 pub use group::{GroupError, KafkaGroup};
 pub use mirror::{KafkaMirror, MIRROR_INTERVAL, MIRROR_METADATA};
+pub use oauth::{OAuthToken, TokenProvider};
+pub use properties::PropertiesError;
 pub use settings::{KafkaSettings, SettingsError};
 pub use source::{KafkaSource, StartError};

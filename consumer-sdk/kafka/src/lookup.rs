@@ -4,20 +4,21 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 use tenure_model::{NextOffset, Partition, ReplicaRacks, TopicId, TopicName};
 use tenure_sdk::source::{ResetPolicy, SourceError, TopicInfo};
 
-use crate::client::Context;
+use crate::connect::{RequestClient, missing_acl};
 use crate::convert::{is_final, is_unknown, request_error};
 use crate::ffi::{Described, describe_topics};
-use crate::settings::{KafkaSettings, create};
+use crate::owner::Shared;
+use crate::settings::KafkaSettings;
 use crate::starts::Asked;
 
 /// Longest wait for one answer.
@@ -33,8 +34,36 @@ const MOCK_CLUSTER: &str = "mockCluster";
 /// How the names of the brokers' own topics begin.
 const INTERNAL: &str = "__";
 
+/// What the brokers report about some topics. A topic that is in none of the lists does not exist.
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) found: Vec<TopicInfo>,
+    /// Topics that may exist, but could not be described.
+    pub(crate) failed: BTreeMap<TopicName, SourceError>,
+    /// Topics among `found` that the ACLs do not allow reading.
+    unreadable: BTreeSet<TopicName>,
+}
+
+impl Survey {
+    /// Returns a topic that can be read, or `None` if it does not exist.
+    pub(crate) fn readable(
+        &mut self,
+        topic: &TopicName,
+    ) -> Result<Option<&TopicInfo>, SourceError> {
+        if let Some(error) = self.failed.remove(topic) {
+            return Err(error);
+        }
+        if self.unreadable.contains(topic) {
+            return Err(SourceError::Fatal(missing_acl("READ", "topic", topic.as_str()).into()));
+        }
+        Ok(self.found.iter().find(|info| info.topic == *topic))
+    }
+}
+
 pub(crate) struct Lookup {
-    client: BaseConsumer<Context>,
+    client: RequestClient,
+    shared: Arc<Shared>,
+    /// Readable topics, and when they were described.
     known: Mutex<BTreeMap<TopicName, (Instant, TopicInfo)>>,
     said_no_ids: AtomicBool,
     cluster_id: OnceLock<String>,
@@ -43,10 +72,11 @@ pub(crate) struct Lookup {
 }
 
 impl Lookup {
-    pub(crate) fn new(settings: &KafkaSettings) -> KafkaResult<Self> {
-        let client = create(&settings.lookup(), Context)?;
+    pub(crate) fn new(settings: &KafkaSettings, shared: Arc<Shared>) -> KafkaResult<Self> {
+        let client = RequestClient::new(&settings.auxiliary("lookup"), &shared.tokens)?;
         Ok(Self {
             client,
+            shared,
             known: Mutex::default(),
             said_no_ids: AtomicBool::new(false),
             cluster_id: OnceLock::new(),
@@ -64,61 +94,97 @@ impl Lookup {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Asks the brokers. Blocks up to about twice [`LOOKUP_TIMEOUT`].
+    /// Returns the topics that exist. One that is denied or not ready is omitted if another is found, so that it does
+    /// not block the others.
     pub(crate) fn topics(&self, names: &[TopicName]) -> Result<Vec<TopicInfo>, SourceError> {
+        let Survey { found, mut failed, .. } = self.survey(names)?;
+        match failed.pop_first() {
+            Some((_, error)) if found.is_empty() => Err(error),
+            Some(_) | None => Ok(found),
+        }
+    }
+
+    /// Asks the brokers. Blocks up to about twice [`LOOKUP_TIMEOUT`].
+    pub(crate) fn survey(&self, names: &[TopicName]) -> Result<Survey, SourceError> {
+        let mut survey = Survey::default();
         let names: BTreeSet<&TopicName> = names.iter().collect();
         if names.is_empty() {
-            return Ok(Vec::new());
+            return Ok(survey);
         }
+
         let texts: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
-        let described = self.describe(&texts)?;
-        self.drain_events();
-        let mut found = Vec::new();
-        for Described { name, outcome } in described {
-            let Some(topic) = names.iter().find(|known| known.as_str() == name) else { continue };
+        let described = self.describe(&texts).map_err(|error| self.explain(error))?;
+        self.client.context().clear_fault();
+
+        for Described { name, outcome, is_read_denied } in described {
+            let Some(&topic) = names.iter().find(|known| known.as_str() == name) else { continue };
+            if is_read_denied {
+                survey.unreadable.insert(topic.clone());
+            }
             match outcome {
                 Ok((_, racks)) if racks.is_empty() => {
                     let text = format!("topic {topic} has no partitions yet");
-                    return Err(SourceError::Transient(text.into()));
+                    survey.failed.insert(topic.clone(), SourceError::Transient(text.into()));
                 }
-                Ok((id, racks)) => found.push(self.info(topic, id, racks)),
+                Ok((id, racks)) => survey.found.push(self.info(topic, id, racks)),
                 Err(code) if is_unknown(code) => {}
                 Err(code) => {
-                    return Err(request_error(code, topic, 0, format!("topic {topic}: {code}")));
+                    let error = request_error(code, topic, 0, format!("topic {topic}: {code}"));
+                    survey.failed.insert(topic.clone(), error);
                 }
             }
         }
-        self.remember(&names, &found);
-        Ok(found)
+        self.remember(&names, &survey);
+        Ok(survey)
+    }
+
+    /// Replaces a timeout with the reason why the client cannot connect.
+    fn explain(&self, error: SourceError) -> SourceError {
+        match (&error, self.client.context().fault()) {
+            (SourceError::Transient(_), Some(fault)) if fault.is_permanent => {
+                SourceError::Fatal(fault.message.into())
+            }
+            (SourceError::Transient(_), Some(fault)) => {
+                SourceError::Transient(fault.message.into())
+            }
+            _ => error,
+        }
     }
 
     /// Names of all topics but the brokers' own.
     pub(crate) fn names(&self) -> Result<Vec<TopicName>, SourceError> {
         let answer = self.client.fetch_metadata(None, LOOKUP_TIMEOUT);
-        self.drain_events();
-        let answer = answer.map_err(|error| SourceError::Transient(error.into()))?;
+        let answer = answer.map_err(|error| self.explain(SourceError::Transient(error.into())))?;
         let names = answer.topics().iter().map(|topic| topic.name());
         let names = names.filter(|name| !name.starts_with(INTERNAL));
         Ok(names.filter_map(|name| TopicName::new(name).ok()).collect())
     }
 
     /// Checks that the partition is there in the life that is meant; asks the brokers unless an answer is fresh.
-    pub(crate) fn check(&self, topic: &TopicName, partition: Partition) -> Result<(), SourceError> {
+    fn check(&self, topic: &TopicName, partition: Partition) -> Result<(), SourceError> {
         if self.is_known(topic, partition) {
             return Ok(());
         }
         let found = self.topics(std::slice::from_ref(topic))?;
-        let index = partition.index.get();
-        let unknown = || SourceError::UnknownPartition { topic: topic.clone(), index };
-        agrees(found.first().ok_or_else(unknown)?, partition)
+        self.agrees(topic, found.first(), partition)
+    }
+
+    /// Checks that the partition exists and may be read. librdkafka reports a denied fetch only once per client.
+    pub(crate) fn check_readable(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+    ) -> Result<(), SourceError> {
+        let mut survey = self.survey(std::slice::from_ref(topic))?;
+        self.agrees(topic, survey.readable(topic)?, partition)
     }
 
     /// Whether a fresh answer has the partition in the life that is meant. Asks nobody.
     pub(crate) fn is_known(&self, topic: &TopicName, partition: Partition) -> bool {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known
-            .get(topic)
-            .is_some_and(|(at, info)| at.elapsed() < FRESH && agrees(info, partition).is_ok())
+        known.get(topic).is_some_and(|(at, info)| {
+            at.elapsed() < FRESH && self.agrees(topic, Some(info), partition).is_ok()
+        })
     }
 
     /// First or next offset of a partition.
@@ -137,7 +203,6 @@ impl Lookup {
             return Ok(found);
         }
         let answer = self.client.fetch_watermarks(topic.as_str(), kafka_index, LOOKUP_TIMEOUT);
-        self.drain_events();
         let (low, high) = answer.map_err(|error| match error.rdkafka_error_code() {
             Some(code) => request_error(code, topic, index, error.to_string()),
             None => SourceError::Transient(error.into()),
@@ -178,7 +243,6 @@ impl Lookup {
             return Ok(found);
         }
         let answer = self.client.offsets_for_times(list, STARTS_TIMEOUT);
-        self.drain_events();
         for one in answer?.elements() {
             if let (Ok(()), Offset::Offset(offset)) = (one.error(), one.offset())
                 && let Some(place) = places.get(&(one.topic(), one.partition()))
@@ -206,7 +270,6 @@ impl Lookup {
             .add_partition_offset(topic.as_str(), kafka_index, Offset::Offset(from_ms))
             .map_err(failed)?;
         let answer = self.client.offsets_for_times(asked, LOOKUP_TIMEOUT);
-        self.drain_events();
         let answer = answer.map_err(failed)?;
         let found = answer.find_partition(topic.as_str(), kafka_index);
         let found =
@@ -244,10 +307,11 @@ impl Lookup {
         }
     }
 
-    fn remember(&self, asked: &BTreeSet<&TopicName>, found: &[TopicInfo]) {
+    fn remember(&self, asked: &BTreeSet<&TopicName>, survey: &Survey) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|topic, (at, _)| !asked.contains(topic) && at.elapsed() < FRESH);
-        known.extend(found.iter().map(|info| (info.topic.clone(), (Instant::now(), info.clone()))));
+        let readable = survey.found.iter().filter(|info| !survey.unreadable.contains(&info.topic));
+        known.extend(readable.map(|info| (info.topic.clone(), (Instant::now(), info.clone()))));
     }
 
     /// Asks for ids where the cluster has them. An error never falls back on names: the same topic would change its
@@ -274,7 +338,6 @@ impl Lookup {
             return Ok(id);
         }
         let Some(id) = self.client.client().fetch_cluster_id(LOOKUP_TIMEOUT) else {
-            self.drain_events();
             return Err(SourceError::Transient("no broker answered in time".into()));
         };
         Ok(self.cluster_id.get_or_init(|| id))
@@ -289,6 +352,7 @@ impl Lookup {
                 self.client.fetch_metadata(Some(name), LOOKUP_TIMEOUT).map_err(transient)?;
             described.extend(answer.topics().iter().map(|topic| Described {
                 name: topic.name().to_owned(),
+                is_read_denied: false,
                 outcome: match topic.error() {
                     Some(code) => Err(code.into()),
                     // This answer has no racks.
@@ -299,27 +363,23 @@ impl Lookup {
         Ok(described)
     }
 
-    /// Logs and errors pile up in the client until someone serves them.
-    fn drain_events(&self) {
-        for _ in 0..1000 {
-            match self.client.poll(Duration::ZERO) {
-                None => return,
-                Some(Ok(_)) => {}
-                Some(Err(error)) => tracing::debug!(%error, "kafka look-up client event"),
+    fn agrees(
+        &self,
+        topic: &TopicName,
+        info: Option<&TopicInfo>,
+        partition: Partition,
+    ) -> Result<(), SourceError> {
+        let (wanted, index) = (partition.topic_id, partition.index.get());
+        match info {
+            Some(info) if !self.shared.identities.is_same(topic, wanted, info.topic_id) => {
+                Err(SourceError::OtherTopicId {
+                    topic: topic.clone(),
+                    wanted,
+                    found: info.topic_id,
+                })
             }
+            Some(info) if index < info.partition_count => Ok(()),
+            Some(_) | None => Err(SourceError::UnknownPartition { topic: topic.clone(), index }),
         }
     }
-}
-
-fn agrees(info: &TopicInfo, partition: Partition) -> Result<(), SourceError> {
-    let topic = info.topic.clone();
-    if info.topic_id != partition.topic_id {
-        let (wanted, found) = (partition.topic_id, info.topic_id);
-        return Err(SourceError::OtherTopicId { topic, wanted, found });
-    }
-    let index = partition.index.get();
-    if index >= info.partition_count {
-        return Err(SourceError::UnknownPartition { topic, index });
-    }
-    Ok(())
 }

@@ -1,19 +1,15 @@
 //! Copies committed offsets to Kafka's own store.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::error::KafkaResult;
-use rdkafka::{Offset, TopicPartitionList};
-use tenure_model::{Epoch, NextOffset, TopicName};
 use tenure_sdk::offsets::{MirroredOffset, OffsetMirror};
 use tokio::sync::oneshot;
 
-use crate::client::Context;
-use crate::settings::{KafkaSettings, create};
+use crate::group::{Commits, GroupError, KafkaGroup};
+use crate::oauth::{TokenProvider, Tokens};
+use crate::settings::KafkaSettings;
 use crate::source::StartError;
 
 /// Shortest time between two commits.
@@ -26,7 +22,8 @@ pub const MIRROR_METADATA: &str = "tenure epoch=";
 /// `kafka-consumer-groups --describe` and lag exporters keep working.
 ///
 /// Kafka takes such a commit from anybody while the group has no members: a stale owner's copy may land last, and stays
-/// until the next one. Never use the group of a transactional home for it, and never read it back.
+/// until the next one. Never use the group of a transactional home for it.
+/// To move a service back to a Kafka group, use `tenure export-kafka-group`.
 ///
 /// A thread of its own does the writing, at most once a second; a broker that is away costs nothing but age.
 pub struct KafkaMirror {
@@ -41,7 +38,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    noted: BTreeMap<(TopicName, u32), (NextOffset, Epoch)>,
+    noted: Commits,
     flushes: Vec<oneshot::Sender<()>>,
     ends: bool,
 }
@@ -65,14 +62,32 @@ impl KafkaMirror {
     ///
     /// [`StartError`] when the settings are refused or the machine has no thread left.
     pub fn new(settings: &KafkaSettings, kafka_group: &str) -> Result<Self, StartError> {
+        Self::spawn(settings, kafka_group, &settings.tokens())
+    }
+
+    /// Like [`KafkaMirror::new`], with OAUTHBEARER tokens from `provider`.
+    ///
+    /// # Errors
+    ///
+    /// As [`KafkaMirror::new`].
+    pub fn with_token_provider(
+        settings: &KafkaSettings,
+        kafka_group: &str,
+        provider: Arc<dyn TokenProvider>,
+    ) -> Result<Self, StartError> {
+        Self::spawn(settings, kafka_group, &Tokens::new(provider))
+    }
+
+    fn spawn(
+        settings: &KafkaSettings,
+        kafka_group: &str,
+        tokens: &Tokens,
+    ) -> Result<Self, StartError> {
         settings.validate()?;
-        let mut config = settings.lookup();
-        config.set("client.id", format!("{}-mirror", settings.client_id));
-        config.set("group.id", kafka_group);
-        let client: BaseConsumer<Context> = create(&config, Context)?;
+        let group = KafkaGroup::connect(settings, kafka_group, "mirror", tokens)?;
         let shared = Arc::new(Shared::default());
         let of_thread = Arc::clone(&shared);
-        let write = move || of_thread.write_until_the_end(&client);
+        let write = move || of_thread.write_until_the_end(&group);
         std::thread::Builder::new().name("tenure-mirror".into()).spawn(write)?;
         Ok(Self { shared })
     }
@@ -89,7 +104,10 @@ impl OffsetMirror for KafkaMirror {
     fn note(&self, offset: MirroredOffset) {
         let MirroredOffset { topic, partition, epoch, next_offset } = offset;
         let key = (topic, partition.index.get());
-        self.shared.state().noted.insert(key, (next_offset, epoch));
+        self.shared
+            .state()
+            .noted
+            .insert(key, (next_offset, format!("{MIRROR_METADATA}{}", epoch.get())));
         self.shared.changed.notify_all();
     }
 
@@ -106,25 +124,29 @@ impl OffsetMirror for KafkaMirror {
 }
 
 impl Shared {
-    fn write_until_the_end(&self, client: &BaseConsumer<Context>) {
+    fn write_until_the_end(&self, group: &KafkaGroup) {
         let mut is_broken = false;
         loop {
             let (noted, flushes, ends) = self.wait();
             if !noted.is_empty() {
-                match commit(client, &noted) {
+                match group.write(&noted) {
                     Ok(()) => is_broken = false,
                     Err(error) => {
                         // Once: the next attempts fail for the same reason.
                         if !is_broken {
-                            tracing::warn!(%error, "offsets are not mirrored, the copies grow old");
+                            tracing::warn!(
+                                error = group.explain(&error),
+                                "offsets are not mirrored, the copies grow old"
+                            );
                         }
                         is_broken = true;
-                        self.put_back(noted);
+                        // A retry would overwrite what those members commit, once they have left.
+                        if !matches!(error, GroupError::HasMembers { .. }) {
+                            self.put_back(noted);
+                        }
                     }
                 }
             }
-            // Logs and errors pile up in the client until someone serves them.
-            while client.poll(Duration::ZERO).is_some() {}
             for flush in flushes {
                 // Nobody may wait any more.
                 let _told = flush.send(());
@@ -136,10 +158,7 @@ impl Shared {
     }
 
     /// Waits for something to write; a flush and the end do not wait for the interval.
-    #[allow(clippy::type_complexity, reason = "the parts of the state, taken out")]
-    fn wait(
-        &self,
-    ) -> (BTreeMap<(TopicName, u32), (NextOffset, Epoch)>, Vec<oneshot::Sender<()>>, bool) {
+    fn wait(&self) -> (Commits, Vec<oneshot::Sender<()>>, bool) {
         let mut state = self.state();
         let is_idle =
             |state: &mut State| state.noted.is_empty() && state.flushes.is_empty() && !state.ends;
@@ -150,25 +169,10 @@ impl Shared {
         (std::mem::take(&mut state.noted), std::mem::take(&mut state.flushes), state.ends)
     }
 
-    fn put_back(&self, failed: BTreeMap<(TopicName, u32), (NextOffset, Epoch)>) {
+    fn put_back(&self, failed: Commits) {
         let mut state = self.state();
         for (key, value) in failed {
             state.noted.entry(key).or_insert(value);
         }
     }
-}
-
-fn commit(
-    client: &BaseConsumer<Context>,
-    noted: &BTreeMap<(TopicName, u32), (NextOffset, Epoch)>,
-) -> KafkaResult<()> {
-    let mut list = TopicPartitionList::with_capacity(noted.len());
-    for ((topic, index), (next, epoch)) in noted {
-        let index = i32::try_from(*index).unwrap_or(i32::MAX);
-        list.add_partition_offset(topic.as_str(), index, Offset::Offset(next.signed()))?;
-        if let Some(mut line) = list.find_partition(topic.as_str(), index) {
-            line.set_metadata(format!("{MIRROR_METADATA}{}", epoch.get()));
-        }
-    }
-    client.commit(&list, CommitMode::Sync)
 }

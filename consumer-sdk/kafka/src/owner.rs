@@ -9,25 +9,25 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
 
 use rdkafka::types::RDKafkaErrorCode;
-use tenure_model::{Partition, TopicId, TopicName};
+use tenure_model::{NextOffset, Partition, TopicId, TopicName};
 use tenure_sdk::source::SourceError;
 use tenure_sdk::{Backoff, Pauses};
 
 use crate::checker::{CHECK_INTERVAL, Checker};
-use crate::client::{Client, Stray, drop_elsewhere};
+use crate::client::{Client, drop_elsewhere};
 #[cfg(test)]
 use crate::command::Counts;
 use crate::command::{Command, Stopped};
+use crate::connect::{Tokens, missing_acl};
 use crate::convert::{is_final, is_unknown};
 use crate::ends::Ends;
 use crate::ffi::{Message, Messages, Waker};
+use crate::identity::Identities;
 use crate::reader::{PartitionReader, Step};
 use crate::settings::KafkaSettings;
 use crate::shared_buffer::Unread;
 
 mod opening;
-
-use self::opening::Opening;
 
 /// Longest wait for records; events are served at least as often.
 const WAIT_IDLE: Duration = Duration::from_millis(100);
@@ -38,20 +38,25 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const REBUILDS: Backoff =
     Backoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
 
+/// What the thread shares with the source and its look-ups.
+pub(crate) struct Shared {
+    pub(crate) tokens: Tokens,
+    pub(crate) ends: Ends,
+    pub(crate) identities: Identities,
+}
+
 /// State of the thread.
 pub(crate) struct Owner {
     settings: KafkaSettings,
     waker: Arc<Waker>,
     commands: Receiver<Command>,
     checker: Checker,
-    ends: Arc<Ends>,
+    shared: Arc<Shared>,
     unread: Unread,
     /// Absent between a fatal error and the next attempt.
     client: Option<Client>,
     client_count: u64,
     readers: BTreeMap<Partition, PartitionReader>,
-    /// Opens that were asked for together, to be assigned together.
-    opening: Vec<Opening>,
     /// Which open partition is meant by a topic's name and an index.
     routes: BTreeMap<String, BTreeMap<i32, Partition>>,
     /// Topics that were looked up: they are checked while nothing of them is open too, so that an open need not ask.
@@ -72,7 +77,7 @@ impl Owner {
         waker: Arc<Waker>,
         commands: Receiver<Command>,
         checker: Checker,
-        ends: Arc<Ends>,
+        shared: Arc<Shared>,
         client: Client,
     ) -> Self {
         let now = Instant::now();
@@ -81,12 +86,11 @@ impl Owner {
             waker,
             commands,
             checker,
-            ends,
+            shared,
             unread: Unread::default(),
             client: Some(client),
             client_count: 1,
             readers: BTreeMap::new(),
-            opening: Vec::new(),
             routes: BTreeMap::new(),
             seen: BTreeSet::new(),
             waiting: BTreeSet::new(),
@@ -103,7 +107,6 @@ impl Owner {
     pub(crate) fn run(mut self) {
         let stopped = self.serve();
         // The streams end first, so that a client that hangs in its destructor keeps no reader waiting.
-        self.opening.clear();
         self.readers.clear();
         self.unread.settle_all();
         self.client = None;
@@ -122,7 +125,6 @@ impl Owner {
                     Err(TryRecvError::Disconnected) => return None,
                 }
             }
-            self.finish_opening();
             for partition in self.waiting.clone() {
                 self.flush(partition);
             }
@@ -135,7 +137,6 @@ impl Owner {
                     Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => return None,
                 }
-                self.finish_opening();
                 self.rebuild();
                 continue;
             };
@@ -144,7 +145,7 @@ impl Owner {
             self.dispatch(messages);
             self.unread.prune();
             if is_idle || self.events_at.elapsed() >= WAIT_IDLE {
-                let _strays = self.serve_events();
+                self.serve_events();
             }
             if self.watched_at.elapsed() >= WATCH_INTERVAL {
                 self.watch();
@@ -153,19 +154,14 @@ impl Owner {
     }
 
     fn handle(&mut self, command: Command) {
-        // What was asked for after an open finds it done.
-        if !matches!(command, Command::Open { .. }) {
-            self.finish_opening();
-        }
         match command {
-            Command::Open { topic, partition, from, read_ahead, reply } => {
-                match self.begin_open(topic, partition, from, read_ahead) {
-                    Ok(stream) => self.opening.push(Opening { partition, stream, reply }),
-                    Err(error) => {
-                        if reply.send(Err(error)).is_err() {
-                            tracing::debug!(%partition, "nobody waits for the open any more");
-                        }
-                    }
+            Command::Open { topic, partition, from, history, read_ahead, reply } => {
+                let (mut reader, stream) =
+                    PartitionReader::new(topic, partition, from, read_ahead, Instant::now());
+                reader.history = history;
+                // Nobody waits any more: what was opened for them must not stay open.
+                if let Err(Ok(_)) = reply.send(self.open(reader).map(|()| stream)) {
+                    self.close(partition);
                 }
             }
             Command::Close { partition, reply } => {
@@ -189,35 +185,14 @@ impl Owner {
             #[cfg(test)]
             Command::Break => self.client.as_ref().expect("a client").break_for_good(),
             #[cfg(test)]
-            Command::Mislead { partition, begun, end, on } => {
-                let client = self.client.as_ref().expect("a client");
-                client.mislead(partition);
-                begun.send(()).expect("the test waits");
-                end.recv().expect("the test goes on");
-                client.forward(partition);
-                on.recv().expect("the test goes on");
-            }
-            #[cfg(test)]
-            Command::Pretend { partition, next, leader_epoch } => {
-                let reader = self.readers.get_mut(&partition).expect("an open partition");
-                reader.next = next;
-                self.client.as_ref().expect("a client").seek(reader, leader_epoch);
-            }
-            #[cfg(test)]
             Command::Wait { begun, on } => {
                 begun.send(()).expect("the test waits");
                 on.recv().expect("the test goes on");
             }
             #[cfg(test)]
-            Command::Occupy { topic, partition } => {
-                let index = i32::try_from(partition.index.get()).expect("an index");
-                self.client.as_ref().expect("a client").occupy(topic.as_str(), index);
-            }
-            #[cfg(test)]
             Command::Count { reply } => {
-                let assign_calls = self.client.as_ref().map_or(0, |client| client.assign_calls);
                 let (clients, open) = (self.client_count, self.readers.len());
-                reply.send(Counts { clients, assign_calls, open }).expect("the test waits");
+                reply.send(Counts { clients, open }).expect("the test waits");
             }
         }
     }
@@ -235,8 +210,10 @@ impl Owner {
 
     fn fail_other_lives(&mut self, topic: &TopicName, found: TopicId) {
         let route = self.routes.get(topic.as_str()).into_iter().flat_map(BTreeMap::values);
-        let others: Vec<Partition> =
-            route.filter(|partition| partition.topic_id != found).copied().collect();
+        let others: Vec<Partition> = route
+            .filter(|partition| !self.shared.identities.is_same(topic, partition.topic_id, found))
+            .copied()
+            .collect();
         for partition in others {
             let wanted = partition.topic_id;
             self.fail(partition, SourceError::OtherTopicId { topic: topic.clone(), wanted, found });
@@ -255,20 +232,13 @@ impl Owner {
     fn dispatch(&mut self, messages: Messages) {
         let now = Instant::now();
         let mark = |message: &Message| (message.topic_mark(), message.index(), message.is_error());
-        let (mut touched, mut astray) = (BTreeSet::new(), BTreeSet::new());
+        let mut touched = BTreeSet::new();
         for run in messages.into_runs(|one, next| mark(one) == mark(next)) {
             let Some(first) = run.first() else { continue };
             let Some(partition) = self.route(first.topic(), first.index()) else {
                 run.iter().for_each(unrouted);
                 continue;
             };
-            // What a gap leaves out may wait on the queue of events: then all of this is read again from there.
-            if self.readers.get(&partition).is_some_and(|reader| reader.is_past_gap(&run)) {
-                astray.extend(self.serve_events());
-            }
-            if astray.contains(&partition) {
-                continue;
-            }
             if first.is_error() {
                 for message in run.iter() {
                     self.partition_error(partition, message);
@@ -295,20 +265,33 @@ impl Owner {
         let Some(code) = message.error() else { return };
         let Some(reader) = self.readers.get_mut(&partition) else { return };
         if code == RDKafkaErrorCode::PartitionEOF {
-            return reader.read_to(message.offset());
+            let end = message.offset();
+            if let Some(client) = self.client.as_ref().filter(|_| end > reader.next.signed()) {
+                reader.history.record(end, client.marker_epoch(reader, end));
+            }
+            return reader.read_to(end);
         }
         let (topic, index) = (reader.topic.clone(), partition.index.get());
         if matches!(code, RDKafkaErrorCode::AutoOffsetReset | RDKafkaErrorCode::OffsetOutOfRange) {
             let wanted = reader.next;
             if message.is_truncation() {
+                let divergence =
+                    message.divergence().and_then(|at| NextOffset::from_signed(at).ok());
+                reader.history.set_divergence(divergence);
                 return self.fail(partition, SourceError::Truncated { topic, index, wanted });
             }
             tracing::info!(%topic, partition = index, reason = message.reason(), "offset out of range");
             self.fail(partition, SourceError::OutOfRange { topic, index, wanted });
         } else if is_unknown(code) {
             self.fail(partition, SourceError::UnknownPartition { topic, index });
+        } else if code == RDKafkaErrorCode::TopicAuthorizationFailed {
+            self.fail(
+                partition,
+                SourceError::Fatal(missing_acl("READ", "topic", topic.as_str()).into()),
+            );
         } else if is_final(code) {
-            self.fail(partition, SourceError::Fatal(message.reason().into()));
+            let text = format!("cannot read {topic}/{index}: {}", message.reason());
+            self.fail(partition, SourceError::Fatal(text.into()));
         } else {
             let reason = message.reason();
             tracing::info!(%topic, partition = index, %code, reason, "partition error that may pass");
@@ -344,32 +327,13 @@ impl Owner {
         }
     }
 
-    /// Answers the partitions that records were found of.
-    fn serve_events(&mut self) -> BTreeSet<Partition> {
+    fn serve_events(&mut self) {
         self.events_at = Instant::now();
-        let Some(client) = &self.client else { return BTreeSet::new() };
-        let events = client.serve_events();
-        let strays = events.strays.iter().filter_map(|stray| self.take_stray(stray)).collect();
-        if let Some(reason) = events.fatal {
+        let Some(client) = &self.client else { return };
+        client.serve_events();
+        if let Some(reason) = client.fatal() {
             self.discard_client(&reason);
         }
-        strays
-    }
-
-    /// A record past the order of its partition: read again from the position, or end the partition when later
-    /// records went out before it. Nothing is skipped silently.
-    fn take_stray(&mut self, stray: &Stray) -> Option<Partition> {
-        let partition = self.route(Some(&stray.topic), stray.index)?;
-        let reader = self.readers.get(&partition)?;
-        let (topic, offset) = (&reader.topic, stray.offset);
-        tracing::warn!(%topic, partition = stray.index, offset, "record on the queue of events");
-        if reader.wants(stray.offset) {
-            self.assign_anew(partition);
-        } else if stray.offset >= reader.from.signed() {
-            let text = format!("record {} came after later ones", stray.offset);
-            self.fail(partition, SourceError::Transient(text.into()));
-        }
-        Some(partition)
     }
 
     fn check_topics(&mut self) {
@@ -396,10 +360,6 @@ impl Owner {
             if let Some(end) = reader.end(high) {
                 ends.insert(*partition, end);
             }
-            // Once more, should the end of an earlier assignment have come even later than the last time.
-            if reader.is_fetching() {
-                client.forward(*partition);
-            }
             if reader.is_gone() {
                 gone.push(*partition);
             } else if reader.is_stalled(high, now) {
@@ -410,9 +370,9 @@ impl Owner {
                 stalled.push(*partition);
             }
         }
-        self.ends.replace(ends);
+        self.shared.ends.replace(ends);
         gone.into_iter().for_each(|partition| self.close(partition));
-        stalled.into_iter().for_each(|partition| self.assign_anew(partition));
+        self.assign_open(&stalled);
     }
 
     /// Lets go of a client that failed for good. Its destructor may hang, so it runs on a thread of its own.
@@ -435,7 +395,7 @@ impl Owner {
         }
         self.rebuilt_at = Instant::now();
         self.rebuild_after = self.rebuilds.pause();
-        match Client::new(&self.settings, &self.waker) {
+        match Client::new(&self.settings, &self.shared.tokens, &self.waker) {
             Ok(client) => {
                 self.client = Some(client);
                 self.client_count += 1;

@@ -7,6 +7,7 @@ use tenure_model::{NextOffset, Partition, TopicName};
 use tenure_sdk::Backoff;
 use tenure_sdk::source::{ReadAhead, RecordStream, SourceError};
 
+use crate::epochs::History;
 use crate::ffi::{Message, Messages};
 use crate::sender::{BoundedSender, Chunk, ChunkLimit, Gone, Load};
 use crate::shared_buffer::{Origin, Unread};
@@ -66,8 +67,7 @@ enum Flow {
 pub(crate) struct PartitionReader {
     pub(crate) topic: TopicName,
     pub(crate) partition: Partition,
-    /// Offset it was opened at.
-    pub(crate) from: NextOffset,
+    pub(crate) history: History,
     /// The record to fetch next; all before it were put into the stream or are held.
     pub(crate) next: NextOffset,
     flow: Flow,
@@ -96,7 +96,7 @@ impl PartitionReader {
         let reader = Self {
             topic,
             partition,
-            from,
+            history: History::default(),
             next: from,
             flow: Flow::Fetching,
             sender: Some(sender),
@@ -140,23 +140,6 @@ impl PartitionReader {
             || self.failure.is_some()
     }
 
-    /// Whether the record at `offset` is still to come.
-    pub(crate) fn wants(&self, offset: i64) -> bool {
-        self.failure.is_none() && offset >= self.next.signed()
-    }
-
-    /// Whether offsets are left out before or within `run`. Compaction and transactions leave them out, and so does a
-    /// record that went astray.
-    pub(crate) fn is_past_gap(&self, run: &[Message]) -> bool {
-        let (Some(first), Some(last)) = (run.first(), run.last()) else { return false };
-        let next = self.next.signed();
-        if first.is_error() {
-            return run.iter().any(|message| message.offset() > next);
-        }
-        let span = last.offset().saturating_sub(first.offset()).saturating_add(1);
-        first.offset() > next || i64::try_from(run.len()).is_ok_and(|length| span > length)
-    }
-
     /// Takes records, those that are still to come. Offsets may jump: compaction and transactions leave gaps.
     pub(crate) fn accept(
         &mut self,
@@ -174,6 +157,7 @@ impl PartitionReader {
             }
             is_wanted
         });
+        self.record_epochs(&messages);
         while let Some((load, last)) = measure(&messages, limit) {
             let Ok(next) = NextOffset::from_signed(last.saturating_add(1)) else { return };
             let rest = messages.split_off(load.records);
@@ -182,6 +166,20 @@ impl PartitionReader {
             let buffer = unread.buffer(origin, load, messages);
             messages = rest;
             self.hold(Chunk { buffer, load, next }, now);
+        }
+    }
+
+    fn record_epochs(&self, messages: &[Message]) {
+        let (Some(first), Some(last)) = (messages.first(), messages.last()) else { return };
+        let record = |message: &Message| {
+            self.history.record(message.offset().saturating_add(1), message.leader_epoch())
+        };
+
+        if first.leader_epoch() == last.leader_epoch() {
+            record(first);
+            record(last);
+        } else {
+            messages.iter().for_each(record);
         }
     }
 
@@ -425,7 +423,7 @@ mod tests {
         let (mut reader, mut stream) = reader(ReadAhead { records: 2, bytes: 100 }, now);
         hold(&mut reader, 0, 3, 10, now);
         reader.fail(SourceError::Transient("x".into()));
-        assert!(!reader.wants(3));
+        assert!(reader.has_failed());
         assert_eq!(reader.flush(now), Step::None);
         let mut offsets = Vec::new();
         let mut last = Step::None;

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use rdkafka::ClientConfig;
-use rdkafka::config::FromClientConfigAndContext;
-use rdkafka::consumer::ConsumerContext;
-use rdkafka::error::{KafkaError, KafkaResult};
+
+use crate::connect::{self, Tokens};
 
 /// Settings of a [`KafkaSource`](crate::KafkaSource).
 ///
@@ -37,21 +36,6 @@ impl fmt::Debug for KafkaSettings {
     }
 }
 
-/// Makes a client. The error tells which setting is refused, and not its value: a password under a misspelt name would
-/// be in it.
-pub(crate) fn create<C: ConsumerContext, T: FromClientConfigAndContext<C>>(
-    config: &ClientConfig,
-    context: C,
-) -> KafkaResult<T> {
-    config.create_with_context(context).map_err(|error| {
-        if let KafkaError::ClientConfig(result, text, key, _value) = error {
-            KafkaError::ClientConfig(result, text, key, String::new())
-        } else {
-            error
-        }
-    })
-}
-
 /// A setting that contradicts what the source promises.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
@@ -73,7 +57,7 @@ const MEMBERSHIP: &str =
 const STORED: &str = "offsets are committed under an epoch, never by the Kafka client";
 
 /// Keys that users may not set, with the reason.
-const REFUSED: [(&str, &str); 15] = [
+pub(crate) const REFUSED: [(&str, &str); 15] = [
     ("group.id", MEMBERSHIP),
     ("group.instance.id", MEMBERSHIP),
     ("group.protocol", MEMBERSHIP),
@@ -92,7 +76,9 @@ const REFUSED: [(&str, &str); 15] = [
 ];
 
 /// Defaults of this crate where they differ from librdkafka's.
-const DEFAULTS: [(&str, &str); 13] = [
+const DEFAULTS: [(&str, &str); 14] = [
+    // Without it a record that was damaged on disk or in transit is delivered.
+    ("check.crcs", "true"),
     ("enable.auto.commit", "false"),
     ("enable.auto.offset.store", "false"),
     ("auto.offset.reset", "error"),
@@ -143,26 +129,22 @@ impl KafkaSettings {
         Ok(())
     }
 
-    /// Configuration of the client that reads. The group id is demanded by librdkafka, and private: nothing joins it.
+    /// Configuration of the client that reads. It has no group ID, so it needs no ACL on a group.
     pub(crate) fn reader(&self) -> ClientConfig {
-        let mut config = self.lookup();
-        config.set("group.id", format!("tenure-source-{}", self.client_id));
+        let mut config = connect::config(&self.bootstrap, &DEFAULTS, &self.extra);
         config.set("client.id", &self.client_id);
         config
     }
 
-    /// Configuration of the client that looks topics up.
-    pub(crate) fn lookup(&self) -> ClientConfig {
-        let mut config = ClientConfig::new();
-        for (key, value) in DEFAULTS {
-            config.set(key, value);
-        }
-        for (key, value) in &self.extra {
-            config.set(key, value);
-        }
-        config.set("bootstrap.servers", &self.bootstrap);
-        config.set("client.id", format!("{}-lookup", self.client_id));
+    /// Configuration of another client, whose `purpose` is appended to the client ID.
+    pub(crate) fn auxiliary(&self, purpose: &str) -> ClientConfig {
+        let mut config = self.reader();
+        config.set("client.id", format!("{}-{purpose}", self.client_id));
         config
+    }
+
+    pub(crate) fn tokens(&self) -> Tokens {
+        Tokens::from_properties(&self.extra)
     }
 }
 
@@ -210,7 +192,6 @@ mod tests {
         assert_eq!(settings.validate(), Ok(()));
         assert_eq!(settings.reader().get("fetch.wait.max.ms"), Some("10"));
         assert_eq!(settings.reader().get("auto.offset.reset"), Some("error"));
-        assert_eq!(settings.reader().get("group.id"), Some("tenure-source-tenure"));
-        assert_eq!(settings.lookup().get("group.id"), None);
+        assert_eq!(settings.reader().get("group.id"), None);
     }
 }

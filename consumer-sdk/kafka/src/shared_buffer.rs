@@ -249,12 +249,13 @@ mod tests {
         let mut producer = Producer::new(&kafka.bootstrap()).unwrap();
         producer.produce(&topic, (0..count).map(record)).unwrap();
         let settings = KafkaSettings::new(kafka.bootstrap());
-        let mut client = Client::new(&settings, &Arc::new(Waker::default())).unwrap();
+        let mut client =
+            Client::new(&settings, &settings.tokens(), &Arc::new(Waker::default())).unwrap();
         let partition = Partition { topic_id: TopicId::of_name(&topic), index };
         let (ahead, now) = (ReadAhead::default(), Instant::now());
         let (reader, _stream) =
             PartitionReader::new(topic.clone(), partition, NextOffset::ZERO, ahead, now);
-        assert!(client.assign(&[&reader]).is_empty());
+        client.assign(&reader).unwrap();
         let mut unread = Unread::default();
         let mut buffers = Vec::new();
         let mut fetched = client.take(Duration::ZERO);

@@ -12,12 +12,15 @@ use tenure_sdk::source::{
 use tokio::sync::oneshot;
 
 use crate::checker::Checker;
-use crate::client::{Client, drop_elsewhere};
+use crate::client::Client;
 use crate::command::Command;
 use crate::ends::Ends;
+use crate::epochs::{Histories, History};
 use crate::ffi::Waker;
+use crate::identity::Identities;
 use crate::lookup::{LOOKUP_TIMEOUT, Lookup};
-use crate::owner::Owner;
+use crate::oauth::{TokenProvider, Tokens};
+use crate::owner::{Owner, Shared};
 use crate::settings::{KafkaSettings, SettingsError};
 use crate::starts::{Questions, Starts};
 
@@ -52,14 +55,14 @@ pub enum StartError {
 /// costs nothing by the record. Records of a transaction that is still open are before the end only until all before
 /// them was read. A tail without records is told to the reader as [`Fetched::Passed`](tenure_sdk::source::Fetched).
 ///
-/// Partitions that are started or opened in the same moment share a request and an assignment: a reader of many has its
-/// first records of all of them together.
+/// Partitions whose start is looked up at the same time share a request.
 ///
 /// Dropping the source ends all streams.
 pub struct KafkaSource {
     commands: Sender<Command>,
     waker: Arc<Waker>,
-    ends: Arc<Ends>,
+    shared: Arc<Shared>,
+    histories: Histories,
     lookup: Mutex<Option<Arc<Lookup>>>,
     starts: Starts,
 }
@@ -71,20 +74,39 @@ impl KafkaSource {
     ///
     /// [`StartError`] when the settings are refused or the machine has no thread left.
     pub fn new(settings: KafkaSettings) -> Result<Self, StartError> {
+        let tokens = settings.tokens();
+        Self::spawn(settings, tokens)
+    }
+
+    /// Starts a source that takes its OAUTHBEARER tokens from `provider`.
+    ///
+    /// # Errors
+    ///
+    /// As [`KafkaSource::new`].
+    pub fn with_token_provider(
+        settings: KafkaSettings,
+        provider: Arc<dyn TokenProvider>,
+    ) -> Result<Self, StartError> {
+        Self::spawn(settings, Tokens::new(provider))
+    }
+
+    fn spawn(settings: KafkaSettings, tokens: Tokens) -> Result<Self, StartError> {
         settings.validate()?;
+        let shared =
+            Arc::new(Shared { tokens, ends: Ends::default(), identities: Identities::default() });
         let waker = Arc::new(Waker::default());
-        let lookup = Arc::new(Lookup::new(&settings)?);
-        let client = Client::new(&settings, &waker)?;
+        let lookup = Arc::new(Lookup::new(&settings, Arc::clone(&shared))?);
+        let client = Client::new(&settings, &shared.tokens, &waker)?;
         let (commands, queue) = std::sync::mpsc::channel();
         let checker = Checker::start(Arc::clone(&lookup), commands.clone(), Arc::clone(&waker))?;
-        let ends = Arc::new(Ends::default());
-        let told = Arc::clone(&ends);
-        let owner = Owner::new(settings, Arc::clone(&waker), queue, checker, told, client);
+        let owner =
+            Owner::new(settings, Arc::clone(&waker), queue, checker, Arc::clone(&shared), client);
         std::thread::Builder::new().name("tenure-kafka".into()).spawn(move || owner.run())?;
         Ok(Self {
             commands,
             waker,
-            ends,
+            shared,
+            histories: Histories::default(),
             lookup: Mutex::new(Some(lookup)),
             starts: Starts::default(),
         })
@@ -105,12 +127,7 @@ impl KafkaSource {
     ) -> Result<T, SourceError> {
         let lookup = self.lookup.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let lookup = lookup.ok_or_else(ended)?;
-        let task = tokio::task::spawn_blocking(move || {
-            let answer = ask(&lookup);
-            // The last one may be this one, and dropping it here keeps that off the async threads.
-            drop(lookup);
-            answer
-        });
+        let task = tokio::task::spawn_blocking(move || ask(&lookup));
         match tokio::time::timeout(LOOKUP_TIMEOUT * 3, task).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => Err(SourceError::Fatal(error.into())),
@@ -125,10 +142,7 @@ impl KafkaSource {
     }
 
     fn drop_lookup(&self) {
-        let lookup = self.lookup.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(lookup) = lookup {
-            drop_elsewhere(lookup);
-        }
+        self.lookup.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 }
 
@@ -141,6 +155,14 @@ impl RecordSource for KafkaSource {
             self.send(Command::TopicSeen { topic: topic.clone(), topic_id: *topic_id });
         }
         Ok(found)
+    }
+
+    async fn check_access(&self, topic: &TopicName) -> Result<(), SourceError> {
+        let topic = topic.clone();
+        self.look_up(move |lookup| {
+            lookup.survey(std::slice::from_ref(&topic))?.readable(&topic).map(drop)
+        })
+        .await
     }
 
     async fn topic_names(&self) -> Result<Vec<TopicName>, SourceError> {
@@ -168,7 +190,7 @@ impl RecordSource for KafkaSource {
     }
 
     fn end_offset(&self, partition: Partition) -> Option<NextOffset> {
-        self.ends.of(partition)
+        self.shared.ends.of(partition)
     }
 
     fn trouble(&self) -> Option<String> {
@@ -182,14 +204,46 @@ impl RecordSource for KafkaSource {
         from: NextOffset,
         read_ahead: ReadAhead,
     ) -> Result<RecordStream, SourceError> {
+        self.open_at_epoch(topic, partition, from, None, read_ahead).await
+    }
+
+    async fn open_at_epoch(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        from: NextOffset,
+        leader_epoch: Option<i32>,
+        read_ahead: ReadAhead,
+    ) -> Result<RecordStream, SourceError> {
         let topic = topic.clone();
         if !self.knows(&topic, partition) {
             let name = topic.clone();
-            self.look_up(move |lookup| lookup.check(&name, partition)).await?;
+            self.look_up(move |lookup| lookup.check_readable(&name, partition)).await?;
         }
+
+        let history = History::default();
+        history.record(from.signed(), leader_epoch);
         let (reply, opened) = oneshot::channel();
-        self.send(Command::Open { topic, partition, from, read_ahead, reply });
-        opened.await.unwrap_or_else(|_| Err(ended()))
+        self.send(Command::Open {
+            topic,
+            partition,
+            from,
+            history: history.clone(),
+            read_ahead,
+            reply,
+        });
+
+        let stream = opened.await.unwrap_or_else(|_| Err(ended()))?;
+        self.histories.insert(partition, history);
+        Ok(stream)
+    }
+
+    fn leader_epoch(&self, partition: Partition, next: NextOffset) -> Option<i32> {
+        self.histories.get(partition)?.epoch_before(next)
+    }
+
+    fn divergence(&self, partition: Partition) -> Option<NextOffset> {
+        self.histories.get(partition)?.divergence()
     }
 
     async fn close(&self, partition: Partition) {

@@ -51,7 +51,6 @@ async fn streams_go_on_without_gap_or_repeat_after_the_client_failed_for_good() 
     }
     for _ in 0..3 {
         break_client(&source).await;
-        assert_eq!(counts(&source).await.assign_calls, 1, "both partitions at once");
     }
     produce(1000).await.unwrap();
     for stream in &mut streams {
@@ -110,57 +109,6 @@ async fn records_that_are_kept_outlast_their_client_and_keep_nothing_from_its_en
     assert!(kept.iter().any(is_shared), "nothing was lent");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn records_that_went_astray_are_read_before_later_ones() {
-    for has_later in [true, false] {
-        let kafka = MockKafka::start(1).unwrap();
-        let topic = TopicName::new("astray").unwrap();
-        kafka.create_topic(topic.as_str(), 1).unwrap();
-        let source = KafkaSource::new(KafkaSettings::new(kafka.bootstrap())).unwrap();
-        let topic_id = source.topics(std::slice::from_ref(&topic)).await.unwrap()[0].topic_id;
-        let partition = Partition { topic_id, index: PartitionIndex::new(0).unwrap() };
-        let produce = async || {
-            let (bootstrap, topic) = (kafka.bootstrap(), topic.clone());
-            let produced = tokio::task::spawn_blocking(move || {
-                let records = (0..10).map(|_| NewRecord::new(partition.index, "k", "v"));
-                Producer::new(&bootstrap).unwrap().produce(&topic, records).unwrap();
-            });
-            produced.await.unwrap();
-            // The client fetches them without being asked; nothing here can see it.
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        };
-        let ahead = ReadAhead { records: 1000, bytes: 1 << 20 };
-        let mut stream = source.open(&topic, partition, NextOffset::ZERO, ahead).await.unwrap();
-        let mut next = 0;
-        let mut read_to = async |end: u64| {
-            while next < end {
-                let item = tokio::time::timeout(Duration::from_secs(20), stream.recv()).await;
-                let fetched = item.expect("records in time").expect("the stream goes on");
-                assert!(!matches!(fetched, Fetched::Passed(_)), "{next} is said to be empty");
-                for record in fetched.into_records().unwrap() {
-                    assert_eq!(record.offset.get(), next, "later records first: {has_later}");
-                    next += 1;
-                }
-            }
-        };
-        produce().await;
-        read_to(10).await;
-        let (begun, begins) = oneshot::channel();
-        let (tell_end, end) = std::sync::mpsc::channel();
-        let (tell_on, on) = std::sync::mpsc::channel();
-        assert!(source.send(Command::Mislead { partition, begun, end, on }));
-        begins.await.unwrap();
-        produce().await;
-        tell_end.send(()).unwrap();
-        if has_later {
-            produce().await;
-        }
-        tell_on.send(()).unwrap();
-        read_to(if has_later { 30 } else { 20 }).await;
-        source.shutdown(Duration::from_secs(10)).await;
-    }
-}
-
 /// Id of a topic, once the brokers answer.
 async fn until_found(source: &KafkaSource, topic: &TopicName) -> tenure_model::TopicId {
     let limit = std::time::Instant::now() + Duration::from_secs(20);
@@ -216,12 +164,13 @@ async fn log_that_was_cut_back_is_told_by_name_and_not_read_on() {
         let topic_id = until_found(&source, &topic).await;
         let partition = Partition { topic_id, index };
         let ahead = ReadAhead { records: 1000, bytes: 1 << 20 };
-        let mut stream = source.open(&topic, partition, at(19), ahead).await.unwrap();
-        assert_eq!(next_of(&mut stream).await, Ok(19));
         let next = at(next);
-        assert!(source.send(Command::Pretend { partition, next, leader_epoch }));
+        let mut stream =
+            source.open_at_epoch(&topic, partition, next, Some(leader_epoch), ahead).await.unwrap();
         let found = next_of(&mut stream).await;
         assert_eq!(found, want.map_err(str::to_owned), "read to {next} under epoch {leader_epoch}");
+        assert_eq!(source.divergence(partition), want.is_err().then(|| at(10)));
+        assert_eq!(source.leader_epoch(partition, at(next.get() + 1)), want.is_ok().then_some(1));
         source.shutdown(Duration::from_secs(10)).await;
     }
 }
@@ -278,7 +227,14 @@ impl Asked {
         let (topic, partition) = (self.topic.clone(), self.partition(index));
         let from = NextOffset::new(from).unwrap();
         let read_ahead = ReadAhead::default();
-        assert!(self.source.send(Command::Open { topic, partition, from, read_ahead, reply }));
+        assert!(self.source.send(Command::Open {
+            topic,
+            partition,
+            from,
+            history: History::default(),
+            read_ahead,
+            reply
+        }));
         opened
     }
 
@@ -296,34 +252,14 @@ impl Asked {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_opened_together_are_assigned_at_once_each_at_its_own_offset() {
+async fn partitions_opened_together_each_start_at_their_own_offset() {
     let asked = Asked::of(8).await;
-    let before = counts(&asked.source).await;
     let held = asked.hold().await;
     let opened: Vec<_> = (0..8).map(|index| asked.open(index, u64::from(index) + 1)).collect();
     held.go_on();
     for (from, opened) in (1..).zip(opened) {
         let mut stream = opened.await.unwrap().unwrap();
         assert_eq!(next_of(&mut stream).await, Ok(from));
-    }
-    let after = counts(&asked.source).await;
-    assert_eq!(after.assign_calls - before.assign_calls, 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn partition_that_is_refused_fails_alone_among_those_opened_with_it() {
-    let asked = Asked::of(3).await;
-    let (topic, partition) = (asked.topic.clone(), asked.partition(1));
-    assert!(asked.source.send(Command::Occupy { topic, partition }));
-    let held = asked.hold().await;
-    let [first, refused, last] = [0, 1, 2].map(|index| asked.open(index, u64::from(index) + 4));
-    let counted = asked.count();
-    held.go_on();
-    assert_eq!(counted.await.unwrap().open, 2, "what was refused is not open");
-    // The client had it already.
-    assert!(matches!(refused.await.unwrap(), Err(SourceError::Transient(_))));
-    for (opened, from) in [(first, 4), (last, 6)] {
-        assert_eq!(next_of(&mut opened.await.unwrap().unwrap()).await, Ok(from));
     }
 }
 

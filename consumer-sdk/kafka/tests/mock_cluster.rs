@@ -296,8 +296,7 @@ async fn absent_topic_is_left_out_and_its_partition_cannot_be_opened() {
     let refused = open(&setup.topic, setup.partition(2)).await;
     assert!(matches!(refused, Err(SourceError::UnknownPartition { index: 2, .. })), "{refused:?}");
     let other = Partition { topic_id: TopicId::from_bits(7), ..setup.partition(0) };
-    let refused = open(&setup.topic, other).await;
-    assert!(matches!(refused, Err(SourceError::OtherTopicId { .. })), "{refused:?}");
+    open(&setup.topic, other).await.expect("a broker without topic IDs contradicts no ID");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -77,7 +77,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure-kafka",
         ours: &["tenure-model", "tenure-text", "tenure-sdk"],
-        others: &["bytes", "futures", "openssl-probe", "rdkafka", "rdkafka-sys", "thiserror", "tokio", "tracing"],
+        others: &["base64", "bytes", "futures", "openssl-probe", "rdkafka", "rdkafka-sys", "serde_json", "thiserror", "tokio", "tracing"],
     },
     Layer {
         package: "tenure-sink-sqlite",
@@ -109,7 +109,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "tenure-sink-kafka",
-        ours: &["tenure-model", "tenure-sdk"],
+        ours: &["tenure-kafka", "tenure-model", "tenure-sdk"],
         others: &["rand", "rdkafka", "tokio", "tracing"],
     },
     Layer {

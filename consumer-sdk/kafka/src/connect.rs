@@ -1,0 +1,222 @@
+//! Creates Kafka clients for the source, the mirror, the sink and the `tenure` program. Not a stable interface.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rdkafka::ClientConfig;
+use rdkafka::admin::AdminClient;
+use rdkafka::client::{ClientContext, DefaultClientContext, OAuthToken};
+use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
+use rdkafka::consumer::{BaseConsumer, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+
+pub use crate::fault::{Fault, missing_acl};
+pub use crate::oauth::Tokens;
+use crate::oauth::{TOKEN_COMMAND, TOKEN_FILE};
+
+/// How long a permanent fault outranks later connection errors. librdkafka repeats a report every 30 seconds.
+const PERMANENT_FAULT_PRIORITY: Duration = Duration::from_secs(40);
+/// How long a dropped [`RequestClient`] may stay open.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Builds a client configuration in which the user's `properties` override `defaults`.
+#[must_use]
+pub fn config(
+    bootstrap: &str,
+    defaults: &[(&str, &str)],
+    properties: &BTreeMap<String, String>,
+) -> ClientConfig {
+    let mut config = ClientConfig::new();
+    for (key, value) in defaults {
+        config.set(*key, *value);
+    }
+    for (key, value) in properties {
+        config.set(key, value);
+    }
+    config.set("bootstrap.servers", bootstrap).remove(TOKEN_FILE).remove(TOKEN_COMMAND);
+
+    let uses_tls =
+        config.get("security.protocol").is_some_and(|name| name.to_lowercase().ends_with("ssl"));
+    if uses_tls && config.get("ssl.ca.location").or(config.get("ssl.ca.pem")).is_none() {
+        config.set("ssl.ca.location", system_ca_location());
+    }
+
+    // Closed connections are reported only in the log, at this level.
+    if !matches!(config.log_level, RDKafkaLogLevel::Debug) {
+        config.set_log_level(RDKafkaLogLevel::Info);
+    }
+    config
+}
+
+/// Finds the system's CA certificates, whose location a vendored OpenSSL does not know.
+fn system_ca_location() -> String {
+    let from_environment = |name| std::env::var(name).ok().filter(|path| !path.is_empty());
+    let named = from_environment(openssl_probe::ENV_CERT_FILE)
+        .or_else(|| from_environment(openssl_probe::ENV_CERT_DIR));
+    if let Some(path) = named {
+        return path;
+    }
+
+    match openssl_probe::probe().cert_file {
+        Some(path) => path.to_string_lossy().into_owned(),
+        // librdkafka's own list of locations.
+        None => "probe".into(),
+    }
+}
+
+/// Creates a client.
+///
+/// # Errors
+///
+/// Names a rejected property but not its value, which may be a password under a misspelled name.
+pub fn create<C: ClientContext, T: FromClientConfigAndContext<C>>(
+    config: &ClientConfig,
+    context: C,
+) -> KafkaResult<T> {
+    config.create_with_context(context).map_err(|error| {
+        if let KafkaError::ClientConfig(result, text, key, _value) = error {
+            KafkaError::ClientConfig(result, text, key, String::new())
+        } else {
+            error
+        }
+    })
+}
+
+/// Creates a short-lived admin client, whose OAuth token is not refreshed. Blocks.
+///
+/// # Errors
+///
+/// Fails if a property is rejected or no token is available.
+pub fn admin(
+    config: &ClientConfig,
+    tokens: &Tokens,
+) -> KafkaResult<AdminClient<DefaultClientContext>> {
+    let admin: AdminClient<_> = create(config, DefaultClientContext)?;
+
+    if config.get("sasl.mechanism").or(config.get("sasl.mechanisms")) == Some("OAUTHBEARER") {
+        let installed = tokens.get().and_then(|token| crate::ffi::set_token(admin.inner(), token));
+        installed.map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
+    }
+    Ok(admin)
+}
+
+/// Supplies a client with OAuth tokens and records why it cannot connect. A request itself only times out.
+pub struct Context {
+    tokens: Tokens,
+    group: Option<String>,
+    fault: Mutex<Option<(Fault, Instant)>>,
+}
+
+impl Context {
+    /// Creates the context for a client with `config`.
+    #[must_use]
+    pub fn new(config: &ClientConfig, tokens: &Tokens) -> Self {
+        let group = config.get("group.id").map(str::to_owned);
+        Self { tokens: tokens.clone(), group, fault: Mutex::default() }
+    }
+
+    /// Returns the most significant fault since [`Context::clear_fault`].
+    pub fn fault(&self) -> Option<Fault> {
+        self.lock().as_ref().map(|(fault, _)| fault.clone())
+    }
+
+    /// Forgets the fault, after a request has succeeded.
+    pub fn clear_fault(&self) {
+        *self.lock() = None;
+    }
+
+    fn record(&self, fault: Fault) {
+        let mut current = self.lock();
+        let has_priority = |(known, at): &(Fault, Instant)| {
+            known.is_permanent && at.elapsed() < PERMANENT_FAULT_PRIORITY
+        };
+        if fault.is_permanent || !current.as_ref().is_some_and(has_priority) {
+            *current = Some((fault, Instant::now()));
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<(Fault, Instant)>> {
+        self.fault.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ClientContext for Context {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
+        if facility == "FAIL" && !matches!(level, RDKafkaLogLevel::Debug) {
+            self.record(Fault::from_report(message));
+        }
+
+        // Producers and consumers share one set of properties.
+        let is_expected = facility == "CONFWARN" && message.contains("will be ignored by this");
+        let level = if is_expected { RDKafkaLogLevel::Debug } else { level };
+        DefaultClientContext.log(level, facility, message);
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        tracing::debug!(%error, reason, "kafka client error");
+
+        match (error.rdkafka_error_code(), &self.group) {
+            (Some(RDKafkaErrorCode::Authentication), _) => self.record(Fault::from_report(reason)),
+            (Some(RDKafkaErrorCode::GroupAuthorizationFailed), Some(group)) => {
+                self.record(Fault {
+                    message: missing_acl("READ", "group", group),
+                    is_permanent: true,
+                });
+            }
+            _ => {}
+        }
+    }
+
+    fn generate_oauth_token(&self, _config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
+        self.tokens.get().map_err(|error| {
+            tracing::warn!(%error, "cannot obtain an OAuth token for Kafka");
+            error as Box<dyn Error>
+        })
+    }
+}
+
+impl ConsumerContext for Context {}
+
+/// A client for blocking metadata and offset requests.
+///
+/// A background thread serves its events, so that tokens are refreshed while it is idle or waits for a response. That
+/// thread also closes it: dropping does not block.
+pub struct RequestClient(Arc<BaseConsumer<Context>>);
+
+impl RequestClient {
+    /// Creates the client without waiting for a broker.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a property is rejected or no thread can be started.
+    pub fn new(config: &ClientConfig, tokens: &Tokens) -> KafkaResult<Self> {
+        let client: Arc<BaseConsumer<Context>> =
+            Arc::new(create(config, Context::new(config, tokens))?);
+
+        let polled = Arc::clone(&client);
+        let serve_events = move || {
+            while Arc::strong_count(&polled) > 1 {
+                // The context has seen any error that this returns.
+                drop(polled.poll(POLL_INTERVAL));
+            }
+        };
+        std::thread::Builder::new()
+            .name("tenure-kafka-events".into())
+            .spawn(serve_events)
+            .map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
+        Ok(Self(client))
+    }
+}
+
+impl Deref for RequestClient {
+    type Target = BaseConsumer<Context>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}

@@ -1,0 +1,164 @@
+//! Reads Kafka client properties in the formats of librdkafka and of the Java client.
+
+mod jaas;
+mod keys;
+mod stores;
+mod syntax;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use rdkafka::ClientConfig;
+use rdkafka::error::KafkaError;
+
+use crate::oauth::{TOKEN_COMMAND, TOKEN_FILE};
+use crate::settings::{KafkaSettings, REFUSED};
+
+/// Everything that is unusable in a properties file. Contains no passwords.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PropertiesError {
+    path: Option<PathBuf>,
+    problems: Vec<String>,
+}
+
+impl PropertiesError {
+    /// Returns one description per problem.
+    #[must_use]
+    pub fn problems(&self) -> &[String] {
+        &self.problems
+    }
+}
+
+impl fmt::Display for PropertiesError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const SHOWN_MAX: usize = 30;
+
+        match &self.path {
+            Some(path) => write!(f, "{}:", path.display())?,
+            None => f.write_str("Kafka properties:")?,
+        }
+
+        let separator = if self.problems.len() == 1 { " " } else { "\n  " };
+        for problem in self.problems.iter().take(SHOWN_MAX) {
+            write!(f, "{separator}{problem}")?;
+        }
+        if self.problems.len() > SHOWN_MAX {
+            write!(f, "{separator}and {} more", self.problems.len() - SHOWN_MAX)?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for PropertiesError {}
+
+impl KafkaSettings {
+    /// Reads a librdkafka configuration file or a Java `client.properties`.
+    ///
+    /// JAAS entries, PEM stores and PKCS#12 key stores are translated. Properties that do not apply, such as
+    /// deserializers and `group.id`, are logged and ignored. [`bootstrap`](Self::bootstrap) is empty if the file has no
+    /// `bootstrap.servers`.
+    ///
+    /// # Errors
+    ///
+    /// [`PropertiesError`] lists every unusable property, or why the file cannot be read.
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, PropertiesError> {
+        let path = path.as_ref();
+        let in_file = |problems| PropertiesError { path: Some(path.to_owned()), problems };
+
+        let text = tenure_text::Reader::new().latin1_fallback().read(path);
+        let text = text.map_err(|error| in_file(vec![error.problem().to_owned()]))?;
+        Self::from_properties(&text).map_err(|error| in_file(error.problems))
+    }
+
+    /// Parses the content of a properties file, like [`KafkaSettings::from_file`].
+    ///
+    /// # Errors
+    ///
+    /// [`PropertiesError`] lists every unusable property.
+    pub fn from_properties(text: &str) -> Result<Self, PropertiesError> {
+        let mut properties = syntax::parse(text);
+        for (from, to) in keys::RENAMED {
+            properties.rename(from, to);
+        }
+
+        let mut settings = Self::new(properties.take("bootstrap.servers").unwrap_or_default());
+        if let Some(client_id) = properties.take("client.id") {
+            settings.client_id = client_id;
+        }
+
+        jaas::translate(&mut properties);
+        stores::translate(&mut properties);
+        properties.remove_inapplicable();
+        properties.check_with_librdkafka();
+
+        if !properties.problems.is_empty() {
+            return Err(PropertiesError { path: None, problems: properties.problems });
+        }
+        settings.extra = properties.values;
+        Ok(settings)
+    }
+}
+
+/// Properties during their translation to librdkafka's names.
+#[derive(Default)]
+struct Properties {
+    values: BTreeMap<String, String>,
+    problems: Vec<String>,
+}
+
+impl Properties {
+    fn get(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(String::as_str)
+    }
+
+    /// Removes a property and returns its value unless it is empty.
+    fn take(&mut self, key: &str) -> Option<String> {
+        self.values.remove(key).filter(|value| !value.is_empty())
+    }
+
+    fn set(&mut self, key: &str, value: impl Into<String>) {
+        self.values.insert(key.to_owned(), value.into());
+    }
+
+    fn rename(&mut self, from: &str, to: &str) {
+        if let Some(value) = self.take(from) {
+            self.set(to, value);
+        }
+    }
+
+    fn reject(&mut self, key: &str, problem: impl fmt::Display) {
+        self.values.remove(key);
+        self.problems.push(format!("{key}: {problem}"));
+    }
+
+    fn remove_inapplicable(&mut self) {
+        for (key, reason) in REFUSED {
+            if self.take(key).is_some() {
+                tracing::info!(key, reason, "kafka property is ignored");
+            }
+        }
+        for (key, _) in self.values.extract_if(.., |key, _| keys::is_ignored(key)) {
+            tracing::info!(key, "property of the Java client is ignored");
+        }
+    }
+
+    fn check_with_librdkafka(&mut self) {
+        for (key, value) in self.values.clone() {
+            if key == TOKEN_FILE || key == TOKEN_COMMAND {
+                continue;
+            }
+            match ClientConfig::new().set(&key, value).create_native_config() {
+                Ok(_) => {}
+                Err(KafkaError::ClientConfig(_, text, ..)) if text.starts_with("No such") => {
+                    self.reject(&key, "unknown property; correct or remove it");
+                }
+                Err(KafkaError::ClientConfig(_, text, ..)) => self.reject(&key, text.trim()),
+                Err(_) => self.reject(&key, "the value contains a NUL character"),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

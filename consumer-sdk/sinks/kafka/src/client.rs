@@ -10,19 +10,20 @@
 //! finds the newer epoch and writes nothing, and what it shut out initialises again.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rdkafka::client::ClientContext;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerGroupMetadata};
+use rdkafka::consumer::{Consumer, ConsumerGroupMetadata};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::producer::{DeliveryResult, Producer, ProducerContext, ThreadedProducer};
+use rdkafka::producer::{Producer, ThreadedProducer};
 use rdkafka::{Offset, TopicPartitionList};
+use tenure_kafka::connect::{RequestClient, Tokens};
 use tenure_model::Epoch;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FenceRow, SinkError};
 
-use crate::error::{classify, classify_code};
+use crate::error::{classify, classify_record, explain};
+use crate::events::{Events, create_producer};
 use crate::settings::KafkaSinkSettings;
 use crate::stamp;
 
@@ -30,6 +31,8 @@ use crate::stamp;
 const PEEK_MAX: Duration = Duration::from_secs(1);
 /// Longest wait for the abort of a transaction that is given up.
 const ABORT_MAX: Duration = Duration::from_secs(5);
+/// Longest wait for each of the two requests of an access check.
+const CHECK_MAX: Duration = Duration::from_millis(3500);
 
 /// Moments of a registration or recovery, for tests that stop an owner between two of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,43 +47,12 @@ pub enum Step {
 pub(crate) type Hook = Arc<dyn Fn(Step, &Grant) + Send + Sync>;
 
 /// What all grants of a sink share.
+#[derive(Clone)]
 pub(crate) struct Shared {
+    pub(crate) tokens: Tokens,
+    pub(crate) keep_alive_interval: Duration,
     pub(crate) settings: KafkaSinkSettings,
     pub(crate) hook: Option<Hook>,
-}
-
-/// Notes why a record was not delivered; the transaction's own error does not say.
-#[derive(Default)]
-pub(crate) struct Deliveries(Mutex<Option<RDKafkaErrorCode>>);
-
-impl Deliveries {
-    fn reset(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
-    }
-
-    fn failure(&self) -> Option<SinkError> {
-        let code = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        code.map(|code| classify_code(code, format!("a record was not delivered: {code}")))
-    }
-}
-
-impl ClientContext for Deliveries {
-    fn error(&self, error: KafkaError, reason: &str) {
-        tracing::debug!(%error, reason, "kafka client reports");
-    }
-}
-
-impl ProducerContext for Deliveries {
-    type DeliveryOpaque = ();
-
-    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
-        let Err((error, _)) = result else { return };
-        let purged = [RDKafkaErrorCode::PurgeQueue, RDKafkaErrorCode::PurgeInflight];
-        let code = error.rdkafka_error_code();
-        if let Some(code) = code.filter(|code| !purged.contains(code)) {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(code);
-        }
-    }
 }
 
 /// Why a transaction was not committed, as far as this side knows.
@@ -111,15 +83,18 @@ pub(crate) enum Look {
 
 /// An initialised producer. Every call may block.
 pub(crate) struct Session {
-    pub(crate) producer: ThreadedProducer<Deliveries>,
-    reader: Option<BaseConsumer>,
+    pub(crate) producer: ThreadedProducer<Events>,
+    reader: Option<RequestClient>,
     group: ConsumerGroupMetadata,
     /// Where the offset is kept.
     topic: String,
     partition: i32,
     id: String,
     call_timeout: Duration,
-    in_transaction: bool,
+    pub(crate) in_transaction: bool,
+    /// Whether the open transaction has records. Until then the brokers do not know of it.
+    pub(crate) has_records: bool,
+    has_stray_request: bool,
 }
 
 impl fmt::Debug for Session {
@@ -143,15 +118,13 @@ impl Session {
         let settings = &shared.settings;
         let is_newer = |row: &FenceRow| ours.is_some_and(|ours| row.epoch > ours);
         let id = id_of(settings, grant);
-        let (topic, partition) = match &settings.anchor {
-            Some(anchor) => (anchor.clone(), 0),
-            None => (grant.topic.to_string(), index_of(grant)?),
-        };
-        let reader: BaseConsumer = settings.reader(&id).create().map_err(classify)?;
+        let (topic, partition) = offset_key(settings, grant)?;
+        let reader = RequestClient::new(&settings.reader(&id), &shared.tokens).map_err(classify)?;
         let group = reader.group_metadata().ok_or_else(|| {
             SinkError::Misconfigured("librdkafka gives no metadata of the private group".into())
         })?;
-        let peeked = committed(&reader, &topic, partition, PEEK_MAX.min(settings.call_timeout));
+        let peeked =
+            committed(&reader, &id, &topic, partition, PEEK_MAX.min(settings.call_timeout));
         match peeked {
             Ok(Some(row)) if is_newer(&row) => return Ok(Opened::Newer(row)),
             Err(error @ SinkError::Misconfigured(_)) => return Err(error),
@@ -159,11 +132,9 @@ impl Session {
             Ok(_) | Err(_) => {}
         }
         shared.at(Step::Initialise, grant);
-        let producer: ThreadedProducer<Deliveries> =
-            settings.producer(&id).create_with_context(Deliveries::default()).map_err(classify)?;
-        initialise(&producer, settings.call_timeout)?;
+        let producer = initialise(shared, &id, settings.call_timeout)?;
         shared.at(Step::Read, grant);
-        let row = committed(&reader, &topic, partition, settings.call_timeout)?;
+        let row = committed(&reader, &id, &topic, partition, settings.call_timeout)?;
         if let Some(row) = row.as_ref().filter(|row| is_newer(row)) {
             return Ok(Opened::Newer(row.clone()));
         }
@@ -177,6 +148,8 @@ impl Session {
             id,
             call_timeout,
             in_transaction: false,
+            has_records: false,
+            has_stray_request: false,
         };
         Ok(Opened::Newest(Box::new(session), row))
     }
@@ -184,18 +157,22 @@ impl Session {
     /// Reads the stamp once more and closes the reader, which is not needed any longer.
     pub(crate) fn last_look(&mut self) -> Result<Look, SinkError> {
         let Some(reader) = self.reader.take() else { return Ok(Look::Done) };
-        let row = committed(&reader, &self.topic, self.partition, self.call_timeout)?;
+        let row = committed(&reader, &self.id, &self.topic, self.partition, self.call_timeout)?;
         Ok(row.map_or(Look::Absent, Look::Found))
     }
 
-    /// Begins a transaction; one that was given up is aborted first.
+    /// Begins a transaction, or continues one that is open and has no records.
     pub(crate) fn begin(&mut self) -> Result<(), SinkError> {
+        assert!(
+            self.is_reusable(),
+            "a producer with unfinished requests is replaced before its next transaction"
+        );
         if self.in_transaction {
-            self.producer.abort_transaction(self.call_timeout).map_err(classify)?;
-            self.in_transaction = false;
+            return Ok(());
         }
+        self.producer.context().connection.clear_fault();
         self.producer.context().reset();
-        self.producer.begin_transaction().map_err(classify)?;
+        self.producer.begin_transaction().map_err(|error| self.cause(error))?;
         self.in_transaction = true;
         Ok(())
     }
@@ -209,10 +186,18 @@ impl Session {
             .send_offsets_to_transaction(&offsets, &self.group, left())
             .map_err(|error| Uncommitted::NotSent(self.cause(error)))?;
         // From here on it is not this producer's to abort.
-        self.in_transaction = false;
+        (self.in_transaction, self.has_records) = (false, false);
         self.producer
             .commit_transaction(left().max(Duration::from_millis(100)))
-            .map_err(|error| Uncommitted::InDoubt(self.cause(error)))
+            .map_err(|error| Uncommitted::InDoubt(self.cause(error)))?;
+        self.has_stray_request = !self.producer.context().ended_cleanly();
+        Ok(())
+    }
+
+    /// Whether the producer may begin another transaction. If not, a new producer epoch has to fence its requests. An
+    /// abort would not do: it may be delayed like any other request.
+    pub(crate) const fn is_reusable(&self) -> bool {
+        !self.has_records && !self.has_stray_request
     }
 
     /// Commits a transaction of nothing but the offset and stamp of `row`. May be repeated after any error.
@@ -225,7 +210,22 @@ impl Session {
 
     /// The first record that was not delivered says more than the transaction that failed for it.
     fn cause(&self, error: KafkaError) -> SinkError {
-        self.producer.context().failure().unwrap_or_else(|| classify(error))
+        self.await_delivery_reports();
+        let events = self.producer.context();
+        events.delivery_failure().unwrap_or_else(|| explain(error, &events.connection, &self.id))
+    }
+
+    /// A transaction fails before the event thread has seen the record that caused it.
+    fn await_delivery_reports(&self) {
+        if let Err(error) = self.producer.flush(PEEK_MAX) {
+            tracing::debug!(id = self.id, %error, "delivery reports are outstanding");
+        }
+    }
+
+    /// Explains why the producer does not accept a record for `topic`.
+    pub(crate) fn refusal(&self, code: RDKafkaErrorCode, topic: &str) -> SinkError {
+        self.await_delivery_reports();
+        self.producer.context().delivery_failure().unwrap_or_else(|| classify_record(code, topic))
     }
 
     fn offsets(&self, row: &FenceRow) -> Result<TopicPartitionList, SinkError> {
@@ -260,37 +260,60 @@ impl Shared {
     }
 }
 
-fn index_of(grant: &Grant) -> Result<i32, SinkError> {
-    i32::try_from(grant.partition.index.get())
-        .map_err(|error| SinkError::Misconfigured(format!("partition index: {error}")))
+/// Checks the connection and the ACLs, under an ID that no partition has.
+pub(crate) fn check_access(shared: &Shared, grant: &Grant) -> Result<(), SinkError> {
+    let id = format!("{}/check", id_of(&shared.settings, grant));
+    drop(initialise(shared, &id, CHECK_MAX)?);
+
+    let (topic, partition) = offset_key(&shared.settings, grant)?;
+    let reader =
+        RequestClient::new(&shared.settings.reader(&id), &shared.tokens).map_err(classify)?;
+    fetch(&reader, &topic, partition, CHECK_MAX)
+        .map_err(|error| explain(error, reader.context(), &id))?;
+    Ok(())
 }
 
-/// Initialises, again while a transaction of an earlier producer is being ended.
+/// Topic and partition under which the private group stores the offset.
+fn offset_key(settings: &KafkaSinkSettings, grant: &Grant) -> Result<(String, i32), SinkError> {
+    if let Some(anchor) = &settings.anchor {
+        return Ok((anchor.clone(), 0));
+    }
+    let index = i32::try_from(grant.partition.index.get())
+        .map_err(|error| SinkError::Misconfigured(format!("partition index: {error}")))?;
+    Ok((grant.topic.to_string(), index))
+}
+
+/// Creates a producer and initialises it, again while a transaction of an earlier producer is being ended.
 fn initialise(
-    producer: &ThreadedProducer<Deliveries>,
+    shared: &Shared,
+    id: &str,
     call_timeout: Duration,
-) -> Result<(), SinkError> {
+) -> Result<ThreadedProducer<Events>, SinkError> {
     const PAUSE: Duration = Duration::from_millis(20);
+    let producer =
+        create_producer(shared.settings.producer(id), &shared.tokens).map_err(classify)?;
     let deadline = Instant::now() + call_timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         match producer.init_transactions(left) {
-            Ok(()) => return Ok(()),
+            Ok(()) => return Ok(producer),
             Err(KafkaError::Transaction(error)) if error.is_retriable() && left > PAUSE => {
                 std::thread::sleep(PAUSE);
             }
-            Err(error) => return Err(classify(error)),
+            Err(error) => return Err(explain(error, &producer.context().connection, id)),
         }
     }
 }
 
 fn committed(
-    reader: &BaseConsumer,
+    reader: &RequestClient,
+    id: &str,
     topic: &str,
     partition: i32,
     within: Duration,
 ) -> Result<Option<FenceRow>, SinkError> {
-    let list = fetch(reader, topic, partition, within).map_err(classify)?;
+    let list = fetch(reader, topic, partition, within)
+        .map_err(|error| explain(error, reader.context(), id))?;
     let element = list
         .find_partition(topic, partition)
         .ok_or_else(|| SinkError::transient("the brokers' answer leaves the partition out"))?;
@@ -307,7 +330,7 @@ fn committed(
 
 /// Asks for the committed offset, again while the group's coordinator moves or loads.
 fn fetch(
-    reader: &BaseConsumer,
+    reader: &RequestClient,
     topic: &str,
     partition: i32,
     within: Duration,

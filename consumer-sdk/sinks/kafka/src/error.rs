@@ -1,16 +1,24 @@
 //! What an error of the Kafka client means.
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use tenure_kafka::connect::{Context, missing_acl};
 use tenure_sdk::sink::SinkError;
 
-const REJECTED: [RDKafkaErrorCode; 4] = [
+/// `CORRUPT_MESSAGE` is not among them: it reports damage in transit.
+const REJECTED: [RDKafkaErrorCode; 5] = [
     RDKafkaErrorCode::MessageSizeTooLarge,
     RDKafkaErrorCode::MessageBatchTooLarge,
-    RDKafkaErrorCode::InvalidMessage,
+    RDKafkaErrorCode::InvalidTimestamp,
+    // Another record of the same batch is invalid.
+    RDKafkaErrorCode::InvalidDifferentRecord,
     RDKafkaErrorCode::InvalidRecord,
 ];
 
-const MISCONFIGURED: [RDKafkaErrorCode; 14] = [
+const MISCONFIGURED: [RDKafkaErrorCode; 18] = [
+    RDKafkaErrorCode::InvalidTopic,
+    RDKafkaErrorCode::PolicyViolation,
+    RDKafkaErrorCode::UnsupportedCompressionType,
+    RDKafkaErrorCode::UnsupportedForMessageFormat,
     RDKafkaErrorCode::TransactionalIdAuthorizationFailed,
     RDKafkaErrorCode::GroupAuthorizationFailed,
     RDKafkaErrorCode::TopicAuthorizationFailed,
@@ -40,7 +48,45 @@ pub(crate) fn classify(error: KafkaError) -> SinkError {
     }
 }
 
-pub(crate) fn classify_code(code: RDKafkaErrorCode, text: String) -> SinkError {
+/// Like [`classify`], and names the missing ACL on `id` or the reason why the client cannot connect.
+pub(crate) fn explain(error: KafkaError, connection: &Context, id: &str) -> SinkError {
+    let denied =
+        |operation, resource| SinkError::Misconfigured(missing_acl(operation, resource, id));
+    match error.rdkafka_error_code() {
+        Some(RDKafkaErrorCode::TransactionalIdAuthorizationFailed) => {
+            return denied("WRITE", "transactional ID");
+        }
+        Some(RDKafkaErrorCode::GroupAuthorizationFailed) => return denied("READ", "group"),
+        Some(_) | None => {}
+    }
+
+    match (classify(error), connection.fault()) {
+        (SinkError::Transient { .. }, Some(fault)) if fault.is_permanent => {
+            SinkError::Misconfigured(fault.message)
+        }
+        (SinkError::Transient { source, .. }, Some(fault)) => {
+            SinkError::transient(format!("{source}; {fault}"))
+        }
+        (error, _) => error,
+    }
+}
+
+/// Classifies the failure to write a record to `topic`.
+pub(crate) fn classify_record(code: RDKafkaErrorCode, topic: &str) -> SinkError {
+    let text = if code == RDKafkaErrorCode::TopicAuthorizationFailed {
+        missing_acl("WRITE", "topic", topic)
+    } else if matches!(
+        code,
+        RDKafkaErrorCode::UnknownTopic | RDKafkaErrorCode::UnknownTopicOrPartition
+    ) {
+        format!("output topic {topic} does not exist: create it or correct the name")
+    } else {
+        format!("a record was not delivered to {topic}: {code}")
+    };
+    classify_code(code, text)
+}
+
+fn classify_code(code: RDKafkaErrorCode, text: String) -> SinkError {
     if REJECTED.contains(&code) {
         SinkError::Rejected(text.into())
     } else if MISCONFIGURED.contains(&code) {

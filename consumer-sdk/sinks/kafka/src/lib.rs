@@ -33,13 +33,16 @@
 
 mod client;
 mod error;
+mod events;
 mod settings;
 mod sink;
 mod stamp;
+mod state;
 mod writer;
 
 pub use client::Step;
 pub use rdkafka;
 pub use settings::KafkaSinkSettings;
 pub use sink::KafkaSink;
+pub use tenure_kafka::{KafkaSettings, OAuthToken, TokenProvider};
 pub use writer::{KafkaTx, KafkaWriter};

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
+use tenure_kafka::{KafkaSettings, connect};
 use tenure_sdk::sink::{Fencing, SinkError};
 
 /// Settings of a [`KafkaSink`](crate::KafkaSink).
@@ -71,6 +72,23 @@ const REFUSED: [&str; 13] = [
     "max.in.flight.requests.per.connection",
 ];
 
+const DEFAULTS: [(&str, &str); 2] = [
+    ("reconnect.backoff.max.ms", "1000"),
+    // Below the default call timeout, so that a missing output topic is reported as such.
+    ("topic.metadata.propagation.max.ms", "5000"),
+];
+
+/// Connects like a source, for example with the result of [`KafkaSettings::from_file`]. Properties that the sink
+/// controls, such as `acks`, are omitted.
+impl From<&KafkaSettings> for KafkaSinkSettings {
+    fn from(source: &KafkaSettings) -> Self {
+        let mut extra = source.extra.clone();
+        extra.retain(|key, _| !REFUSED.contains(&key.as_str()));
+        extra.insert("client.id".into(), format!("{}-sink", source.client_id));
+        Self { extra, ..Self::new(&source.bootstrap) }
+    }
+}
+
 impl KafkaSinkSettings {
     /// Settings for the brokers `bootstrap`, all else at its default.
     #[must_use]
@@ -86,6 +104,16 @@ impl KafkaSinkSettings {
             extra: BTreeMap::new(),
             dangerously_without_fencing: false,
         }
+    }
+
+    /// Maps keys to partitions like the Java client (murmur2) instead of librdkafka (CRC32).
+    ///
+    /// Required to keep the order per key if a Java producer writes or has written to the output topic, or if that
+    /// topic is joined with one that a Java producer writes.
+    #[must_use]
+    pub fn with_java_partitioner(mut self) -> Self {
+        self.extra.insert("partitioner".into(), "murmur2_random".into());
+        self
     }
 
     pub(crate) const fn fencing(&self) -> Fencing {
@@ -110,13 +138,7 @@ impl KafkaSinkSettings {
     }
 
     fn base(&self) -> ClientConfig {
-        let mut config = ClientConfig::new();
-        config.set("reconnect.backoff.max.ms", "1000");
-        for (key, value) in &self.extra {
-            config.set(key, value);
-        }
-        config.set("bootstrap.servers", &self.bootstrap);
-        config
+        connect::config(&self.bootstrap, &DEFAULTS, &self.extra)
     }
 
     pub(crate) fn producer(&self, id: &str) -> ClientConfig {

@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_kafka::TokenProvider;
+use tenure_kafka::connect::Tokens;
 use tenure_model::{Epoch, Home};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
@@ -11,9 +13,11 @@ use tenure_sdk::sink::{
     Standing, Takeover,
 };
 
-use crate::client::{Opened, Session, Shared, Step, id_of};
+use crate::client::{Opened, Session, Shared, Step, check_access, id_of};
 use crate::settings::KafkaSinkSettings;
 use crate::writer::KafkaWriter;
+
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Sink over the topics of one Kafka cluster, one transactional id for each group, topic and partition. Cheap to clone.
 ///
@@ -38,7 +42,33 @@ impl KafkaSink {
     /// [`SinkError::Misconfigured`] for settings that contradict the fence.
     pub fn new(settings: KafkaSinkSettings) -> Result<Self, SinkError> {
         settings.validate()?;
-        Ok(Self { shared: Arc::new(Shared { settings, hook: None }) })
+        let tokens = Tokens::from_properties(&settings.extra);
+        let shared =
+            Shared { tokens, keep_alive_interval: KEEP_ALIVE_INTERVAL, settings, hook: None };
+        Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Like [`KafkaSink::new`], with OAUTHBEARER tokens from `provider`.
+    ///
+    /// # Errors
+    ///
+    /// As [`KafkaSink::new`].
+    pub fn with_token_provider(
+        settings: KafkaSinkSettings,
+        provider: Arc<dyn TokenProvider>,
+    ) -> Result<Self, SinkError> {
+        let mut sink = Self::new(settings)?;
+        Arc::make_mut(&mut sink.shared).tokens = Tokens::new(provider);
+        Ok(sink)
+    }
+
+    /// Sets how long a writer may be idle before it commits its offset again. Default 10 minutes, at least 1 second.
+    ///
+    /// Keep it well below the brokers' `offsets.retention.minutes` and `transactional.id.expiration.ms`.
+    #[must_use]
+    pub fn keep_alive_interval(mut self, interval: Duration) -> Self {
+        Arc::make_mut(&mut self.shared).keep_alive_interval = interval.max(Duration::from_secs(1));
+        self
     }
 
     /// As [`KafkaSink::new`], with a function that is called at the moments of every registration and recovery, on a
@@ -51,8 +81,9 @@ impl KafkaSink {
         settings: KafkaSinkSettings,
         hook: impl Fn(Step, &Grant) + Send + Sync + 'static,
     ) -> Result<Self, SinkError> {
-        settings.validate()?;
-        Ok(Self { shared: Arc::new(Shared { settings, hook: Some(Arc::new(hook)) }) })
+        let mut sink = Self::new(settings)?;
+        Arc::make_mut(&mut sink.shared).hook = Some(Arc::new(hook));
+        Ok(sink)
     }
 
     /// Transactional id of a grant's producers. The private group that keeps the offset has the same name.
@@ -80,6 +111,12 @@ impl FencedSink for KafkaSink {
             // The initialisation ends an open transaction at once; this is for a busy broker.
             takeover: Takeover::Bounded(Duration::from_secs(3)),
         }
+    }
+
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        let (shared, grant) = (Arc::clone(&self.shared), grant.clone());
+        let checked = tokio::task::spawn_blocking(move || check_access(&shared, &grant));
+        checked.await.map_err(SinkError::transient)?
     }
 
     async fn register(&self, grant: &Grant) -> Result<Registered<KafkaWriter>, SinkError> {

@@ -28,7 +28,7 @@ use rand::Rng;
 
 pub use certificates::Certificates;
 pub use chromium::Chromium;
-pub use kafka::Kafka;
+pub use kafka::{Access, Kafka, SecuredKafka};
 pub use mariadb::MariaDb;
 pub use pgbouncer::PgBouncer;
 pub use postgres::Postgres;

@@ -1,1 +1,3 @@
 //! Kafka and databases with TLS, authentication and least privilege.
+
+mod kafka;

@@ -21,6 +21,7 @@ use tenure_harness::process::Process;
 use tenure_harness::proxy::{Direction, Proxy};
 use tenure_harness::servers::{Kafka, Postgres, require, wait_until};
 
+mod log_identity;
 mod source;
 
 const TIMEOUT: Duration = Duration::from_secs(30);

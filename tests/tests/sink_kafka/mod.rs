@@ -6,7 +6,9 @@
     reason = "clippy exempts only test functions, and figures are printed"
 )]
 
+mod delayed;
 mod faults;
 mod kit;
 mod late;
+mod records;
 mod scene;

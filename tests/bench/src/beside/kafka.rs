@@ -150,7 +150,7 @@ impl Brokers {
             let settings = folder.path().join(format!("broker-{node}.properties"));
             let data = folder.path().join(format!("broker-{node}"));
             fs::write(&settings, properties(node, *client, *controller, &voters, &data))?;
-            format_storage(&class_path, &settings);
+            format_storage(&class_path, &settings, &[]);
             let mut command = Command::new("java");
             command.args(["-Xms256m", "-Xmx512m", "-cp", &class_path, "kafka.Kafka"]);
             brokers.push(Process::spawn("broker", command.arg(settings)));

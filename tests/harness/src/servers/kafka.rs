@@ -2,6 +2,11 @@
 //!
 //! The client calls block; use them outside an async runtime or in a blocking task.
 
+mod cluster;
+mod proxy;
+mod secured;
+mod wire;
+
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::{Command, Stdio};
@@ -18,7 +23,11 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
 
+pub use self::cluster::KafkaCluster;
+pub use self::proxy::KafkaProxy;
+pub use self::secured::{Access, SecuredKafka};
 use super::guarded::Guarded;
 use super::{Missing, downloads, free_port, refuse_in_fast_tier, unique_name, wait_until};
 
@@ -34,6 +43,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Another process may take a port between the look and the start.
 const START_ATTEMPTS: usize = 3;
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Errors, and one line per request that the ACLs deny.
+const LOGGING: &str = "appender.out.type=Console
+appender.out.name=out
+rootLogger.level=ERROR
+rootLogger.appenderRef.out.ref=out
+logger.denials.name=kafka.authorizer.logger
+logger.denials.level=INFO
+";
 
 /// An Apache Kafka broker: one KRaft node on a loopback port without automatic topics, or the one
 /// that `KAFKA_BOOTSTRAP` names. Dropping it stops the former and removes its data.
@@ -62,10 +79,32 @@ impl Kafka {
             assert!(answers(&bootstrap), "no broker answers at KAFKA_BOOTSTRAP={bootstrap}");
             return Ok(Self { bootstrap, server: None });
         }
+        Self::start_with("")
+    }
+
+    /// Starts a private broker with additional lines of `server.properties`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Kafka::start`].
+    pub fn start_with(overrides: &str) -> Result<Self, Missing> {
+        Self::start_configured(&[], |_, _, _| overrides.to_owned())
+    }
+
+    /// `configure` gets the broker's directory, its port and the controller's port, and returns additional properties.
+    fn start_configured(
+        format_options: &[&str],
+        mut configure: impl FnMut(&Path, u16, u16) -> String,
+    ) -> Result<Self, Missing> {
+        refuse_in_fast_tier(PART)?;
         let class_path = class_path()?;
+
         let mut last_log = String::new();
         for _ in 0..START_ATTEMPTS {
-            match Self::start_once(&class_path) {
+            let (directory, port, controller_port) = (new_directory(), free_port(), free_port());
+            let overrides = configure(directory.path(), port, controller_port);
+            let settings = properties(directory.path(), port, controller_port) + &overrides;
+            match Self::launch(&class_path, directory, port, &settings, format_options) {
                 Ok(kafka) => return Ok(kafka),
                 Err(log) => last_log = log,
             }
@@ -259,20 +298,26 @@ impl Kafka {
         producer.commit_transaction(CALL_TIMEOUT).expect("a transaction is committed");
     }
 
-    fn start_once(class_path: &str) -> Result<Self, String> {
-        let folder = tempfile::Builder::new().prefix("tenure-kafka-").tempdir().expect("a folder");
-        let (port, controller_port) = (free_port(), free_port());
+    fn launch(
+        class_path: &str,
+        folder: TempDir,
+        port: u16,
+        properties: &str,
+        format_options: &[&str],
+    ) -> Result<Self, String> {
         let bootstrap = format!("127.0.0.1:{port}");
         let settings = folder.path().join("server.properties");
-        fs::write(&settings, properties(folder.path(), port, controller_port))
+        fs::write(&settings, properties).expect("the settings are written");
+        fs::write(folder.path().join("log4j2.properties"), LOGGING)
             .expect("the settings are written");
-        format_storage(class_path, &settings);
+        format_storage(class_path, &settings, format_options);
         let command = [
             "java",
             "-Xms128m",
             "-Xmx512m",
             "-XX:+UseSerialGC",
             "-XX:TieredStopAtLevel=1",
+            "-Dlog4j2.configurationFile=log4j2.properties",
             "-cp",
             class_path,
             "kafka.Kafka",
@@ -318,6 +363,10 @@ pub fn send(producer: &BaseProducer, mut record: BaseRecord<'_, (), [u8]>) {
     }
 }
 
+fn new_directory() -> TempDir {
+    tempfile::Builder::new().prefix("tenure-kafka-").tempdir().expect("a temporary directory")
+}
+
 fn properties(folder: &Path, port: u16, controller_port: u16) -> String {
     format!(
         "process.roles=broker,controller
@@ -342,11 +391,12 @@ auto.create.topics.enable=false
     )
 }
 
-pub fn format_storage(class_path: &str, settings: &Path) {
+pub fn format_storage(class_path: &str, settings: &Path, options: &[&str]) {
     let output = Command::new("java")
         .args(["-XX:TieredStopAtLevel=1", "-cp", class_path, "kafka.tools.StorageTool"])
         .args(["format", "-t", CLUSTER_ID, "-c"])
         .arg(settings)
+        .args(options)
         .stdin(Stdio::null())
         .output()
         .expect("java starts");

@@ -1,0 +1,46 @@
+//! Kafka with TLS, authentication and ACLs.
+
+#![allow(clippy::unwrap_used, reason = "clippy exempts only test functions")]
+
+mod mechanisms;
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use tenure_harness::servers::{Access, SecuredKafka};
+use tenure_kafka::KafkaSettings;
+use tenure_model::TopicName;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Creates a topic with three records that `user` may read.
+fn readable_topic(kafka: &SecuredKafka, user: &str) -> TopicName {
+    let topic = kafka.admin().new_topic("orders", 1);
+    kafka.admin().produce(&topic, 0, &["a", "b", "c"]);
+    kafka.allow(user, Access::ReadTopic(&topic));
+    TopicName::new(&topic).unwrap()
+}
+
+/// Settings for the SASL listener, with `lines` of a properties file.
+fn sasl_settings(kafka: &SecuredKafka, lines: &str) -> KafkaSettings {
+    let (bootstrap, ca) = (kafka.bootstrap(), kafka.file("ca.pem"));
+    let text = format!(
+        "bootstrap.servers={bootstrap}\nsecurity.protocol=SASL_SSL\nssl.ca.location={ca}\n{lines}"
+    );
+    KafkaSettings::from_properties(&text).unwrap()
+}
+
+fn password_lines(mechanism: &str, user: &str) -> String {
+    format!(
+        "sasl.mechanism={mechanism}\nsasl.username={user}\nsasl.password={}\n",
+        SecuredKafka::PASSWORD
+    )
+}
+
+/// An unsigned JWT, which the test broker accepts until it expires.
+fn jwt(user: &str, expires_at: SystemTime) -> String {
+    let expiry = expires_at.duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
+    let claims = format!(r#"{{"sub":"{user}","exp":{expiry:.3}}}"#);
+    format!("{}.{}.", URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#), URL_SAFE_NO_PAD.encode(claims))
+}

@@ -1,0 +1,132 @@
+//! Requests that arrive during the next transaction, and owners without records.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use rdkafka::producer::BaseRecord;
+use tenure_harness::servers::kafka::KafkaProxy;
+use tenure_harness::servers::{Kafka, announce_skip, require, wait_until};
+use tenure_harness::tier::Tier;
+use tenure_sink_kafka::{KafkaSink, KafkaTx, Step};
+
+use super::scene::{PATIENCE, Scene, acquire, numbers, offset, owner, write};
+
+fn proxied(name: &str) -> Option<(Scene, KafkaProxy)> {
+    let scene = Scene::new(name)?;
+    let proxy = KafkaProxy::start(Kafka::shared().unwrap());
+    Some((Scene { bootstrap: proxy.bootstrap(), ..scene }, proxy))
+}
+
+/// Sends a record and waits until the log ends at `end`. Transaction markers count.
+async fn append(scene: &Scene, tx: &mut KafkaTx<'_>, payload: &str, end: i64) {
+    use rdkafka::consumer::{BaseConsumer, Consumer};
+
+    tx.send(BaseRecord::to(&scene.topic).key("").payload(payload)).await.unwrap();
+
+    let mut config = Kafka::shared().unwrap().client_config();
+    let client: BaseConsumer = config.set("isolation.level", "read_uncommitted").create().unwrap();
+    let has_arrived =
+        || client.fetch_watermarks(&scene.topic, 0, PATIENCE).is_ok_and(|(_, high)| high >= end);
+    assert!(wait_until(PATIENCE, has_arrived));
+}
+
+fn assert_committed(scene: &Scene, count: u64) {
+    wait_until(PATIENCE, || scene.committed().len() as u64 >= count);
+    assert_eq!(scene.committed(), numbers(0..count));
+}
+
+#[tokio::test]
+async fn late_commit_does_not_commit_the_next_transaction() {
+    let Some((scene, proxy)) = proxied("late_commit") else { return };
+    let (mut writer, _) = acquire(&scene.sink(), &owner(1)).await.unwrap();
+    proxy.delay_next(KafkaProxy::END_TXN);
+    write(&scene, &mut writer, 0, 1).await.unwrap();
+
+    let mut tx = writer.begin().await.unwrap();
+    append(&scene, &mut tx, "rolled back", 3).await;
+    proxy.deliver_delayed();
+    tx.roll_back();
+
+    write(&scene, &mut writer, 1, 2).await.unwrap();
+    assert_committed(&scene, 2);
+}
+
+#[tokio::test]
+async fn late_abort_does_not_abort_the_next_transaction() {
+    let Some((scene, proxy)) = proxied("late_abort") else { return };
+    let (mut writer, _) = acquire(&scene.sink(), &owner(1)).await.unwrap();
+    append(&scene, &mut writer.begin().await.unwrap(), "rolled back", 1).await;
+    proxy.delay_next(KafkaProxy::END_TXN);
+
+    let mut tx = writer.begin().await.unwrap();
+    append(&scene, &mut tx, "0", 3).await;
+    assert!(wait_until(PATIENCE, || proxy.has_delayed()));
+    proxy.deliver_delayed();
+    tx.commit(offset(1)).await.unwrap();
+
+    assert_committed(&scene, 1);
+}
+
+#[tokio::test]
+async fn producer_is_replaced_only_after_a_lost_request() {
+    let Some((scene, proxy)) = proxied("replaced") else { return };
+    let producers = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&producers);
+    let sink = KafkaSink::with_hook(scene.settings(), move |step, _| {
+        counted.fetch_add(usize::from(step == Step::Initialise), Ordering::SeqCst);
+    });
+    let (mut writer, _) = acquire(&sink.unwrap(), &owner(1)).await.unwrap();
+
+    for first in 0..5 {
+        writer.begin().await.unwrap().roll_back();
+        write(&scene, &mut writer, first, first + 1).await.unwrap();
+    }
+    assert_eq!(producers.load(Ordering::SeqCst), 1);
+
+    proxy.delay_next(KafkaProxy::TXN_OFFSET_COMMIT);
+    write(&scene, &mut writer, 5, 6).await.unwrap();
+    write(&scene, &mut writer, 6, 7).await.unwrap();
+    assert_eq!(producers.load(Ordering::SeqCst), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_writer_commits_again_without_disturbing_an_empty_transaction() {
+    let Some((scene, proxy)) = proxied("idle") else { return };
+    let sink = scene.sink().keep_alive_interval(Duration::from_secs(1));
+    let (mut writer, _) = acquire(&sink, &owner(1)).await.unwrap();
+
+    let mut tx = writer.begin().await.unwrap();
+    proxy.delay_next(KafkaProxy::TXN_OFFSET_COMMIT);
+    assert!(wait_until(PATIENCE, || proxy.has_delayed()), "the idle writer commits nothing");
+
+    append(&scene, &mut tx, "0", 1).await;
+    tx.commit(offset(1)).await.unwrap();
+    assert_committed(&scene, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_writer_keeps_its_offset_beyond_the_retention() {
+    if Tier::current() != Tier::Full {
+        return announce_skip("the shortest offset retention is a minute; run the full tier");
+    }
+    let expiry = "offsets.retention.minutes=1\noffsets.retention.check.interval.ms=1000\n\
+        transactional.id.expiration.ms=60000\ntransaction.remove.expired.transaction.cleanup.interval.ms=1000\n";
+    let Some(kafka) = require(Kafka::start_with(expiry)) else { return };
+    kafka.warm_up_transactions();
+
+    let mut owners = Vec::new();
+    for (interval_s, expected_offset) in [(10, 2), (3600, 0)] {
+        let scene =
+            Scene { bootstrap: kafka.bootstrap().to_owned(), topic: kafka.new_topic("quiet", 1) };
+        let sink = scene.sink().keep_alive_interval(Duration::from_secs(interval_s));
+        let (mut writer, _) = acquire(&sink, &owner(1)).await.unwrap();
+        write(&scene, &mut writer, 0, 2).await.unwrap();
+        owners.push((sink, writer, expected_offset));
+    }
+    tokio::time::sleep(Duration::from_secs(75)).await;
+
+    for (sink, _writer, expected_offset) in owners {
+        assert_eq!(acquire(&sink, &owner(2)).await.unwrap().1, expected_offset);
+    }
+}

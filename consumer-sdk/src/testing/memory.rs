@@ -49,6 +49,8 @@ struct Topic {
     id: TopicId,
     /// By offset; nothing where a marker takes one.
     partitions: Vec<Vec<Option<Record>>>,
+    /// Records before it are deleted, in every partition.
+    start: NextOffset,
     racks: ReplicaRacks,
 }
 
@@ -77,6 +79,7 @@ impl MemorySource {
         let topic = topics.entry(name.clone()).or_insert_with(|| Topic {
             id: TopicId::of_name(name),
             partitions: Vec::new(),
+            start: NextOffset::ZERO,
             racks: ReplicaRacks::default(),
         });
         let count = topic.partitions.len().max(partition_count as usize);
@@ -141,6 +144,13 @@ impl MemorySource {
         Some(offset)
     }
 
+    /// Deletes the records before `offset` in every partition of a topic, as retention does. Open streams are not affected.
+    pub fn delete_before(&self, topic: &TopicName, offset: NextOffset) {
+        if let Some(topic) = self.topics().get_mut(topic) {
+            topic.start = topic.start.max(offset);
+        }
+    }
+
     /// Makes `close` and `shutdown` answer nothing while `hangs` is set, past any deadline, as a broken client may.
     pub fn set_hangs(&self, hangs: bool) {
         self.reader.hangs.send_replace(hangs);
@@ -154,6 +164,10 @@ impl MemorySource {
         let mut hangs = self.reader.hangs.subscribe();
         // The sender lives in `self`.
         let _free = hangs.wait_for(|hangs| !hangs).await;
+    }
+
+    fn start_of(&self, topic: &TopicName) -> NextOffset {
+        self.topics().get(topic).map_or(NextOffset::ZERO, |topic| topic.start)
     }
 
     /// End of a partition, if it exists under this topic id.
@@ -256,9 +270,11 @@ impl RecordSource for MemorySource {
         policy: ResetPolicy,
     ) -> Result<NextOffset, SourceError> {
         self.end_of(topic, partition).map(|end| match policy {
-            ResetPolicy::Earliest | ResetPolicy::Fail => NextOffset::ZERO,
+            ResetPolicy::Earliest | ResetPolicy::Fail => self.start_of(topic),
             ResetPolicy::Latest => end,
-            ResetPolicy::Timestamp(from_ms) => self.first_at(topic, partition, from_ms, end),
+            ResetPolicy::Timestamp(from_ms) => {
+                self.first_at(topic, partition, from_ms, end).max(self.start_of(topic))
+            }
         })
     }
 
@@ -276,7 +292,7 @@ impl RecordSource for MemorySource {
         from: NextOffset,
         read_ahead: ReadAhead,
     ) -> Result<RecordStream, SourceError> {
-        if from > self.end_of(topic, partition)? {
+        if from > self.end_of(topic, partition)? || from < self.start_of(topic) {
             let index = partition.index.get();
             return Err(SourceError::OutOfRange { topic: topic.clone(), index, wanted: from });
         }

@@ -8,10 +8,9 @@ use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::{Kafka, Postgres, require, unique_name};
 use tenure_kafka::mock::MockKafka;
 use tenure_kafka::{KafkaSettings, KafkaSource};
-use tenure_model::TopicName;
+use tenure_model::{NextOffset, TopicName};
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::ResetPolicy;
-use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Limits, Owned};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
@@ -128,14 +127,16 @@ fn topic_recreated() {
 /// The source forgot records that the group has not read yet.
 #[test]
 fn records_gone() {
-    let mut scene = Scene::new("records-gone", 1);
+    let scene = Scene::new("records-gone", 1);
     scene.append(3);
     let ann = scene.member("ann");
     let has_read = || scene.described()["partitions"][0]["committed"] == 3;
     assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, has_read));
     ann.stop(Duration::from_secs(5));
-    scene.source = MemorySource::new();
-    scene.source.create_topic(&orders(), 1);
+    let has_left = || scene.described()["members"].as_array().is_some_and(Vec::is_empty);
+    assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, has_left));
+    scene.append(3);
+    scene.source.delete_before(&orders(), NextOffset::new(5).unwrap());
     scene.member("bob");
     scene.says(&["orders/0"]);
 }

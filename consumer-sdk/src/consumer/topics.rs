@@ -90,6 +90,8 @@ impl Subscription {
             match self.look(source).await {
                 Ok(_) if !self.names().is_empty() => return,
                 Ok(_) => tracing::debug!("no topic matches the pattern yet"),
+                // Only a member of the group can report the error to the coordinator.
+                Err(_) if !self.named.is_empty() => return,
                 Err(error) => tracing::warn!(%error, "topics could not be listed, trying again"),
             }
             tokio::time::sleep(pauses.pause()).await;

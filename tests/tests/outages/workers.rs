@@ -1,0 +1,143 @@
+//! Consumers that copy a topic to a table, one group per error policy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tenure_harness::tier::Tier;
+use tenure_kafka::{KafkaSettings, KafkaSource};
+use tenure_sdk::consumer::{Counters, Then};
+use tenure_sdk::sink::{BoxError, SinkError};
+use tenure_sdk::{Backoff, Batch, Consumer, ConsumerBuilder, ErrorPolicy, Limits, Owned};
+use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter};
+use tokio_postgres::types::ToSql;
+
+/// Without a unique key, so that duplicates show.
+pub(crate) const CREATE: &str =
+    "CREATE TABLE copies (policy text, part bigint, at bigint, value text)";
+
+const INSERT: &str = "INSERT INTO copies (policy, part, at, value) \
+    SELECT $1::text, $2::bigint, * FROM unnest($3::bigint[], $4::text[])";
+
+/// The last step of the error policy. Each has a handler in a different style.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Policy {
+    /// Writes with `writer.write`, unless it is slow.
+    Fail,
+    /// Ignores outages and takes the next batch.
+    Park,
+    /// Turns errors into strings.
+    DeadLetter,
+    /// Wraps errors in `anyhow`.
+    DeadLetterAtHome,
+}
+
+impl Policy {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Fail, Self::Park, Self::DeadLetter, Self::DeadLetterAtHome];
+
+    pub(crate) fn group(self, topic: &str) -> String {
+        format!("{topic}-{self:?}")
+    }
+
+    fn apply(self, builder: ConsumerBuilder<PostgresSink>) -> ConsumerBuilder<PostgresSink> {
+        let retry = ErrorPolicy::retry(1, Backoff::default());
+        match self {
+            Self::Fail => builder,
+            Self::Park => builder.on_error(retry.then(Then::Park)),
+            Self::DeadLetter => {
+                builder.on_error(retry.then(Then::dead_letter(|_letter| async { Ok(()) })))
+            }
+            Self::DeadLetterAtHome => builder
+                .on_error(retry.then(Then::DeadLetterAtHome))
+                .dead_letters_at_home(|letter, writer| {
+                    async move { Ok(writer.begin().await?.commit(letter.record.next()).await?) }
+                        .boxed()
+                }),
+        }
+    }
+}
+
+/// What the workers of one test share.
+pub(crate) struct Workers {
+    pub(crate) bootstrap: String,
+    pub(crate) topic: String,
+    pub(crate) database_url: String,
+    pub(crate) coordinators: Vec<String>,
+    /// Time that a handler spends on each record, inside the transaction.
+    pub(crate) work: Duration,
+}
+
+impl Workers {
+    /// Starts one worker, which ends with the runtime.
+    pub(crate) async fn start(&self, policy: Policy) -> Arc<Counters> {
+        let sink = PostgresSink::connect(self.database_url.parse().unwrap(), sink_settings())
+            .await
+            .unwrap();
+        sink.migrate().await.unwrap();
+        let source = Arc::new(KafkaSource::new(KafkaSettings::new(&self.bootstrap)).unwrap());
+
+        let (group, topic) =
+            (policy.group(&self.topic).parse().unwrap(), self.topic.parse().unwrap());
+        let mut builder = Consumer::builder(group, vec![topic], source, self.coordinators.clone());
+        if Tier::current() != Tier::Full {
+            builder = builder.acquire_deadline(Duration::from_secs(5));
+        }
+
+        let consumer = policy.apply(builder.home(sink)).build().unwrap();
+        let (counters, work) = (consumer.counters(), self.work);
+        drop(tokio::spawn(consumer.run(move |owned| copy(owned, policy, work))));
+        counters
+    }
+}
+
+pub(crate) fn sink_settings() -> PostgresSettings {
+    if Tier::current() == Tier::Full {
+        return PostgresSettings::default();
+    }
+
+    let second = Duration::from_secs(1);
+    PostgresSettings {
+        statement_timeout: second,
+        idle_in_transaction_timeout: second,
+        ..PostgresSettings::default()
+    }
+}
+
+async fn copy(owned: Owned<PostgresSink>, policy: Policy, work: Duration) -> Result<(), BoxError> {
+    let (mut input, mut writer) = owned.split();
+    while let Some(batch) = input.next_batch(&Limits::DEFAULT).await {
+        let Err(error) = write(&mut writer, &batch, policy, work).await else { continue };
+        match policy {
+            Policy::Park if error.class().is_outage() => {}
+            Policy::Fail | Policy::Park => return Err(error.into()),
+            Policy::DeadLetter => return Err(error.to_string().into()),
+            Policy::DeadLetterAtHome => return Err(anyhow::Error::from(error).into()),
+        }
+    }
+    Ok(())
+}
+
+async fn write(
+    writer: &mut PostgresWriter,
+    batch: &Batch,
+    policy: Policy,
+    work: Duration,
+) -> Result<(), SinkError> {
+    let name = format!("{policy:?}");
+    let partition = i64::from(batch.records()[0].partition.index.get());
+    let (mut offsets, mut values) = (Vec::new(), Vec::new());
+    for record in batch {
+        offsets.push(record.offset.signed());
+        values.push(std::str::from_utf8(record.value.as_deref().unwrap()).unwrap());
+    }
+    let parameters: [&(dyn ToSql + Sync); 4] = [&name, &partition, &offsets, &values];
+
+    if policy == Policy::Fail && work.is_zero() {
+        return writer.write((INSERT, &parameters), batch.next()).await;
+    }
+    let transaction = writer.begin().await?;
+    tokio::time::sleep(work * u32::try_from(batch.len()).unwrap()).await;
+    transaction.execute(INSERT, &parameters).await?;
+    transaction.commit(batch.next()).await
+}

@@ -47,18 +47,29 @@ pub(super) struct Change<'a> {
     /// Who the caller says that he is.
     pub(super) claimed: &'a str,
     pub(super) reason: &'a str,
+    pub(super) details: &'a Details,
+}
+
+/// What a call changes. A field is empty where the call and the group say it all.
+#[derive(Clone, Default)]
+pub(super) struct Details {
+    pub(super) action: &'static str,
+    pub(super) subject: String,
+    pub(super) target: String,
+    pub(super) dry_run: bool,
 }
 
 impl Audit {
     /// Writes down what was asked for, and what became of it.
     pub(super) fn changed(change: &Change<'_>, outcome: Outcome<'_>) {
-        let Change { identity, address, call, group, claimed, reason } = change;
+        let Change { identity, address, call, group, claimed, reason, details } = change;
+        let Details { action, subject, target, dry_run } = details;
         let address = shown(*address);
         let verdict = match outcome {
             Outcome::Done => "done",
             Outcome::NotDone(code) => code,
         };
-        tracing::info!(target: "tenure::audit", identity, address, call, group, verdict, claimed, reason, "asked for a change");
+        tracing::info!(target: "tenure::audit", identity, address, call, group, verdict, claimed, reason, action, subject, target, dry_run, "asked for a change");
     }
 
     /// Writes down a refusal; one that repeats itself is counted.

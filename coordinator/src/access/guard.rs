@@ -6,12 +6,13 @@
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
 use futures::future::Either;
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use tenure_proto::{CODE_METADATA_KEY, Rpc};
 use tonic::codegen::Service;
 use tonic::codegen::http::header::AUTHORIZATION;
@@ -19,7 +20,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::{Code, Status};
 use tower_layer::Layer;
 
-use super::audit::{Audit, Change, Outcome};
+use super::audit::{Audit, Change, Details, Outcome};
 use super::identity::Peer;
 use super::identity::{Caller, Identity};
 use super::permissions::{Refusal, Role, is_change, needs};
@@ -37,13 +38,14 @@ pub(crate) struct Call {
     identity: Arc<Identity>,
     caller: Caller,
     /// What a change is about, for the audit.
-    note: Option<Arc<OnceLock<Note>>>,
+    note: Option<Arc<Mutex<Note>>>,
     /// What the caller has taken of this node; nothing where nobody counts it.
     usage: Option<Arc<Usage>>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Note {
+    details: Details,
     group: String,
     claimed: String,
     reason: String,
@@ -93,17 +95,49 @@ impl Call {
             let (group, claimed, reason) =
                 (group.to_owned(), claimed.to_owned(), reason.to_owned());
             // A call is one change.
-            drop(note.set(Note { group, claimed, reason }));
+            *note.lock() = Note { group, claimed, reason, details: Details::default() };
         }
         self.identity.actor(claimed)
+    }
+
+    /// Adds what is changed, and to which value, to the audit line that [`Self::change`] started.
+    pub(crate) fn describe(
+        &self,
+        action: &'static str,
+        subject: impl ToString,
+        target: impl ToString,
+    ) {
+        if let Some(note) = &self.note {
+            let details = &mut note.lock().details;
+            *details = Details {
+                action,
+                subject: subject.to_string(),
+                target: target.to_string(),
+                ..*details
+            };
+        }
+    }
+
+    /// Marks that audit line as a dry run.
+    pub(crate) fn set_dry_run(&self, dry_run: bool) {
+        if let Some(note) = &self.note {
+            note.lock().details.dry_run = dry_run;
+        }
     }
 
     /// Writes down that a member joined or left.
     pub(crate) fn member(&self, event: &'static str, group: &str, member: &str, reason: &str) {
         let identity = self.identity.to_string();
         let address = self.caller.0.address;
-        let change =
-            Change { identity: &identity, address, call: event, group, claimed: member, reason };
+        let change = Change {
+            identity: &identity,
+            address,
+            call: event,
+            group,
+            claimed: member,
+            reason,
+            details: &Details::default(),
+        };
         Audit::changed(&change, Outcome::Done);
     }
 
@@ -141,8 +175,7 @@ impl Call {
     }
 
     fn audit(&self, outcome: Outcome<'_>) {
-        let nothing = Note::default();
-        let note = self.note.as_ref().and_then(|note| note.get()).unwrap_or(&nothing);
+        let note = self.note.as_ref().map(|note| note.lock().clone()).unwrap_or_default();
         let identity = self.identity.to_string();
         let change = Change {
             identity: &identity,
@@ -151,6 +184,7 @@ impl Call {
             group: &note.group,
             claimed: &note.claimed,
             reason: &note.reason,
+            details: &note.details,
         };
         Audit::changed(&change, outcome);
     }

@@ -50,8 +50,10 @@ pub(crate) const fn needs(call: Rpc) -> Role {
         | Rpc::OwnershipDescribeCluster
         | Rpc::OwnershipDescribeGroup
         | Rpc::OwnershipFindRecords
+        | Rpc::OwnershipGroupHistory
         | Rpc::OwnershipHistory
         | Rpc::OwnershipListGroups
+        | Rpc::OwnershipQueryGroup
         | Rpc::OwnershipSigningKeys
         | Rpc::OwnershipVerify
         | Rpc::OwnershipWatch => Role::Observer,

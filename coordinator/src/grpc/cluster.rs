@@ -33,6 +33,7 @@ impl v1::cluster_server::Cluster for Services {
         let asked = asked(&request, wire.change.as_ref())?;
         let node = validate::node("node", wire.node)?;
         let addresses = addresses(wire)?;
+        Call::of(&request)?.describe("add-learner", node, "");
         self.at_leader().await?;
         let done = self.0.raft.add_learner(node, addresses, CHANGE_LIMIT).await;
         Ok(changed("add-learner", node, &asked, done)?)
@@ -45,6 +46,7 @@ impl v1::cluster_server::Cluster for Services {
         let wire = request.get_ref();
         let asked = asked(&request, wire.change.as_ref())?;
         let node = validate::node("node", wire.node)?;
+        Call::of(&request)?.describe("promote", node, "");
         self.at_leader().await?;
         let done = self.0.raft.promote(node, CHANGE_LIMIT).await;
         Ok(changed("promote", node, &asked, done)?)
@@ -57,6 +59,7 @@ impl v1::cluster_server::Cluster for Services {
         let wire = request.get_ref();
         let asked = asked(&request, wire.change.as_ref())?;
         let node = validate::node("node", wire.node)?;
+        Call::of(&request)?.describe("remove", node, "");
         self.at_leader().await?;
         let done = self.0.raft.remove(node, CHANGE_LIMIT).await;
         Ok(changed("remove", node, &asked, done)?)
@@ -72,6 +75,11 @@ impl v1::cluster_server::Cluster for Services {
             0 => None,
             to => Some(validate::node("to", to)?),
         };
+        Call::of(&request)?.describe(
+            "transfer",
+            "",
+            to.map_or_else(String::new, |to| to.to_string()),
+        );
         self.at_leader().await?;
         let leader = self.0.raft.transfer_leadership(to, CHANGE_LIMIT).await;
         let leader = leader?;

@@ -3,12 +3,13 @@
 use tenure_core::command::{
     ChangeIntent, EvictMember, MovePartition, OperatorContext, RebalanceGroup, ResetOffsets,
 };
+use tenure_core::intent::{IntentId, Selector};
 use tenure_core::reply::PlannedMove;
 use tenure_core::state::Group;
 use tenure_core::{Command, Rejection, Reply, State};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
 use tenure_model::{
-    ErrorCode, GroupId, MemberId, OffsetTarget, Partition, SettingsError, TopicName,
+    ErrorCode, GroupId, LabelName, MemberId, OffsetTarget, Partition, SettingsError, TopicName,
 };
 use tenure_planner::Evenness;
 use tenure_proto::convert::{
@@ -23,7 +24,9 @@ use super::{Services, validate};
 use crate::access::Call;
 use crate::error::{CallError, unexpected};
 use crate::leader::planner_input::{self, Limits, Rebalance};
+use crate::session::join::check_labels;
 use crate::views::dry_run::{contradictions, wanted, would_happen};
+use crate::views::operations::requested;
 
 /// How often a rebalance is planned because the group moved on meanwhile.
 const REBALANCE_ATTEMPTS: usize = 5;
@@ -43,7 +46,9 @@ impl v1::operator_server::Operator for Services {
             lasts_ms: (wire.lasts_ms != 0).then_some(wire.lasts_ms),
         };
         let group = wish.group.clone();
-        Ok(self.operate(&group, Command::MovePartition(wish), dry_run).await?)
+        Ok(self
+            .operate_on(Call::of(&request)?, &group, Command::MovePartition(wish), dry_run)
+            .await?)
     }
 
     async fn rebalance(&self, request: Request<v1::RebalanceRequest>) -> Answer {
@@ -76,7 +81,9 @@ impl v1::operator_server::Operator for Services {
             lasts_ms: (wire.lasts_ms != 0).then_some(wire.lasts_ms),
         };
         let group = change.group.clone();
-        Ok(self.operate(&group, Command::ChangeIntent(change), dry_run).await?)
+        Ok(self
+            .operate_on(Call::of(&request)?, &group, Command::ChangeIntent(change), dry_run)
+            .await?)
     }
 
     async fn reset_offsets(&self, request: Request<v1::ResetOffsetsRequest>) -> Answer {
@@ -88,7 +95,9 @@ impl v1::operator_server::Operator for Services {
             partitions: resets(wire)?,
         };
         let group = reset.group.clone();
-        Ok(self.operate(&group, Command::ResetOffsets(reset), dry_run).await?)
+        Ok(self
+            .operate_on(Call::of(&request)?, &group, Command::ResetOffsets(reset), dry_run)
+            .await?)
     }
 
     async fn evict(&self, request: Request<v1::EvictRequest>) -> Answer {
@@ -104,7 +113,9 @@ impl v1::operator_server::Operator for Services {
         };
         let evict = EvictMember { operator, group: name("group", &wire.group)?, member };
         let group = evict.group.clone();
-        Ok(self.operate(&group, Command::EvictMember(evict), dry_run).await?)
+        Ok(self
+            .operate_on(Call::of(&request)?, &group, Command::EvictMember(evict), dry_run)
+            .await?)
     }
 
     async fn raise_epoch_floor(
@@ -114,6 +125,7 @@ impl v1::operator_server::Operator for Services {
         let wire = request.get_ref();
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), None)?;
         let floor = epoch("floor", wire.floor)?;
+        Call::of(&request)?.describe("raise-epoch-floor", floor.get(), "");
         self.at_leader().await?;
         self.linearize().await?;
         if dry_run {
@@ -160,6 +172,9 @@ impl v1::operator_server::Operator for Services {
         for (name, value) in &changes {
             settings.set(name, *value).map_err(refused)?;
         }
+        let named: Vec<String> =
+            changes.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        Call::of(&request)?.describe("change-settings", named.join(" "), "");
         let mut settings = settings.validate().map_err(refused)?;
         let (request_id, mut index) = (operator.request.to_string(), 0);
         if !dry_run {
@@ -199,6 +214,7 @@ impl v1::operator_server::Operator for Services {
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         let group: GroupId = name("group", &wire.group)?;
         let topic: TopicName = name("topic", &wire.topic)?;
+        Call::of(&request)?.describe("delete-topic", &topic, "");
         let command = Command::DeleteTopic { operator, group: group.clone(), topic: topic.clone() };
         Ok(self.delete(&group, Some(&topic), command, dry_run).await?)
     }
@@ -267,6 +283,27 @@ impl Services {
         Ok(response)
     }
 
+    /// Like [`Self::operate`], for a command that names partitions or members.
+    async fn operate_on(
+        &self,
+        call: &Call,
+        group: &GroupId,
+        command: Command,
+        dry_run: bool,
+    ) -> Result<Response<v1::OperatorResponse>, CallError> {
+        let requested = self.0.raft.with_machine(|machine| requested(machine.state(), &command));
+        if let Some((action, subject, target)) = requested {
+            call.describe(action.as_str(), subject, target);
+        }
+
+        self.at_leader().await?;
+        let checked =
+            self.0.raft.with_machine(|machine| check_labels(machine.state(), label_of(&command)));
+        checked.map_err(|problem| CallError::new(ErrorCode::Unsupported, problem))?;
+
+        self.operate(group, command, dry_run).await
+    }
+
     async fn operate(
         &self,
         group: &GroupId,
@@ -304,6 +341,17 @@ impl Services {
             ..v1::OperatorResponse::default()
         }))
     }
+}
+
+fn label_of(command: &Command) -> Option<&LabelName> {
+    let Command::ChangeIntent(change) = command else { return None };
+    let (IntentId::Drain(members) | IntentId::Cordon(members) | IntentId::Cap(members)) =
+        &change.id
+    else {
+        return None;
+    };
+    let Selector::Label { name, .. } = members else { return None };
+    Some(name)
 }
 
 /// What goes with a group, or with one of its topics; nothing where there is no such topic.
@@ -357,6 +405,7 @@ fn asked<Q>(
     }
     let (mut operator, dry_run) = validate::operator(context)?;
     operator.actor = call.change(group.unwrap_or_default(), &operator.actor, &operator.reason);
+    call.set_dry_run(dry_run);
     Ok((operator, dry_run))
 }
 

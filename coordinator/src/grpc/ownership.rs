@@ -21,6 +21,7 @@ use crate::raft::ProposeError;
 use crate::replica::GroupMachine;
 use crate::session::join::check_incarnation;
 use crate::views::heard::heard;
+use crate::views::pages::{self, Page};
 use crate::views::records::Question;
 use crate::views::verify::verify;
 use crate::views::{describe, history, records};
@@ -71,6 +72,29 @@ impl v1::ownership_server::Ownership for Services {
             Ok::<_, Rejection>(describe::describe_group(state, &id, group, heard))
         });
         Ok(Response::new(described.await?.map_err(CallError::from)?))
+    }
+
+    async fn query_group(
+        &self,
+        request: Request<v1::QueryGroupRequest>,
+    ) -> Result<Response<v1::QueryGroupResponse>, Status> {
+        let query = request.get_ref().clone();
+        Call::of(&request)?.permit(&query.group)?;
+        let page = Page::read(&query.group, &query.topic, query.from.as_ref(), query.limit)?;
+
+        let ask = |mut leader: OwnershipClient<Channel>, question| async move {
+            leader.query_group(question).await
+        };
+        if let Some(response) = self.ask_leader(&request, ask).await {
+            return Ok(response);
+        }
+
+        self.catch_up_if_leader().await?;
+        let statuses = self.statuses(Some(page.group.clone())).await;
+        let found = self.look(move |state| {
+            pages::query_group(state, &page, &query, heard(state, statuses.as_ref()))
+        });
+        Ok(Response::new(found.await?.map_err(CallError::from)?))
     }
 
     async fn verify(
@@ -144,6 +168,28 @@ impl v1::ownership_server::Ownership for Services {
             response.why = why.map_err(|_panic| unexpected("explain"))?.unwrap_or_default();
         }
         Ok(Response::new(response))
+    }
+
+    async fn group_history(
+        &self,
+        request: Request<v1::GroupHistoryRequest>,
+    ) -> Result<Response<v1::GroupHistoryResponse>, Status> {
+        use v1::group_history_request::At;
+
+        let wire = request.get_ref();
+        Call::of(&request)?.permit(&wire.group)?;
+        let page = Page::read(&wire.group, &wire.topic, wire.from.as_ref(), wire.limit)?;
+        let past = wire.at.map(|at| match at {
+            At::Revision(revision) => Past::Revision(Index(revision)),
+            At::TimeUnixMs(time) => Past::Time(Timestamp(time)),
+        });
+
+        self.catch_up_if_leader().await?;
+        if let Some(Past::Revision(revision)) = past {
+            self.reach(revision, revision).await?;
+        }
+        let found = self.look(move |state| pages::group_history(state, &page, past));
+        Ok(Response::new(found.await?.map_err(CallError::from)?))
     }
 
     async fn find_records(

@@ -23,6 +23,12 @@ use super::wire::{count, label, labels_to_wire};
 use crate::leader::member_status::{Held, Phase};
 use crate::naming::with_topic_names;
 
+/// The overview of a group with more partitions diagnoses only a sample.
+const DIAGNOSED_MAX: usize = 10_000;
+
+/// Partitions in that sample: the first of the group, and those of each member that it reports as failing.
+const SAMPLE_SIZE: usize = 100;
+
 /// All groups.
 pub(crate) fn list_groups(state: &State, heard: Heard<'_>) -> v1::ListGroupsResponse {
     let groups = state.groups.iter().map(|(id, group)| v1::GroupSummary {
@@ -70,10 +76,87 @@ pub(crate) fn describe_group(
     heard: Heard<'_>,
 ) -> v1::DescribeGroupResponse {
     let (known, lags) = (Known { state, id, group, heard }, Lags::new(id, group, heard));
-    let diagnoses = group.partitions.iter();
-    let diagnoses: BTreeMap<Partition, Diagnosis> = diagnoses
+    let diagnoses = diagnose(known, group.partitions.iter());
+    let partitions = group.partitions.iter().map(|(partition, found)| v1::PartitionInfo {
+        lag: lags.of(*partition),
+        ..describe_partition(known, *partition, found, diagnoses.get(partition))
+    });
+    v1::DescribeGroupResponse {
+        partitions: partitions.collect(),
+        ..overview(known, &lags, &diagnoses, None)
+    }
+}
+
+/// A group without its partitions.
+pub(super) fn sampled_overview(known: Known<'_>) -> v1::DescribeGroupResponse {
+    let Known { id, group, heard, .. } = known;
+    let lags = Lags::new(id, group, heard);
+    if group.partitions.len() <= DIAGNOSED_MAX {
+        return overview(known, &lags, &diagnose(known, group.partitions.iter()), None);
+    }
+
+    let mut sample = Vec::from_iter(group.partitions.iter().take(SAMPLE_SIZE));
+    for report in group.members.keys().filter_map(|member| heard.report(id, member)) {
+        let failing = report
+            .held
+            .iter()
+            .filter(|held| !held.error.is_empty() || held.is_stalled(heard.stalled_after_ms));
+        for Held { partition, .. } in failing.take(SAMPLE_SIZE) {
+            sample.extend(group.partitions.get(partition).map(|found| (partition, found)));
+        }
+    }
+    overview(known, &lags, &diagnose(known, sample.into_iter()), known.at_a_glance())
+}
+
+fn diagnose<'a>(
+    known: Known<'_>,
+    partitions: impl Iterator<Item = (&'a Partition, &'a PartitionState)>,
+) -> BTreeMap<Partition, Diagnosis> {
+    partitions
         .filter_map(|(partition, found)| Some((*partition, known.of_partition(*partition, found)?)))
-        .collect();
+        .collect()
+}
+
+/// One partition, without its lag.
+pub(super) fn describe_partition(
+    known: Known<'_>,
+    partition: Partition,
+    found: &PartitionState,
+    diagnosis: Option<&Diagnosis>,
+) -> v1::PartitionInfo {
+    let Known { state, id, group, heard } = known;
+    let mut info = partition_info(id, group, partition, found, heard);
+    info.offset_reset = found.offset_reset.as_deref().map(|reset| reset_info(state, reset));
+    info.diagnosis = diagnosis.map(Diagnosis::to_wire);
+
+    if group.awaits_former_leases() && found.ownership.owner().is_none() {
+        info.cause = format!("leases from before the restore may last; {}", info.cause);
+    }
+    if let Some(seen) = state.epoch_not_given(found) {
+        info.cause = format!(
+            "epoch above the counter: a sink has seen {seen}, this cluster has given none above e{}: `tenure \
+                     raise-epoch-floor {} --reason TEXT`; {}",
+            state.epoch_counter,
+            seen.get(),
+            info.cause
+        );
+    }
+
+    // The end comes from a heartbeat, which can be older than the last offset commit.
+    if found.runs() && diagnosis.is_none() {
+        info.end_offset = info.end_offset.map(|end| end.max(info.committed.unwrap_or(0)));
+    }
+    info
+}
+
+/// Everything but the partitions. `other` is a problem that `diagnoses` may lack.
+fn overview(
+    known: Known<'_>,
+    lags: &Lags<'_>,
+    diagnoses: &BTreeMap<Partition, Diagnosis>,
+    other: Option<Diagnosis>,
+) -> v1::DescribeGroupResponse {
+    let Known { state, id, group, heard } = known;
     let members: Vec<(v1::MemberInfo, Option<Diagnosis>)> = group
         .members
         .iter()
@@ -87,30 +170,9 @@ pub(crate) fn describe_group(
         .collect();
     let gravest = known.of_group().or_else(|| {
         let of_members = members.iter().filter_map(|(_, diagnosis)| diagnosis.as_ref());
-        let of_all = known.of_refused_join().into_iter().chain(known.of_moves());
+        let of_all = known.of_refused_join().into_iter().chain(known.of_moves()).chain(other);
         diagnoses.values().chain(of_members).min().cloned().into_iter().chain(of_all).min()
     });
-    let partitions: Vec<v1::PartitionInfo> = group
-        .partitions
-        .iter()
-        .map(|(partition, found)| {
-            let mut info = partition_info(id, group, *partition, found, heard);
-            info.offset_reset = found.offset_reset.as_deref().map(|reset| reset_info(state, reset));
-            info.diagnosis = diagnoses.get(partition).map(Diagnosis::to_wire);
-            info.lag = lags.of(*partition);
-            if group.awaits_former_leases() && found.ownership.owner().is_none() {
-                info.cause = format!("leases from before the restore may last; {}", info.cause);
-            }
-            if let Some(seen) = state.epoch_not_given(found) {
-                info.cause = format!(
-                    "epoch above the counter: a sink has seen {seen}, this cluster has given none above e{}: `tenure \
-                     raise-epoch-floor {}`; {}",
-                    state.epoch_counter, seen.get(), info.cause
-                );
-            }
-            info
-        })
-        .collect();
     let topics = group.topics.iter().map(|(topic_id, topic)| v1::TopicInfo {
         topic: topic.name.to_string(),
         topic_id: topic_id.to_string(),
@@ -137,7 +199,7 @@ pub(crate) fn describe_group(
                 ..info
             })
             .collect(),
-        partitions,
+        partitions: Vec::new(),
         topics: topics.collect(),
         revision: state.applied.0,
         target_epoch: group.target_epoch.0,
@@ -283,6 +345,7 @@ fn partition_info(
         frozen: group.frozen_by(partition).is_some(),
         offset_reset: None,
         fenced: group.is_shut(found),
+        replaced: topic.is_some_and(|topic| topic.frozen_by.is_some()),
         fault: None,
     }
 }

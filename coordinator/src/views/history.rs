@@ -10,6 +10,7 @@ use tenure_model::{Epoch, GroupId, Index, MemberId, NextOffset, Partition, Reque
 use tenure_proto::convert::partition_to_wire;
 use tenure_proto::v1;
 
+use super::operations::operation_to_wire;
 use super::wire::labels_to_wire;
 
 /// Changes that are looked at for one page, wanted or not. Entries wait meanwhile.
@@ -167,17 +168,8 @@ pub(super) fn operated(
             action: action.as_str().to_owned(),
             ..v1::Operated::default()
         },
-        |operation| operation_to_wire(operation),
+        |operation| operation_to_wire(state, operation),
     )
-}
-
-fn operation_to_wire(operation: &Operation) -> v1::Operated {
-    v1::Operated {
-        request_id: operation.request.to_string(),
-        action: operation.action.as_str().to_owned(),
-        actor: operation.actor.clone(),
-        reason: operation.reason.clone(),
-    }
 }
 
 /// The last thing that an operator did, while the grant went on, to take the partition from its owner.
@@ -295,7 +287,8 @@ fn grant_to_wire(
             revision: ended.revision.0,
             time_unix_ms: ended.time.0,
             cause: cause_to_wire(cause).into(),
-            operated: ended_by(state, group, partition, grant).map(operation_to_wire),
+            operated: ended_by(state, group, partition, grant)
+                .map(|operation| operation_to_wire(state, operation)),
         }),
         first_offset: grant.records.first.map(NextOffset::get),
         // Whoever goes on may have gone back.

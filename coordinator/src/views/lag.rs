@@ -8,7 +8,7 @@ use tenure_model::{GroupId, Partition};
 use tenure_proto::convert::{Malformed, at_most, name, next_offset, partition};
 use tenure_proto::v1;
 
-use super::heard::{Heard, is_reading};
+use super::heard::{Heard, held_by, is_reading};
 use crate::leader::member_status::Held;
 use crate::leader::reported_ends::ReportedEnd;
 
@@ -97,6 +97,19 @@ impl<'a> Lags<'a> {
             topic.frozen_by.is_none() && !topic.is_resource(partition.topic_id)
         })
     }
+}
+
+/// The lag of one partition, without a pass over its group.
+pub(super) fn of_partition(
+    id: &GroupId,
+    partition: Partition,
+    found: &PartitionState,
+    heard: Heard<'_>,
+) -> Option<v1::Lag> {
+    let report = found.ownership.owner().and_then(|owner| heard.report(id, owner));
+    let held = report.and_then(|report| held_by(report, partition, found));
+    let reported = heard.statuses?.ends.get(id).and_then(|ends| ends.get(&partition));
+    lag(found, held.as_ref().filter(|held| is_reading(held.phase)), reported)
 }
 
 /// The owner's word counts before that of a reporter. A partition without an owner stays where it was.

@@ -6,6 +6,8 @@ pub(crate) mod dry_run;
 pub(crate) mod heard;
 pub(crate) mod history;
 pub(crate) mod lag;
+pub(crate) mod operations;
+pub(crate) mod pages;
 pub(crate) mod records;
 pub(crate) mod verify;
 mod wire;

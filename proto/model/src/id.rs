@@ -33,6 +33,9 @@ pub enum NameError {
     },
 }
 
+/// The kind of name that may contain a `/`.
+const LABEL: &str = "label";
+
 pub(crate) fn check_name(what: &'static str, text: &str) -> Result<(), NameError> {
     if text.is_empty() {
         return Err(NameError::Empty { what });
@@ -42,6 +45,7 @@ pub(crate) fn check_name(what: &'static str, text: &str) -> Result<(), NameError
     }
     let odd = text
         .char_indices()
+        .filter(|(_, c)| !(what == LABEL && *c == '/'))
         .find(|(_, c)| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | ':')));
     match odd {
         Some((at, found)) => Err(NameError::Character { what, found, at }),
@@ -50,7 +54,7 @@ pub(crate) fn check_name(what: &'static str, text: &str) -> Result<(), NameError
 }
 
 macro_rules! name {
-    ($(#[$doc:meta])* $type:ident, $what:literal) => {
+    ($(#[$doc:meta])* $type:ident, $what:expr) => {
         $(#[$doc])*
         ///
         /// 1 to 249 bytes of ASCII letters, digits, `.`, `_`, `-` and `:`. Cheap to clone.
@@ -139,8 +143,10 @@ name!(
 );
 name!(
     /// Name of a label of a member, such as `rack`.
+    ///
+    /// Unlike other names it may also contain `/`, as in `topology.kubernetes.io/zone`.
     LabelName,
-    "label"
+    LABEL
 );
 name!(
     /// Name of one request of an operator. The same id is the same request.

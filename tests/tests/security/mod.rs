@@ -6,6 +6,7 @@
 )]
 
 mod attacks;
+mod audit;
 mod certificates;
 mod crowds;
 mod moving;

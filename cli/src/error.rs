@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use tenure_model::ErrorCode;
+
 /// Why a command failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -28,6 +30,11 @@ impl Failure {
     /// The request may have taken effect, or has not finished.
     pub(crate) fn unknown(message: impl Display) -> Self {
         Self::new(exit::UNKNOWN, message)
+    }
+
+    /// Whether the coordinator refused the request with `code`.
+    pub(crate) fn has_code(&self, code: ErrorCode) -> bool {
+        self.message.split_once(':').is_some_and(|(first, _)| first == code.as_str())
     }
 
     /// Adds the step that the user should take.

@@ -9,14 +9,15 @@ use clap::{Arg, Args as _, Command, CommandFactory as _, FromArgMatches as _};
 use crate::client::QueryArgs;
 use crate::commands::Cli;
 use crate::error::exit;
-use crate::input::time::duration_ms;
 use crate::render::complain;
 
 /// Parses the arguments of the process, starting with the program name.
 pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut root = Cli::definition();
-    let words = attach_wait_duration(command_first(&root, words));
-    let matches = root.try_get_matches_from_mut(words)?;
+    let words = command_first(&root, words);
+    let matches = root
+        .try_get_matches_from_mut(&words)
+        .or_else(|_| root.try_get_matches_from_mut(attach_wait_duration(words)))?;
     Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut root))
 }
 
@@ -59,12 +60,12 @@ fn word_count(flag: &Arg, word: &str) -> Option<usize> {
     Some(if attached.is_empty() && flag.get_action().takes_values() { 2 } else { 1 })
 }
 
-/// Rewrites `--wait 10m` to `--wait=10m`. The value is optional, so in `--wait billing` the word stays an argument.
+/// Rewrites `--wait 10m` to `--wait=10m`. Applied only to an invalid command line, since `--wait GROUP` is valid too.
 fn attach_wait_duration(mut words: Vec<OsString>) -> Vec<OsString> {
     let flag = words.iter().take_while(|word| *word != "--").position(|word| word == "--wait");
     if let Some(at) = flag
         && let Some(value) = words.get(at + 1).and_then(|word| word.to_str())
-        && duration_ms(value).is_ok()
+        && value.starts_with(|first: char| first.is_ascii_digit() || first == 'P')
     {
         words[at] = format!("--wait={value}").into();
         words.remove(at + 1);

@@ -7,15 +7,14 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 use tenure_model::ErrorCode;
-use tenure_proto::v1;
 use tenure_sdk::session::{CallError, CoordinatorClient, Credentials, Repeat};
 use tonic::{Response, Status};
 
 use crate::client::connect::CONNECTION;
-use crate::client::{ConnectArgs, Ownership, Service, silence};
+use crate::client::{ConnectArgs, Service, silence};
 use crate::error::Failure;
 use crate::input::time::milliseconds_in;
-use crate::render::{Output, structured};
+use crate::render::{Output, line, structured, structured_rows};
 
 /// How to reach the cluster and how to print.
 #[derive(Clone, Debug, Args)]
@@ -132,16 +131,29 @@ impl Cluster {
             )),
             CallError::Unknown { .. } if is_read => Failure::failed(format!("UNKNOWN: {error}")),
             CallError::Unknown { .. } => Failure::unknown(format!(
-                "UNKNOWN: {error}\nnext: it may have happened; look with `tenure describe`, or repeat it with the same \
-                     --request-id; if you gave none, it was {}",
+                "UNKNOWN: {error}\nnext: the request may have been applied; check with `tenure describe`, or repeat it with the same \
+                     --request-id (by default {})",
                 request_id()
             )),
         }
     }
 
-    pub(crate) async fn describe(&self, group: &str) -> Result<v1::DescribeGroupResponse, Failure> {
-        let request = v1::DescribeGroupRequest { group: group.to_owned() };
-        self.read(Ownership::describe_group, request).await
+    pub(crate) fn prints_tables(&self) -> bool {
+        self.output == Output::Table
+    }
+
+    /// Like [`Self::print`], for a list that can be long. `rows` are added to `head` under `key`.
+    pub(crate) fn print_rows(
+        &self,
+        head: Value,
+        key: &str,
+        rows: impl Iterator<Item = Value>,
+        table: impl FnOnce(),
+    ) {
+        match self.output {
+            Output::Json | Output::Yaml => line(structured_rows(self.output, &head, key, rows)),
+            Output::Table => table(),
+        }
     }
 
     pub(crate) fn print(&self, json: Value, table: impl FnOnce()) {

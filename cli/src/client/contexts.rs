@@ -66,7 +66,7 @@ impl Contexts {
     pub(crate) fn read() -> Result<Self, String> {
         let Some(path) = path() else { return Ok(Self::default()) };
         let failed = |error: &dyn std::fmt::Display| {
-            format!("{}: {error}: mend the file, or remove it", path.display())
+            format!("{}: {error}: fix the file, or remove it", path.display())
         };
         match tenure_text::read(&path) {
             Ok(text) => toml::from_str(&text)

@@ -1,68 +1,206 @@
-//! Resolves partition names.
+//! Reads the parts of a group that a command needs, page by page, and resolves the names that users type.
 
+use std::collections::HashSet;
+
+use tenure_model::ErrorCode;
 use tenure_proto::v1;
 
+use crate::client::{Cluster, Ownership};
 use crate::error::Failure;
+use crate::render::{shown, some_of};
 
-/// Finds `TOPIC/INDEX` among the partitions of a group; of two lives of a topic the newer one has to be named by its
-/// id.
-pub(crate) fn find_partition(
-    group: &v1::DescribeGroupResponse,
-    text: &str,
-) -> Result<v1::Partition, Failure> {
-    let (topic, index) = text
-        .rsplit_once('/')
-        .and_then(|(topic, index)| Some((topic, index.parse::<u32>().ok()?)))
-        .ok_or_else(|| {
-            Failure::usage(format!(
-                "{text:?} is not a partition: write TOPIC/INDEX, for example orders/7"
-            ))
-        })?;
-    let found: Vec<&v1::Partition> = group
-        .partitions
-        .iter()
-        .filter_map(|info| {
-            let partition = info.partition.as_ref()?;
-            let named = info.topic == topic || partition.topic_id == topic;
-            (named && partition.index == index).then_some(partition)
-        })
-        .collect();
-    match found.as_slice() {
-        [one] => Ok((*one).clone()),
-        [] => Err(Failure::failed(format!(
-            "UNKNOWN_PARTITION: the group has no partition {text}\n\
-                 next: `tenure partitions GROUP` lists the partitions"
-        ))),
-        several => Err(Failure::usage(format!(
-            "{text} names {} partitions, of several lives of the topic: write TOPIC_ID/INDEX, one of {}",
-            several.len(),
-            several.iter().map(|p| p.topic_id.as_str()).collect::<Vec<_>>().join(", ")
-        ))),
+type Group = v1::DescribeGroupResponse;
+
+/// Partitions per request, about 1 MB.
+pub(crate) const PAGE_PARTITIONS: u32 = 5_000;
+
+/// A query for the overview and all partitions of `group`.
+pub(crate) fn whole(group: &str) -> v1::QueryGroupRequest {
+    v1::QueryGroupRequest {
+        group: group.to_owned(),
+        overview: true,
+        limit: PAGE_PARTITIONS,
+        ..Default::default()
     }
 }
 
-/// The partitions that `TOPIC/INDEX` and `TOPIC` name; all of the group where nothing does.
-pub(crate) fn find_partitions(
-    group: &v1::DescribeGroupResponse,
-    names: &[String],
-) -> Result<Vec<v1::Partition>, Failure> {
-    let mut found: Vec<v1::Partition> = Vec::new();
-    let of_topic = |topic: Option<&str>| -> Vec<v1::Partition> {
-        let is_meant = |info: &&v1::PartitionInfo| topic.is_none_or(|topic| info.topic == topic);
-        let wanted = group.partitions.iter().filter(is_meant);
-        wanted.filter_map(|info| info.partition.clone()).collect()
-    };
-    for name in names {
-        let before = found.len();
-        found.extend(of_topic(Some(name)));
-        if found.len() == before {
-            found.push(find_partition(group, name)?);
+impl Cluster {
+    /// The group with all its partitions.
+    pub(crate) async fn describe(&self, group: &str) -> Result<Group, Failure> {
+        self.query(whole(group)).await
+    }
+
+    /// The group without its partitions.
+    pub(crate) async fn overview(&self, group: &str) -> Result<Group, Failure> {
+        self.query(v1::QueryGroupRequest { limit: 0, ..whole(group) }).await
+    }
+
+    /// The group with the partitions that `names` select, each as `TOPIC` or `TOPIC/INDEX`. No names select all.
+    pub(crate) async fn describe_named(
+        &self,
+        group: &str,
+        names: &[String],
+    ) -> Result<Group, Failure> {
+        if names.is_empty() {
+            return self.describe(group).await;
+        }
+
+        let mut described = self.overview(group).await?;
+        for name in names {
+            if name.contains('/') {
+                described.partitions.push(self.partition(group, name).await?);
+            } else {
+                described.partitions.extend(self.topic(group, name).await?);
+            }
+        }
+
+        let mut seen = HashSet::new();
+        described.partitions.retain(|info| seen.insert(info.partition.clone()));
+        Ok(described)
+    }
+
+    async fn topic(&self, group: &str, topic: &str) -> Result<Vec<v1::PartitionInfo>, Failure> {
+        let query =
+            v1::QueryGroupRequest { overview: false, topic: topic.to_owned(), ..whole(group) };
+        let partitions = self.query(query).await?.partitions;
+
+        // An empty name, such as an unset shell variable, must not select every topic.
+        if topic.is_empty() || partitions.is_empty() {
+            return Err(Failure::usage(format!("group {group} has no topic {topic:?}"))
+                .next(list_partitions(group)));
+        }
+        Ok(partitions)
+    }
+
+    /// One partition, named `TOPIC/INDEX` or `TOPIC_ID/INDEX`.
+    pub(crate) async fn partition(
+        &self,
+        group: &str,
+        name: &str,
+    ) -> Result<v1::PartitionInfo, Failure> {
+        let Some((topic, index)) = split_partition(name) else {
+            return Err(Failure::usage(format!(
+                "{name:?} is not a partition: write TOPIC/INDEX, for example orders/7"
+            )));
+        };
+        let query = v1::QueryGroupRequest {
+            overview: false,
+            topic: topic.to_owned(),
+            index: Some(index),
+            ..whole(group)
+        };
+        let found = self.query(query).await?.partitions;
+
+        only_partition(group, name, &Vec::from_iter(&found)).cloned()
+    }
+
+    /// Reads all pages. The revision is that of the first page, so a watch from there misses no change.
+    pub(crate) async fn query(&self, query: v1::QueryGroupRequest) -> Result<Group, Failure> {
+        match self.query_pages(query.clone()).await {
+            Err(failure) if failure.has_code(ErrorCode::Unsupported) => {
+                self.query_old_node(&query).await
+            }
+            result => result,
         }
     }
-    if names.is_empty() {
-        found.extend(of_topic(None));
+
+    async fn query_pages(&self, mut query: v1::QueryGroupRequest) -> Result<Group, Failure> {
+        let mut page = self.read(Ownership::query_group, query.clone()).await?;
+        let mut group =
+            Group { revision: page.revision, ..page.overview.take().unwrap_or_default() };
+
+        loop {
+            group.partitions.append(&mut page.partitions);
+            if page.next.is_none() {
+                return Ok(group);
+            }
+            query = v1::QueryGroupRequest { overview: false, from: page.next, ..query };
+            page = self.read(Ownership::query_group, query.clone()).await?;
+        }
     }
-    found.sort_by(|a, b| (&a.topic_id, a.index).cmp(&(&b.topic_id, b.index)));
-    found.dedup();
-    Ok(found)
+
+    /// Nodes of release 0.1 return only whole groups.
+    async fn query_old_node(&self, query: &v1::QueryGroupRequest) -> Result<Group, Failure> {
+        let request = v1::DescribeGroupRequest { group: query.group.clone() };
+        let mut group = self.read(Ownership::describe_group, request).await?;
+        group.partitions.retain(|info| is_selected(query, info));
+        Ok(group)
+    }
+
+    /// Adds similar names to an `UNKNOWN_MEMBER` failure.
+    pub(crate) async fn suggest_member<T>(
+        &self,
+        result: Result<T, Failure>,
+        group: &str,
+        name: &str,
+    ) -> Result<T, Failure> {
+        match result {
+            Err(failure) if failure.has_code(ErrorCode::UnknownMember) => {
+                let Ok(overview) = self.overview(group).await else { return Err(failure) };
+                Err(unknown_member(group, name, &overview.members))
+            }
+            result => result,
+        }
+    }
+}
+
+fn is_selected(query: &v1::QueryGroupRequest, info: &v1::PartitionInfo) -> bool {
+    let Some(partition) = &info.partition else { return false };
+    query.limit > 0
+        && ["", &info.topic, &partition.topic_id].contains(&query.topic.as_str())
+        && query.index.is_none_or(|index| index == partition.index)
+        && ["", &info.member, &info.target_member].contains(&query.member.as_str())
+        && (!query.only_problems || info.diagnosis.is_some() || info.error.is_none())
+}
+
+fn split_partition(name: &str) -> Option<(&str, u32)> {
+    let (topic, index) = name.rsplit_once('/').filter(|(topic, _)| !topic.is_empty())?;
+    Some((topic, index.parse().ok()?))
+}
+
+/// The single match of `name`. The name of a recreated topic matches once per topic ID.
+pub(crate) fn only_partition<'a>(
+    group: &str,
+    name: &str,
+    found: &[&'a v1::PartitionInfo],
+) -> Result<&'a v1::PartitionInfo, Failure> {
+    match found {
+        [one] => Ok(one),
+        [] => Err(Failure::failed(format!(
+            "UNKNOWN_PARTITION: the group has no partition {}",
+            shown(name)
+        ))
+        .next(list_partitions(group))),
+        several => {
+            let ids = several
+                .iter()
+                .filter_map(|info| info.partition.as_ref())
+                .map(|partition| &partition.topic_id);
+            Err(Failure::usage(format!(
+                "{name} is ambiguous because the topic was recreated: replace the topic name with one of the topic IDs {}",
+                some_of(ids)
+            )))
+        }
+    }
+}
+
+fn list_partitions(group: &str) -> String {
+    format!("`tenure partitions {group}` lists the partitions")
+}
+
+pub(crate) fn unknown_member(group: &str, name: &str, members: &[v1::MemberInfo]) -> Failure {
+    let similar = members.iter().filter(|info| {
+        info.member.starts_with(name) || info.client == name || info.instance_id == name
+    });
+    let hint = match some_of(similar.map(|info| &info.member)).as_str() {
+        "" => String::new(),
+        names => format!("; did you mean {names}?"),
+    };
+
+    Failure::failed(format!("UNKNOWN_MEMBER: the group has no member {}{hint}", shown(name)))
+        .next(format!("`tenure members {group}` lists the members"))
+}
+
+pub(crate) fn has_label(member: &v1::MemberInfo, label: &v1::Label) -> bool {
+    member.labels.as_ref().is_some_and(|known| known.labels.contains(label))
 }

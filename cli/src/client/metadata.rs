@@ -9,8 +9,8 @@ use crate::client::{Cluster, Offsets};
 use crate::error::Failure;
 use crate::render::metadata::Metadata;
 
-/// Partitions asked for at once: an answer stays below a megabyte whatever they hold.
-const ASKED_MAX: usize = (1 << 19) / METADATA_BYTES_MAX;
+/// Partitions asked for at once: an answer stays below 8 MiB whatever they hold.
+const ASKED_MAX: usize = (1 << 22) / METADATA_BYTES_MAX;
 
 /// Reads the metadata of every partition with an offset at the coordinator.
 pub(crate) async fn read(
@@ -18,6 +18,11 @@ pub(crate) async fn read(
     group: &str,
     partitions: &[v1::PartitionInfo],
 ) -> Result<Metadata, Failure> {
+    // Only JSON, YAML and wide tables show it.
+    if cluster.prints_tables() && !cluster.wide {
+        return Ok(Metadata::default());
+    }
+
     let committed = partitions.iter().filter(|info| info.committed.is_some());
     let asked: Vec<_> = committed.filter_map(|info| info.partition.clone()).collect();
     let mut found = BTreeMap::new();

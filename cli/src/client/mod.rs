@@ -7,6 +7,7 @@ pub(crate) mod intent;
 pub(crate) mod kafka;
 pub(crate) mod lookup;
 pub(crate) mod metadata;
+pub(crate) mod nodes;
 pub(crate) mod operator;
 pub(crate) mod reset;
 mod services;

@@ -2,11 +2,12 @@
 
 use clap::Args;
 use serde_json::{Value, json};
+use tenure_model::limits::OPERATION_MOVES_MAX;
 use tenure_proto::v1;
 
 use crate::client::{Cluster, QueryArgs, request_id};
 use crate::render::tables::partition_name;
-use crate::render::{Table, line, or_dash, shown};
+use crate::render::{Table, count, line, now_ms, or_dash, shown, time};
 
 /// Who asks and why. Logged with the change.
 #[derive(Debug, Args)]
@@ -52,78 +53,116 @@ fn evenness(found: &v1::Evenness) -> Value {
     })
 }
 
-pub(crate) fn operated(cluster: &Cluster, args: &OperatorArgs, response: &v1::OperatorResponse) {
-    let moves: Vec<Value> = response
-        .moves
-        .iter()
-        .map(|planned| {
-            json!({
-                "partition": partition_name(planned.partition.as_ref(), &planned.topic),
-                "from": planned.from_member,
-                "to": planned.to_member,
-                "why": planned.why,
-            })
-        })
-        .collect();
-    let mut json = json!({
-        "request_id": response.request_id,
-        "dry_run": args.dry_run,
-        "group_epoch": response.group_epoch,
-        "index": response.index,
-        "moves": moves,
-        "yields": response.yields,
-    });
-    if let (Some(before), Some(after)) = (&response.before, &response.after) {
-        json["evenness"] = json!({ "before": evenness(before), "after": evenness(after) });
+/// What an operator request made true. It is printed as "SUBJECT is STATE".
+pub(crate) struct Outcome {
+    subject: String,
+    state: String,
+    /// Further lines of text.
+    pub(crate) notes: Vec<String>,
+    /// Further JSON keys.
+    pub(crate) json: Value,
+}
+
+impl Outcome {
+    pub(crate) fn new(subject: impl ToString, state: impl ToString) -> Self {
+        Self {
+            subject: subject.to_string(),
+            state: state.to_string(),
+            notes: Vec::new(),
+            json: json!({}),
+        }
     }
-    cluster.print(json, || {
-        if args.dry_run {
-            line(format_args!(
-                "dry run: {} partitions would move, nothing changed",
-                response.moves.len()
-            ));
-        } else {
-            // What moves by a later plan is not known yet.
-            let moves = match response.moves.len() {
-                0 => String::new(),
-                count => format!(": {count} partitions move"),
-            };
-            line(format_args!(
-                "request {} done at group epoch {}{moves}",
-                response.request_id, response.group_epoch
-            ));
-        }
+
+    /// Adds when an intent expires.
+    pub(crate) fn lasting(mut self, lasts_ms: Option<u64>) -> Self {
+        let end = lasts_ms.map(|lasts_ms| time(now_ms().saturating_add(lasts_ms)));
+        self.state += &end
+            .as_ref()
+            .map_or_else(|| ", with no expiry".to_owned(), |end| format!(" until {end}"));
+        self.json["expires_at"] = json!(end);
+        self
+    }
+
+    pub(crate) fn print(
+        &self,
+        cluster: &Cluster,
+        args: &OperatorArgs,
+        response: &v1::OperatorResponse,
+    ) {
+        let mut json = self.json.clone();
+        json["request_id"] = json!(response.request_id);
+        json["dry_run"] = json!(args.dry_run);
+        json["group_epoch"] = json!(response.group_epoch);
+        json["index"] = json!(response.index);
+        json["yields"] = json!(response.yields);
         if let (Some(before), Some(after)) = (&response.before, &response.after) {
-            line(format_args!(
-                "partitions per member: {} to {}, then {} to {}",
-                before.least, before.most, after.least, after.most
-            ));
-            line(format_args!(
-                "differences within topics, summed up: {}, then {}",
-                before.within_topics, after.within_topics
-            ));
-            // Most groups know nothing of racks.
-            if before.far + after.far > 0 {
-                line(format_args!(
-                    "partitions read from another rack: {}, then {}",
-                    before.far, after.far
-                ));
+            json["evenness"] = json!({ "before": evenness(before), "after": evenness(after) });
+        }
+
+        cluster.print_rows(json, "moves", response.moves.iter().map(move_json), || {
+            line(shown(&self.headline(args.dry_run, response.moves.len())));
+            for note in self.notes.iter().chain(&response.yields) {
+                line(shown(note));
             }
-        }
-        for yields in &response.yields {
-            line(shown(yields));
-        }
-        if !response.moves.is_empty() {
-            let mut table = Table::new(&["PARTITION", "FROM", "TO", "WHY"]).fit(cluster.wide, &[]);
-            for planned in &response.moves {
-                table.row(vec![
-                    partition_name(planned.partition.as_ref(), &planned.topic),
-                    or_dash(&planned.from_member),
-                    or_dash(&planned.to_member),
-                    or_dash(&planned.why),
-                ]);
+            if let (Some(before), Some(after)) = (&response.before, &response.after) {
+                print_evenness(before, after);
             }
-            table.print();
+            print_moves(&response.moves, cluster.wide);
+        });
+    }
+
+    fn headline(&self, dry_run: bool, move_count: usize) -> String {
+        let Self { subject, state, .. } = self;
+        let bound = if move_count == OPERATION_MOVES_MAX { "at least " } else { "" };
+        let moves = format!("{bound}{}", count(move_count, "partition"));
+
+        match (dry_run, move_count) {
+            (true, _) => {
+                format!("dry run: {moves} would move, nothing changed; {subject} would be {state}")
+            }
+            // The moves of the next assignment are not known yet.
+            (false, 0) => format!("{subject} is {state}"),
+            (false, _) => format!("{subject} is {state}; {moves} affected"),
         }
-    });
+    }
+}
+
+fn move_json(planned: &v1::PlannedMove) -> Value {
+    json!({
+        "partition": partition_name(planned.partition.as_ref(), &planned.topic),
+        "from": planned.from_member,
+        "to": planned.to_member,
+        "why": planned.why,
+    })
+}
+
+fn print_evenness(before: &v1::Evenness, after: &v1::Evenness) {
+    line(format_args!(
+        "partitions per member: {} to {}, then {} to {}",
+        before.least, before.most, after.least, after.most
+    ));
+    line(format_args!(
+        "imbalance within topics: {}, then {}",
+        before.within_topics, after.within_topics
+    ));
+    if before.far + after.far > 0 {
+        line(format_args!("partitions read from another rack: {}, then {}", before.far, after.far));
+    }
+}
+
+fn print_moves(moves: &[v1::PlannedMove], wide: bool) {
+    if moves.is_empty() {
+        return;
+    }
+
+    let mut table = Table::new(&["PARTITION", "FROM", "TO", "WHY"]).fit(wide, &[]);
+    for planned in moves {
+        table.row(vec![
+            partition_name(planned.partition.as_ref(), &planned.topic),
+            or_dash(&planned.from_member),
+            or_dash(&planned.to_member),
+            or_dash(&planned.why),
+        ]);
+    }
+    table.print_excerpt(wide);
 }

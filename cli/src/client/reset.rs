@@ -1,43 +1,43 @@
-//! Sends an offset reset and waits for its result.
+//! Sends an offset reset, waits for it and prints the result.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
-use tenure_model::{OffsetTarget, RequestId};
+use tenure_model::{NextOffset, OffsetTarget, RequestId};
 use tenure_proto::convert::{offset_target, offset_target_to_wire};
 use tenure_proto::v1;
 use tokio::time::Instant;
 
 use crate::client::operator::{OperatorArgs, context};
 use crate::client::{Cluster, Operator};
-use crate::error::{Failure, exit};
-use crate::render::tables::{partition_name, reset_json};
-use crate::render::{Table, line, optional, or_dash};
+use crate::error::Failure;
+use crate::render::reset::{Effect, effect_cell, reset_state, target_text};
+use crate::render::tables::{name_of, reset_json};
+use crate::render::{Table, count, line, optional, or_dash};
 
-/// Between two looks at what has come of a reset.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+type Group = v1::DescribeGroupResponse;
 
-/// Offsets by topic id and index.
-pub(crate) type Found = HashMap<(String, u32), u64>;
+/// The target of each partition.
+pub(crate) type Targets = HashMap<v1::Partition, OffsetTarget>;
 
-/// What is to be moved, and where.
-pub(crate) struct Reset {
-    pub(crate) partitions: Vec<v1::Partition>,
-    /// Without it, and nothing in `each`: back to where it was before the last reset.
-    pub(crate) to: Option<OffsetTarget>,
-    /// In place of `to`, a place for each partition.
-    pub(crate) each: Vec<OffsetTarget>,
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// One reset request.
+pub(crate) struct Reset<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) operator: &'a OperatorArgs,
+    pub(crate) group: &'a str,
+    /// The topics and partitions to poll for the result. Empty: the whole group.
+    pub(crate) names: &'a [String],
+    /// Empty: revert the last reset of `names`, or of the group.
+    pub(crate) targets: Targets,
 }
 
-/// What the request of this name has moved before, and where to. Who repeats it asks for the same, whatever has become of the
-/// group since.
-pub(crate) fn asked_before(
-    group: &v1::DescribeGroupResponse,
-    operator: &OperatorArgs,
-) -> Vec<(v1::Partition, OffsetTarget)> {
-    let Some(request) = &operator.request_id else { return Vec::new() };
+/// The targets that an earlier request with the same ID set. A retry sends the same ones, although the offsets have moved.
+pub(crate) fn earlier_targets(group: &Group, operator: &OperatorArgs) -> Targets {
+    let Some(request) = &operator.request_id else { return Targets::new() };
     let moved = group.partitions.iter().filter_map(|info| {
         let reset = info.offset_reset.as_ref()?;
         let is_same = RequestId::new(&reset.request_id).is_ok_and(|id| id.whole() == request);
@@ -47,237 +47,299 @@ pub(crate) fn asked_before(
     moved.collect()
 }
 
-/// Asks for a reset, in as many parts as it takes.
-async fn send(
-    cluster: &Cluster,
-    operator: &OperatorArgs,
-    group: &str,
-    reset: &Reset,
-) -> Result<v1::OperatorResponse, Failure> {
-    let mut sum = v1::OperatorResponse::default();
-    // Without partitions there is one part too.
-    let parts = reset.partitions.len().div_ceil(REQUEST_PARTITIONS_MAX).max(1);
-    for part in 0..parts {
-        let partitions = reset.partitions.iter().skip(part * REQUEST_PARTITIONS_MAX);
-        let partitions: Vec<_> = partitions.take(REQUEST_PARTITIONS_MAX).cloned().collect();
-        let mut context = context(operator);
-        if part == 0 {
-            sum.request_id.clone_from(&context.request_id);
-        } else {
-            context.request_id = format!("{}{}{}", context.request_id, RequestId::PART, part + 1);
-        }
-        let each = reset.each.iter().skip(part * REQUEST_PARTITIONS_MAX).take(partitions.len());
-        let request = v1::ResetOffsetsRequest {
-            context: Some(context),
-            group: group.to_owned(),
-            partitions,
-            to: reset.to.map(offset_target_to_wire),
-            each: each.copied().map(offset_target_to_wire).collect(),
-        };
-        let response = cluster.change(Operator::reset_offsets, request).await;
-        let response = response.map_err(|failure| {
-            if part == 0 || operator.dry_run {
-                return failure;
-            }
-            let message = format!(
-                "{}\nthe first {} partitions are reset: `tenure offsets undo {group} --reason TEXT` takes that back",
-                failure.message,
-                sum.moves.len()
-            );
-            Failure::unknown(message)
-        })?;
-        sum.moves.extend(response.moves);
-        sum.index = response.index;
-    }
-    Ok(sum)
+/// The committed offset. Where a sink stores it, the offset that the owner last reported.
+pub(crate) fn current_offset(info: &v1::PartitionInfo) -> Option<u64> {
+    info.committed.or(info.position)
 }
 
-/// Asks for a reset, and tells what comes of it.
-pub(crate) async fn ask(
-    cluster: &Cluster,
-    operator: &OperatorArgs,
-    group: &v1::DescribeGroupResponse,
-    reset: Reset,
-    found: &Found,
-) -> Result<(), Failure> {
-    let name = group.summary.as_ref().map_or("", |summary| summary.group.as_str());
-    let until = Instant::now() + cluster.timeout;
-    let response = send(cluster, operator, name, &reset).await?;
-    let to = reset.to;
-    if operator.dry_run {
-        would_move(cluster, group, &response, to, found);
-        return Ok(());
-    }
-    let moved = response.moves.iter().filter_map(|step| step.partition.as_ref());
-    let moved: HashSet<(&str, u32)> = moved.map(key).collect();
-    let waits =
-        |info: &v1::PartitionInfo| info.offset_reset.as_ref().is_some_and(|reset| !reset.done);
-    // Nobody gets the partitions for now.
-    let is_stuck = |after: &v1::DescribeGroupResponse| {
-        let mut waiting = after.partitions.iter().filter(|info| waits(info));
-        after.members.is_empty() || waiting.all(|info| info.paused)
-    };
-    let after = loop {
-        let described = cluster.describe(name).await;
-        let mut after = described.map_err(|failure| Failure { exit: exit::UNKNOWN, ..failure })?;
-        after.partitions.retain(|info| {
-            info.partition.as_ref().is_some_and(|partition| moved.contains(&key(partition)))
-        });
-        // A node that is behind tells of earlier resets.
-        let is_new = after.revision >= response.index;
-        if (is_new && is_stuck(&after)) || Instant::now() >= until {
-            break after;
+impl Reset<'_> {
+    /// Applies the reset, or previews it. `resolved` holds the target offsets that were looked up in Kafka.
+    pub(crate) async fn run(
+        &self,
+        before: &Group,
+        resolved: &HashMap<v1::Partition, u64>,
+    ) -> Result<(), Failure> {
+        let response = self.send(&self.partitions(before)).await?;
+        if self.operator.dry_run {
+            self.print_preview(before, &response, resolved);
+            return Ok(());
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
-    };
-    let rows: Vec<Value> = after
-        .partitions
-        .iter()
-        .map(|info| {
-            json!({
-                "partition": partition_name(info.partition.as_ref(), &info.topic),
-                "reset": info.offset_reset.as_ref().map(reset_json),
-            })
-        })
-        .collect();
-    let json = json!({
-        "request_id": response.request_id,
-        "dry_run": false,
-        "index": response.index,
-        "partitions": rows,
-    });
-    let waiting = after.partitions.iter().filter(|info| waits(info)).count();
-    cluster.print(json, || {
-        let mut table = Table::new(&["PARTITION", "OFFSET"]);
-        for info in &after.partitions {
-            let reset = info.offset_reset.as_ref();
-            table.row(vec![
-                partition_name(info.partition.as_ref(), &info.topic),
-                reset.map_or_else(|| "not reset any more".to_owned(), state),
-            ]);
+
+        let after = self.wait(&response).await?;
+        self.print_result(&after, &response);
+
+        if after.partitions.iter().any(is_pending) && obstacle(&after).is_none() {
+            return Err(Failure::unknown("not all offsets have moved yet"));
         }
-        table.print();
-        if waiting > 0 {
-            let why = if after.members.is_empty() {
-                "the group has no members"
-            } else if after.summary.as_ref().is_some_and(|summary| summary.fence.is_some()) {
-                "the group is fenced"
-            } else if is_stuck(&after) {
-                "they are paused"
-            } else {
-                "not done yet"
-            };
-            line(format_args!(
-                "{waiting} of {} wait for an owner: {why}; `tenure offsets show {name}` tells, `tenure offsets undo {name} \
-                 --reason TEXT` takes it back",
-                after.partitions.len()
+        let is_skip = matches!(self.common_target(), Some(OffsetTarget::Past(_)));
+        if is_skip
+            && after.partitions.iter().map(moved).any(|(from, to)| to.is_some() && from == to)
+        {
+            return Err(Failure::failed(
+                "no record was skipped: the partition is not at that offset",
             ));
         }
-    });
-    let stayed = |info: &v1::PartitionInfo| {
-        let found = info.offset_reset.as_ref().and_then(|reset| reset.found.filter(|_| reset.done));
-        found.is_some_and(|found| found.from == Some(found.to))
-    };
-    let (message, exit) = if waiting > 0 && !is_stuck(&after) {
-        ("not all offsets have moved yet", exit::UNKNOWN)
-    } else if matches!(to, Some(OffsetTarget::Past(_))) && after.partitions.iter().any(stayed) {
-        ("no record was left out: the partition does not stand there", exit::FAILED)
+        Ok(())
+    }
+
+    fn partitions(&self, before: &Group) -> Vec<v1::Partition> {
+        let mut partitions: Vec<v1::Partition> =
+            if self.targets.is_empty() && !self.names.is_empty() {
+                before.partitions.iter().filter_map(|info| info.partition.clone()).collect()
+            } else {
+                self.targets.keys().cloned().collect()
+            };
+        partitions.sort_by(|a, b| (&a.topic_id, a.index).cmp(&(&b.topic_id, b.index)));
+        partitions
+    }
+
+    fn common_target(&self) -> Option<OffsetTarget> {
+        let first = *self.targets.values().next()?;
+        self.targets.values().all(|to| *to == first).then_some(first)
+    }
+
+    /// Sends the request in as many parts as its size requires.
+    async fn send(&self, partitions: &[v1::Partition]) -> Result<v1::OperatorResponse, Failure> {
+        let mut parts = partitions.chunks(REQUEST_PARTITIONS_MAX);
+        let mut sum = self.send_part(1, parts.next().unwrap_or_default()).await?;
+
+        for (number, part) in (2..).zip(parts) {
+            let response = match self.send_part(number, part).await {
+                Ok(response) => response,
+                Err(failure) if self.operator.dry_run => return Err(failure),
+                Err(failure) => {
+                    let (message, done) = (failure.message, sum.moves.len());
+                    return Err(Failure::unknown(format!(
+                        "{message}\nthe first {done} partitions are reset: {}",
+                        self.undo_hint()
+                    )));
+                }
+            };
+            sum.moves.extend(response.moves);
+            sum.index = response.index;
+        }
+        Ok(sum)
+    }
+
+    async fn send_part(
+        &self,
+        number: usize,
+        partitions: &[v1::Partition],
+    ) -> Result<v1::OperatorResponse, Failure> {
+        let mut context = context(self.operator);
+        if number > 1 {
+            context.request_id += &format!("{}{number}", RequestId::PART);
+        }
+
+        let targets = partitions.iter().filter_map(|partition| self.targets.get(partition));
+        let request = v1::ResetOffsetsRequest {
+            context: Some(context),
+            group: self.group.to_owned(),
+            partitions: partitions.to_vec(),
+            to: None,
+            each: targets.copied().map(offset_target_to_wire).collect(),
+        };
+        self.cluster.change(Operator::reset_offsets, request).await
+    }
+
+    /// Polls until no further offset can move or the timeout passes. Returns the group with the affected partitions.
+    async fn wait(&self, response: &v1::OperatorResponse) -> Result<Group, Failure> {
+        let deadline = Instant::now() + self.cluster.timeout;
+        let affected: HashSet<_> = response.moves.iter().map(|step| &step.partition).collect();
+
+        loop {
+            let described = self.cluster.describe_named(self.group, self.names).await;
+            let mut after = described.map_err(|failure| Failure::unknown(failure.message))?;
+            after.partitions.retain(|info| affected.contains(&info.partition));
+
+            // A node that is behind reports earlier resets.
+            let is_current = after.revision >= response.index;
+            let is_settled = !after.partitions.iter().any(is_pending) || obstacle(&after).is_some();
+            let is_late = Instant::now() >= deadline;
+            if is_current && (is_settled || is_late) {
+                return Ok(after);
+            }
+            if is_late {
+                return Err(Failure::unknown(
+                    "the reset was accepted, but the responding node is behind",
+                )
+                .next(format!("`tenure offsets show {}`", self.group)));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn undo_hint(&self) -> String {
+        format!("`tenure offsets undo {} --reason TEXT` reverts the reset", self.group)
+    }
+
+    fn json(&self, response: &v1::OperatorResponse, effect: &Effect) -> Value {
+        json!({
+            "request_id": response.request_id,
+            "dry_run": self.operator.dry_run,
+            "index": response.index,
+            "target": self.common_target().map(target_text),
+            "records": effect.json(),
+        })
+    }
+
+    fn print_result(&self, after: &Group, response: &v1::OperatorResponse) {
+        let effect = Effect::of(after.partitions.iter().map(moved));
+        let rows = after.partitions.iter().map(|info| {
+            json!({ "partition": name_of(info), "reset": info.offset_reset.as_ref().map(reset_json) })
+        });
+
+        self.cluster.print_rows(self.json(response, &effect), "partitions", rows, || {
+            if let Some(to) = self.common_target() {
+                line(format_args!("target: {}", target_text(to)));
+            }
+
+            let mut table = Table::new(&["PARTITION", "OFFSET", "RECORDS"]);
+            for info in &after.partitions {
+                let (from, to) = moved(info);
+                let state = info
+                    .offset_reset
+                    .as_ref()
+                    .map_or_else(|| "reset cancelled".to_owned(), reset_state);
+                table.row(vec![name_of(info), state, effect_cell(from, to)]);
+            }
+            table.print_excerpt(self.cluster.wide);
+            line(&effect);
+
+            let pending = after.partitions.iter().filter(|info| is_pending(info)).count();
+            if pending > 0 {
+                let why = obstacle(after).unwrap_or("the owners have not applied it yet");
+                line(format_args!(
+                    "pending for {pending} of {}: {why}",
+                    count(after.partitions.len(), "partition")
+                ));
+                line(format_args!(
+                    "next: `tenure offsets show {}` shows the progress; {}",
+                    self.group,
+                    self.undo_hint()
+                ));
+            }
+        });
+    }
+
+    fn print_preview(
+        &self,
+        before: &Group,
+        response: &v1::OperatorResponse,
+        resolved: &HashMap<v1::Partition, u64>,
+    ) {
+        let affected: HashSet<_> = response.moves.iter().map(|step| &step.partition).collect();
+        let planned: Vec<Planned<'_>> = before
+            .partitions
+            .iter()
+            .filter(|info| affected.contains(&info.partition))
+            .filter_map(|info| self.plan(info, resolved))
+            .collect();
+        let effect = Effect::of(planned.iter().map(|one| (one.at, one.offset)));
+
+        self.cluster.print_rows(
+            self.json(response, &effect),
+            "partitions",
+            planned.iter().map(Planned::json),
+            || {
+                line(format_args!(
+                    "dry run: {} would move, nothing changed",
+                    count(planned.len(), "offset")
+                ));
+
+                let mut table =
+                    Table::new(&["PARTITION", "AT", "TO", "OFFSET", "RECORDS", "OWNER"])
+                        .fit(self.cluster.wide, &[]);
+                for one in &planned {
+                    table.row(one.cells());
+                }
+                table.print_excerpt(self.cluster.wide);
+
+                line(&effect);
+                if planned.iter().any(|one| one.to.is_some() && one.offset.is_none()) {
+                    line("next: add --kafka BROKERS to look up the target offsets");
+                }
+            },
+        );
+    }
+
+    fn plan<'a>(
+        &self,
+        info: &'a v1::PartitionInfo,
+        resolved: &HashMap<v1::Partition, u64>,
+    ) -> Option<Planned<'a>> {
+        let partition = info.partition.as_ref()?;
+        let at = current_offset(info);
+        let to = self.targets.get(partition).copied().or_else(|| undo_target(info));
+
+        let estimate = match to {
+            None => at,
+            Some(OffsetTarget::At(to) | OffsetTarget::BackTo(to)) => {
+                Some(to.get().min(info.end_offset.unwrap_or(u64::MAX)))
+            }
+            Some(OffsetTarget::Past(record)) => Some(record.get() + 1),
+            Some(OffsetTarget::Latest) => info.end_offset,
+            Some(OffsetTarget::Earliest | OffsetTarget::Since(_)) => None,
+        };
+        Some(Planned { info, at, to, offset: resolved.get(partition).copied().or(estimate) })
+    }
+}
+
+fn undo_target(info: &v1::PartitionInfo) -> Option<OffsetTarget> {
+    let from = info.offset_reset.as_ref()?.found?.from?;
+    NextOffset::new(from).ok().map(OffsetTarget::At)
+}
+
+fn is_pending(info: &v1::PartitionInfo) -> bool {
+    info.offset_reset.as_ref().is_some_and(|reset| !reset.done)
+}
+
+/// The offsets before and after a completed reset.
+fn moved(info: &v1::PartitionInfo) -> (Option<u64>, Option<u64>) {
+    let found = info.offset_reset.as_ref().filter(|reset| reset.done).and_then(|reset| reset.found);
+    found.map_or((None, None), |found| (found.from, Some(found.to)))
+}
+
+/// Why the pending resets cannot proceed.
+fn obstacle(group: &Group) -> Option<&'static str> {
+    if group.members.is_empty() {
+        Some("the group has no members")
+    } else if group.summary.as_ref().is_some_and(|summary| summary.fence.is_some()) {
+        Some("the group is fenced")
     } else {
-        return Ok(());
-    };
-    Err(Failure { message: message.to_owned(), exit })
+        let mut pending = group.partitions.iter().filter(|info| is_pending(info));
+        pending.all(|info| info.paused).then_some("they are paused")
+    }
 }
 
-fn key(partition: &v1::Partition) -> (&str, u32) {
-    (&partition.topic_id, partition.index)
-}
-
-/// One line of a dry run.
+/// One row of a dry run.
 struct Planned<'a> {
-    partition: String,
+    info: &'a v1::PartitionInfo,
     at: Option<u64>,
-    to: String,
-    /// What that is now, where somebody looked.
+    /// `None` cancels a pending reset.
+    to: Option<OffsetTarget>,
     offset: Option<u64>,
-    member: &'a str,
 }
 
 impl Planned<'_> {
-    /// How many records would come again, or never.
-    fn difference(&self) -> Option<String> {
-        let (at, offset) = (self.at?, self.offset?);
-        match offset.abs_diff(at) {
-            0 => None,
-            count if offset < at => Some(format!("{count} come again")),
-            count => Some(format!("{count} left out")),
-        }
+    fn json(&self) -> Value {
+        json!({
+            "partition": name_of(self.info),
+            "at": self.at,
+            "to": self.to.map_or_else(|| "where it is".to_owned(), |to| to.to_string()),
+            "to_offset": self.offset,
+            "member": self.info.member,
+        })
     }
-}
 
-/// Tells where the offsets are that would move, and who would be asked.
-fn would_move(
-    cluster: &Cluster,
-    group: &v1::DescribeGroupResponse,
-    response: &v1::OperatorResponse,
-    to: Option<OffsetTarget>,
-    found: &Found,
-) {
-    let info_of = |planned: &v1::PlannedMove| {
-        group.partitions.iter().find(|info| info.partition == planned.partition)
-    };
-    let to = |info: Option<&v1::PartitionInfo>| match to {
-        Some(to) => to.to_string(),
-        None => info
-            .and_then(|info| info.offset_reset.as_ref()?.found?.from)
-            .map_or_else(|| "where it is".to_owned(), |from| from.to_string()),
-    };
-    let planned = response.moves.iter().map(|planned| {
-        let (info, wanted) = (info_of(planned), planned.partition.as_ref());
-        Planned {
-            partition: partition_name(wanted, &planned.topic),
-            at: info.and_then(|info| info.committed.or(info.position)),
-            to: to(info),
-            offset: wanted.and_then(|one| found.get(&(one.topic_id.clone(), one.index)).copied()),
-            member: planned.from_member.as_str(),
-        }
-    });
-    let planned: Vec<Planned<'_>> = planned.collect();
-    let json = planned.iter().map(|Planned { partition, at, to, offset, member }| {
-        json!({ "partition": partition, "at": at, "to": to, "to_offset": offset, "member": member })
-    });
-    let json = json!({
-        "request_id": response.request_id,
-        "dry_run": true,
-        "index": response.index,
-        "partitions": json.collect::<Vec<_>>(),
-    });
-    cluster.print(json, || {
-        line(format_args!("dry run: {} offsets would move, nothing changed", planned.len()));
-        let headings = ["PARTITION", "AT", "TO", "OFFSET", "RECORDS", "OWNER"];
-        let mut table = Table::new(&headings).fit(cluster.wide, &[]);
-        for one in planned {
-            table.row(vec![
-                one.partition.clone(),
-                optional(one.at),
-                one.to.clone(),
-                optional(one.offset),
-                optional(one.difference()),
-                or_dash(one.member),
-            ]);
-        }
-        table.print();
-    });
-}
-
-fn target(reset: &v1::OffsetReset) -> String {
-    let to = offset_target("to", &reset.to.unwrap_or_default());
-    to.map_or_else(|_| "?".to_owned(), |to| to.to_string())
-}
-
-pub(crate) fn state(reset: &v1::OffsetReset) -> String {
-    let from = |from: Option<u64>| from.map_or_else(|| "none".to_owned(), |from| from.to_string());
-    match (&reset.found, reset.done) {
-        (Some(found), true) => format!("{} to {}", from(found.from), found.to),
-        _ => format!("waits to go to {}", target(reset)),
+    fn cells(&self) -> Vec<String> {
+        vec![
+            name_of(self.info),
+            optional(self.at),
+            self.to.map_or_else(|| "unchanged".to_owned(), target_text),
+            optional(self.offset),
+            effect_cell(self.at, self.offset),
+            or_dash(&self.info.member),
+        ]
     }
 }

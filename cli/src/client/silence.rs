@@ -1,6 +1,6 @@
 //! Why no node answers: said at once where waiting is of no use, and on a terminal as long as it may be.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{Cluster, Ownership};
 use crate::error::Failure;
-use crate::render::shown;
+use crate::render::progress::StatusLine;
 
 /// An answer that comes sooner needs no explanation.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -31,11 +31,11 @@ enum Found {
 pub(crate) async fn explain(cluster: &Cluster) -> Failure {
     let started = Instant::now();
     sleep(PATIENCE).await;
-    let mut shown = Shown(false);
+    let mut status = StatusLine::default();
     loop {
         match look_around(cluster).await {
             Ok(found) => {
-                shown.show(&format!("waiting for {} s: {found}", started.elapsed().as_secs()));
+                status.show(&format!("waiting for {} s: {found}", started.elapsed().as_secs()));
             }
             Err(failure) => return failure,
         }
@@ -66,14 +66,14 @@ pub(crate) fn failure(problem: &str, addresses: &[String]) -> Failure {
 
 async fn look(cluster: &Cluster, address: &str) -> Found {
     match timeout(LOOK, TcpStream::connect(address)).await {
-        Err(_elapsed) => return Found::Something(format!("{address} does not answer")),
+        Err(_elapsed) => return Found::Something(format!("{address} does not respond")),
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
             return Found::Nothing(format!("{address} refuses the connection, no node runs there"));
         }
         Ok(Err(error)) => return Found::Nothing(format!("{address}: {error}")),
         Ok(Ok(_connection)) => {}
     }
-    let is_slow = || Found::Something(format!("{address} does not answer"));
+    let is_slow = || Found::Something(format!("{address} does not respond"));
     let channel = match timeout(LOOK, cluster.client.connect(address, LOOK * 10)).await {
         Err(_elapsed) => return is_slow(),
         Ok(Err(problem)) => return Found::Nothing(format!("{address}: {problem}")),
@@ -95,27 +95,6 @@ async fn look(cluster: &Cluster, address: &str) -> Found {
             } else {
                 Found::Something(error.message)
             }
-        }
-    }
-}
-
-/// A line on a terminal that goes away again.
-struct Shown(bool);
-
-impl Shown {
-    fn show(&mut self, text: &str) {
-        let mut terminal = io::stderr();
-        if terminal.is_terminal() {
-            let text: String = text.chars().take(100).collect();
-            self.0 = write!(terminal, "\r\u{1b}[K{}", shown(&text)).is_ok();
-        }
-    }
-}
-
-impl Drop for Shown {
-    fn drop(&mut self) {
-        if self.0 && write!(io::stderr(), "\r\u{1b}[K").is_err() {
-            tracing::debug!("the terminal is gone");
         }
     }
 }

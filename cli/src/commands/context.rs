@@ -73,7 +73,7 @@ pub(crate) async fn run(command: &ContextCommand) -> Result<(), Failure> {
             let is_in_use = all.in_use.as_ref() == Some(&args.name);
             let next = match is_in_use {
                 true => "it is in use".to_owned(),
-                false => format!("`tenure context use {}` puts it in use", args.name),
+                false => format!("`tenure context use {}` selects it", args.name),
             };
             format!("context {} is set: {next}", args.name)
         }
@@ -103,7 +103,7 @@ pub(crate) async fn run(command: &ContextCommand) -> Result<(), Failure> {
 fn set(all: &mut Contexts, args: &SetContextArgs) -> Result<(), String> {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);
     if args.name.is_empty() || !args.name.chars().all(is_plain) {
-        return Err("a context's name is of letters, digits, '.', '_' and '-'".to_owned());
+        return Err("a context name may contain only letters, digits, '.', '_' and '-'".to_owned());
     }
     let context = Context {
         coordinators: args.coordinators.clone(),
@@ -122,7 +122,7 @@ fn list(all: &Contexts, output: Output) {
         return structured(output, &json!({ "in_use": all.in_use, "contexts": all.contexts }));
     }
     if all.contexts.is_empty() {
-        return line("no contexts: `tenure context set NAME --coordinators HOST:PORT` makes one");
+        return line("no contexts: `tenure context set NAME --coordinators HOST:PORT` creates one");
     }
     let mut table = Table::new(&["IN USE", "NAME", "COORDINATORS", "AUTHORITY", "IDENTITY"]);
     let file = |path: Option<&PathBuf>| {

@@ -89,23 +89,23 @@ fn report(cluster: &Cluster, args: &OperatorArgs, what: &str, response: &v1::Del
             return line(format_args!("{what} was removed by this request before"));
         };
         let done = match (deleted.earlier_lives_only, args.dry_run) {
-            (true, true) => "is in use, earlier lives of it would be removed",
-            (true, false) => "is in use, earlier lives of it are removed",
+            (true, true) => "is in use, its previous topic IDs would be removed",
+            (true, false) => "is in use, its previous topic IDs are removed",
             (false, true) => "would be removed",
             (false, false) => "is removed",
         };
         line(format_args!(
-            "{what} {done}: {} partitions, {} offsets that the coordinator kept",
+            "{what} {done}: {} partitions, {} offsets stored by the coordinator",
             deleted.partitions, deleted.offsets
         ));
         if home != "coordinator" {
             line(format_args!(
-                "its offsets stay where they live ({home}): a group of this name goes on from there"
+                "its offsets remain in their home ({home}): a new group with this name resumes from them"
             ));
         }
         if !sinks.is_empty() {
             line(format_args!(
-                "fences stay in {}, so that a former owner is refused there; leave them",
+                "fences stay in {}, so that a former owner is refused there; do not delete them",
                 sinks.join(", ")
             ));
         }

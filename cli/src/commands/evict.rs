@@ -3,7 +3,7 @@
 use clap::Args;
 use tenure_proto::v1;
 
-use crate::client::operator::{OperatorArgs, context, operated};
+use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 
@@ -36,7 +36,14 @@ pub(crate) async fn run(args: &EvictArgs) -> Result<(), Failure> {
         member: args.member.clone().unwrap_or_default(),
         former_owners: args.former_owners,
     };
-    let response = cluster.change(Operator::evict, request).await?;
-    operated(&cluster, &args.operator, &response);
+    let response = cluster.change(Operator::evict, request).await;
+
+    let member = args.member.as_deref().unwrap_or("every owner from before the restore");
+    let response = cluster.suggest_member(response, &args.group, member).await?;
+    Outcome::new(member, format!("evicted from {}", args.group)).print(
+        &cluster,
+        &args.operator,
+        &response,
+    );
     Ok(())
 }

@@ -12,7 +12,7 @@ use tenure_proto::v1;
 use tokio::time::Instant;
 
 use self::member::FencingMember;
-use crate::client::operator::{OperatorArgs, context, operated};
+use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::client::{Cluster, Operator};
 use crate::error::{Failure, exit};
 use crate::input::address::Address;
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
         };
         let response = cluster.change(Operator::change_intent, request).await?;
         if args.operator.dry_run {
-            operated(&cluster, &args.operator, &response);
+            Outcome::new(&args.group, "fenced").print(&cluster, &args.operator, &response);
             return Ok(());
         }
         since = response.index;

@@ -88,7 +88,6 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
     let json = json!({
         "group": summary_json(&summary),
         "members": response.members.iter().map(member_json).collect::<Vec<_>>(),
-        "partitions": partitions_json(&response.partitions, &metadata),
         "topics": response.topics.iter().map(|topic| json!({
             "topic": topic.topic,
             "topic_id": topic.topic_id,
@@ -99,15 +98,16 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
         "target_epoch": response.target_epoch,
         "revision": response.revision,
     });
-    cluster.print(json, || {
+    let rows = partitions_json(&response.partitions, &metadata);
+    cluster.print_rows(json, "partitions", rows, || {
         let planned =
-            if response.target_epoch < summary.group_epoch { " (a plan is due)" } else { "" };
+            if response.target_epoch < summary.group_epoch { " (assignment pending)" } else { "" };
         let paused = match summary.paused {
             0 => String::new(),
             paused => format!(", {paused} paused"),
         };
         line(format_args!(
-            "group {}  epoch {}{planned}  home {}  {} unowned{paused}, {} revoking, {} not advancing of {} partitions",
+            "group {}  epoch {}{planned}  home {}  {} unowned{paused}, {} revoking, {} stalled of {} partitions",
             summary.group,
             summary.group_epoch,
             home(summary.settings.as_ref()),
@@ -121,10 +121,10 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
         }
         let together = summary.settings.as_ref().map_or(&[][..], |known| &known.co_partitioned[..]);
         if !together.is_empty() {
-            line(format_args!("read together: {}", together.join(", ")));
+            line(format_args!("co-partitioned: {}", together.join(", ")));
         }
         if let Some(found) = response.diagnosis.as_ref().filter(|found| !found.passes) {
-            line(format_args!("wrong: {}\nnext: {}", shown(&found.cause), shown(&found.next)));
+            line(format_args!("problem: {}\nnext: {}", shown(&found.cause), shown(&found.next)));
         }
         line("");
         members_table(&response.members, cluster.wide);
@@ -141,7 +141,7 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
 
 async fn show_members(args: &GroupArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.query);
-    let response = cluster.describe(&args.group).await?;
+    let response = cluster.overview(&args.group).await?;
     let rows: Vec<Value> = response.members.iter().map(member_json).collect();
     cluster.print(json!({ "members": rows, "revision": response.revision }), || {
         members_table(&response.members, cluster.wide);
@@ -158,7 +158,7 @@ async fn show_partitions(args: &GroupArgs) -> Result<(), Failure> {
     let response = cluster.describe(&args.group).await?;
     let metadata = metadata::read(&cluster, &args.group, &response.partitions).await?;
     let rows = partitions_json(&response.partitions, &metadata);
-    cluster.print(json!({ "partitions": rows, "revision": response.revision }), || {
+    cluster.print_rows(json!({ "revision": response.revision }), "partitions", rows, || {
         partitions_table(&response.partitions, &metadata, cluster.wide);
     });
     Ok(())

@@ -109,16 +109,19 @@ commands! {
         DemoWorker(demo::WorkerArgs) => demo::run_worker,
     }
     "Inspection commands" {
+        #[command(visible_alias = "lag")]
         Groups(groups::GroupsArgs) => groups::groups,
         Describe(groups::DescribeArgs) => groups::describe,
         Members(groups::MembersArgs) => groups::members,
         Partitions(groups::PartitionsArgs) => groups::partitions,
+        #[command(visible_alias = "status")]
         Why(why::WhyArgs) => why::run,
         History(history::HistoryArgs) => history::run,
         Watch(watch::WatchArgs) => watch::run,
     }
     "Partition commands" {
         Move(pin::MoveArgs) => pin::move_partition,
+        Pin(pin::PinArgs) => pin::pin,
         Unpin(pin::UnpinArgs) => pin::unpin,
         Pause(pause::PauseArgs) => pause::pause,
         Resume(pause::ResumeArgs) => pause::resume,
@@ -164,3 +167,6 @@ commands! {
         Man(manual::ManArgs) => manual::pages,
     }
 }
+
+#[cfg(test)]
+mod tests;

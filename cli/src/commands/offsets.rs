@@ -1,28 +1,32 @@
 //! Offsets of a group: where they are, and where an operator wants them.
 
+mod targets;
+
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::future::try_join_all;
-use serde_json::{Value, json};
+use serde_json::json;
 use tenure_kafka::KafkaSource;
 use tenure_model::{NextOffset, OffsetTarget, TopicName};
 use tenure_proto::convert::partition;
 use tenure_proto::v1;
 use tenure_sdk::source::{RecordSource as _, find_offset};
 
+use self::targets::TargetArgs;
 use crate::client::kafka::kafka_settings;
-use crate::client::lookup::{find_partition, find_partitions};
 use crate::client::operator::OperatorArgs;
-use crate::client::reset::{Found, Reset, ask, asked_before, state};
+use crate::client::reset::{Reset, Targets, earlier_targets};
 use crate::client::{Cluster, QueryArgs};
 use crate::error::Failure;
-use crate::input::offset::{offset, place};
+use crate::input::offset::offset;
+use crate::input::offset_file;
 use crate::render::refresh::repeat;
-use crate::render::tables::{lag_cells, partition_name, reset_json, stands_still};
-use crate::render::{Table, line, optional, or_dash, shown, when};
+use crate::render::reset::reset_state;
+use crate::render::tables::{home, lag_cells, name_of, partition_name, reset_json, stands_still};
+use crate::render::{Table, complain, line, optional, or_dash, shown, some_of, when};
 
 /// Show and change the offsets of a group.
 #[derive(Debug, Subcommand)]
@@ -36,7 +40,12 @@ Each owner finishes its current batch and releases the partition. The next owner
 reads. The command waits for this, unless the group has no members or the partitions are paused.
 
 Examples:
-  tenure offsets reset billing --to '2 hours ago' --dry-run -r backfill")]
+  tenure offsets reset billing --to '2 hours ago' --dry-run -r backfill
+  tenure offsets reset billing orders/7 --shift-by -100 -r 'lost rows'
+  tenure offsets reset billing --from-file offsets.csv -r rollback")]
+    #[command(
+        override_usage = "tenure offsets reset [OPTIONS] --reason <REASON> <--to <PLACE>|...> <GROUP> [PARTITIONS]..."
+    )]
     Reset(ResetArgs),
     /// Skip the record at which a partition is stalled.
     #[command(after_help = "\
@@ -49,6 +58,9 @@ Examples:
     /// Revert the last reset, or cancel one that has not started.
     #[command(after_help = "Examples:\n  tenure offsets undo billing -r 'wrong time'")]
     Undo(UndoArgs),
+    /// Print offsets as CSV for `offsets reset --from-file` and `kafka-consumer-groups --from-file`.
+    #[command(after_help = "Examples:\n  tenure offsets export billing > offsets.csv")]
+    Export(ExportArgs),
 }
 
 #[derive(Debug, Args)]
@@ -66,12 +78,13 @@ pub(crate) struct ShowArgs {
 pub(crate) struct ResetArgs {
     /// Name of the group.
     pub(crate) group: String,
-    /// Partitions, as TOPIC/INDEX, or whole topics. Default: all of the group.
-    #[arg(value_name = "TOPIC[/INDEX]")]
+    /// Partitions, as TOPIC/INDEX, or whole topics. Default: the whole group.
     pub(crate) partitions: Vec<String>,
-    /// Where to: `earliest`, `latest`, an offset, or a time, as 2026-12-31T23:59:59Z or "3 hours ago".
-    #[arg(long, value_name = "PLACE", value_parser = place)]
-    pub(crate) to: OffsetTarget,
+    /// Further topics or partitions, as in other Kafka tools: orders, orders:0,1 or orders,refunds.
+    #[arg(long, visible_alias = "topics", value_name = "TOPIC[:INDEX,...]")]
+    topic: Vec<String>,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Has the dry run look in Kafka, HOST:PORT, at which offsets that is now.
     #[arg(long, value_name = "BROKERS", requires = "dry_run")]
     pub(crate) kafka: Option<String>,
@@ -100,7 +113,6 @@ pub(crate) struct UndoArgs {
     /// Name of the group.
     pub(crate) group: String,
     /// Partitions, as TOPIC/INDEX, or whole topics. Default: those of the group's last reset.
-    #[arg(value_name = "TOPIC[/INDEX]")]
     pub(crate) partitions: Vec<String>,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
@@ -109,34 +121,42 @@ pub(crate) struct UndoArgs {
 /// How long closing the Kafka client may take.
 const CLOSE: Duration = Duration::from_secs(5);
 
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    /// Name of the group.
+    group: String,
+    /// Partitions, as TOPIC/INDEX, or whole topics. Default: the whole group.
+    #[arg(value_name = "TOPIC[/INDEX]")]
+    partitions: Vec<String>,
+    #[command(flatten)]
+    query: QueryArgs,
+}
+
 pub(crate) async fn run(command: &OffsetsCommand) -> Result<(), Failure> {
     match command {
         OffsetsCommand::Show(args) => repeat(args.watch, || show(args)).await,
         OffsetsCommand::Reset(args) => reset(args).await,
         OffsetsCommand::Skip(args) => skip(args).await,
         OffsetsCommand::Undo(args) => undo(args).await,
+        OffsetsCommand::Export(args) => export(args).await,
     }
 }
 
 async fn show(args: &ShowArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.query);
     let group = cluster.describe(&args.group).await?;
-    let rows: Vec<Value> = group
-        .partitions
-        .iter()
-        .map(|info| {
-            json!({
-                "partition": partition_name(info.partition.as_ref(), &info.topic),
-                "committed": info.committed,
-                "position": info.position,
-                "end_offset": info.end_offset,
-                "lag": info.lag.map(|lag| lag.records),
-                "member": info.member,
-                "reset": info.offset_reset.as_ref().map(reset_json),
-            })
+    let rows = group.partitions.iter().map(|info| {
+        json!({
+            "partition": partition_name(info.partition.as_ref(), &info.topic),
+            "committed": info.committed,
+            "position": info.position,
+            "end_offset": info.end_offset,
+            "lag": info.lag.map(|lag| lag.records),
+            "member": info.member,
+            "reset": info.offset_reset.as_ref().map(reset_json),
         })
-        .collect();
-    cluster.print(json!({ "offsets": rows, "revision": group.revision }), || {
+    });
+    cluster.print_rows(json!({ "revision": group.revision }), "offsets", rows, || {
         if group.partitions.is_empty() {
             return line("no partitions");
         }
@@ -169,19 +189,81 @@ fn told(reset: &v1::OffsetReset, wide: bool) -> String {
         "" => String::new(),
         actor => format!(" by {actor}: {}", shown(&reset.reason)),
     };
-    format!("{}, {}{by}", state(reset), when(reset.asked_unix_ms, wide))
+    format!("{}, {}{by}", reset_state(reset), when(reset.asked_unix_ms, wide))
+}
+
+async fn export(args: &ExportArgs) -> Result<(), Failure> {
+    let cluster = Cluster::new(&args.query);
+    let group = cluster.describe_named(&args.group, &args.partitions).await?;
+    let current = group.partitions.iter().filter(|info| !info.replaced);
+
+    let (mut offsets, mut unknown) = (Vec::new(), Vec::new());
+    for info in current.clone() {
+        match info.partition.as_ref().zip(targets::reliable_offset(info)) {
+            Some((partition, offset)) => offsets.push((&info.topic, partition.index, offset)),
+            None => unknown.push(name_of(info)),
+        }
+    }
+
+    // Where the coordinator stores the offsets, a partition without one has nothing to export.
+    let is_home =
+        home(group.summary.as_ref().and_then(|summary| summary.settings.as_ref())) == "coordinator";
+    if !unknown.is_empty() {
+        if !is_home || offsets.is_empty() {
+            return Err(targets::unknown_offsets(&some_of(unknown)));
+        }
+        complain(format_args!("warning: no offset is committed for {}", some_of(unknown)));
+    }
+    targets::warn_of_positions(current);
+
+    let rows = offsets
+        .iter()
+        .map(|(topic, index, offset)| json!({ "topic": topic, "index": index, "offset": offset }));
+    let mut written = Ok(());
+    cluster.print_rows(json!({ "revision": group.revision }), "offsets", rows, || {
+        written = write_csv(&offsets)
+    });
+    written.map_err(|error| Failure::failed(format!("the export is incomplete: {error}")))
+}
+
+fn write_csv(offsets: &[(&String, u32, u64)]) -> csv::Result<()> {
+    let mut writer = csv::Writer::from_writer(std::io::stdout().lock());
+    for row in offsets {
+        writer.serialize(row)?;
+    }
+    Ok(writer.flush()?)
 }
 
 async fn reset(args: &ResetArgs) -> Result<(), Failure> {
-    let cluster = Cluster::new(&args.operator.query);
-    let group = cluster.describe(&args.group).await?;
-    let partitions = find_partitions(&group, &args.partitions)?;
-    let found = match &args.kafka {
-        Some(kafka) => find_in_kafka(args, kafka, &group, &partitions).await?,
-        None => Found::new(),
+    let ResetArgs { group, target, operator, .. } = args;
+    let file = target.from_file.as_ref().map(|path| offset_file::read(path, group)).transpose()?;
+    let mut names = args.partitions.clone();
+    names.extend(args.topic.iter().flat_map(|text| targets::topic_names(text)));
+
+    let cluster = Cluster::new(&operator.query);
+    let before = cluster.describe_named(group, &names).await?;
+    let targets = match target.place() {
+        Some(place) => {
+            targets::of_place(place, &before.partitions, &earlier_targets(&before, operator))?
+        }
+        None => targets::of_file(
+            &file.unwrap_or_default(),
+            group,
+            &before.partitions,
+            !names.is_empty(),
+        )?,
     };
-    let reset = Reset { partitions, to: Some(args.to), each: Vec::new() };
-    ask(&cluster, &args.operator, &group, reset, &found).await
+    if targets.is_empty() {
+        return Err(Failure::failed("NOTHING_TO_DO: the reset selects no partition"));
+    }
+
+    let resolved = match &args.kafka {
+        Some(kafka) => find_in_kafka(args, kafka, &before, &targets).await?,
+        None => HashMap::new(),
+    };
+    Reset { cluster: &cluster, operator, group, names: &names, targets }
+        .run(&before, &resolved)
+        .await
 }
 
 /// Asks Kafka at which offsets the place is now that is wanted. The next owners will ask again.
@@ -189,10 +271,11 @@ async fn find_in_kafka(
     args: &ResetArgs,
     kafka: &str,
     group: &v1::DescribeGroupResponse,
-    partitions: &[v1::Partition],
-) -> Result<Found, Failure> {
+    targets: &Targets,
+) -> Result<HashMap<v1::Partition, u64>, Failure> {
     let failed = |error: &dyn std::fmt::Display| {
-        let message = format!("{error}\nnext: without --kafka the dry run asks no broker");
+        let message =
+            format!("{error}\nnext: without --kafka the dry run does not contact a broker");
         Failure::failed(message)
     };
     let settings = kafka_settings(kafka, args.kafka_config.as_deref())?;
@@ -203,16 +286,16 @@ async fn find_in_kafka(
         .filter_map(|topic| Some((topic.topic_id.as_str(), TopicName::new(&topic.topic).ok()?)));
     let names: HashMap<&str, TopicName> = names.collect();
     let asked: HashSet<&TopicName> =
-        partitions.iter().filter_map(|wanted| names.get(wanted.topic_id.as_str())).collect();
+        targets.keys().filter_map(|wanted| names.get(wanted.topic_id.as_str())).collect();
     let asked: Vec<TopicName> = asked.into_iter().cloned().collect();
     // What is asked for after this is asked for together.
     source.topics(&asked).await.map_err(|error| failed(&error))?;
-    let offsets = partitions.iter().map(async |wanted| {
+    let offsets = targets.iter().map(async |(wanted, to)| {
         let partition = partition("partition", Some(wanted)).map_err(|error| failed(&error))?;
         let Some(topic) = names.get(wanted.topic_id.as_str()) else { return Ok(None) };
-        let offset = find_offset(&source, topic, partition, args.to).await;
+        let offset = find_offset(&source, topic, partition, *to).await;
         let offset = offset.map_err(|error| failed(&error))?;
-        Ok::<_, Failure>(Some(((wanted.topic_id.clone(), wanted.index), offset.get())))
+        Ok::<_, Failure>(Some((wanted.clone(), offset.get())))
     });
     let offsets = try_join_all(offsets).await;
     source.shutdown(CLOSE).await;
@@ -220,52 +303,58 @@ async fn find_in_kafka(
 }
 
 async fn skip(args: &SkipArgs) -> Result<(), Failure> {
-    let cluster = Cluster::new(&args.operator.query);
-    let group = cluster.describe(&args.group).await?;
-    let partition = find_partition(&group, &args.partition)?;
-    let info = group.partitions.iter().find(|info| info.partition.as_ref() == Some(&partition));
-    let before = asked_before(&group, &args.operator).into_iter().find(|(of, _)| *of == partition);
-    let to = match (args.at, before, info) {
-        (Some(at), _, _) => OffsetTarget::Past(at),
-        (None, Some((_, to)), _) => to,
-        (None, None, Some(info)) => OffsetTarget::Past(stands_at(info, &args.partition)?),
-        (None, None, None) => return Err(unknown_place(&args.partition)),
+    let SkipArgs { group, partition: name, at, operator } = args;
+    let cluster = Cluster::new(&operator.query);
+    let info = cluster.partition(group, name).await?;
+    let partition = info.partition.clone().unwrap_or_default();
+    let before = v1::DescribeGroupResponse { partitions: vec![info.clone()], ..Default::default() };
+
+    let to = match (at, earlier_targets(&before, operator).remove(&partition)) {
+        (Some(at), _) => OffsetTarget::Past(*at),
+        (None, Some(to)) => to,
+        (None, None) => OffsetTarget::Past(failing_record(&info, group, name)?),
     };
-    let to = Some(to);
-    let reset = Reset { partitions: vec![partition], to, each: Vec::new() };
-    ask(&cluster, &args.operator, &group, reset, &Found::new()).await
+
+    let (names, targets) = (std::slice::from_ref(name), Targets::from([(partition, to)]));
+    Reset { cluster: &cluster, operator, group, names, targets }.run(&before, &HashMap::new()).await
 }
 
-/// The record at which a partition stands still.
-fn stands_at(info: &v1::PartitionInfo, name: &str) -> Result<NextOffset, Failure> {
-    // An error of a partition that runs is not about a record: Kafka may be away.
-    let is_away = info.diagnosis.as_ref().is_some_and(|found| found.problem == "error-reported");
-    if is_away || !stands_still(info) {
-        let message = format!(
-            "{name} does not stand still: no record is to be left out\n\
-             next: if you know better, name the record with --at OFFSET"
-        );
-        return Err(Failure::failed(message));
+/// The record at which a partition is stalled.
+fn failing_record(
+    info: &v1::PartitionInfo,
+    group: &str,
+    name: &str,
+) -> Result<NextOffset, Failure> {
+    let fault = info.fault.unwrap_or_default();
+    if !matches!(fault.kind(), v1::FaultKind::Handler | v1::FaultKind::Unspecified) {
+        return Err(Failure::failed(format!(
+            "{name} is stopped by its sink or source, not by a record"
+        ))
+        .next(format!("`tenure why {group} {name}`")));
     }
-    info.committed.and_then(|at| NextOffset::new(at).ok()).ok_or_else(|| unknown_place(name))
-}
 
-fn unknown_place(name: &str) -> Failure {
-    let message = format!(
-        "the coordinator does not know at which record {name} stands still: its offset is kept elsewhere\n\
-         next: name the record with --at OFFSET; the owner's log has it"
-    );
-    Failure::failed(message)
+    // An unclassified error of a running partition may be an outage.
+    let is_running = info.diagnosis.as_ref().is_some_and(|found| found.problem == "error-reported");
+    if fault.offset.is_none() && (is_running || !stands_still(info)) {
+        return Err(Failure::failed(format!(
+            "{name} is not stalled, so there is no record to skip"
+        ))
+        .next("to skip one anyway, name it with --at OFFSET"));
+    }
+
+    let Some(offset) = fault.offset.or(info.committed) else {
+        return Err(Failure::failed(format!("the record at which {name} is stalled is unknown"))
+            .next("find its offset in the owner's log and pass it with --at OFFSET"));
+    };
+    NextOffset::new(offset).map_err(Failure::failed)
 }
 
 async fn undo(args: &UndoArgs) -> Result<(), Failure> {
-    let cluster = Cluster::new(&args.operator.query);
-    let group = cluster.describe(&args.group).await?;
-    // The coordinator knows best what was last, also when this is asked again.
-    let partitions = match &args.partitions[..] {
-        [] => Vec::new(),
-        named => find_partitions(&group, named)?,
-    };
-    let reset = Reset { partitions, to: None, each: Vec::new() };
-    ask(&cluster, &args.operator, &group, reset, &Found::new()).await
+    let UndoArgs { group, partitions: names, operator } = args;
+    let cluster = Cluster::new(&operator.query);
+    let before = cluster.describe_named(group, names).await?;
+
+    Reset { cluster: &cluster, operator, group, names, targets: Targets::new() }
+        .run(&before, &HashMap::new())
+        .await
 }

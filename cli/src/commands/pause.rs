@@ -1,11 +1,11 @@
 //! Intents on partitions: `tenure pause`, `resume`, `freeze` and `unfreeze`.
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use tenure_proto::v1;
 
-use crate::client::intent::{change, of};
-use crate::client::lookup::find_partition;
-use crate::client::operator::{OperatorArgs, context, operated};
+use crate::client::intent::{change, of, remaining};
+use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 use crate::input::time::duration_ms;
@@ -48,7 +48,7 @@ struct PartitionsArgs {
     /// Name of the group.
     group: String,
     /// A partition, as TOPIC/INDEX, or a topic including its future partitions. Default: the whole group.
-    #[arg(value_name = "PARTITION|TOPIC")]
+    #[arg(value_name = "PARTITION|TOPIC", value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
     /// Expire after this duration, such as 30m or 2h. Default: no expiry.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
@@ -63,67 +63,83 @@ struct LiftPartitionsArgs {
     /// Name of the group.
     group: String,
     /// The partition or topic that was paused or frozen. Default: the whole group.
-    #[arg(value_name = "PARTITION|TOPIC")]
+    #[arg(value_name = "PARTITION|TOPIC", value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
     #[command(flatten)]
     operator: OperatorArgs,
 }
 
 pub(crate) async fn pause(args: &PauseArgs) -> Result<(), Failure> {
-    of_partitions("pause", &args.partitions).await
+    set("pause", "paused", &args.partitions).await
 }
 
-/// Lifts a pause. Without a part of the group that is named, one that was halted goes on.
 pub(crate) async fn resume(args: &ResumeArgs) -> Result<(), Failure> {
-    let args = &args.partitions;
-    if args.subject.is_some() {
-        return lift_of_partitions("pause", args).await;
-    }
-    let cluster = Cluster::new(&args.operator.query);
-    let request = v1::ResumeGroupRequest {
-        context: Some(context(&args.operator)),
-        group: args.group.clone(),
-    };
-    let response = cluster.change(Operator::resume_group, request).await?;
-    operated(&cluster, &args.operator, &response);
-    Ok(())
+    lift("pause", "resumed", &args.partitions).await
 }
 
 pub(crate) async fn freeze(args: &FreezeArgs) -> Result<(), Failure> {
-    of_partitions("freeze", &args.partitions).await
+    set("freeze", "frozen", &args.partitions).await
 }
 
 pub(crate) async fn unfreeze(args: &UnfreezeArgs) -> Result<(), Failure> {
-    lift_of_partitions("freeze", &args.partitions).await
+    lift("freeze", "unfrozen", &args.partitions).await
 }
 
-async fn of_partitions(kind: &str, args: &PartitionsArgs) -> Result<(), Failure> {
+async fn set(kind: &str, state: &str, args: &PartitionsArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
-    let request = of(&args.group, kind, false);
-    let request = with_subject(&cluster, request, args.subject.as_deref()).await?;
-    let lasts_ms = args.lasts_ms.unwrap_or(0);
-    change(&cluster, &args.operator, v1::ChangeIntentRequest { lasts_ms, ..request }).await
+    let subject = args.subject.as_deref();
+    let request = v1::ChangeIntentRequest {
+        lasts_ms: args.lasts_ms.unwrap_or(0),
+        ..with_subject(&cluster, of(&args.group, kind, false), subject).await?
+    };
+    let response = change(&cluster, &args.operator, request).await?;
+
+    let outcome = Outcome::new(subject_text(&args.group, subject), state).lasting(args.lasts_ms);
+    outcome.print(&cluster, &args.operator, &response);
+    Ok(())
 }
 
-async fn lift_of_partitions(kind: &str, args: &LiftPartitionsArgs) -> Result<(), Failure> {
+async fn lift(kind: &str, state: &str, args: &LiftPartitionsArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
-    let request = of(&args.group, kind, true);
-    let request = with_subject(&cluster, request, args.subject.as_deref()).await?;
-    change(&cluster, &args.operator, request).await
+    let subject = args.subject.as_deref();
+    let response = if kind == "pause" && subject.is_none() {
+        // This call also resumes a halted group.
+        let request = v1::ResumeGroupRequest {
+            context: Some(context(&args.operator)),
+            group: args.group.clone(),
+        };
+        cluster.change(Operator::resume_group, request).await?
+    } else {
+        let request = with_subject(&cluster, of(&args.group, kind, true), subject).await?;
+        change(&cluster, &args.operator, request).await?
+    };
+
+    let mut outcome = Outcome::new(subject_text(&args.group, subject), state);
+    outcome.notes.extend(remaining(&cluster, &args.operator, &args.group, &[kind, "fence"]).await);
+    outcome.print(&cluster, &args.operator, &response);
+    Ok(())
 }
 
-/// Names one partition, a topic, or nothing.
+/// Limits `request` to a partition or a topic.
 async fn with_subject(
     cluster: &Cluster,
-    request: v1::ChangeIntentRequest,
+    mut request: v1::ChangeIntentRequest,
     subject: Option<&str>,
 ) -> Result<v1::ChangeIntentRequest, Failure> {
-    Ok(match subject {
-        Some(partition) if partition.contains('/') => {
-            let group = cluster.describe(&request.group).await?;
-            let partition = Some(find_partition(&group, partition)?);
-            v1::ChangeIntentRequest { partition, ..request }
+    match subject {
+        Some(name) if name.contains('/') => {
+            request.partition = cluster.partition(&request.group, name).await?.partition
         }
-        topic => v1::ChangeIntentRequest { topic: topic.unwrap_or_default().to_owned(), ..request },
-    })
+        Some(topic) => request.topic = topic.to_owned(),
+        None => {}
+    }
+    Ok(request)
+}
+
+fn subject_text(group: &str, subject: Option<&str>) -> String {
+    match subject {
+        Some(name) if name.contains('/') => name.to_owned(),
+        Some(topic) => format!("topic {topic}"),
+        None => format!("group {group}"),
+    }
 }

@@ -1,11 +1,11 @@
 //! Commands that tie a partition to a member.
 
 use clap::Args;
+use serde_json::json;
 use tenure_proto::v1;
 
 use crate::client::intent::{change, of};
-use crate::client::lookup::find_partition;
-use crate::client::operator::{OperatorArgs, context, operated};
+use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 use crate::input::time::duration_ms;
@@ -42,27 +42,70 @@ pub(crate) struct UnpinArgs {
     pub(crate) operator: OperatorArgs,
 }
 
+/// Keep a partition on its current owner, or on another member.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  tenure pin billing orders/7 --for 2h -r 'warm cache'")]
+pub(crate) struct PinArgs {
+    /// Name of the group.
+    group: String,
+    /// Partition, as TOPIC/INDEX.
+    partition: String,
+    /// Member to pin it to. Default: the current owner.
+    #[arg(long, value_name = "MEMBER")]
+    to: Option<String>,
+    /// Duration of the pin, such as 2h. Default: until the partition is moved or unpinned.
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
+    lasts_ms: Option<u64>,
+    #[command(flatten)]
+    operator: OperatorArgs,
+}
+
 pub(crate) async fn move_partition(args: &MoveArgs) -> Result<(), Failure> {
-    let cluster = Cluster::new(&args.operator.query);
-    let group = cluster.describe(&args.group).await?;
+    pin_to(&args.operator, &args.group, &args.partition, Some(&args.to), args.lasts_ms).await
+}
+
+pub(crate) async fn pin(args: &PinArgs) -> Result<(), Failure> {
+    pin_to(&args.operator, &args.group, &args.partition, args.to.as_deref(), args.lasts_ms).await
+}
+
+async fn pin_to(
+    operator: &OperatorArgs,
+    group: &str,
+    name: &str,
+    to: Option<&str>,
+    lasts_ms: Option<u64>,
+) -> Result<(), Failure> {
+    let cluster = Cluster::new(&operator.query);
+    let info = cluster.partition(group, name).await?;
+    if to.is_none() && info.member.is_empty() {
+        return Err(
+            Failure::failed(format!("{name} has no owner")).next("choose one with --to MEMBER")
+        );
+    }
+    let member = to.unwrap_or(&info.member);
+
     let request = v1::MoveRequest {
-        context: Some(context(&args.operator)),
-        group: args.group.clone(),
-        partition: Some(find_partition(&group, &args.partition)?),
-        to_member: args.to.clone(),
-        lasts_ms: args.lasts_ms.unwrap_or(0),
+        context: Some(context(operator)),
+        group: group.to_owned(),
+        partition: info.partition,
+        to_member: member.to_owned(),
+        lasts_ms: lasts_ms.unwrap_or(0),
     };
-    let response = cluster.change(Operator::r#move, request).await?;
-    operated(&cluster, &args.operator, &response);
+    let response = cluster.change(Operator::r#move, request).await;
+    let response = cluster.suggest_member(response, group, member).await?;
+
+    let mut outcome = Outcome::new(name, format!("pinned to {member}")).lasting(lasts_ms);
+    outcome.json["member"] = json!(member);
+    outcome.print(&cluster, operator, &response);
     Ok(())
 }
 
 pub(crate) async fn unpin(args: &UnpinArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
-    let group = cluster.describe(&args.group).await?;
-    let request = v1::ChangeIntentRequest {
-        partition: Some(find_partition(&group, &args.partition)?),
-        ..of(&args.group, "pin", true)
-    };
-    change(&cluster, &args.operator, request).await
+    let partition = cluster.partition(&args.group, &args.partition).await?.partition;
+    let request = v1::ChangeIntentRequest { partition, ..of(&args.group, "pin", true) };
+    let response = change(&cluster, &args.operator, request).await?;
+
+    Outcome::new(&args.partition, "unpinned").print(&cluster, &args.operator, &response);
+    Ok(())
 }

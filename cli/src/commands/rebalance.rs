@@ -3,7 +3,7 @@
 use clap::Args;
 use tenure_proto::v1;
 
-use crate::client::operator::{OperatorArgs, context, operated};
+use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 
@@ -32,6 +32,11 @@ pub(crate) async fn run(args: &RebalanceArgs) -> Result<(), Failure> {
         moves_max: args.moves_max.unwrap_or(0),
     };
     let response = cluster.change(Operator::rebalance, request).await?;
-    operated(&cluster, &args.operator, &response);
+    let state = if response.moves.is_empty() {
+        "unchanged: no move improves the balance"
+    } else {
+        "rebalanced"
+    };
+    Outcome::new(&args.group, state).print(&cluster, &args.operator, &response);
     Ok(())
 }

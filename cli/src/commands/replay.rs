@@ -1,5 +1,7 @@
 //! `tenure replay`: finds the records that certain members have handled, and has them handled again.
 
+use std::collections::HashMap;
+
 use clap::Args;
 use serde_json::{Value, json};
 use tenure_model::OffsetTarget;
@@ -7,14 +9,15 @@ use tenure_model::limits::REQUEST_PARTITIONS_MAX;
 use tenure_proto::convert::next_offset;
 use tenure_proto::v1;
 
+use crate::client::lookup::has_label;
 use crate::client::operator::{OperatorArgs, context};
-use crate::client::reset::{Found, Reset, ask, asked_before};
+use crate::client::reset::{Reset, Targets, earlier_targets};
 use crate::client::{Cluster, Ownership};
 use crate::error::{Failure, exit};
-use crate::input::label::{Label, label};
+use crate::input::label::label;
 use crate::input::time::unix_ms;
 use crate::render::tables::partition_name;
-use crate::render::{Table, line, optional, or_dash, time, when};
+use crate::render::{Table, complain, line, optional, or_dash, shown, some_of, time, when};
 
 /// Reprocess the records handled by selected members, such as a bad release.
 #[derive(Debug, Args)]
@@ -45,7 +48,7 @@ pub(crate) struct ReplayArgs {
 pub(crate) struct OwnersArgs {
     /// Select members that had this label. If repeated, all labels must match.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
-    pub(crate) labels: Vec<Label>,
+    pub(crate) labels: Vec<v1::Label>,
     /// Select this member. `tenure history` lists past members.
     #[arg(long)]
     pub(crate) member: Option<String>,
@@ -65,15 +68,15 @@ pub(crate) async fn run(args: &ReplayArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
     let group = cluster.describe(&args.group).await?;
     let mut places = match args.operator.dry_run {
-        true => Vec::new(),
-        false => asked_before(&group, &args.operator),
+        true => Targets::new(),
+        false => earlier_targets(&group, &args.operator),
     };
     // The last part of a request is not full: where it is there, all was asked for.
     let is_whole = !places.len().is_multiple_of(REQUEST_PARTITIONS_MAX);
     let found = if is_whole { Vec::new() } else { find(&cluster, args).await? };
     if found.is_empty() && places.is_empty() {
         let message = format!(
-            "NOTHING_TO_DO: {} handled no records that nobody has handled since, or all of them come again already\n\
+            "NOTHING_TO_DO: {} handled no records, or all of them are reprocessed or pending already\n\
              next: `tenure offsets show {group}` shows offsets that were moved; `tenure history {group} TOPIC/INDEX \
              --wide` shows who handled what, with which labels",
             meant(&args.owners),
@@ -81,6 +84,7 @@ pub(crate) async fn run(args: &ReplayArgs) -> Result<(), Failure> {
         );
         return Err(Failure::failed(message));
     }
+    warn_of_running(args, &group);
     if args.operator.dry_run {
         would_come_again(&cluster, args, &found);
         return too_short(&found).map_or(Ok(()), Err);
@@ -91,25 +95,61 @@ pub(crate) async fn run(args: &ReplayArgs) -> Result<(), Failure> {
         };
         let first = next_offset("first_offset", first)
             .map_err(|error| Failure::failed(error.to_string()))?;
-        places.push((partition, OffsetTarget::BackTo(first)));
+        places.insert(partition, OffsetTarget::BackTo(first));
     }
     if !places.is_empty() {
-        let (partitions, each) = places.into_iter().unzip();
-        let reset = Reset { partitions, to: None, each };
-        ask(&cluster, &args.operator, &group, reset, &Found::new()).await?;
+        if cluster.prints_tables() {
+            line(format_args!("replaying the records of {}", shown(&meant(&args.owners))));
+        }
+        let reset = Reset {
+            cluster: &cluster,
+            operator: &args.operator,
+            group: &args.group,
+            names: &[],
+            targets: places,
+        };
+        reset.run(&group, &HashMap::new()).await?;
     }
     too_short(&found).map_or(Ok(()), Err)
+}
+
+/// A selected member that still runs can receive the records again.
+fn warn_of_running(args: &ReplayArgs, group: &v1::DescribeGroupResponse) {
+    let OwnersArgs { labels, member, .. } = &args.owners;
+    let mut words = vec!["tenure".to_owned(), "drain".to_owned(), args.group.clone()];
+    match (member, labels.first()) {
+        (Some(member), _) => words.push(member.clone()),
+        (None, Some(label)) => {
+            words.extend(["--label".to_owned(), format!("{}={}", label.name, label.value)])
+        }
+        (None, None) => return,
+    }
+
+    let running = group.members.iter().filter(|info| {
+        !info.draining
+            && member.as_ref().is_none_or(|name| *name == info.member)
+            && labels.iter().all(|label| has_label(info, label))
+    });
+    let names = some_of(running.map(|info| &info.member));
+    if !names.is_empty()
+        && let Ok(drain) = shlex::try_join(words.iter().map(String::as_str))
+    {
+        complain(format_args!(
+            "warning: selected members are still running and may reprocess these records: {names}"
+        ));
+        complain(format_args!(
+            "next: to prevent that, run `{} --wait --reason TEXT` before a replay",
+            shown(&drain)
+        ));
+    }
 }
 
 /// Asks until all partitions are told.
 async fn find(cluster: &Cluster, args: &ReplayArgs) -> Result<Vec<v1::HandledRecords>, Failure> {
     let OwnersArgs { labels, member, since, until } = &args.owners;
-    let labels = labels
-        .iter()
-        .map(|label| v1::Label { name: label.name.clone(), value: label.value.clone() });
     let mut request = v1::FindRecordsRequest {
         group: args.group.clone(),
-        labels: labels.collect(),
+        labels: labels.clone(),
         member: member.clone().unwrap_or_default(),
         since_unix_ms: since.unwrap_or(0),
         until_unix_ms: until.unwrap_or(0),
@@ -166,17 +206,17 @@ fn would_come_again(cluster: &Cluster, args: &ReplayArgs, found: &[v1::HandledRe
         let records: u64 = found.iter().filter_map(|one| one.records).sum();
         let is_known = found.iter().all(|one| one.first_offset.is_none() || one.records.is_some());
         line(format_args!(
-            "dry run: {}{records} records that {} handled would come again, and {} that others handled after them; nothing \
+            "dry run: {}{records} records that {} handled would be reprocessed, and {} that others handled after them; nothing \
              changed",
             if is_known { "" } else { "at least " },
             meant(&args.owners),
             found.iter().map(|one| one.records_of_others).sum::<u64>(),
         ));
-        let headings = ["PARTITION", "BACK TO", "RECORDS", "OF OTHERS", "LEFT OUT", "KNOWN SINCE", "OTHERS"];
+        let headings = ["PARTITION", "BACK TO", "RECORDS", "OF OTHERS", "SKIPPED", "KNOWN SINCE", "OTHERS"];
         let mut table = Table::new(&headings).fit(cluster.wide, &[]);
         let some = |count: u64| if count == 0 { "-".to_owned() } else { count.to_string() };
         for one in found {
-            let unknown = || if one.first_offset.is_some() { "not known" } else { "-" }.to_owned();
+            let unknown = || if one.first_offset.is_some() { "unknown" } else { "-" }.to_owned();
             let cells = vec![
                 partition_name(one.partition.as_ref(), &one.topic),
                 optional(one.first_offset),
@@ -205,8 +245,8 @@ fn too_short(found: &[v1::HandledRecords]) -> Option<Failure> {
         more => format!(" and {more} more, which --dry-run names"),
     };
     let message = format!(
-        "the history of {}{more} is too short: such members may have handled older records, which are forgotten\n\
-         next: if none did before that, say so with --since {}; if some did, `tenure offsets reset` goes back to any time",
+        "the history of {}{more} is too short: such members may have handled older records, which it no longer covers\n\
+         next: if none did before that, pass --since {}; if some did, `tenure offsets reset` goes back to any time",
         names.join(", "),
         time(newest)
     );

@@ -3,8 +3,8 @@
 use clap::Args;
 
 use crate::client::Cluster;
-use crate::client::intent::{change, of};
-use crate::client::operator::OperatorArgs;
+use crate::client::intent::{change, of, remaining};
+use crate::client::operator::{OperatorArgs, Outcome};
 use crate::error::Failure;
 
 /// Allow a fenced group to write again.
@@ -19,5 +19,10 @@ pub(crate) struct UnfenceArgs {
 
 pub(crate) async fn run(args: &UnfenceArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
-    change(&cluster, &args.operator, of(&args.group, "fence", true)).await
+    let response = change(&cluster, &args.operator, of(&args.group, "fence", true)).await?;
+
+    let mut outcome = Outcome::new(&args.group, "unfenced");
+    outcome.notes.extend(remaining(&cluster, &args.operator, &args.group, &["pause"]).await);
+    outcome.print(&cluster, &args.operator, &response);
+    Ok(())
 }

@@ -94,17 +94,17 @@ pub(crate) async fn run(args: &WatchArgs) -> Result<(), Failure> {
         if follower.heard.elapsed() >= patience.max(SILENCE) {
             let resume = match follower.from {
                 0 => String::new(),
-                from => format!("; go on with --from {from}"),
+                from => format!("; resume with --from {from}"),
             };
             return Err(Failure::failed(format!(
-                "no node answers; the last one tried, {address}: {problem}\n\
+                "no node responds; the last one tried, {address}: {problem}\n\
                      next: check that {} are client addresses of running nodes{resume}",
                 args.query.connect.coordinators.join(", ")
             )));
         }
         sleep(PAUSE).await;
     }
-    Err(Failure::usage("no coordinator is named"))
+    Err(Failure::usage("no coordinator address is given"))
 }
 
 impl Follower {
@@ -125,14 +125,14 @@ impl Follower {
         let mut stream = match opened.await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) => return over(&status),
-            Err(_elapsed) => return Over::Broken("no answer in time".to_owned()),
+            Err(_elapsed) => return Over::Broken("no response in time".to_owned()),
         };
         loop {
             let message = match timeout(SILENCE, stream.message()).await {
                 Ok(Ok(Some(response))) => response.message,
                 Ok(Ok(None)) => return Over::Broken("the stream ended".to_owned()),
                 Ok(Err(status)) => return over(&status),
-                Err(_elapsed) => return Over::Broken("not a word in 10 s".to_owned()),
+                Err(_elapsed) => return Over::Broken("no message for 10 s".to_owned()),
             };
             self.heard = Instant::now();
             self.has_heard = true;
@@ -189,8 +189,8 @@ impl Follower {
             format!("tenure describe {}", self.group)
         };
         Failure::failed(format!(
-            "COMPACTED: changes up to revision {list_from} are forgotten, those from {} on cannot be \
-                 told whole\nnext: look with `{list} --output json`, then go on with --from and the \
+            "COMPACTED: changes up to revision {list_from} are not retained, so the watch cannot \
+                 start at {}\nnext: run `{list} --output json`, then resume with --from and the \
                  revision in it + 1",
             self.from
         ))

@@ -4,25 +4,27 @@ use clap::Args;
 use serde_json::json;
 use tenure_proto::v1;
 
-use crate::client::lookup::find_partition;
-use crate::client::{Cluster, Ownership, QueryArgs};
+use crate::client::lookup::{unknown_member, whole};
+use crate::client::{Cluster, Nodes, Ownership, QueryArgs, nodes};
 use crate::error::Failure;
 use crate::render::history::{grant_json, grants_table};
 use crate::render::metadata::Metadata;
 use crate::render::tables::{
     diagnosis_json, member_json, members_table, partition_facts, partitions_json, partitions_table,
+    summary_json,
 };
-use crate::render::{line, shown};
+use crate::render::{count, line, shown};
 
 /// Diagnose a problem and print the next step.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  tenure why
   tenure why billing
   tenure why billing orders/7")]
 pub(crate) struct WhyArgs {
-    /// Name of the group.
-    pub(crate) group: String,
+    /// Name of the group. Default: the nodes and all groups.
+    pub(crate) group: Option<String>,
     /// Partition, as TOPIC/INDEX, or member. Default: the most severe problem of the group.
     #[arg(value_name = "PARTITION|MEMBER")]
     pub(crate) subject: Option<String>,
@@ -30,11 +32,20 @@ pub(crate) struct WhyArgs {
     pub(crate) query: QueryArgs,
 }
 
+/// Partitions that are shown without `--wide`.
+const PARTITIONS_SHOWN: usize = 50;
+
+const UNKNOWN: &str = "\
+status unknown: the Raft leader is unreachable, or has no heartbeat from an owner yet
+next: retry; `tenure cluster` shows the Raft leader";
+
 /// Newest grants of a partition that are shown.
 const GRANTS_SHOWN: usize = 5;
 
 /// What is known of the group, the partition or the member that was asked about.
 struct Evidence {
+    /// Whether all owners have reported their status.
+    is_known: bool,
     diagnosis: Option<v1::Diagnosis>,
     partitions: Vec<v1::PartitionInfo>,
     members: Vec<v1::MemberInfo>,
@@ -46,116 +57,190 @@ struct Evidence {
 
 pub(crate) async fn run(args: &WhyArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.query);
-    let group = cluster.describe(&args.group).await?;
-    let subject = args.subject.as_deref();
-    let is_known = subject.is_some() || group.partitions.iter().all(|info| info.error.is_some());
-    let member = group.members.iter().find(|member| Some(member.member.as_str()) == subject);
-    let found = match (subject, member) {
-        (None, _) => of_group(group),
-        (Some(_), Some(member)) => of_member(&group, member),
-        (Some(gone), None) if !gone.contains('/') => {
-            let message = format!(
-                "UNKNOWN_MEMBER: the group has no member {gone}\n\
-                 next: `tenure members {}` lists the members; a partition is written TOPIC/INDEX",
-                args.group
-            );
-            return Err(Failure::failed(message));
-        }
-        (Some(partition), None) => of_partition(&cluster, args, &group, partition).await?,
+    let Some(group) = &args.group else { return of_cluster(&cluster).await };
+    let found = match &args.subject {
+        None => of_group(&cluster, group).await?,
+        Some(name) if name.contains('/') => of_partition(&cluster, group, name).await?,
+        Some(name) => of_member(&cluster, group, name).await?,
     };
-    let none = Metadata::default();
+
     let json = json!({
         "diagnosis": diagnosis_json(found.diagnosis.as_ref()),
         "why": found.why,
-        "partitions": partitions_json(&found.partitions, &none),
         "members": found.members.iter().map(member_json).collect::<Vec<_>>(),
         "grants": found.grants.iter().flatten().map(grant_json).collect::<Vec<_>>(),
     });
-    cluster.print(json, || {
-        if let Some(diagnosis) = &found.diagnosis {
-            // One member or partition that waits is no problem of its group.
-            if subject.is_none() && diagnosis.passes && is_known {
-                line(format_args!(
-                    "nothing is wrong with {}: {}",
-                    args.group,
-                    shown(&diagnosis.cause)
-                ));
-            } else {
-                line(shown(&diagnosis.cause));
-            }
-            line(format_args!("next: {}", shown(&diagnosis.next)));
-        } else if !is_known || found.partitions.iter().any(|info| info.error.is_none()) {
-            line("not known: the raft leader does not answer, or has not heard the owner yet");
-            line("next: look again; `tenure cluster` shows the raft leader");
-        } else {
-            line(format_args!("nothing is wrong with {}", subject.unwrap_or(&args.group)));
-            line("next: nothing");
-        }
-        if let ([info], Some(_)) = (found.partitions.as_slice(), &found.grants) {
-            line("");
-            partition_facts(info, &found.why);
-        } else if !found.partitions.is_empty() {
-            line("");
-            partitions_table(&found.partitions, &none, cluster.wide);
-        }
-        if !found.members.is_empty() {
-            line("");
-            members_table(&found.members, cluster.wide);
-        }
-        if let Some(grants) = &found.grants {
-            line("");
-            grants_table(grants, cluster.wide);
-        }
+    let none = Metadata::default();
+    cluster.print_rows(json, "partitions", partitions_json(&found.partitions, &none), || {
+        found.print_verdict(args.subject.as_ref().unwrap_or(group));
+        found.print_details(cluster.wide);
     });
     Ok(())
 }
 
-/// Everything that has a problem.
-fn of_group(group: v1::DescribeGroupResponse) -> Evidence {
-    let v1::DescribeGroupResponse { diagnosis, mut partitions, mut members, .. } = group;
-    partitions.retain(|info| info.diagnosis.is_some());
-    members.retain(|member| member.diagnosis.is_some());
-    Evidence { diagnosis, partitions, members, grants: None, why: String::new() }
-}
+impl Evidence {
+    fn print_verdict(&self, subject: &str) {
+        match &self.diagnosis {
+            Some(found) => {
+                line(format_args!("{}\nnext: {}", shown(&found.cause), shown(&found.next)))
+            }
+            None if self.is_known => {
+                line(format_args!("nothing is wrong with {subject}\nnext: nothing"))
+            }
+            None => line(UNKNOWN),
+        }
+    }
 
-/// The member, what it owns, and what it is to own.
-fn of_member(group: &v1::DescribeGroupResponse, member: &v1::MemberInfo) -> Evidence {
-    let name = &member.member;
-    let concerned = group.partitions.iter();
-    let concerned = concerned.filter(|info| info.member == *name || info.target_member == *name);
-    Evidence {
-        diagnosis: member.diagnosis.clone(),
-        partitions: concerned.cloned().collect(),
-        members: vec![member.clone()],
-        grants: None,
-        why: String::new(),
+    fn print_details(&self, wide: bool) {
+        if let ([info], Some(_)) = (self.partitions.as_slice(), &self.grants) {
+            line("");
+            partition_facts(info, &self.why);
+        } else if !self.partitions.is_empty() {
+            line("");
+            self.print_partitions(wide);
+        }
+        if !self.members.is_empty() {
+            line("");
+            members_table(&self.members, wide);
+        }
+        if let Some(grants) = &self.grants {
+            line("");
+            grants_table(grants, wide);
+        }
+    }
+
+    fn print_partitions(&self, wide: bool) {
+        let mut sorted = Vec::from_iter(&self.partitions);
+        sorted.sort_by_key(|info| info.diagnosis.as_ref().is_none_or(|found| found.passes));
+        let limit = if wide { usize::MAX } else { PARTITIONS_SHOWN };
+        let first: Vec<_> = sorted.into_iter().take(limit).cloned().collect();
+
+        partitions_table(&first, &Metadata::default(), wide);
+        if self.partitions.len() > limit {
+            line(format_args!("and {} more; --wide shows all", self.partitions.len() - limit));
+        }
     }
 }
 
-/// The partition, its present and its next owner, and who had it before.
-async fn of_partition(
-    cluster: &Cluster,
-    args: &WhyArgs,
-    group: &v1::DescribeGroupResponse,
-    text: &str,
-) -> Result<Evidence, Failure> {
-    let partition = find_partition(group, text)?;
-    let is_meant = |info: &&v1::PartitionInfo| info.partition.as_ref() == Some(&partition);
-    let partitions: Vec<_> = group.partitions.iter().filter(is_meant).cloned().collect();
-    let concerned = |member: &&v1::MemberInfo| {
-        let name = &member.member;
-        partitions.iter().any(|info| info.member == *name || info.target_member == *name)
+/// Prints the nodes that are down and the most severe problem of each group.
+async fn of_cluster(cluster: &Cluster) -> Result<(), Failure> {
+    let listed = cluster.read(Ownership::list_groups, v1::ListGroupsRequest {}).await?;
+    let status = cluster.read(Nodes::status, v1::ClusterStatusRequest { local: false }).await?;
+    let down = nodes::unreachable(&status);
+
+    let total = listed.groups.len();
+    let mut groups = listed.groups;
+    groups.retain(|group| group_verdict(group).is_some());
+    groups.sort_by_key(|group| group.diagnosis.as_ref().is_none_or(|found| found.passes));
+
+    let json = json!({ "nodes_down": down, "groups_checked": total, "revision": listed.revision });
+    cluster.print_rows(json, "groups", groups.iter().map(summary_json), || {
+        for node in &down {
+            line(format_args!(
+                "node {node} is down\nnext: start it; `tenure cluster` shows its addresses\n"
+            ));
+        }
+        for group in &groups {
+            line(format_args!("{}: {}\n", group.group, group_verdict(group).unwrap_or_default()));
+        }
+        line(format_args!(
+            "{} of {} up; no problem found in {} of {}",
+            status.nodes.len() - down.len(),
+            count(status.nodes.len(), "node"),
+            total - groups.len(),
+            count(total, "group")
+        ));
+    });
+    Ok(())
+}
+
+/// The cause and the next step, unless the group is known to be healthy.
+fn group_verdict(group: &v1::GroupSummary) -> Option<String> {
+    match &group.diagnosis {
+        Some(found) => Some(format!("{}\nnext: {}", shown(&found.cause), shown(&found.next))),
+        None if group.members == 0 && group.unowned + group.paused > 0 => {
+            Some(format!("the group has no members\nnext: `tenure why {}`", group.group))
+        }
+        None => group.not_advancing.is_none().then(|| UNKNOWN.to_owned()),
+    }
+}
+
+fn are_reported(partitions: &[v1::PartitionInfo]) -> bool {
+    partitions.iter().all(|info| info.error.is_some())
+}
+
+/// The partitions and members that have a problem.
+async fn of_group(cluster: &Cluster, group: &str) -> Result<Evidence, Failure> {
+    let query = v1::QueryGroupRequest { only_problems: true, ..whole(group) };
+    let v1::DescribeGroupResponse { diagnosis, mut partitions, mut members, .. } =
+        cluster.query(query).await?;
+
+    let is_known = are_reported(&partitions);
+    partitions.retain(|info| info.diagnosis.is_some());
+    members.retain(|member| member.diagnosis.is_some());
+    Ok(Evidence {
+        diagnosis: most_severe(diagnosis, &partitions),
+        is_known,
+        partitions,
+        members,
+        grants: None,
+        why: String::new(),
+    })
+}
+
+/// The overview of a large group diagnoses only a sample of its partitions.
+fn most_severe<'a>(
+    overview: Option<v1::Diagnosis>,
+    partitions: impl IntoIterator<Item = &'a v1::PartitionInfo>,
+) -> Option<v1::Diagnosis> {
+    let all = overview
+        .into_iter()
+        .chain(partitions.into_iter().filter_map(|info| info.diagnosis.clone()));
+    all.min_by_key(|found| found.passes)
+}
+
+/// A member and the partitions that it owns or is assigned.
+async fn of_member(cluster: &Cluster, group: &str, name: &str) -> Result<Evidence, Failure> {
+    let query = v1::QueryGroupRequest { member: name.to_owned(), ..whole(group) };
+    let v1::DescribeGroupResponse { partitions, members, .. } = cluster.query(query).await?;
+    let Some(member) = members.iter().find(|info| info.member == name) else {
+        let failure = unknown_member(group, name, &members);
+        return Err(Failure::failed(failure.message + "; a partition is written TOPIC/INDEX"));
     };
-    let members = group.members.iter().filter(concerned).cloned().collect();
+
+    let owned = partitions.iter().filter(|info| info.member == name);
+    Ok(Evidence {
+        diagnosis: most_severe(member.diagnosis.clone(), owned),
+        is_known: are_reported(&partitions),
+        partitions,
+        members: vec![member.clone()],
+        grants: None,
+        why: String::new(),
+    })
+}
+
+/// A partition with its current, next and past owners.
+async fn of_partition(cluster: &Cluster, group: &str, name: &str) -> Result<Evidence, Failure> {
+    let info = cluster.partition(group, name).await?;
+    let mut members = cluster.overview(group).await?.members;
+    members.retain(|member| [&info.member, &info.target_member].contains(&&member.member));
+
     let request = v1::HistoryRequest {
-        group: args.group.clone(),
-        partition: Some(partition.clone()),
+        group: group.to_owned(),
+        partition: info.partition.clone(),
         at: None,
         explain: true,
     };
     let v1::HistoryResponse { mut grants, why, .. } =
         cluster.read(Ownership::history, request).await?;
-    let grants = grants.split_off(grants.len().saturating_sub(GRANTS_SHOWN));
-    let diagnosis = partitions.iter().find_map(|info| info.diagnosis.clone());
-    Ok(Evidence { diagnosis, partitions, members, grants: Some(grants), why })
+    let grants = Some(grants.split_off(grants.len().saturating_sub(GRANTS_SHOWN)));
+
+    Ok(Evidence {
+        diagnosis: info.diagnosis.clone(),
+        is_known: info.error.is_some(),
+        partitions: vec![info],
+        members,
+        grants,
+        why,
+    })
 }

@@ -1,13 +1,9 @@
 //! Member labels.
 
-/// Label of members.
-#[derive(Clone, Debug)]
-pub(crate) struct Label {
-    pub(crate) name: String,
-    pub(crate) value: String,
-}
+use tenure_proto::v1;
 
-pub(crate) fn label(text: &str) -> Result<Label, String> {
+/// Parses `NAME=VALUE`.
+pub(crate) fn label(text: &str) -> Result<v1::Label, String> {
     let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, for example rack=r1")?;
-    Ok(Label { name: name.to_owned(), value: value.to_owned() })
+    Ok(v1::Label { name: name.to_owned(), value: value.to_owned() })
 }

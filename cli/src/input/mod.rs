@@ -3,4 +3,5 @@
 pub(crate) mod address;
 pub(crate) mod label;
 pub(crate) mod offset;
+pub(crate) mod offset_file;
 pub(crate) mod time;

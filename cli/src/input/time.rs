@@ -16,6 +16,16 @@ pub(crate) fn unix_ms(text: &str) -> Result<u64, String> {
     unix_ms_at(text, Timestamp::now(), &TimeZone::system())
 }
 
+/// Like [`unix_ms`], but a time without a zone is UTC.
+pub(crate) fn utc_unix_ms(text: &str) -> Result<u64, String> {
+    unix_ms_at(text, Timestamp::now(), &TimeZone::UTC)
+}
+
+/// Parses a duration into the Unix milliseconds of that long ago.
+pub(crate) fn ago_unix_ms(text: &str) -> Result<u64, String> {
+    duration(text).and_then(|_| unix_ms(text))
+}
+
 fn unix_ms_at(text: &str, now: Timestamp, local: &TimeZone) -> Result<u64, String> {
     let time = timestamp(text.trim(), now, local)?;
     u64::try_from(time.as_millisecond()).map_err(|_| format!("{time} is before 1970"))

@@ -53,6 +53,9 @@ pub(crate) fn change_text(part: &v1::RevisionChanges, change: &v1::Change) -> St
     }
     if let Some(operated) = &change.operated {
         words.push(operated.action.clone());
+        words.extend((!operated.subject.is_empty()).then(|| operated.subject.clone()));
+        words.extend((!operated.target.is_empty()).then(|| format!("to {}", operated.target)));
+        words.extend(operated.expires_unix_ms.map(|end| format!("until {}", time(end))));
         words.push(format!("by {}: {}", or_dash(&operated.actor), or_dash(&operated.reason)));
     }
     words.join("  ")
@@ -61,6 +64,9 @@ pub(crate) fn change_text(part: &v1::RevisionChanges, change: &v1::Change) -> St
 fn operated_json(operated: &v1::Operated) -> Value {
     json!({
         "action": operated.action,
+        "subject": operated.subject,
+        "target": operated.target,
+        "expires_at": operated.expires_unix_ms.map(time),
         "request_id": operated.request_id,
         "actor": operated.actor,
         "reason": operated.reason,
@@ -84,10 +90,20 @@ fn word(name: &str, prefix: &str) -> String {
 }
 
 pub(crate) fn grants_table(grants: &[v1::GrantRecord], wide: bool) {
-    if grants.is_empty() {
-        return line("nobody owned it");
-    }
+    named_grants_table(grants.iter().map(|grant| (None, grant)), wide);
+}
+
+/// Prints grants. If they have partition names, these are the first column.
+pub(crate) fn named_grants_table<'a>(
+    grants: impl Iterator<Item = (Option<&'a str>, &'a v1::GrantRecord)>,
+    wide: bool,
+) {
+    let mut grants = grants.peekable();
+    let Some((name, _)) = grants.peek() else { return line("no owner") };
+    let first = usize::from(name.is_none());
+
     let headings = [
+        "PARTITION",
         "OWNER",
         "EPOCH",
         "GRANTED",
@@ -98,10 +114,12 @@ pub(crate) fn grants_table(grants: &[v1::GrantRecord], wide: bool) {
         "LABELS",
         "CAUSE",
     ];
-    let mut table = Table::new(&headings).fit(wide, &["FROM REVISION", "TO REVISION", "LABELS"]);
-    for grant in grants {
+    let mut table =
+        Table::new(&headings[first..]).fit(wide, &["FROM REVISION", "TO REVISION", "LABELS"]);
+    for (name, grant) in grants {
         let end = grant.end.as_ref();
-        table.row(vec![
+        let cells = [
+            optional(name),
             grant.member.clone(),
             grant.epoch.to_string(),
             when(grant.granted_unix_ms, wide),
@@ -109,12 +127,10 @@ pub(crate) fn grants_table(grants: &[v1::GrantRecord], wide: bool) {
             optional(end.map(|end| when(end.time_unix_ms, wide))),
             optional(end.map(|end| end.revision)),
             records(grant),
-            grant
-                .labels
-                .as_ref()
-                .map_or_else(|| "forgotten".to_owned(), |known| or_dash(labels(known))),
+            grant.labels.as_ref().map_or_else(|| "?".to_owned(), |known| or_dash(labels(known))),
             optional(end.and_then(end_text)),
-        ]);
+        ];
+        table.row(cells[first..].to_vec());
     }
     table.print();
 }

@@ -38,7 +38,7 @@ pub(crate) fn table(intents: &[v1::Intent], wide: bool) {
     table.print();
 }
 
-fn subject(intent: &v1::Intent) -> String {
+pub(crate) fn subject(intent: &v1::Intent) -> String {
     let most = if intent.most > 0 { format!(", at most {}", intent.most) } else { String::new() };
     match (&intent.partition, &intent.label) {
         (Some(partition), _) => {

@@ -3,7 +3,9 @@
 pub(crate) mod history;
 pub(crate) mod intents;
 pub(crate) mod metadata;
+pub(crate) mod progress;
 pub(crate) mod refresh;
+pub(crate) mod reset;
 pub(crate) mod tables;
 
 use std::borrow::Cow;
@@ -22,6 +24,12 @@ pub(crate) enum Output {
 
 /// Columns of a screen where nobody says how many there are.
 const WIDTH: u16 = 100;
+
+/// Rows of a table that accompanies a result, without `--wide`.
+const EXCERPT_ROWS: usize = 50;
+
+/// Names that a sentence lists.
+const NAMES_LISTED: usize = 5;
 
 /// What is left of the last column in a table that is too wide.
 const LAST_COLUMN_LEAST: u16 = 20;
@@ -49,6 +57,30 @@ pub(crate) fn complain(text: impl std::fmt::Display) {
 /// Writes `value` to standard output for a program: as one line of JSON, or as a document of YAML.
 pub(crate) fn structured(output: Output, value: &Value) {
     line(structured_text(output, value));
+}
+
+/// Like [`structured`], with `rows` added to the non-empty object `head` under `key`.
+///
+/// Rows are converted one at a time: as one [`Value`], the partitions of a large group take many times their text size.
+pub(crate) fn structured_rows(
+    output: Output,
+    head: &Value,
+    key: &str,
+    rows: impl Iterator<Item = Value>,
+) -> String {
+    let mut text = structured_text(output, head);
+    if output == Output::Yaml {
+        let items: String = rows.map(|row| "\n  - ".to_owned() + &yaml(&row, 4)).collect();
+        return format!("{text}\n{key:?}:{}", if items.is_empty() { " []" } else { &items });
+    }
+
+    text.pop();
+    text += &format!(",{key:?}:[");
+    for (index, row) in rows.enumerate() {
+        text += if index == 0 { "" } else { "," };
+        text += &json_text(&row);
+    }
+    text + "]}"
 }
 
 /// The text that [`structured`] writes. What a terminal would act on is written as escapes, which stand for the same text.
@@ -159,6 +191,18 @@ impl Table {
         self.rows.push((cells, is_wrong));
     }
 
+    /// Prints only the first rows of a long table, unless `wide` is set.
+    pub(crate) fn print_excerpt(mut self, wide: bool) {
+        let omitted = if wide { 0 } else { self.rows.len().saturating_sub(EXCERPT_ROWS) };
+        self.rows.sort_by_key(|(_, is_wrong)| !is_wrong);
+        self.rows.truncate(self.rows.len() - omitted);
+
+        self.print();
+        if omitted > 0 {
+            line(format_args!("and {omitted} more; --wide shows all"));
+        }
+    }
+
     pub(crate) fn print(self) {
         let has_colours = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         line(self.text(None, has_colours));
@@ -227,8 +271,7 @@ pub(crate) fn when(unix_ms: u64, wide: bool) -> String {
     if unix_ms == 0 {
         return "-".to_owned();
     }
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-    let ago = u64::try_from(now).unwrap_or(u64::MAX).saturating_sub(unix_ms);
+    let ago = now_ms().saturating_sub(unix_ms);
     if wide { time(unix_ms) } else { format!("{} ago", length(ago)) }
 }
 
@@ -248,11 +291,46 @@ pub(crate) fn optional<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
+/// The current Unix time in milliseconds.
+pub(crate) fn now_ms() -> u64 {
+    u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)
+}
+
+/// `1 partition`, `2 partitions`.
+pub(crate) fn count(number: impl ToString, noun: &str) -> String {
+    match number.to_string().as_str() {
+        "1" => format!("1 {noun}"),
+        number => format!("{number} {noun}s"),
+    }
+}
+
+/// The first few names, and the number of the others.
+pub(crate) fn some_of(names: impl IntoIterator<Item: ToString>) -> String {
+    let mut names = names.into_iter();
+    let listed: Vec<String> =
+        names.by_ref().take(NAMES_LISTED).map(|name| name.to_string()).collect();
+    match names.count() {
+        0 => listed.join(", "),
+        more => format!("{} and {more} more", listed.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{Output, Table, json_text, shown, structured_text};
+    use super::{Output, Table, json_text, shown, structured_rows, structured_text};
+
+    #[test]
+    fn rows_converted_one_at_a_time_give_the_same_document() {
+        for rows in [vec![], vec![json!({ "a": 1, "b": { "c": null } }), json!({ "a": 2 })]] {
+            for output in [Output::Json, Output::Yaml] {
+                let text =
+                    structured_rows(output, &json!({ "head": 7 }), "rows", rows.iter().cloned());
+                assert_eq!(text, structured_text(output, &json!({ "head": 7, "rows": rows })));
+            }
+        }
+    }
 
     #[test]
     fn what_a_terminal_would_act_on_is_written_out_and_stays_the_same_json() {

@@ -35,6 +35,11 @@ fn state(info: &v1::PartitionInfo) -> &'static str {
     }
 }
 
+/// The JSON value `not advancing` is fixed; tables use the name of the problem.
+fn state_cell(info: &v1::PartitionInfo) -> String {
+    state(info).replace("not advancing", "stalled")
+}
+
 /// How many records are not read yet, with the age of that once it is old; and how long the oldest has waited.
 pub(crate) fn lag_cells(lag: Option<&v1::Lag>) -> [String; 2] {
     let Some(lag) = lag else { return ["-", "-"].map(str::to_owned) };
@@ -96,6 +101,10 @@ fn heard<T: ToString>(info: &v1::PartitionInfo, value: Option<T>) -> String {
 
 pub(crate) fn partition_name(partition: Option<&v1::Partition>, topic: &str) -> String {
     partition.map_or_else(|| "-".to_owned(), |partition| format!("{topic}/{}", partition.index))
+}
+
+pub(crate) fn name_of(info: &v1::PartitionInfo) -> String {
+    partition_name(info.partition.as_ref(), &info.topic)
 }
 
 pub(crate) fn not_advancing(group: &v1::GroupSummary) -> String {
@@ -160,13 +169,15 @@ pub(crate) fn member_json(member: &v1::MemberInfo) -> Value {
     json
 }
 
-pub(crate) fn partitions_json(partitions: &[v1::PartitionInfo], metadata: &Metadata) -> Vec<Value> {
-    let with_metadata = |info: &v1::PartitionInfo| {
+pub(crate) fn partitions_json(
+    partitions: &[v1::PartitionInfo],
+    metadata: &Metadata,
+) -> impl Iterator<Item = Value> {
+    partitions.iter().map(|info| {
         let mut json = partition_json(info);
         metadata.add_json(info, &mut json);
         json
-    };
-    partitions.iter().map(with_metadata).collect()
+    })
 }
 
 fn partition_json(info: &v1::PartitionInfo) -> Value {
@@ -221,7 +232,7 @@ pub(crate) fn diagnosis_json(found: Option<&v1::Diagnosis>) -> Value {
 
 pub(crate) fn groups_table(groups: &[v1::GroupSummary], wide: bool) {
     if groups.is_empty() {
-        return line("no groups: a group is made by its first member");
+        return line("no groups: a group is created when its first member joins");
     }
     let headings = [
         "GROUP",
@@ -231,7 +242,7 @@ pub(crate) fn groups_table(groups: &[v1::GroupSummary], wide: bool) {
         "UNOWNED",
         "PAUSED",
         "REVOKING",
-        "STUCK",
+        "STALLED",
         "LAG",
         "BEHIND",
         "HOME",
@@ -269,7 +280,7 @@ pub(crate) fn groups_table(groups: &[v1::GroupSummary], wide: bool) {
 /// Who has fenced the group, why, and how far that is.
 pub(crate) fn fence(fence: &v1::FenceInfo) -> String {
     let v1::FenceInfo { actor, reason, missing } = fence;
-    let missing = if *missing > 0 { format!(", {missing} to go") } else { String::new() };
+    let missing = if *missing > 0 { format!(", {missing} remaining") } else { String::new() };
     format!("by {actor}: {reason}{missing}")
 }
 
@@ -314,7 +325,7 @@ pub(crate) fn members_table(members: &[v1::MemberInfo], wide: bool) {
 
 fn lease(member: &v1::MemberInfo) -> String {
     match (member.returning_within_ms, member.lease_remaining_ms) {
-        (Some(within), _) => format!("away, kept {within} ms"),
+        (Some(within), _) => format!("away, reserved {within} ms"),
         (None, Some(remaining)) => format!("{remaining} ms"),
         (None, None) => NOT_KNOWN.to_owned(),
     }
@@ -346,14 +357,14 @@ pub(crate) fn partitions_table(partitions: &[v1::PartitionInfo], metadata: &Meta
         "POSITION",
         "LAG",
         "BEHIND",
-        "STILL",
+        "NO PROGRESS",
         "TARGET",
         "CAUSE",
         "ERROR",
         "WHY",
         "METADATA",
     ];
-    let details = &["EPOCH", "POSITION", "STILL", "TARGET", "CAUSE", "ERROR", "METADATA"];
+    let details = &["EPOCH", "POSITION", "NO PROGRESS", "TARGET", "CAUSE", "ERROR", "METADATA"];
     let mut table = Table::new(&headings).fit(wide, details);
     for info in partitions {
         let name = partition_name(info.partition.as_ref(), &info.topic);
@@ -361,7 +372,7 @@ pub(crate) fn partitions_table(partitions: &[v1::PartitionInfo], metadata: &Meta
         let [lag, behind] = lag_cells(info.lag.as_ref());
         let cells = vec![
             name,
-            state(info).to_owned(),
+            state_cell(info),
             or_dash(&info.member),
             when(info.since_unix_ms, wide),
             info.epoch.to_string(),
@@ -398,7 +409,7 @@ pub(crate) fn partition_facts(info: &v1::PartitionInfo, why: &str) {
     let mut table =
         Table::new(&["PARTITION", &partition_name(info.partition.as_ref(), &info.topic)]);
     for (fact, value) in [
-        ("state", state(info).to_owned()),
+        ("state", state_cell(info)),
         ("since", since),
         ("owner", or_dash(&info.member)),
         ("target", format!("{}{pinned}", or_dash(&info.target_member))),
@@ -408,7 +419,7 @@ pub(crate) fn partition_facts(info: &v1::PartitionInfo, why: &str) {
         ("position", heard(info, info.position)),
         ("lag", heard(info, info.lag.map(|_| lag))),
         ("behind", behind),
-        ("still", still(info)),
+        ("no progress", still(info)),
         ("cause", or_dash(&info.cause)),
         ("error", known(info.error.as_ref())),
     ] {

@@ -146,11 +146,16 @@ fn examples(scene: &Scene) -> BTreeMap<&'static str, String> {
     let partitions = described["partitions"].as_array().unwrap();
     let of_bob = partitions.iter().find(|info| info["member"] == "bob").unwrap();
     let partition = format!("orders/{}", of_bob["index"]);
+    let other = format!(
+        "orders/{}",
+        partitions.iter().find(|info| info["member"] == "ann").unwrap()["index"]
+    );
     let (config, raft, client) = (node.file(1), node.raft_address(1), node.client_address(1));
     let examples = [
         ("GROUP", scene.fault),
         ("PARTITION", partition.as_str()),
         ("MEMBER", "ann"),
+        ("pin PARTITION", other.as_str()),
         ("TOPIC", "orders"),
         ("REASON", "tried"),
         ("COUNT", "3"),

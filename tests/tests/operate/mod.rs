@@ -7,7 +7,12 @@
 
 mod commands;
 mod faults;
+mod inputs;
+mod large;
 mod load;
+mod next_steps;
 mod page;
 mod repeated;
+mod results;
 mod scene;
+mod shell;

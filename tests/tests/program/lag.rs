@@ -65,9 +65,9 @@ fn lag_without_members_is_told_and_grows_old_instead_of_vanishing() {
     let reset = ["offsets", "reset", "billing", "--reason", "try", "--dry-run", "--kafka"];
     let reset = [&reset[..], &[kafka.bootstrap(), "--to"]].concat();
     for (to, offsets, says) in [
-        ("1 hour ago", [0, 0], "3 come again"),
-        ("latest", [5, 1], "2 left out"),
-        ("4", [4, 1], "1 left out"),
+        ("1 hour ago", [0, 0], "3 reprocessed"),
+        ("latest", [5, 1], "2 skipped"),
+        ("4", [4, 1], "1 skipped"),
     ] {
         let told = dev.json(&[&reset[..], &[to]].concat());
         let found = [0, 1].map(|index| told["partitions"][index]["to_offset"].as_u64());

@@ -194,7 +194,7 @@ fn record_that_stands_still_is_left_out_and_the_offsets_of_the_coordinator_go_ba
     until("no more errors", || line()["error"] == "");
     let refused = dev.run(&skip);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(said(&refused).contains("does not stand still"), "{}", said(&refused));
+    assert!(said(&refused).contains("is not stalled"), "{}", said(&refused));
 
     is_mended.store(true, Ordering::SeqCst);
     let wanted = [

@@ -31,9 +31,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
     let mut command = Command::new(tenure_bin());
     command.arg("playground").current_dir(folder.path()).env("TMPDIR", temporary.path());
     let mut playground = Process::spawn("playground", &mut command);
-    playground
-        .wait_for_line(|line| line.starts_with("What happens is told here"), LONGEST)
-        .unwrap();
+    playground.wait_for_line(|line| line.starts_with("Events are printed below"), LONGEST).unwrap();
 
     let lines = playground.lines();
     let suggested: Vec<&str> = lines
@@ -41,7 +39,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
         .filter_map(|line| line.strip_prefix("  "))
         .filter(|line| !line.starts_with(' '))
         .collect();
-    assert_eq!(suggested.len(), 4, "{lines:?}");
+    assert_eq!(suggested.len(), 5, "{lines:?}");
     let run = |line: &str| {
         let output = Command::new("sh").args(["-ec", line]).current_dir(folder.path()).output();
         let output = output.unwrap();

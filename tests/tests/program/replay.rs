@@ -80,7 +80,8 @@ fn has_the_records_of_a_bad_release_handled_again<S, F, R>(
     // Where a sink keeps the offset, heartbeats say how far the owner is.
     until("all records of others", || dev.json(&dry_run)["partitions"] == would);
     let shown = said(&dev.run(&dry_run));
-    let says = "150 records that members with version=1.4.2 handled would come again, and 50 that";
+    let says =
+        "150 records that members with version=1.4.2 handled would be reprocessed, and 50 that";
     assert!(shown.contains(says), "{shown}");
     assert_eq!(read().len(), 300, "a dry run changes nothing");
 

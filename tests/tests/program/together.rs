@@ -45,7 +45,7 @@ fn partitions_of_one_index_have_one_owner_and_move_together() {
     let cause = "orders/2 has no owner: orders is read together with payments, which has 2";
     assert!(why.starts_with(cause), "{why}");
     let group = said(&dev.run(&["describe", "billing"]));
-    assert!(group.contains("\nread together: orders, payments\n"), "{group}");
+    assert!(group.contains("\nco-partitioned: orders, payments\n"), "{group}");
 
     let to = owners()[1].clone();
     dev.json(&["move", "billing", "payments/0", "--to", &to, "--reason", "old host"]);

@@ -1,6 +1,5 @@
 //! The stage of the demo, for its user to play on: it stays up, says what to try, and tells what happens.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use clap::Args;
@@ -30,8 +29,9 @@ const QUIET: Duration = Duration::from_millis(500);
 pub(crate) async fn run(_args: &PlaygroundArgs) -> Result<(), Failure> {
     let asked = asked_to_stop();
     let folder = tempfile::tempdir();
-    let folder =
-        folder.map_err(|error| Failure::failed(format!("no temporary folder: {error}")))?;
+    let folder = folder.map_err(|error| {
+        Failure::failed(format!("cannot create a temporary directory: {error}"))
+    })?;
     let args = DemoArgs { kafka: None, no_fencing: false, keep: None, json: false };
     let port = NodeSettings::default().client_listen.port();
     let story = Story::set(&args, folder.path().to_owned(), Some(port)).await;
@@ -53,9 +53,9 @@ pub(crate) async fn run(_args: &PlaygroundArgs) -> Result<(), Failure> {
     }
     story.cluster.end().await;
     drop(story);
-    folder
-        .close()
-        .map_err(|error| Failure::failed(format!("the temporary folder stays: {error}")))?;
+    folder.close().map_err(|error| {
+        Failure::failed(format!("the temporary directory cannot be removed: {error}"))
+    })?;
     outcome
 }
 
@@ -132,7 +132,7 @@ fn suggestions(story: &Story) -> String {
     {
         tenure = path.display().to_string();
     }
-    let tenure = quoted(&tenure);
+    let tenure = shlex::try_quote(&tenure).unwrap_or_default();
     let address = story.cluster.addresses.first().map_or("", String::as_str);
     let [frozen, drained, _] = WORKERS;
     let (process, seconds) = (story.workers[0].id(), TTL_MS / 1_000);
@@ -141,25 +141,21 @@ fn suggestions(story: &Story) -> String {
 Open http://{address}/ in a browser, and try in another terminal:
 
   kill -TSTP {process}; sleep {sleep}; kill -CONT {process}
-      freezes {frozen} for longer than its lease of {seconds} s; what it writes when it wakes is refused
+      suspends {frozen} for longer than its lease of {seconds} s; its late write is refused
   {tenure} drain {GROUP} --label worker={drained} -c {address} --reason 'to try it'
       gives the partitions of {drained} to the others
   {tenure} why {GROUP} -c {address}
-      says that {drained} owns nothing now, and how it gets partitions again
+      shows why {drained} owns nothing, and how to undo it
   {tenure} cluster transfer -c {address} --reason 'to try it'
-      makes another node the raft leader; nobody loses a partition
+      makes another node the raft leader; no consumer loses a partition
+  export TENURE_COORDINATORS={coordinators} KAFKA_BOOTSTRAP={kafka}
+      connects your own service and commands to the playground
 
-What happens is told here. Ctrl-C ends everything and leaves nothing behind.
+The embedded Kafka cannot look up timestamps: a reset to a time goes to the end of the log.
+Events are printed below. Ctrl-C stops all processes and removes their data.
 ",
         sleep = 3 * seconds,
+        coordinators = story.cluster.addresses.join(","),
+        kafka = story.orders.bootstrap,
     )
-}
-
-/// A word as a shell takes it.
-fn quoted(word: &str) -> Cow<'_, str> {
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "/._-+".contains(char);
-    if word.chars().all(is_plain) {
-        return Cow::Borrowed(word);
-    }
-    Cow::Owned(format!("'{}'", word.replace('\'', r"'\''")))
 }

@@ -55,7 +55,7 @@ pub(super) struct Story {
     begun: Instant,
     fencing: bool,
     folder: PathBuf,
-    orders: Orders,
+    pub(super) orders: Orders,
     pub(super) cluster: Cluster,
     pub(super) workers: Vec<Process>,
     pub(super) events: mpsc::UnboundedReceiver<(String, Value)>,
@@ -71,13 +71,13 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
         }
         None => Some(
             tempfile::tempdir()
-                .map_err(|error| Failure::failed(format!("no temporary folder: {error}")))?,
+                .map_err(|error| Failure::failed(format!("no temporary directory: {error}")))?,
         ),
     };
     let folder = match (&kept, &temporary) {
         (Some(folder), _) => folder.clone(),
         (None, Some(temporary)) => temporary.path().to_owned(),
-        (None, None) => return Err(Failure::failed("no folder")),
+        (None, None) => return Err(Failure::failed("no directory")),
     };
     let outcome = play(args, folder.clone()).await.map_err(|message| {
         Failure::failed(format!(
@@ -226,7 +226,7 @@ impl Story {
         self.workers[worker]
             .freeze()
             .await
-            .map_err(|error| format!("{name} is not frozen: {error}"))?;
+            .map_err(|error| format!("cannot suspend {name}: {error}"))?;
         let frozen = Instant::now();
         self.ledger.gone(name, now_us());
         self.say(format_args!(
@@ -242,7 +242,7 @@ impl Story {
         ));
         self.watch(Duration::from_millis(1_000)).await;
         self.order(worker, "go").await?;
-        self.workers[worker].wake().map_err(|error| format!("{name} is not woken: {error}"))
+        self.workers[worker].wake().map_err(|error| format!("cannot resume {name}: {error}"))
     }
 
     async fn freeze_the_reckless(&mut self) -> Result<(), String> {
@@ -423,7 +423,7 @@ impl Story {
         let unowned = [0.5, 0.99, 1.0].map(|quantile| ledger.unowned_ms(quantile));
         self.say(format_args!(
             "{} moves; nobody could work on a moving partition for {:.1} ms (median), {:.0} ms (99 %), {:.0} ms (most: \
-             a frozen owner's lease has to run out)",
+             the lease of a suspended owner must expire)",
             ledger.moves, unowned[0], unowned[1], unowned[2]
         ));
         let whole = found.lost == 0 && found.duplicated == 0 && found.out_of_order == 0;
@@ -490,7 +490,7 @@ fn prepare_folder(folder: &Path) -> Result<(), Failure> {
     let mut files = std::fs::read_dir(folder).map_err(|error| failure(&error))?;
     match files.next() {
         None => Ok(()),
-        Some(_) => Err(failure(&"is not empty: give --keep a new or an empty folder")),
+        Some(_) => Err(failure(&"is not empty: give --keep a new or an empty directory")),
     }
 }
 

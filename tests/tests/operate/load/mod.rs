@@ -38,7 +38,7 @@ election_timeout_max_ms = 3000
 
 /// What is asked of groups with members, in this order. The arguments follow the name of the group; `TOPIC` stands for the
 /// topic, `OTHER` for the member that does not own its first partition.
-const WITH_MEMBERS: [(&str, &str); 23] = [
+const WITH_MEMBERS: [(&str, &str); 24] = [
     ("offsets skip", "TOPIC/2 --at 20"),
     ("move", "TOPIC/0 --to OTHER"),
     ("unpin", "TOPIC/0"),
@@ -62,6 +62,7 @@ const WITH_MEMBERS: [(&str, &str); 23] = [
     ("rebalance", "--lift-pins"),
     ("drain", "ann"),
     ("evict", "ann"),
+    ("pin", "TOPIC/0 --to bob"),
 ];
 
 /// What is asked once all members have ended.

@@ -90,7 +90,12 @@ impl Ways {
     fn read(&self, path: &Path) -> Result<Address, Failure> {
         let at = format!("{} {}", self.file, path.display());
         let text = tenure_text::Reader::new().limit_bytes(FILE_BYTES_MAX).read(path);
-        let text = text.map_err(|error| Failure::usage(format!("{at}: {}", error.problem())))?;
+        let text = text.map_err(|error| {
+            Failure::usage(format!(
+                "{at}: {}; it should hold the address on one line",
+                error.problem()
+            ))
+        })?;
         match text.trim() {
             address if !address.is_empty() && !address.contains('\n') => {
                 Ok(Address(address.to_owned()))

@@ -155,7 +155,7 @@ fn owned(dev: &Dev, name: &str) -> u64 {
 fn groups_are_looked_at_and_operated_from_the_command_line() {
     let dev = Dev::start();
     let empty = dev.run(&["groups"]);
-    assert!(said(&empty).contains("no groups: a group is made by its first member"));
+    assert!(said(&empty).contains("no groups: a group is created when its first member joins"));
 
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let source = MemorySource::new();

@@ -9,6 +9,7 @@ use super::rig::{PATIENCE, certs, client};
 const SETTINGS: &str = r#"
 cluster = "test"
 node = 1
+start = "bootstrap"
 data_dir = "data"
 client_listen = "127.0.0.1:0"
 raft_listen = "127.0.0.1:0"

@@ -9,10 +9,13 @@ use tokio::sync::mpsc;
 
 use crate::sink::BoxError;
 
+mod legacy;
 mod payload;
 
-/// For implementations of [`RecordSource`].
 pub use async_trait::async_trait;
+/// For implementations of [`RecordSource`].
+#[allow(deprecated, reason = "re-exports deprecated names")]
+pub use legacy::Lender;
 pub use payload::{BufferOwner, Payload};
 
 /// One record. A clone copies what is lent of its key and value, see [`Payload`].

@@ -10,6 +10,7 @@ mod connect;
 mod driver;
 mod event;
 mod handle;
+mod legacy;
 #[doc(hidden)]
 pub mod machine;
 mod nodes;
@@ -30,5 +31,7 @@ pub use event::{
     SessionEvent,
 };
 pub use handle::SessionHandle;
+#[allow(deprecated, reason = "re-exports deprecated names")]
+pub use legacy::CommitRefused;
 pub use secret::Secret;
 pub use tenure_identity::{Channel, Credentials};

@@ -8,6 +8,7 @@ mod doubt;
 mod driver;
 mod error;
 mod fence;
+mod legacy;
 mod recorder;
 mod store;
 
@@ -15,6 +16,8 @@ pub use doubt::look_up;
 pub use driver::{answer_within, check_table};
 pub use error::{BoxError, SinkError};
 pub use fence::{Fencing, Role, Standing};
+#[allow(deprecated, reason = "re-exports deprecated names")]
+pub use legacy::{epoch_from_column, epoch_to_column};
 pub use recorder::Recorder;
 pub use store::{FenceStore, FenceTransaction, FenceWriter, WriteAtOnce};
 pub use tenure_model::FenceRow;

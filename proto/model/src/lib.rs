@@ -11,6 +11,7 @@ mod code;
 mod epoch;
 mod fence;
 mod id;
+mod legacy;
 pub mod limits;
 mod name_table;
 mod offset;
@@ -26,6 +27,8 @@ pub use code::{ErrorCode, RetryClass};
 pub use epoch::{Epoch, EpochError, GroupEpoch, Incarnation, Index, MemberEpoch, Term};
 pub use fence::{DamagedFence, FenceRow};
 pub use id::{GroupId, InstanceId, LabelName, MemberId, NameError, RequestId};
+#[allow(deprecated, reason = "re-exports deprecated names")]
+pub use legacy::{SEEN_EPOCH_MARK, SINK_ERROR_PREFIX, seen_epoch};
 pub use name_table::with_name_table;
 pub use offset::{CommitSequence, NextOffset, OffsetError, OffsetMove, OffsetTarget};
 pub use racks::{RACK_LABEL, ReplicaRacks};

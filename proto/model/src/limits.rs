@@ -121,3 +121,7 @@ pub const RETURNING_WITHIN_MS_MAX: u64 = 3_600_000;
 
 /// Shortest ttl a member may ask for, in milliseconds.
 pub const TTL_MS_MIN: u64 = 300;
+
+/// Default number of watches that one node serves.
+#[deprecated = "the node setting `limits.watches_max` decides"]
+pub const WATCHES_MAX: usize = 1_000;

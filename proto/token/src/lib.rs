@@ -125,7 +125,11 @@ impl SigningKey {
     }
 
     /// Reads one line of a key file.
-    fn parse(line: &str) -> Result<Self, KeyError> {
+    ///
+    /// # Errors
+    ///
+    /// [`KeyError::Signing`] if the line is not a key.
+    pub fn parse(line: &str) -> Result<Self, KeyError> {
         let secret = line.trim().strip_prefix(KEY_FORM).ok_or(KeyError::Signing)?;
         let secret = bytes_32(secret.trim()).ok_or(KeyError::Signing)?;
         Ok(Self::from_secret(&secret))

@@ -4,6 +4,11 @@
 //! send data only then; [`CHECK`], [`MOVE`], which must touch exactly one row; `COMMIT`. After any error: `ROLLBACK`,
 //! because a lock wait that ran out ends its statement only, and a deadlock ends the transaction under the caller's feet.
 
+mod legacy;
+
+#[allow(deprecated, reason = "re-exports deprecated names")]
+pub use legacy::{INITIALISE, RAISE};
+
 /// Creates the fence table; does nothing when it is there. Binary text: no collation takes two resources for one.
 pub const MIGRATE: &str = "\
 CREATE TABLE IF NOT EXISTS tenure_fence (

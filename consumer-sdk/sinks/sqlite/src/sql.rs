@@ -1,5 +1,10 @@
 //! The statements, for drivers of one's own. `tenure_fence` stands for the table of the settings.
 
+mod legacy;
+
+#[allow(deprecated, reason = "re-exports deprecated names")]
+pub use legacy::{COMMIT, INITIALISE};
+
 /// Creates the fence table; does nothing when it is there.
 pub const MIGRATE: &str = "\
 CREATE TABLE IF NOT EXISTS tenure_fence (

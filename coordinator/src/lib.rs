@@ -1,6 +1,6 @@
 //! Coordinator of Tenure: raft, storage, the raft leader's driver, gRPC.
 //!
-//! The supported API is [`Node`], [`settings`] and [`recovery`]. Hidden modules exist for the simulator and the tests.
+//! The supported API is [`Node`], [`settings`], [`recovery`] and [`migration`]. Hidden modules exist for the simulator and the tests.
 
 mod access;
 mod blocking;
@@ -16,6 +16,8 @@ mod fuzz;
 mod grpc;
 #[doc(hidden)]
 pub mod leader;
+mod legacy;
+pub mod migration;
 mod naming;
 mod net;
 mod node;

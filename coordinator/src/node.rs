@@ -111,6 +111,7 @@ impl Node {
         // A boxed future is compiled here; any other one in the crate that awaits it, with all of raft and gRPC.
         Box::pin(async move {
             settings.validate()?;
+            refuse_legacy_directory(&settings)?;
             let access = Access::open(&settings)?;
             let (for_clients, for_nodes) = settings.limits.ports()?;
             let Door { address, incoming } = listen(settings.client_listen, for_clients).await?;
@@ -335,4 +336,10 @@ pub(crate) fn raft_settings(
         },
         space: Space::under(&settings.data_dir, settings.limits.disk_reserve_mib * MIB),
     }
+}
+
+pub(crate) fn refuse_legacy_directory(settings: &NodeSettings) -> Result<(), OpenError> {
+    let folder = settings.data_dir.clone();
+    crate::legacy::directory::refuse(&folder)
+        .map_err(|source| OpenError::Storage { folder, source })
 }

@@ -14,7 +14,7 @@ use tenure_model::{Epoch, Incarnation, Index, Timestamp};
 use crate::access::Access;
 use crate::clock::wall_clock;
 use crate::codec::{StoredError, decode_snapshot, encode_snapshot};
-use crate::node::raft_settings;
+use crate::node::{raft_settings, refuse_legacy_directory};
 use crate::raft::backup::{self, Saved};
 use crate::raft::{NodeAddresses, NodeId, OpenError, RaftSettings};
 use crate::replica::GroupMachine;
@@ -126,6 +126,7 @@ pub async fn restore(file: &Path, settings: &NodeSettings) -> Result<Restored, R
 /// [`RecoveryError`]; nothing was changed then.
 pub async fn recover(settings: &NodeSettings) -> Result<Restored, RecoveryError> {
     let raft = checked(settings)?;
+    refuse_legacy_directory(settings)?;
     let read = |machine: &GroupMachine| machine.state().clone();
     let saved = backup::read_folder(&raft, GroupMachine::default(), read).await?;
     refuse_majority(settings, &raft, &saved, BTreeSet::from([raft.node])).await?;
@@ -152,7 +153,7 @@ pub fn restore_without_incarnation(
     Ok(backup::begin(&raft, backup::before_all_terms(Index(at.index)), &encode_snapshot(&state))?)
 }
 
-fn checked(settings: &NodeSettings) -> Result<RaftSettings, RecoveryError> {
+pub(crate) fn checked(settings: &NodeSettings) -> Result<RaftSettings, RecoveryError> {
     settings.validate()?;
     Ok(raft_settings(settings, settings.client_listen, settings.raft_listen))
 }
@@ -166,7 +167,7 @@ fn read(file: &Path) -> Result<Saved<State>, RecoveryError> {
     Ok(Saved { state, at, nodes, voters, committed })
 }
 
-fn summary(saved: &Saved<State>) -> Summary {
+pub(crate) fn summary(saved: &Saved<State>) -> Summary {
     let state = &saved.state;
     Summary {
         revision: Index(saved.at.index),

@@ -228,7 +228,12 @@ impl NodeSettings {
     ///
     /// [`NodeSettingsError::Unreadable`] with the place.
     pub fn from_toml(text: &str) -> Result<Self, NodeSettingsError> {
-        toml::from_str(text).map_err(|error| NodeSettingsError::Unreadable(error.to_string()))
+        let translated = crate::legacy::settings::translate(text);
+        let settings = match translated.map_err(NodeSettingsError::Unreadable)? {
+            Some(table) => table.try_into(),
+            None => toml::from_str(text),
+        };
+        settings.map_err(|error| NodeSettingsError::Unreadable(error.to_string()))
     }
 
     /// Checks the settings against each other.

@@ -20,6 +20,13 @@ pub mod raft {
     tonic::include_proto!("tenure.raft.v1");
 }
 
+/// The snapshot format of release 28246fe.
+#[doc(hidden)]
+#[allow(missing_docs, clippy::all, clippy::wildcard_enum_match_arm, reason = "generated code")]
+pub mod stored {
+    tonic::include_proto!("tenure.stored.v1");
+}
+
 include!(concat!(env!("OUT_DIR"), "/rpc.rs"));
 
 /// Encoded descriptor set of all services, for gRPC reflection.

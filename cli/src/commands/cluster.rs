@@ -1,6 +1,7 @@
 //! The nodes of the cluster: how far they are, and who they are.
 
 mod args;
+mod migrate;
 mod recovery;
 
 use std::collections::BTreeSet;
@@ -35,6 +36,7 @@ pub(crate) async fn run(args: &ClusterArgs) -> Result<(), Failure> {
             recovery::restore(&cluster, &args.file, &args.node.config).await
         }
         Some(ClusterCommand::Recover(args)) => recovery::recover(&cluster, &args.config).await,
+        Some(ClusterCommand::Migrate(args)) => migrate::run(&cluster, args).await,
         Some(ClusterCommand::Settings(args)) => {
             settings(&cluster, args).await.map_err(|failure| match failure.exit {
                 exit::UNKNOWN => Failure {
@@ -64,6 +66,7 @@ async fn change(cluster: &Cluster, command: &ClusterCommand) -> Result<(), Failu
         | ClusterCommand::Settings(_)
         | ClusterCommand::Backup(_)
         | ClusterCommand::Verify(_)
+        | ClusterCommand::Migrate(_)
         | ClusterCommand::Restore(_)
         | ClusterCommand::Recover(_) => return Ok(()),
         ClusterCommand::AddLearner(args) => {
@@ -238,6 +241,7 @@ fn status_json(response: &v1::ClusterStatusResponse, down: &BTreeSet<u64>) -> Va
         "wal_bytes": response.wal_bytes,
         "no_majority": response.no_majority,
         "majority_heard_ago_ms": response.majority_heard_ago_ms,
+        "quorum_acked_ago_ms": response.majority_heard_ago_ms,
         "changing": response.changing,
         "feature_level": response.feature_level,
         "digest_agreed": response.digest_agreed,

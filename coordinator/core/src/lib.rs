@@ -15,6 +15,7 @@ pub mod deadline;
 pub mod event;
 pub mod history;
 pub mod intent;
+pub mod legacy;
 pub mod level;
 pub mod lineage;
 pub mod records;

@@ -141,6 +141,9 @@ fn step(
             if state.is_backing_off() || group.is_shut(state) || !may {
                 return None;
             }
+            if group.is_too_old(member, state) {
+                return None;
+            }
             let room = units.room(partition, member)?;
             if !capacity.has_room(member, room) {
                 return None;

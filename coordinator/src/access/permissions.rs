@@ -66,6 +66,7 @@ pub(crate) const fn needs(call: Rpc) -> Role {
         | Rpc::OffsetsCommit
         | Rpc::OffsetsRewind => Role::Member,
         Rpc::OperatorChangeIntent
+        | Rpc::OperatorDrain
         | Rpc::OperatorDeleteGroup
         | Rpc::OperatorDeleteTopic
         | Rpc::OperatorEvict

@@ -123,6 +123,7 @@ impl Services {
         // What is not given follows from the cluster's settings, which a new raft leader may have to bring first.
         self.at_leader().await?;
         let join = validate::join(wire, self.settings().lease())?;
+        self.check_legacy_join(join.secret)?;
         let seen = Incarnation(wire.incarnation);
 
         match self.0.raft.with_machine(|machine| join::admit(machine.state(), join, seen))? {

@@ -7,6 +7,7 @@ mod facts;
 mod forwarding;
 mod health;
 mod leases;
+mod legacy;
 mod membership;
 mod metrics;
 mod offsets;

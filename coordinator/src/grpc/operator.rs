@@ -69,6 +69,10 @@ impl v1::operator_server::Operator for Services {
         Ok(self.rebalance_once(&group, limits, operator, dry_run).await?)
     }
 
+    async fn drain(&self, request: Request<v1::DrainRequest>) -> Answer {
+        self.change_intent(request.map(super::legacy::drain_as_intent)).await
+    }
+
     async fn change_intent(&self, request: Request<v1::ChangeIntentRequest>) -> Answer {
         let wire = request.get_ref();
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;

@@ -301,6 +301,9 @@ fn release_reason(field: &'static str, wire: i32) -> Result<ReleaseReason, Malfo
 
 /// Reads a secret.
 pub(crate) fn secret(field: &'static str, secret: &[u8]) -> Result<SecretHash, Malformed> {
+    if secret.is_empty() {
+        return Ok(tenure_core::legacy::NO_SECRET);
+    }
     if !SECRET_BYTES.contains(&secret.len()) {
         let (least, most) = (SECRET_BYTES.start(), SECRET_BYTES.end());
         let problem = format!(

@@ -20,6 +20,7 @@ use super::wire::count;
 use crate::leader::member_status::{Held, Phase};
 use crate::naming::{partition_name, with_topic_names};
 
+mod legacy;
 mod members;
 mod problem;
 
@@ -300,6 +301,9 @@ impl Known<'_> {
         if let Some(wait) = self.until(&Deadline::FormerLeases) {
             let why = format!("leases from before the restore may last {wait}");
             return diagnosis(Problem::LeasesBeforeRestore, why, "wait".into());
+        }
+        if let Some(too_old) = self.of_legacy_members(name, topic_name, partition, found) {
+            return Some(too_old);
         }
         if let Some(incomplete) = self.of_unit(name, topic_name, partition) {
             return Some(incomplete);

@@ -14,7 +14,8 @@ use crate::operate::scene::Scene;
 const ENDLESS: [&str; 5] = ["serve", "demo", "playground", "report-lag", "watch"];
 
 /// Commands that this scene gives a reason to refuse.
-const REFUSED: [&str; 10] = [
+const REFUSED: [&str; 11] = [
+    "cluster migrate",    // there is no export
     "cluster recover",    // the node runs
     "cluster remove",     // it is the only voter
     "cluster transfer",   // there is no other voter

@@ -59,6 +59,7 @@ Examples:
     /// Rebuild the cluster from one stopped node after the permanent loss of a majority.
     #[command(after_help = "Examples:\n  tenure cluster recover --config node.toml")]
     Recover(ConfigArgs),
+    Migrate(super::migrate::MigrateArgs),
 }
 
 #[derive(Debug, Args)]

@@ -83,6 +83,7 @@ impl State {
             if state.is_backing_off() {
                 draft.push(Event::BackoffEnded { group: id.clone(), partition: *partition });
             }
+            crate::legacy::follow_reset(id, group, *partition, &mut draft);
             let next = group.target.get(partition);
             moves.push(PlannedMove {
                 partition: *partition,
@@ -92,7 +93,7 @@ impl State {
         }
         match left_out {
             Some(nothing) if draft.events.is_empty() => Err(nothing),
-            Some(_) | None => Ok(acted(operator, wish, group.epoch, moves, draft.events)),
+            Some(_) | None => Ok(acted(operator, wish, group.epoch, moves, draft.finish(self))),
         }
     }
 

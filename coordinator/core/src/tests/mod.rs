@@ -8,6 +8,7 @@ mod deletion;
 mod frozen;
 mod history;
 mod intents;
+mod legacy;
 mod membership;
 mod offsets;
 mod operator;

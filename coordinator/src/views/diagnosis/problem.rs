@@ -35,6 +35,7 @@ problems! {
     JoinRefused = "join-refused",
     NoMembers = "no-members",
     NoSubscriber = "no-subscriber",
+    ClientTooOld = "client-too-old",
     AllDrained = "all-drained",
     AllCordoned = "all-cordoned",
     AllFull = "all-full",

@@ -336,6 +336,15 @@ const CASES: &[Case] = &[
     (
         |scene| {
             scene.free();
+            scene.intend(IntentId::Fence);
+            scene.ann().secret = tenure_core::legacy::NO_SECRET;
+        },
+        Problem::ClientTooOld,
+        "(ann) would ignore the pending fence",
+    ),
+    (
+        |scene| {
+            scene.free();
             scene.ann().draining = true;
         },
         Problem::AllDrained,

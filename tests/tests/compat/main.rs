@@ -1,1 +1,20 @@
 //! Compatibility with the stored data and the interfaces of earlier releases.
+//!
+//! `tests/compat/releases` has what each release wrote and offered. Never edit those files. To record a new release,
+//! add it to [`release::RELEASES`] and run this suite with `TENURE_RECORD=1`.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod flags;
+mod migration;
+mod nodes;
+mod old_clients;
+mod paths;
+mod protocol;
+mod release;
+mod service;
+mod settings;
+mod sinks;
+mod stored;
+mod upgrade;
+mod workers;

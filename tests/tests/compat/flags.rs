@@ -1,0 +1,81 @@
+//! Every command, flag and environment variable of a release still exists.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::release::{CURRENT, RELEASES, Release, succeed};
+
+#[test]
+fn released_commands_flags_and_variables_exist() {
+    assert!(!accepts(&["groups"], "--no-such-flag"));
+    let root_help = help(&executable(CURRENT), &[]);
+    let mut missing = Vec::new();
+
+    for release in RELEASES {
+        let recorded = release.recorded("flags.txt", || inventory(&executable(release), &[]));
+        for line in recorded.lines() {
+            let (name, options) = line.split_once(':').unwrap();
+            let command: Vec<&str> = name.split(' ').skip(1).collect();
+            let help = help(&executable(CURRENT), &command);
+            let listed = options_in(&help);
+
+            for option in options.split_whitespace().filter(|option| !listed.contains(option)) {
+                let exists = match option.starts_with('-') {
+                    true => accepts(&command, option),
+                    false => root_help.contains(option),
+                };
+                if !exists {
+                    missing.push(format!("{}: {name} {option}", release.0));
+                }
+            }
+        }
+    }
+
+    assert_eq!(missing, [""; 0]);
+}
+
+/// One line for a command and for each command below it: `tenure COMMAND: OPTION…`.
+fn inventory(program: &Path, command: &[&str]) -> String {
+    let help = help(program, command);
+    let name = [&["tenure"], command].concat().join(" ");
+    let mut lines = format!("{name}: {}\n", options_in(&help).join(" "));
+
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    for line in listed.take_while(|line| !line.is_empty()) {
+        let subcommand = line[2..].split(' ').next().unwrap();
+        if !["", "help"].contains(&subcommand) {
+            lines += &inventory(program, &[command, &[subcommand]].concat());
+        }
+    }
+    lines
+}
+
+/// The flags that a help text defines, and the environment variables that it names.
+fn options_in(help: &str) -> Vec<&str> {
+    let mut options = Vec::new();
+    for line in help.lines().filter(|line| line.starts_with("  -") || line.starts_with("      --"))
+    {
+        let words = line.split_whitespace().take_while(|word| word.starts_with('-'));
+        options.extend(
+            words.map(|word| word.split([',', '[']).next().unwrap()).filter(|word| word.len() > 1),
+        );
+    }
+
+    let words = help.split(|character: char| !character.is_ascii_uppercase() && character != '_');
+    options.extend(words.filter(|word| word.starts_with("TENURE_")));
+    options
+}
+
+/// Whether the parser knows a flag that the help omits. The second `--help` is for flags that consume the first.
+fn accepts(command: &[&str], flag: &str) -> bool {
+    let output = CURRENT.tenure().args(command).args([flag, "--help", "--help"]).output().unwrap();
+    !String::from_utf8_lossy(&output.stderr).contains("unexpected argument")
+}
+
+fn help(program: &Path, command: &[&str]) -> String {
+    succeed(Command::new(program).args(command).arg("--help"))
+}
+
+fn executable(release: Release) -> std::path::PathBuf {
+    release.tenure().get_program().into()
+}

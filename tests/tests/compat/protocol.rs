@@ -1,0 +1,77 @@
+//! Every gRPC method, field and enum value of a release keeps its name, number and type.
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+use prost_types::field_descriptor_proto::Label;
+use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
+
+use crate::release::{CURRENT, FIRST, RELEASES, Release};
+
+/// Definitions of 28246fe that c5269d3 replaced. The changelog lists them.
+const CONFLICTS: [&str; 4] = [
+    "tenure.raft.v1.Raft.Append",
+    "tenure.v1.ClusterStatusResponse.quorum_acked_ago_ms",
+    "tenure.v1.MemberInfo.labels",
+    "tenure.v1.SigningKeysResponse.keys",
+];
+
+#[test]
+fn released_methods_fields_and_enum_values_are_unchanged() {
+    let current = inventory(CURRENT);
+    let current: BTreeSet<&str> = current.lines().collect();
+
+    for release in RELEASES {
+        let recorded = release.recorded("protocol.txt", || inventory(release));
+        let changed = recorded.lines().filter(|line| !current.contains(line));
+        let changed: Vec<&str> = changed.map(|line| line.split(' ').next().unwrap()).collect();
+
+        assert_eq!(changed, if release == FIRST { &CONFLICTS[..] } else { &[] }, "{release:?}");
+    }
+}
+
+/// One sorted line for each definition in the descriptors of a release.
+fn inventory(release: Release) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    release.service(&["descriptors", file.path().to_str().unwrap()]);
+    let descriptors = FileDescriptorSet::decode(&*std::fs::read(file.path()).unwrap()).unwrap();
+
+    let mut lines = Vec::new();
+    for file in descriptors.file.iter().filter(|file| file.package() != "tenure.stored.v1") {
+        add_types(file.package(), &file.message_type, &file.enum_type, &mut lines);
+        for service in &file.service {
+            for method in &service.method {
+                let name = [file.package(), service.name(), method.name()].join(".");
+                let input = if method.client_streaming() { "stream " } else { "" };
+                let output = if method.server_streaming() { "stream " } else { "" };
+                let (request, response) = (method.input_type(), method.output_type());
+                lines.push(format!("{name} {input}{request} -> {output}{response}"));
+            }
+        }
+    }
+    lines.sort();
+    lines.join("\n")
+}
+
+fn add_types(
+    scope: &str,
+    messages: &[DescriptorProto],
+    enums: &[EnumDescriptorProto],
+    lines: &mut Vec<String>,
+) {
+    for message in messages {
+        let scope = format!("{scope}.{}", message.name());
+        for field in &message.field {
+            let label = if field.label() == Label::Repeated { "repeated " } else { "" };
+            let kind = field.type_name.as_deref().unwrap_or(field.r#type().as_str_name());
+            lines.push(format!("{scope}.{} = {} {label}{kind}", field.name(), field.number()));
+        }
+        add_types(&scope, &message.nested_type, &message.enum_type, lines);
+    }
+
+    for kind in enums {
+        for value in &kind.value {
+            lines.push(format!("{scope}.{}.{} = {}", kind.name(), value.name(), value.number()));
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The releases, their programs, and what they left in `tests/compat/releases`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+use std::{env, fs};
+
+use tenure_harness::process::tenure_bin;
+
+use crate::service;
+
+/// The release whose data needs `tenure cluster migrate`.
+pub(crate) const FIRST: Release = Release("28246fe");
+/// The latest release.
+pub(crate) const LATEST: Release = Release("c5269d3");
+pub(crate) const RELEASES: [Release; 2] = [FIRST, LATEST];
+/// The working tree.
+pub(crate) const CURRENT: Release = Release("current");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Release(pub(crate) &'static str);
+
+impl Release {
+    pub(crate) fn file(self, name: &str) -> PathBuf {
+        std::path::absolute("compat/releases").unwrap().join(self.0).join(name)
+    }
+
+    /// Reads a recorded file. With `TENURE_RECORD`, `record` produces the file if it is missing.
+    pub(crate) fn recorded(self, name: &str, record: impl FnOnce() -> String) -> String {
+        let file = self.file(name);
+        if !file.exists() && env::var_os("TENURE_RECORD").is_some() {
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(&file, format!("{}\n", record().trim_end())).unwrap();
+        }
+        fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+    }
+
+    pub(crate) fn tenure(self) -> Command {
+        if self == CURRENT { Command::new(tenure_bin()) } else { self.program("tenure") }
+    }
+
+    /// Runs the test service to its end and returns its output.
+    pub(crate) fn service(self, arguments: &[&str]) -> String {
+        if self != CURRENT {
+            return succeed(self.program("service").args(arguments));
+        }
+        let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
+        service::run(&arguments).unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
+    }
+
+    /// Builds a program of this release from git history, unless it is cached.
+    pub(crate) fn program(self, name: &str) -> Command {
+        let _building = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+        Command::new(succeed(Command::new("compat/build-release").args([self.0, name])).trim())
+    }
+}
+
+/// The releases share one target directory.
+pub(crate) static BUILDING: Mutex<()> = Mutex::new(());
+
+/// Runs a command that must succeed, and returns its standard output.
+pub(crate) fn succeed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {stdout}{stderr}");
+    stdout
+}
+
+/// Runs a command that must exit with 1, and returns its standard error.
+pub(crate) fn fail(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{command:?}: {stderr}");
+    stderr
+}
+
+/// The contents of all files under a directory, by relative path.
+pub(crate) fn read_tree(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
+        let name = PathBuf::from(entry.file_name());
+        if entry.path().is_dir() {
+            let nested = read_tree(&entry.path()).into_iter();
+            files.extend(nested.map(|(path, bytes)| (name.join(path), bytes)));
+        } else {
+            files.insert(name, fs::read(entry.path()).unwrap());
+        }
+    }
+    files
+}
+
+pub(crate) fn write_tree(directory: &Path, files: BTreeMap<PathBuf, impl AsRef<[u8]>>) {
+    for (path, bytes) in files {
+        let path = directory.join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+}

@@ -1,0 +1,174 @@
+//! A fence that a release wrote still refuses earlier epochs, and yields its offset to the next owner.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Command;
+
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
+use rdkafka::{Offset, TopicPartitionList};
+use tempfile::TempDir;
+use tenure_harness::servers::{Kafka, MariaDb, Postgres, Redis, require, wait_until};
+
+use crate::nodes::TIMEOUT;
+use crate::release::{CURRENT, RELEASES, Release, read_tree, succeed, write_tree};
+
+const SINKS: [&str; 8] =
+    ["sqlite", "object-store", "postgres", "postgres-sqlx", "http", "mysql", "redis", "kafka"];
+
+/// Both tests use one transactional ID at the shared broker.
+static KAFKA: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
+#[test]
+fn recorded_fences_refuse_earlier_epochs_and_keep_their_offsets() {
+    let _exclusive = KAFKA.lock();
+    for (sink, release) in combinations() {
+        let Some(store) = Store::empty(sink) else { continue };
+        store.load(&release.recorded(&format!("fences/{sink}.txt"), || record(sink, release)));
+
+        store.expect(CURRENT, sink, ["6", "99"], "fenced");
+        store.expect(CURRENT, sink, ["8", "50"], "resumed at 42");
+        store.expect(CURRENT, sink, ["9", "60"], "resumed at 50");
+    }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn released_and_current_sinks_take_turns_at_one_fence() {
+    let _exclusive = KAFKA.lock();
+    for (sink, release) in combinations() {
+        for (first, second) in [(CURRENT, release), (release, CURRENT)] {
+            let Some(store) = Store::empty(sink) else { continue };
+
+            store.expect(first, sink, ["1", "10"], "resumed at 0");
+            store.expect(second, sink, ["2", "20"], "resumed at 10");
+            store.expect(first, sink, ["1", "99"], "fenced");
+            store.expect(first, sink, ["3", "30"], "resumed at 20");
+        }
+    }
+}
+
+fn combinations() -> impl Iterator<Item = (&'static str, Release)> {
+    SINKS.into_iter().flat_map(|sink| RELEASES.map(|release| (sink, release)))
+}
+
+fn record(sink: &str, release: Release) -> String {
+    let store = Store::empty(sink).unwrap();
+    store.expect(release, sink, ["5", "10"], "resumed at 0");
+    store.expect(release, sink, ["7", "42"], "resumed at 10");
+    store.dump()
+}
+
+/// Where a sink keeps its fences. The string is a database or a topic.
+enum Store {
+    Sqlite(TempDir),
+    Objects(TempDir),
+    Postgres(&'static Postgres, String),
+    Mysql(&'static MariaDb, String),
+    Redis(Redis),
+    Kafka(&'static Kafka, String),
+}
+
+impl Store {
+    fn empty(sink: &str) -> Option<Self> {
+        match sink {
+            "sqlite" => Some(Self::Sqlite(TempDir::new().unwrap())),
+            "object-store" => Some(Self::Objects(TempDir::new().unwrap())),
+            "redis" => require(Redis::start()).map(Self::Redis),
+            "mysql" => {
+                require(MariaDb::shared()).map(|server| Self::Mysql(server, server.new_database()))
+            }
+            "kafka" => {
+                let broker = require(Kafka::shared())?;
+                broker.warm_up_transactions();
+                Some(Self::Kafka(broker, broker.new_topic("fences", 1)))
+            }
+            _ => require(Postgres::shared())
+                .map(|server| Self::Postgres(server, server.new_database())),
+        }
+    }
+
+    fn expect(&self, release: Release, sink: &str, [epoch, next]: [&str; 2], outcome: &str) {
+        let found = release.service(&["fence", sink, &self.address(), epoch, next]);
+        assert_eq!(found, outcome, "{sink} of {release:?} at epoch {epoch}");
+    }
+
+    fn address(&self) -> String {
+        match self {
+            Self::Sqlite(directory) => directory.path().join("sink.db").display().to_string(),
+            Self::Objects(directory) => directory.path().display().to_string(),
+            Self::Postgres(server, database) => server.url_of(database, server.port()),
+            Self::Mysql(server, database) => {
+                format!("mysql://root@127.0.0.1:{}/{database}", server.port())
+            }
+            Self::Redis(server) => format!("redis://127.0.0.1:{}", server.port()),
+            Self::Kafka(broker, topic) => format!("{}/{topic}", broker.bootstrap()),
+        }
+    }
+
+    fn dump(&self) -> String {
+        match self {
+            Self::Sqlite(_) => succeed(Command::new("sqlite3").args([&self.address(), ".dump"])),
+            Self::Objects(directory) => {
+                let files = read_tree(directory.path()).into_iter();
+                let files = files.map(|(path, bytes)| (path, String::from_utf8(bytes).unwrap()));
+                serde_json::to_string_pretty(&files.collect::<BTreeMap<_, _>>()).unwrap()
+            }
+            Self::Postgres(..) => {
+                let options = ["--inserts", "--no-owner", &self.address()];
+                statements(&succeed(Command::new("pg_dump").args(options)))
+            }
+            Self::Mysql(server, database) => {
+                let port = format!("--port={}", server.port());
+                let options = ["--no-defaults", "--compact", "-uroot", "-h127.0.0.1", &port];
+                statements(&succeed(Command::new("mariadb-dump").args(options).arg(database)))
+            }
+            Self::Redis(server) => {
+                let key = server.call(&["KEYS", "*"]);
+                format!("HSET {key} {}", server.call(&["HGETALL", &key]).replace('\n', " "))
+            }
+            Self::Kafka(broker, topic) => {
+                let mut list = TopicPartitionList::new();
+                list.add_partition(topic, 0);
+                let list = fence_group(broker).committed_offsets(list, TIMEOUT).unwrap();
+                let committed = list.find_partition(topic, 0).unwrap();
+                format!("{} {}", committed.offset().to_raw().unwrap(), committed.metadata())
+            }
+        }
+    }
+
+    fn load(&self, dump: &str) {
+        match self {
+            Self::Sqlite(_) => {
+                rusqlite::Connection::open(self.address()).unwrap().execute_batch(dump).unwrap();
+            }
+            Self::Objects(directory) => {
+                let files: BTreeMap<PathBuf, String> = serde_json::from_str(dump).unwrap();
+                write_tree(directory.path(), files);
+            }
+            Self::Postgres(server, database) => drop(server.sql(database, dump)),
+            Self::Mysql(server, database) => drop(server.sql(database, dump)),
+            Self::Redis(server) => drop(server.call(&dump.split_whitespace().collect::<Vec<_>>())),
+            Self::Kafka(broker, topic) => {
+                let (offset, metadata) = dump.trim().split_once(' ').unwrap();
+                let mut list = TopicPartitionList::new();
+                let mut committed = list.add_partition(topic, 0);
+                committed.set_offset(Offset::Offset(offset.parse().unwrap())).unwrap();
+                committed.set_metadata(metadata);
+
+                let group = fence_group(broker);
+                assert!(wait_until(TIMEOUT, || group.commit(&list, CommitMode::Sync).is_ok()));
+            }
+        }
+    }
+}
+
+/// A client of the Kafka group whose committed offset is the fence.
+fn fence_group(broker: &Kafka) -> BaseConsumer {
+    broker.client_config().set("group.id", "tenure/orders/7").create().unwrap()
+}
+
+/// A SQL dump without comments and client commands.
+fn statements(dump: &str) -> String {
+    let lines = dump.lines().filter(|line| !line.is_empty() && !line.starts_with(['-', '\\', '/']));
+    lines.collect::<Vec<_>>().join("\n")
+}

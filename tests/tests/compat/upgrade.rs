@@ -1,0 +1,101 @@
+//! Real programs of earlier releases beside the working tree.
+
+use std::process::Command;
+
+use tenure_core::level::NEWEST;
+
+use crate::nodes::Nodes;
+use crate::release::{CURRENT, FIRST, LATEST, succeed};
+use crate::workers::Workers;
+
+/// The default lease duration.
+const TTL_MS: u64 = 10_000;
+const RECORD_COUNT: u64 = 30_000;
+
+#[test]
+#[ignore = "full tier"]
+fn rolling_upgrade_under_load_loses_no_lease_and_no_commit() {
+    let mut nodes = Nodes::start(LATEST, 3, "[raft]\ndigest_interval_ms = 500");
+    let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
+    workers.start(&nodes, "released", LATEST);
+    workers.start(&nodes, "current", CURRENT);
+    workers.wait_for_commits(&nodes, 10);
+
+    for node in 1..=3 {
+        assert_eq!(nodes.json("cluster")["feature_level"], 1);
+        nodes.stop(node);
+        nodes.run(node, CURRENT, "existing");
+        nodes.retry(CURRENT, "cluster");
+
+        // While the cluster is mixed, each version leads and hands partitions over.
+        for (leader, owner) in [(node, "current"), (node % 3 + 1, "released")] {
+            transfer_leadership(&nodes, leader);
+            move_partition(&nodes, owner);
+            workers.wait_for_commits(&nodes, 10);
+            wait_for_equal_digests(&nodes);
+        }
+    }
+
+    nodes.wait_for("the new level", || nodes.json("cluster")["feature_level"] == NEWEST.0);
+    succeed(&mut nodes.tenure(LATEST, "describe offsets"));
+    assert_eq!(workers.events(&nodes, "acquired locks").len(), 1, "the lock never moved");
+    workers.audit(&nodes);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
+    let nodes = Nodes::start(CURRENT, 3, "");
+    let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
+    for (name, release) in [("first", FIRST), ("latest", LATEST), ("current", CURRENT)] {
+        workers.start(&nodes, name, release);
+        workers.wait_for_commits(&nodes, 5);
+    }
+
+    for (leader, release) in [(1, FIRST), (2, LATEST)] {
+        transfer_leadership(&nodes, leader);
+        for command in ["describe rows", "cluster", "lock job -- true", "drain rows first -r test"]
+        {
+            nodes.retry(release, command);
+        }
+        let owns = || nodes.partitions("rows").iter().any(|partition| partition.member == "first");
+        nodes.wait_for("the drain", || !owns());
+        nodes.retry(release, "undrain rows first -r test");
+        nodes.wait_for("the end of the drain", owns);
+    }
+
+    workers.wait_for_commits(&nodes, 5);
+    workers.audit(&nodes);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn public_api_is_a_minor_release_of_the_latest() {
+    let _building = crate::release::BUILDING.lock();
+    succeed(Command::new("compat/semver-checks").arg(LATEST.0));
+}
+
+fn transfer_leadership(nodes: &Nodes, node: u64) {
+    let mut transfer = nodes.tenure(CURRENT, &format!("cluster transfer --to {node} -r test"));
+    nodes.wait_for("the transfer of leadership", || {
+        transfer.output().unwrap();
+        nodes.json("cluster")["raft_leader"] == node
+    });
+}
+
+fn move_partition(nodes: &Nodes, owner: &str) {
+    for group in ["rows", "offsets"] {
+        if nodes.partitions(group)[0].member != owner {
+            nodes.retry(CURRENT, &format!("move {group} orders/0 --to {owner} -r test"));
+        }
+        nodes.wait_for("the move", || nodes.partitions(group)[0].member == owner);
+    }
+}
+
+/// Waits until every node has compared a state that includes all entries so far. A node that differs stops.
+fn wait_for_equal_digests(nodes: &Nodes) {
+    let applied = nodes.status(1).applied.max(nodes.status(2).applied);
+    for node in 1..=3 {
+        nodes.wait_for("equal digests", || nodes.status(node).digest_agreed >= applied);
+    }
+}

@@ -36,6 +36,10 @@ pub struct NodeSettings {
     pub client_listen: SocketAddr,
     /// What members and operators are told to connect to, as `host:port`. Default: `client_listen`.
     pub client_advertised: Option<String>,
+    /// Additional host names under which the web UI, the JSON API, metrics and probes respond, such as that of a load
+    /// balancer. IP addresses, `localhost` and the advertised host are always accepted. Default: none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub http_hosts: Vec<String>,
     /// Where to listen for the other nodes. Port 0 takes a free one. Default `127.0.0.1:7401`.
     pub raft_listen: SocketAddr,
     /// What the other nodes are told to connect to, as `host:port`. Default: `raft_listen`.
@@ -144,6 +148,7 @@ impl Default for NodeSettings {
             data_dir: PathBuf::from("tenure-data"),
             client_listen: SocketAddr::from(([127, 0, 0, 1], 7400)),
             client_advertised: None,
+            http_hosts: Vec::new(),
             raft_listen: SocketAddr::from(([127, 0, 0, 1], 7401)),
             raft_advertised: None,
             trust_network: false,
@@ -245,6 +250,7 @@ impl NodeSettings {
         self.check_identity()?;
         self.check_files()?;
         self.check_listen()?;
+        self.check_http_hosts()?;
         self.check_lengths()?;
         self.limits.validate()?;
         self.cluster_settings.validate()?;
@@ -317,6 +323,16 @@ impl NodeSettings {
                 return Err(NodeSettingsError::Contradiction(format!(
                     "{port}_listen is {listen}, to which nobody can connect: set {port}_advertised to host:port"
                 )));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_http_hosts(&self) -> Result<(), NodeSettingsError> {
+        for host in &self.http_hosts {
+            if rustls::pki_types::ServerName::try_from(host.as_str()).is_err() {
+                let allowed = "use one host name per entry, without scheme, port or wildcard";
+                return Err(range("an entry of http_hosts", format!("{host:?}"), allowed));
             }
         }
         Ok(())
@@ -500,6 +516,10 @@ mod tests {
         refused(
             |s| s.client_advertised = Some("nowhere".to_owned()),
             "client_advertised is \"nowhere\": use host:port",
+        );
+        refused(
+            |s| s.http_hosts = vec!["tenure:7400".to_owned()],
+            "an entry of http_hosts is \"tenure:7400\": use one host name per entry, without scheme, port or wildcard",
         );
         refused(|s| s.start = StartMode::Join, "start is join, but no peers are named");
     }

@@ -8,6 +8,8 @@ name: tenure
 
 x-node: &node
   image: tenure
+  # The image is built below, not pulled from a registry.
+  pull_policy: never
   # A node that was removed from the cluster ends with code 6, and has to stay down: three tries, not forever.
   restart: on-failure:3
   stop_grace_period: 15s

@@ -5,30 +5,41 @@ metadata:
   name: tenure
   labels: {app: tenure}
 data:
+  # The node ID of each pod. Changing this ConfigMap restarts no pod, so a node can be replaced while the others run.
+  tenure-0: "1"
+  tenure-1: "2"
+  tenure-2: "3"
   tenure.toml: |
-    # One file for all nodes; the start command gives each its id.
+    # One file for all nodes. The start command fills in the namespace, so the names resolve from every namespace.
     cluster = "orders"
     data_dir = "/var/lib/tenure/node"
     client_listen = "0.0.0.0:7400"
     raft_listen = "0.0.0.0:7401"
-    # Whoever reaches the pods may change and end the cluster. docs/security.md has the way to certificates.
+    # Whoever reaches the pods may change and end the cluster. docs/operate/security.md has the way to certificates.
     trust_network = true
     start = "bootstrap"
+    # The names of the Service, for the web UI and metrics.
+    http_hosts = [
+      "tenure",
+      "tenure.${POD_NAMESPACE}",
+      "tenure.${POD_NAMESPACE}.svc",
+      "tenure.${POD_NAMESPACE}.svc.cluster.local",
+    ]
 
     [[peers]]
     node = 1
-    client_address = "tenure-0.tenure-nodes:7400"
-    raft_address = "tenure-0.tenure-nodes:7401"
+    client_address = "tenure-0.tenure-nodes.${POD_NAMESPACE}.svc:7400"
+    raft_address = "tenure-0.tenure-nodes.${POD_NAMESPACE}.svc:7401"
 
     [[peers]]
     node = 2
-    client_address = "tenure-1.tenure-nodes:7400"
-    raft_address = "tenure-1.tenure-nodes:7401"
+    client_address = "tenure-1.tenure-nodes.${POD_NAMESPACE}.svc:7400"
+    raft_address = "tenure-1.tenure-nodes.${POD_NAMESPACE}.svc:7401"
 
     [[peers]]
     node = 3
-    client_address = "tenure-2.tenure-nodes:7400"
-    raft_address = "tenure-2.tenure-nodes:7401"
+    client_address = "tenure-2.tenure-nodes.${POD_NAMESPACE}.svc:7400"
+    raft_address = "tenure-2.tenure-nodes.${POD_NAMESPACE}.svc:7401"
 ---
 # The names of the nodes. They have to find each other before any of them is ready.
 apiVersion: v1
@@ -87,6 +98,8 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "7400"
     spec:
+      # Service links would set TENURE_* variables in the container.
+      enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -111,8 +124,13 @@ spec:
             - sh
             - -c
             - |
-              case $HOSTNAME in tenure-0) node=1 ;; tenure-1) node=2 ;; tenure-2) node=3 ;; esac
-              exec tenure serve --config /etc/tenure/tenure.toml --node $node --log-json
+              set -eu
+              node=$(cat "/etc/tenure/$POD_NAME")
+              sed "s/[$]{POD_NAMESPACE}/$POD_NAMESPACE/g" /etc/tenure/tenure.toml > /run/tenure/tenure.toml
+              exec tenure serve --config /run/tenure/tenure.toml --node "$node" --log-json
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
           ports:
             - {name: clients, containerPort: 7400}
             - {name: raft, containerPort: 7401}
@@ -136,10 +154,13 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: settings, mountPath: /etc/tenure, readOnly: true}
+            - {name: run, mountPath: /run/tenure}
             - {name: data, mountPath: /var/lib/tenure}
       volumes:
         - name: settings
           configMap: {name: tenure}
+        - name: run
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -19,12 +19,15 @@ impl Services {
         *self.0.raft.has_majority().borrow()
     }
 
-    /// The host under which members and operators find this node.
-    pub(crate) fn advertised_host(&self) -> Option<String> {
+    /// The host names under which this node responds to HTTP requests.
+    pub(crate) fn http_hosts(&self) -> Vec<String> {
         let me = NodeId(self.0.settings.node);
         let status = self.0.raft.status();
-        let own = status.nodes.iter().find(|node| node.node == me)?;
-        Some(host_of(&own.addresses.client_address).to_owned())
+        let own = status.nodes.iter().find(|node| node.node == me);
+
+        let mut hosts = self.0.settings.http_hosts.clone();
+        hosts.extend(own.map(|node| host_of(&node.addresses.client_address).to_owned()));
+        hosts
     }
 
     pub(crate) fn status(&self) -> v1::ClusterStatusResponse {

@@ -13,10 +13,10 @@ pub(super) async fn check(
     request: Request,
     next: Next,
 ) -> Response {
-    let own = services.advertised_host();
+    let own = services.http_hosts();
     // HTTP/2 has the address in the request's target.
     let address = request.uri().authority().map(|address| address.as_str().to_owned());
-    match foreign(request.headers(), address.as_deref(), own.as_deref()) {
+    match foreign(request.headers(), address.as_deref(), &own) {
         None => next.run(request).await,
         Some(why) => {
             tracing::warn!(path = request.uri().path(), why, "a call of another site was refused");
@@ -29,7 +29,7 @@ pub(super) async fn check(
 fn foreign(
     headers: &HeaderMap,
     address: Option<&str>,
-    own_host: Option<&str>,
+    own_hosts: &[String],
 ) -> Option<&'static str> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let Some(address) = address.or_else(|| text(header::HOST.as_str())) else {
@@ -39,9 +39,11 @@ fn foreign(
     // A foreign name that leads to this machine: the browser takes both for one site.
     let is_known = host.parse::<std::net::IpAddr>().is_ok()
         || host == "localhost"
-        || own_host.is_some_and(|own| own.eq_ignore_ascii_case(host));
+        || own_hosts.iter().any(|own| own.eq_ignore_ascii_case(host));
     if !is_known {
-        return Some("the name in the address is not this node's: use its IP address");
+        return Some(
+            "the name in the address is not this node's: use its IP address, or add the name to http_hosts",
+        );
     }
     if text("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none")) {
         return Some("it was sent by the page of another site");
@@ -60,7 +62,7 @@ mod tests {
         for (name, value) in headers {
             map.insert(*name, value.parse().unwrap());
         }
-        foreign(&map, None, Some("node-1.internal")).is_none()
+        foreign(&map, None, &["node-1.internal".to_owned()]).is_none()
     }
 
     #[test]
@@ -75,7 +77,7 @@ mod tests {
                 let Ok(value) = header::HeaderValue::from_bytes(value) else { return false };
                 map.insert(name, value);
             }
-            foreign(&map, None, None).is_none()
+            foreign(&map, None, &[]).is_none()
         });
     }
 

@@ -1,8 +1,11 @@
 //! The files under `deploy` fit the program: their settings start nodes, and the flags that they give exist.
 
+mod kubernetes;
+
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -17,8 +20,13 @@ fn read(file: &str) -> String {
 
 /// Status and body of the answer of a node to a probe.
 fn probe(address: &str, path: &str) -> Option<String> {
+    probe_as(address, address, path)
+}
+
+/// As [`probe`], through a name that resolves to `address`.
+fn probe_as(host: &str, address: &str, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
-    let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).ok()?;
@@ -65,15 +73,6 @@ fn settings_of_the_composition_start_a_cluster() {
 }
 
 #[test]
-fn settings_of_the_manifests_start_a_cluster() {
-    let manifests = read("kubernetes/tenure.yaml");
-    let settings = manifests.split("tenure.toml: |\n").nth(1).unwrap().split("---").next().unwrap();
-    let hosts = ["tenure-0.tenure-nodes", "tenure-1.tenure-nodes", "tenure-2.tenure-nodes"];
-    let settings: Vec<&str> = settings.lines().map(str::trim).collect();
-    check_nodes(&settings.join("\n"), hosts);
-}
-
-#[test]
 fn flags_and_files_that_are_named_exist() {
     let help = Command::new(tenure_bin()).args(["serve", "--help"]).output().unwrap();
     let help = said(&help);
@@ -109,12 +108,17 @@ fn backup_of_each_night_can_be_read_and_old_ones_go() {
     let old = folder.path().join("tenure-2026-01-01T031700");
     let touched = Command::new("touch").args(["-d", "20 days ago"]).arg(&old).status().unwrap();
     assert!(touched.success());
-    let program = tenure_bin();
-    let path =
-        format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
+    // Both are installed side by side, outside the PATH of cron.
+    let installed = tempfile::tempdir().unwrap();
+    let script = installed.path().join("nightly-backup");
+    symlink(std::fs::canonicalize("../deploy/nightly-backup").unwrap(), &script).unwrap();
+    symlink(tenure_bin(), installed.path().join("tenure")).unwrap();
     let run = |coordinators: &str| {
-        let mut backup = Command::new("../deploy/nightly-backup");
-        backup.arg(folder.path()).env("PATH", &path).env("TENURE_COORDINATORS", coordinators);
+        let mut backup = Command::new(&script);
+        backup
+            .arg(folder.path())
+            .env("PATH", "/usr/bin:/bin")
+            .env("TENURE_COORDINATORS", coordinators);
         backup.output().unwrap()
     };
     let failed = run("127.0.0.1:1");

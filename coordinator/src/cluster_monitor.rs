@@ -3,6 +3,10 @@
 //! The task runs on every node and does nothing while another one leads. It asks the nodes what they support and what
 //! digests they took; what follows from the answers is a command in the log.
 
+mod addresses;
+mod clocks;
+mod progress;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,14 +14,18 @@ use bytes::Bytes;
 use futures::future::join_all;
 use prost::Message as _;
 use tenure_core::Command;
-use tenure_model::{FeatureLevel, Index, StateDigest};
+use tenure_core::lineage::ClusterId;
+use tenure_model::{FeatureLevel, Index, StateDigest, Timestamp};
 use tenure_proto::raft as form;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use self::progress::Progress;
+use crate::clock::wall_clock;
 use crate::proposer::Proposer;
 use crate::raft::{NodeId, NodeStatus, RaftNode, Room};
 use crate::replica::GroupMachine;
+use crate::settings::Advertised;
 
 /// How long the answers about one mark are waited for; nodes that are slower are not compared this time.
 const ANSWERS_WAIT: Duration = Duration::from_secs(30);
@@ -35,14 +43,28 @@ pub(crate) struct Report {
     digest: Option<StateDigest>,
     /// How much room its disk has.
     pub(crate) room: Room,
+    advertised: Advertised,
+    /// How far its wall clock is ahead of this node's.
+    clock_offset_ms: Option<i64>,
+    /// How far its wall clock is ahead of the median, if that is beyond the tolerance.
+    pub(crate) clock_skew_ms: Option<i64>,
+    /// How long it has lacked an entry of this node.
+    pub(crate) behind_for: Duration,
 }
 
 /// Answers of the last round, by node; empty while another node leads.
 pub(crate) type Reports = BTreeMap<NodeId, Report>;
 
-fn read(answer: Bytes) -> Option<Report> {
-    let form::NodeReport { feature_level, digest, version, disk } =
-        form::NodeReport::decode(answer).ok()?;
+fn read(answer: Bytes, asked_at: Timestamp) -> Option<Report> {
+    let form::NodeReport {
+        feature_level,
+        digest,
+        version,
+        disk,
+        unix_ms,
+        client_address,
+        raft_address,
+    } = form::NodeReport::decode(answer).ok()?;
     let digest = digest.map(StateDigest);
     // Without a level it is not an answer.
     (feature_level > 0).then_some(Report {
@@ -54,6 +76,10 @@ fn read(answer: Bytes) -> Option<Report> {
             1 => Room::Reserve,
             _ => Room::Full,
         },
+        advertised: Advertised { client_address, raft_address },
+        clock_offset_ms: unix_ms.map(|theirs| clocks::offset_ms(theirs, asked_at, wall_clock())),
+        clock_skew_ms: None,
+        behind_for: Duration::ZERO,
     })
 }
 
@@ -92,6 +118,7 @@ impl ClusterMonitor {
         tokio::select! {
             _ = closing.wait_for(|closing| *closing) => {}
             () = self.keep() => {}
+            () = addresses::follow(&self.raft, self.reports.subscribe()) => {}
         }
     }
 
@@ -113,14 +140,18 @@ impl ClusterMonitor {
         let pace = (self.heartbeat_interval * 5).min(PAUSE_MAX);
         let mut mark: Option<Mark> = None;
         let mut next_mark = Instant::now() + self.digest_interval;
+        let mut progress = Progress::default();
         let leads = || {
             let now = leadership.borrow();
             now.is_me && now.term == term
         };
         while leads() {
-            let reports = self.ask(mark.as_ref().map_or(Index(0), |mark| mark.index)).await;
+            let mut reports = self.ask(mark.as_ref().map_or(Index(0), |mark| mark.index)).await;
+            clocks::mark_skewed(&mut reports, &self.reports.borrow());
+            progress.mark_behind(&mut reports, &self.raft.status());
             self.follow_disks(&reports).await;
             self.raise_level(&reports).await;
+            self.identify_cluster().await;
             if let Some(pending) = &mark
                 && self.settle(pending, &reports).await
             {
@@ -145,9 +176,10 @@ impl ClusterMonitor {
         let nodes: Vec<NodeId> =
             self.raft.status().nodes.into_iter().map(|known| known.node).collect();
         let limit = self.heartbeat_interval * 5;
+        let asked_at = wall_clock();
         let asked = nodes.into_iter().map(|node| {
             let question = question.clone();
-            async move { Some((node, read(self.raft.ask(node, question, limit).await?)?)) }
+            async move { Some((node, read(self.raft.ask(node, question, limit).await?, asked_at)?)) }
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -195,6 +227,22 @@ impl ClusterMonitor {
                 tracing::info!(%level, from = %current, index = %verdict.index, "feature level raised");
             }
             Err(error) => tracing::debug!(%error, "the feature level is raised later"),
+        }
+    }
+
+    /// Commits a random cluster ID once the feature level can store it.
+    async fn identify_cluster(&self) {
+        let is_due = self.raft.with_machine(|machine| {
+            let state = machine.state();
+            state.is_founded && state.level > FeatureLevel::FIRST && state.lineage.is_none()
+        });
+        if !is_due {
+            return;
+        }
+
+        let id = ClusterId::new(rand::random());
+        if let Err(error) = self.proposer.propose(Command::IdentifyCluster { id }).await {
+            tracing::debug!(%error, "the cluster ID is committed later");
         }
     }
 
@@ -310,9 +358,10 @@ mod tests {
 
     #[test]
     fn answer_without_a_level_is_none() {
-        assert_eq!(read(Bytes::new()), None);
+        assert_eq!(read(Bytes::new(), Timestamp(0)), None);
         let digests = Digests::default();
-        let report = read(digests.report(&[], Room::Reserve).into()).unwrap();
+        let report =
+            read(digests.report(&[], Room::Reserve).encode_to_vec().into(), Timestamp(0)).unwrap();
         assert_eq!((report.supported, report.digest), (level::NEWEST, None));
         assert_eq!(report.room, Room::Reserve);
     }

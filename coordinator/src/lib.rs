@@ -15,6 +15,8 @@ pub mod error;
 mod fuzz;
 mod grpc;
 #[doc(hidden)]
+pub mod health;
+#[doc(hidden)]
 pub mod leader;
 mod legacy;
 pub mod migration;

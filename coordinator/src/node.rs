@@ -168,7 +168,8 @@ impl Node {
             }
         });
 
-        let machine = GroupMachine::on(raft_settings.space.clone());
+        let machine =
+            GroupMachine::on(raft_settings.space.clone()).advertising(settings.advertised());
         let founding =
             RaftNode::open_through(others.incoming, dial.clone(), raft_settings, machine, missing);
         let raft = founding.await?;
@@ -282,21 +283,10 @@ pub(crate) fn raft_settings(
     client_address: SocketAddr,
     raft_address: SocketAddr,
 ) -> RaftSettings {
-    let own = settings.peers.iter().find(|peer| peer.node == settings.node);
-    let or = |advertised: &Option<String>, listed: Option<&String>, bound: SocketAddr| {
-        advertised.as_ref().or(listed).cloned().unwrap_or_else(|| bound.to_string())
-    };
+    let advertised = settings.advertised();
     let addresses = NodeAddresses {
-        raft_address: or(
-            &settings.raft_advertised,
-            own.map(|peer| &peer.raft_address),
-            raft_address,
-        ),
-        client_address: or(
-            &settings.client_advertised,
-            own.map(|peer| &peer.client_address),
-            client_address,
-        ),
+        raft_address: advertised.raft_address.unwrap_or_else(|| raft_address.to_string()),
+        client_address: advertised.client_address.unwrap_or_else(|| client_address.to_string()),
     };
     let mut nodes: BTreeMap<NodeId, NodeAddresses> = settings
         .peers

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tenure_core::{Context, State};
+use tenure_core::lineage::{ClusterId, Lineage};
+use tenure_core::{Context, State, level};
 use tenure_identity::FileError;
 use tenure_model::{Epoch, Incarnation, Index, Timestamp};
 
@@ -36,7 +37,8 @@ pub enum RecoveryError {
     Settings(#[from] NodeSettingsError),
     /// The folder has data already.
     #[error(
-        "{} has data of a node: a restore begins with an empty folder, so move it away and keep it, or use another",
+        "{} has data of a node: keep it, since it may be newer than the backup; run `tenure cluster recover` on it, or restore into \
+         a new, empty data_dir",
         folder.display()
     )]
     FolderInUse {
@@ -53,6 +55,27 @@ pub enum RecoveryError {
         answering: Vec<NodeId>,
         /// All voters.
         voters: Vec<NodeId>,
+    },
+    /// A node already runs a later incarnation.
+    #[error(
+        "node {node} at {address} already runs a cluster that was restored or bootstrapped after this data was written: \
+         restore on one node only and add the others with start = \"join\", or stop that cluster first"
+    )]
+    AlreadyRestored {
+        /// The node that responds.
+        node: NodeId,
+        /// Its Raft address.
+        address: String,
+    },
+    /// The node from which the data directory was copied still runs.
+    #[error(
+        "node {node} is still running at {address}, so this copy is out of date: stop that node, then make a new copy"
+    )]
+    OriginalRuns {
+        /// This node.
+        node: NodeId,
+        /// Its Raft address.
+        address: String,
     },
     /// A file by which the other nodes know this one.
     #[error(transparent)]
@@ -115,7 +138,7 @@ pub async fn restore(file: &Path, settings: &NodeSettings) -> Result<Restored, R
     if !backup::is_empty(&raft)? {
         return Err(RecoveryError::FolderInUse { folder: raft.folder });
     }
-    refuse_majority(settings, &raft, &saved, BTreeSet::new()).await?;
+    claim_cluster(settings, &raft, &saved, BTreeSet::new()).await?;
     begin(&raft, saved, backup::before_all_terms)
 }
 
@@ -129,13 +152,35 @@ pub async fn recover(settings: &NodeSettings) -> Result<Restored, RecoveryError>
     refuse_legacy_directory(settings)?;
     let read = |machine: &GroupMachine| machine.state().clone();
     let saved = backup::read_folder(&raft, GroupMachine::default(), read).await?;
-    refuse_majority(settings, &raft, &saved, BTreeSet::from([raft.node])).await?;
+    claim_cluster(settings, &raft, &saved, BTreeSet::from([raft.node])).await?;
     let at = saved.at;
     begin(&raft, saved, |index| {
         let mut next = at;
         next.index = index.0;
         next
     })
+}
+
+/// Confirms that a copied data directory replaces its original. Returns false if it is not a copy.
+///
+/// # Errors
+///
+/// [`RecoveryError`]; nothing was changed then.
+pub async fn confirm_move(settings: &NodeSettings) -> Result<bool, RecoveryError> {
+    let raft = checked(settings)?;
+    let Some(nodes) = backup::read_copy(&raft, GroupMachine::default()).await? else {
+        return Ok(false);
+    };
+
+    let mut addresses = raft_addresses(settings, &nodes);
+    addresses.retain(|(node, _)| *node == raft.node);
+    let dial = Access::open(settings)?.dial();
+    if let Some(original) = backup::answering(&raft, &addresses, dial).await.pop() {
+        return Err(RecoveryError::OriginalRuns { node: original.node, address: original.address });
+    }
+
+    backup::adopt_copy(&raft)?;
+    Ok(true)
 }
 
 /// As [`restore`], into the same incarnation: what a copy of an old folder would do. For the tests that must see the damage.
@@ -161,7 +206,7 @@ pub(crate) fn checked(settings: &NodeSettings) -> Result<RaftSettings, RecoveryE
 fn read(file: &Path) -> Result<Saved<State>, RecoveryError> {
     let failed = |source| RecoveryError::Backup { file: file.to_owned(), source };
     let Saved { state, at, nodes, voters, committed } =
-        std::fs::read(file).and_then(backup::read_backup).map_err(failed)?;
+        backup::read_backup(file).map_err(failed)?;
     let damaged = |error: StoredError| failed(io::Error::other(error));
     let state = decode_snapshot(&state).map_err(damaged)?;
     Ok(Saved { state, at, nodes, voters, committed })
@@ -180,24 +225,57 @@ pub(crate) fn summary(saved: &Saved<State>) -> Summary {
     }
 }
 
+/// Every Raft address in the stored membership and in the settings.
+pub(crate) fn raft_addresses(
+    settings: &NodeSettings,
+    stored: &BTreeMap<NodeId, NodeAddresses>,
+) -> Vec<(NodeId, String)> {
+    let stored = stored.iter().map(|(node, known)| (*node, known.raft_address.clone()));
+    let peers = settings.peers.iter().map(|peer| (NodeId(peer.node), peer.raft_address.clone()));
+
+    stored.chain(peers).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Refuses while the cluster or a later incarnation can work, and records where to check again at the start.
+///
 /// `own`: the voters whose data is at hand.
-async fn refuse_majority(
+async fn claim_cluster(
     settings: &NodeSettings,
     raft: &RaftSettings,
     saved: &Saved<State>,
     own: BTreeSet<NodeId>,
 ) -> Result<(), RecoveryError> {
-    let asked = saved.nodes.iter().filter(|(node, _)| !own.contains(node));
-    let asked = asked.map(|(node, known)| (*node, known.clone())).collect();
+    let peers = raft_addresses(settings, &saved.nodes);
     // Nodes with certificates answer nobody who has none.
     let dial = Access::open(settings)?.dial();
-    let answering = &backup::answering(raft, &asked, dial).await | &own;
-    let answering: Vec<NodeId> = answering.intersection(&saved.voters).copied().collect();
-    if answering.len() * 2 > saved.voters.len() {
-        let voters = saved.voters.iter().copied().collect();
-        return Err(RecoveryError::MajorityAnswers { answering, voters });
+
+    let mut answering = own;
+    let mut memberships = vec![saved.voters.clone()];
+    for peer in backup::answering(raft, &peers, dial).await {
+        if peer.ancestry.incarnation > saved.state.incarnation {
+            return Err(RecoveryError::AlreadyRestored { node: peer.node, address: peer.address });
+        }
+        answering.insert(peer.node);
+        // The voters may have changed since the backup.
+        memberships.push(peer.introduction.voters);
     }
-    Ok(())
+
+    for voters in memberships {
+        let answering: Vec<NodeId> = answering.intersection(&voters).copied().collect();
+        if answering.len() * 2 > voters.len() {
+            let voters = voters.into_iter().collect();
+            return Err(RecoveryError::MajorityAnswers { answering, voters });
+        }
+    }
+    Ok(backup::record_former_peers(raft, &peers)?)
+}
+
+/// Adds this restore to the lineage. The cluster has one node, so the level that stores a lineage applies at once.
+fn extend_lineage(state: &mut State) {
+    state.level = level::NEWEST;
+
+    let first = Lineage::new(ClusterId::new(rand::random()), state.incarnation);
+    state.lineage.get_or_insert(first).restores.push(rand::random());
 }
 
 fn begin(
@@ -212,6 +290,7 @@ fn begin(
     let first_epoch = state.next_first_epoch(now).ok_or(RecoveryError::EpochsExhausted)?;
     // By the clock as well: the log that is lost was longer.
     let index = Index(Epoch::first_at(now).get().max(saved.at.index + 1));
+    extend_lineage(&mut state);
     state.restore(Context { index, time: state.time, proposed_at: now }, first_epoch);
     backup::begin(raft, place(index), &encode_snapshot(&state))?;
     Ok(Restored { from, uncommitted_count, first_epoch })

@@ -92,6 +92,13 @@ pub struct Peer {
     pub client_address: String,
 }
 
+/// The addresses that a node's settings advertise explicitly, rather than by listening there.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Advertised {
+    pub(crate) client_address: Option<String>,
+    pub(crate) raft_address: Option<String>,
+}
+
 /// What a node with an empty data folder does. Without meaning once it has data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -255,6 +262,16 @@ impl NodeSettings {
         self.limits.validate()?;
         self.cluster_settings.validate()?;
         self.check_peers()
+    }
+
+    pub(crate) fn advertised(&self) -> Advertised {
+        let own = self.peers.iter().find(|peer| peer.node == self.node).cloned();
+        let (client, raft) = own.map(|peer| (peer.client_address, peer.raft_address)).unzip();
+
+        Advertised {
+            client_address: self.client_advertised.clone().or(client),
+            raft_address: self.raft_advertised.clone().or(raft),
+        }
     }
 
     /// What a cluster begins with that this node founds at `now`.

@@ -149,6 +149,18 @@ impl Call {
         u64::try_from(end.as_millis()).ok()
     }
 
+    /// What this node rejected in its access and TLS files. The details quote the files, so only an admin receives them.
+    #[must_use]
+    pub(crate) fn access_errors(&self) -> Vec<String> {
+        let Some(access) = &self.caller.0.access else { return Vec::new() };
+        let errors = &access.current().errors;
+
+        if self.identity.authorise(Role::Admin, None).is_ok() {
+            return errors.iter().map(ToString::to_string).collect();
+        }
+        errors.iter().map(|error| format!("{}: see the node's log", error.path.display())).collect()
+    }
+
     /// What identities have taken of this node: an admin sees all, others see themselves.
     #[must_use]
     pub(crate) fn usages(&self) -> Vec<(String, Arc<Usage>)> {

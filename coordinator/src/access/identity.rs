@@ -44,11 +44,7 @@ impl Identity {
     ///
     /// [`Refusal::NotAllowed`].
     pub(crate) fn authorise(&self, role: Role, group: Option<&str>) -> Result<(), Refusal> {
-        let is_allowed = self.grants.iter().any(|grant| {
-            grant.role >= role
-                && group.is_none_or(|group| grant.groups.iter().any(|pattern| pattern.fits(group)))
-        });
-        if is_allowed {
+        if self.grants.iter().any(|grant| grant.allows(role, group)) {
             return Ok(());
         }
         let group = group.map(str::to_owned);

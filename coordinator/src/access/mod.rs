@@ -12,6 +12,7 @@ mod guard;
 mod identity;
 mod permissions;
 mod quotas;
+mod revoked;
 mod tls;
 
 use std::path::PathBuf;
@@ -27,6 +28,7 @@ pub use identity::{Caller, Connection, Peer};
 use permissions::Table;
 use quotas::Quotas;
 
+use crate::blocking::off_thread;
 use crate::net::Dial;
 use crate::settings::NodeSettings;
 use audit::Audit;
@@ -34,6 +36,9 @@ use identity::CallerState;
 
 /// How often the files are looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Room for about 100,000 clients.
+const ACCESS_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// From how long before its end on a node's certificate is warned of.
 const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -68,10 +73,12 @@ struct Files {
 }
 
 /// What the files say.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Current {
     /// The files as they were read.
-    contents: Vec<Vec<u8>>,
+    contents: [Option<String>; 4],
+    /// What was rejected in them.
+    errors: Vec<FileError>,
     table: Table,
     /// For clients, who may have no certificate, and for the other nodes.
     tls: Option<(Arc<ServerConfig>, Arc<ServerConfig>)>,
@@ -101,7 +108,7 @@ impl Access {
             _ => None,
         };
         let current = match &files {
-            Some(files) => tls::read(files, &settings.cluster, settings.node)?,
+            Some(files) => Current::load(files, &settings.cluster, settings.node)?,
             None => Current::default(),
         };
         let access = Self(Arc::new(State {
@@ -146,6 +153,35 @@ impl Access {
         self.current().expires_at
     }
 
+    /// Applies the files if they have changed, and returns whether they had.
+    fn reload(&self, node: u64) -> bool {
+        let Some(files) = &self.0.files else { return false };
+        let previous = self.current();
+        let contents = files.contents();
+        // A failure may have been transient, or fixed by `chmod`.
+        if contents == previous.contents && previous.errors.is_empty() {
+            return false;
+        }
+
+        // Each part keeps its previous value if it is rejected, and does not hold up the other.
+        let mut next = Current { contents, errors: Vec::new(), ..Current::clone(&previous) };
+        let table = next.load_table(files, &self.0.cluster);
+        let tls = tls::load(&mut next, files, &self.0.cluster, node);
+        next.errors.extend(table.err().into_iter().chain(tls.err()));
+        if next.contents == previous.contents && next.errors == previous.errors {
+            return false;
+        }
+
+        let next = Arc::new(next);
+        *self.0.current.write() = Arc::clone(&next);
+        self.end_changed(&next.table);
+        next.log_errors();
+        if next.errors.is_empty() {
+            tracing::info!("certificates and permissions were read again");
+        }
+        true
+    }
+
     /// Ends the connections of those who may do something else now than when they came.
     fn end_changed(&self, table: &Table) {
         let mut callers = self.0.callers.lock();
@@ -163,28 +199,14 @@ impl Access {
 /// Reads the files again whenever they change, as long as the node is there.
 async fn keep_current(state: Weak<State>, node: u64) {
     let mut warned_at: Option<SystemTime> = None;
-    let mut problem = None;
     loop {
         let Some(access) = state.upgrade().map(Access) else { return };
         let Some(files) = &access.0.files else { return };
         access.0.audit.tell_repeated();
         access.0.callers.lock().retain(|caller| caller.strong_count() > 0);
-        if files.contents().is_ok_and(|contents| contents != access.current().contents) {
-            match tls::read(files, &access.0.cluster, node) {
-                Ok(current) => {
-                    let current = Arc::new(current);
-                    *access.0.current.write() = Arc::clone(&current);
-                    access.end_changed(&current.table);
-                    (warned_at, problem) = (None, None);
-                    tracing::info!("certificates and permissions were read again");
-                }
-                // The files are replaced one after the other, so they may not fit each other for a moment.
-                Err(error) if problem.as_ref() != Some(&error) => {
-                    tracing::warn!(%error, "changed files cannot be used: what was read before counts");
-                    problem = Some(error);
-                }
-                Err(_same) => {}
-            }
+        let reloading = access.clone();
+        if off_thread(move || reloading.reload(node)).await.unwrap_or(false) {
+            warned_at = None;
         }
         let now = SystemTime::now();
         let is_due = warned_at.is_none_or(|last| {
@@ -204,11 +226,44 @@ async fn keep_current(state: Weak<State>, node: u64) {
     }
 }
 
+impl Current {
+    /// Reads the files at the start, when there is nothing to fall back on.
+    fn load(files: &Files, cluster: &str, node: u64) -> Result<Self, FileError> {
+        let mut current = Self { contents: files.contents(), ..Self::default() };
+        tls::load(&mut current, files, cluster, node)?;
+        current.load_table(files, cluster)?;
+
+        current.log_errors();
+        Ok(current)
+    }
+
+    /// Replaces the table. If the clients are rejected, adds the revocations to the previous table.
+    fn load_table(&mut self, files: &Files, cluster: &str) -> Result<(), FileError> {
+        let in_file = |problem| FileError { path: files.access.clone(), problem };
+        let text =
+            tenure_text::Reader::new().limit_bytes(ACCESS_FILE_BYTES_MAX).read(&files.access)?;
+
+        let parsed = Table::parse(&text).map(|table| self.table = table);
+        self.errors.extend(self.table.revoke(&text, cluster).into_iter().map(in_file));
+        parsed.map_err(in_file)
+    }
+
+    fn log_errors(&self) {
+        for error in &self.errors {
+            tracing::warn!(%error, "a security setting was rejected and is not in effect");
+        }
+    }
+}
+
 impl Files {
-    fn contents(&self) -> std::io::Result<Vec<Vec<u8>>> {
-        [&self.authority, &self.certificate, &self.key, &self.access]
-            .map(std::fs::read)
-            .into_iter()
-            .collect()
+    fn contents(&self) -> [Option<String>; 4] {
+        let read = |path| {
+            tenure_text::Reader::new()
+                .limit_bytes(ACCESS_FILE_BYTES_MAX)
+                .latin1_fallback()
+                .read(path)
+                .ok()
+        };
+        [&self.authority, &self.certificate, &self.key, &self.access].map(read)
     }
 }

@@ -1,16 +1,18 @@
 //! The table of permissions: which role a call needs, and who has which role in which groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tenure_identity::{Holder, fingerprint};
 use tenure_model::{ErrorCode, GroupId};
 use tenure_proto::Rpc;
 
 use super::identity::Identity;
+use super::revoked::Revoked;
 
 /// What somebody may do. Each role may do everything that those before it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -96,7 +98,7 @@ pub(crate) enum Refusal {
     #[error("{0}")]
     Unidentified(String),
     /// He has no such right.
-    #[error("{identity} is not {role} {}: an entry in the access file of the nodes would allow it", of_group(group.as_deref()))]
+    #[error("{identity} is not {role} {}: an entry in the access file of the nodes would allow it", of_group(*role, group.as_deref()))]
     NotAllowed {
         /// Who asks.
         identity: String,
@@ -119,8 +121,12 @@ pub(crate) enum Refusal {
     },
 }
 
-fn of_group(group: Option<&str>) -> String {
-    group.map_or_else(|| "of any group".to_owned(), |group| format!("of the group {group}"))
+fn of_group(role: Role, group: Option<&str>) -> String {
+    match group {
+        _ if role == Role::Admin => "of the whole cluster (groups = [\"*\"])".to_owned(),
+        Some(group) => format!("of the group {group}"),
+        None => "of any group".to_owned(),
+    }
 }
 
 impl Refusal {
@@ -140,6 +146,18 @@ impl Refusal {
 pub(super) struct Grant {
     pub(super) role: Role,
     pub(super) groups: Vec<Pattern>,
+}
+
+impl Grant {
+    /// Without a group, any will do. Calls that need an admin affect every group, so they need `*`.
+    pub(super) fn allows(&self, role: Role, group: Option<&str>) -> bool {
+        let covers = match group {
+            _ if role == Role::Admin => self.groups.contains(&Pattern::Prefix(String::new())),
+            Some(group) => self.groups.iter().any(|pattern| pattern.fits(group)),
+            None => true,
+        };
+        self.role >= role && covers
+    }
 }
 
 /// A group's name, or the beginning of names.
@@ -174,9 +192,9 @@ impl Pattern {
 struct File {
     #[serde(default)]
     client: Vec<Entry>,
-    /// Certificates that are refused: `node/3`, `client/billing`, or the fingerprint of a single one.
-    #[serde(default)]
-    revoked: BTreeSet<String>,
+    /// Read by [`Revoked`].
+    #[serde(default, rename = "revoked")]
+    _revoked: IgnoredAny,
 }
 
 #[derive(Deserialize)]
@@ -188,6 +206,9 @@ struct Entry {
     /// `sha256:` and the hash of a token, in hexadecimal.
     #[serde(default)]
     tokens: Vec<String>,
+    /// Read by [`Revoked`].
+    #[serde(default, rename = "revoked")]
+    _revoked: IgnoredAny,
 }
 
 /// Who may do what, by name and by token.
@@ -195,23 +216,24 @@ struct Entry {
 pub(crate) struct Table {
     clients: BTreeMap<String, Arc<Identity>>,
     tokens: BTreeMap<String, String>,
-    revoked: BTreeSet<String>,
+    revoked: Revoked,
 }
 
 impl Table {
-    /// Reads an access file.
+    /// Reads the clients of an access file; [`Table::revoke`] reads the rest.
     ///
     /// # Errors
     ///
     /// What is wrong with it, and where.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let File { client, revoked } = toml::from_str(text).map_err(|error| error.to_string())?;
-        let mut table = Self { revoked, ..Self::default() };
+        let File { client, .. } =
+            toml::from_str(text).map_err(|error| tenure_text::excerpt(&error.to_string()))?;
+        let mut table = Self::default();
         let mut grants: BTreeMap<String, Vec<Grant>> = BTreeMap::new();
-        for Entry { name, role, groups, tokens } in client {
-            if GroupId::new(&name).is_err() {
+        for Entry { name, role, groups, tokens, .. } in client {
+            if !Holder::is_client_name(&name) {
                 return Err(format!(
-                    "client {name:?}: a name has letters, digits, '.', '_', '-' and ':'"
+                    "client {name:?}: a name has letters, digits, '.', '_', '-', ':', '@' and '+'"
                 ));
             }
             let groups = groups.iter().map(|text| Pattern::parse(text));
@@ -238,6 +260,11 @@ impl Table {
         Ok(table)
     }
 
+    /// Adds the `revoked` entries of an access file, and returns an error for each that is not understood.
+    pub(crate) fn revoke(&mut self, text: &str, cluster: &str) -> Vec<String> {
+        self.revoked.extend_from(text, cluster, |name| self.clients.contains_key(name))
+    }
+
     /// Who holds a certificate, which the authority has signed for him.
     ///
     /// # Errors
@@ -249,7 +276,7 @@ impl Table {
         fingerprint: &str,
     ) -> Result<Arc<Identity>, Refusal> {
         let name = holder.to_string();
-        if self.revoked.contains(&name) || self.revoked.contains(fingerprint) {
+        if self.revoked.covers(holder, fingerprint) {
             return Err(Refusal::Unidentified(format!("the certificate of {name} is revoked")));
         }
         match holder {
@@ -276,7 +303,13 @@ impl Table {
     ///
     /// [`Refusal::Unidentified`].
     pub(crate) fn of_token(&self, token: &[u8]) -> Result<Arc<Identity>, Refusal> {
-        let name = self.tokens.get(&fingerprint(token));
+        let hash = fingerprint(token);
+        let name = self.tokens.get(&hash);
+        if let Some(name) = name
+            && self.revoked.covers(&Holder::Client(name.clone()), &hash)
+        {
+            return Err(Refusal::Unidentified(format!("the token of client/{name} is revoked")));
+        }
         name.and_then(|name| self.clients.get(name)).cloned().ok_or_else(|| {
             Refusal::Unidentified(
                 "the token is not in the access file of this node, or no more".to_owned(),
@@ -315,7 +348,8 @@ mod tests {
 
     #[test]
     fn tokens_are_known_by_their_hash_and_revoked_certificates_are_refused() {
-        let table = Table::parse(FILE).unwrap();
+        let mut table = Table::parse(FILE).unwrap();
+        assert!(table.revoke(FILE, "test").is_empty());
         assert_eq!(table.of_token(b"secret").unwrap().to_string(), "client/billing");
         assert!(table.of_token(b"Secret").is_err());
         assert!(table.of_certificate(&Holder::Node(3), "").is_ok());

@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::identity::Connection;
 use super::identity::{Caller, Proof};
-use super::permissions::{Refusal, Table};
+use super::permissions::Refusal;
 use super::{Access, Current, Files};
 use crate::net::admission::Admitted;
 
@@ -39,14 +39,14 @@ enum Port {
     Nodes,
 }
 
-/// Reads all files of a node, and refuses those that do not fit each other.
-pub(super) fn read(files: &Files, cluster: &str, node: u64) -> Result<Current, FileError> {
+/// Loads the TLS files into `current`, unless they do not fit each other.
+pub(super) fn load(
+    current: &mut Current,
+    files: &Files,
+    cluster: &str,
+    node: u64,
+) -> Result<(), FileError> {
     let of = |path: &std::path::Path, problem: String| FileError { path: path.to_owned(), problem };
-    let contents = files.contents().map_err(|error| {
-        let all = [&files.authority, &files.certificate, &files.key, &files.access];
-        let missing = all.into_iter().find(|path| std::fs::read(path).is_err());
-        of(missing.unwrap_or(&files.access), error.to_string())
-    })?;
     let authorities = Arc::new(read_authorities(&files.authority)?);
     let pair = read_key_pair(&files.certificate, &files.key)?;
     let expires_at = expires_at(&pair.chain[0]);
@@ -61,15 +61,13 @@ pub(super) fn read(files: &Files, cluster: &str, node: u64) -> Result<Current, F
             ));
         }
     }
-    let text = std::fs::read_to_string(&files.access);
-    let text = text.map_err(|error| of(&files.access, error.to_string()))?;
-    let table = Table::parse(&text).map_err(|problem| of(&files.access, problem))?;
     let config = |port| {
         let config = server_config(port, Arc::clone(&authorities), &pair);
         config.map(Arc::new).map_err(|problem| of(&files.certificate, problem))
     };
-    let tls = Some((config(Port::Clients)?, config(Port::Nodes)?));
-    Ok(Current { contents, table, tls, expires_at })
+    current.tls = Some((config(Port::Clients)?, config(Port::Nodes)?));
+    current.expires_at = expires_at;
+    Ok(())
 }
 
 fn server_config(

@@ -10,10 +10,14 @@ use tonic::{Request, Response, Status};
 use super::{Services, validate};
 use crate::access::Call;
 use crate::error::CallError;
+use crate::health::log_lines_dropped;
 use crate::raft::{ChangeError, NodeAddresses, NodeId, NodeStatus, RaftStatus, Room};
 
 /// How long a change may take until it is answered. Below the patience of a client, so that it hears the reason.
 const CHANGE_LIMIT: Duration = Duration::from_millis(2_500);
+
+/// A node that has not acknowledged a message of the raft leader for this long is unreachable.
+const UNREACHABLE_AFTER_MS: u64 = 3_000;
 
 /// Most bytes of a backup in one message.
 const BACKUP_PIECE_BYTES: usize = 1024 * 1024;
@@ -95,33 +99,7 @@ impl v1::cluster_server::Cluster for Services {
         if !request.get_ref().local {
             self.at_leader().await?;
         }
-        let raft = &self.0.raft;
-        let expires = Call::of(&request)?.certificate_expires_unix_ms();
-        let mut wire = status_to_wire(self.0.settings.cluster.clone(), &raft.status());
-        raft.with_machine(|machine| {
-            wire.feature_level = machine.state().level.0;
-            wire.digest_agreed = machine.digests().agreed().0;
-            wire.epoch_counter = machine.state().epoch_counter;
-            wire.incarnation = machine.state().incarnation.0;
-            let regression = machine.state().epoch_regression();
-            wire.epoch_seen = regression.map_or(0, |(_, _, epoch)| epoch.get());
-            wire.settings = settings_to_wire(&machine.state().settings);
-        });
-        wire.certificate_expires_unix_ms = expires;
-        let reports = self.0.reports.borrow();
-        for node in &mut wire.nodes {
-            if let Some(report) = reports.get(&NodeId(node.node)) {
-                node.supported_level = Some(report.supported.0);
-                node.version = Some(report.version.clone());
-                node.disk = disk_to_wire(report.room).into();
-            }
-        }
-        drop(reports);
-        let own = wire.nodes.iter_mut().find(|node| node.node == self.0.settings.node);
-        if let Some(own) = own {
-            own.disk = disk_to_wire(raft.space().room()).into();
-        }
-        Ok(Response::new(wire))
+        Ok(Response::new(self.cluster_status(Call::of(&request)?)))
     }
 
     type BackupStream = BackupStream;
@@ -132,11 +110,63 @@ impl v1::cluster_server::Cluster for Services {
     ) -> Result<Response<BackupStream>, Status> {
         self.catch_up_if_leader().await?;
         let mut rest = Bytes::from(self.0.raft.backup().await?);
+        let last_backup = self.0.last_backup.clone();
         let pieces: Pieces = Box::new(std::iter::from_fn(move || {
             let piece = rest.split_to(rest.len().min(BACKUP_PIECE_BYTES));
+            if piece.is_empty() {
+                last_backup.record();
+            }
             (!piece.is_empty()).then(|| Ok(v1::BackupResponse { piece: piece.to_vec() }))
         }));
         Ok(Response::new(tokio_stream::iter(pieces)))
+    }
+}
+
+impl Services {
+    /// What this node knows about itself and the other nodes.
+    pub(crate) fn cluster_status(&self, call: &Call) -> v1::ClusterStatusResponse {
+        let raft = &self.0.raft;
+        let expires = call.certificate_expires_unix_ms();
+        let mut wire = status_to_wire(self.0.settings.cluster.clone(), &raft.status());
+        raft.with_machine(|machine| {
+            wire.feature_level = machine.state().level.0;
+            wire.digest_agreed = machine.digests().agreed().0;
+            wire.epoch_counter = machine.state().epoch_counter;
+            wire.incarnation = machine.state().incarnation.0;
+            let lineage = machine.state().lineage.as_ref();
+            wire.cluster_id = lineage.map(|lineage| lineage.cluster_id.to_string());
+            let regression = machine.state().epoch_regression();
+            wire.epoch_seen = regression.map_or(0, |(_, _, epoch)| epoch.get());
+            wire.settings = settings_to_wire(&machine.state().settings);
+        });
+        wire.certificate_expires_unix_ms = expires;
+        wire.health = Some(v1::NodeHealth {
+            disk_wait_ms: millis(raft.disk_wait()),
+            access_errors: call.access_errors(),
+            last_backup_unix_ms: self.0.last_backup.unix_ms(),
+            log_lines_dropped: log_lines_dropped(),
+            configured_raft_address: raft.configured_addresses().raft_address.clone(),
+        });
+
+        let reports = self.0.reports.borrow();
+        for node in &mut wire.nodes {
+            let is_silent = node.acked_ago_ms.is_none_or(|ago| ago > UNREACHABLE_AFTER_MS);
+            node.unreachable =
+                (wire.leader == wire.node).then_some(is_silent && node.node != wire.node);
+            if let Some(report) = reports.get(&NodeId(node.node)) {
+                node.supported_level = Some(report.supported.0);
+                node.version = Some(report.version.clone());
+                node.disk = disk_to_wire(report.room).into();
+                node.clock_skew_ms = report.clock_skew_ms;
+                node.behind_for_ms = Some(millis(report.behind_for));
+            }
+        }
+        drop(reports);
+        let own = wire.nodes.iter_mut().find(|node| node.node == self.0.settings.node);
+        if let Some(own) = own {
+            own.disk = disk_to_wire(raft.space().room()).into();
+        }
+        wire
     }
 }
 
@@ -210,6 +240,8 @@ pub(super) fn status_to_wire(cluster: String, status: &RaftStatus) -> v1::Cluste
         epoch_seen: 0,
         settings: vec![],
         certificate_expires_unix_ms: None,
+        cluster_id: None,
+        health: None,
     }
 }
 
@@ -227,6 +259,9 @@ fn node_to_wire(node: &NodeStatus, last_log: Option<u64>) -> v1::ClusterNode {
         supported_level: None,
         version: None,
         disk: v1::Disk::Unspecified.into(),
+        clock_skew_ms: None,
+        behind_for_ms: None,
+        unreachable: None,
     }
 }
 

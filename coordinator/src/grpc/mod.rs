@@ -41,6 +41,7 @@ use crate::access::GuardLayer;
 use crate::cluster_monitor::Reports;
 use crate::driver::DriverHandle;
 use crate::error::CallError;
+use crate::health::LastBackup;
 use crate::net::admission::Places;
 use crate::proposer::Proposer;
 use crate::raft::{Dial, NodeId, ProposeError, RaftNode};
@@ -76,6 +77,7 @@ struct Shared {
     dial: Option<Dial>,
     metrics: Arc<Metrics>,
     refused_joins: RefusedJoins,
+    last_backup: LastBackup,
     /// Set once the cluster was seen to be founded.
     founded: OnceCell<()>,
 }
@@ -96,6 +98,7 @@ impl Services {
         let sessions = AtomicU64::new(0);
         let watches = settings.limits.watches();
         Self(Arc::new(Shared {
+            last_backup: LastBackup::open(&settings.data_dir),
             raft,
             proposer,
             driver,

@@ -6,7 +6,7 @@
 mod snapshot;
 mod values;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ use crate::access::Access;
 use crate::codec::encode_snapshot;
 use crate::raft::NodeId;
 use crate::raft::backup::{self, Saved};
-use crate::recovery::{RecoveryError, Summary, checked, summary};
+use crate::recovery::{RecoveryError, Summary, checked, raft_addresses, summary};
 use crate::settings::NodeSettings;
 use values::Converted;
 
@@ -76,9 +76,9 @@ pub async fn migrate(file: &Path, settings: &NodeSettings) -> Result<Summary, Mi
     }
 
     let dial = Access::open(settings).map_err(RecoveryError::from)?.dial();
-    let running = backup::answering(&raft, &saved.nodes, dial).await;
+    let running = backup::answering(&raft, &raft_addresses(settings, &saved.nodes), dial).await;
     if !running.is_empty() {
-        return Err(MigrationError::NodesRunning(running.into_iter().collect()));
+        return Err(MigrationError::NodesRunning(running.iter().map(|peer| peer.node).collect()));
     }
 
     let at = backup::before_all_terms(Index(saved.at.index));
@@ -94,7 +94,7 @@ fn read(file: &Path, settings: ClusterSettings) -> Converted<(NodeId, Saved<Stat
         return Err("not an export".into());
     }
 
-    let Saved { state: body, at, nodes, voters, committed } = backup::read_backup(fs::read(file)?)?;
+    let Saved { state: body, at, nodes, voters, committed } = backup::read_backup(file)?;
     let body = body.strip_prefix(MARKER).and_then(<[u8]>::split_first_chunk);
     let (node, records) = body.ok_or("not an export")?;
     let mut state = snapshot::convert(records)?;

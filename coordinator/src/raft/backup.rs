@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::Path;
 
-use futures::future::join_all;
 use openraft::RaftLogReader as _;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use tenure_model::Index;
@@ -13,8 +13,11 @@ use super::failure::Failure;
 use super::identity::{Identity, IdentityFile, Stage};
 use super::incarnation::KnownIncarnation;
 use super::machine::{Machine, Replica};
+use super::network::Probed;
 use super::network::{Dial, Network};
-use super::open::open_storage;
+use super::open::{open_storage, stored_nodes};
+use super::provenance::{self, Provenance};
+use super::rivals;
 use super::snapshot::{self, SnapshotStore};
 use super::types::{
     CommittedLeader, LogId, Membership, NodeAddresses, NodeId, SnapshotMeta, StoredMembership,
@@ -64,9 +67,9 @@ impl<M: Machine> RaftNode<M> {
     }
 }
 
-/// Reads the bytes of a backup; the state is in the machine's form.
-pub(crate) fn read_backup(file: Vec<u8>) -> io::Result<Saved<bytes::Bytes>> {
-    let snapshot = snapshot::decode(file)?;
+/// Reads a backup; the state is in the machine's form.
+pub(crate) fn read_backup(file: &Path) -> io::Result<Saved<bytes::Bytes>> {
+    let snapshot = snapshot::read_backup(file)?;
     let meta = snapshot.meta;
     Saved::new(snapshot.snapshot, meta.last_log_id, &meta.last_membership, meta.last_log_id)
 }
@@ -123,7 +126,7 @@ pub(crate) fn begin(settings: &RaftSettings, at: LogId, state: &[u8]) -> Result<
     };
     let written = SnapshotStore::open(&settings.folder.join(SNAPSHOT_FOLDER))
         .and_then(|snapshots| snapshots.write(&meta, state));
-    written.map_err(failed)?;
+    written.and_then(|()| provenance::record(&settings.folder)).map_err(failed)?;
     if known.is_none() {
         // Last: a folder with data and without an identity does not start.
         let mut identity = Identity::fresh(&settings.cluster, settings.node, Stage::Founded);
@@ -145,20 +148,52 @@ pub(crate) fn before_all_terms(index: Index) -> LogId {
     LogId { leader_id: CommittedLeader::new(0), index: index.0 }
 }
 
-/// Which of `nodes` answer at their addresses.
+/// Which of `nodes` respond at their Raft addresses.
 pub(crate) async fn answering(
     settings: &RaftSettings,
-    nodes: &BTreeMap<NodeId, NodeAddresses>,
+    nodes: &[(NodeId, String)],
     dial: Option<Dial>,
-) -> BTreeSet<NodeId> {
+) -> Vec<Probed> {
     let network = Network::new(Wire::new(settings), settings.tuning).dialling(dial);
-    let asked = nodes.iter().map(|(node, known)| {
-        let network = &network;
-        async move {
-            let answer = network.identify(*node, &known.raft_address).await.ok()?;
-            // One with an empty folder has nothing to lose.
-            (answer.stage != Stage::Forming).then_some(*node)
-        }
-    });
-    join_all(asked).await.into_iter().flatten().collect()
+    let mut responding = network.probe_all(nodes).await;
+
+    // One with an empty folder has nothing to lose.
+    responding.retain(|peer| peer.introduction.stage != Stage::Forming);
+    responding
+}
+
+/// Stores where the restored node checks for another restore when it starts.
+pub(crate) fn record_former_peers(
+    settings: &RaftSettings,
+    peers: &[(NodeId, String)],
+) -> Result<(), OpenError> {
+    rivals::record(&settings.folder, peers).map_err(|source| storage(settings, source))
+}
+
+/// The membership in a copied data directory; nothing if the directory is not a copy.
+pub(crate) async fn read_copy<M: Machine>(
+    settings: &RaftSettings,
+    machine: M,
+) -> Result<Option<BTreeMap<NodeId, NodeAddresses>>, OpenError> {
+    let identity = IdentityFile::new(&settings.folder).read(&settings.cluster, settings.node)?;
+    let identity = identity.ok_or(StartRefused::EmptyFolder { node: settings.node })?;
+    let found = provenance::check(&settings.folder).map_err(|source| storage(settings, source))?;
+    if found != Provenance::Copied {
+        return Ok(None);
+    }
+
+    let (failure, incarnation) = (Failure::default(), KnownIncarnation::default());
+    let (wal, replica) = open_storage(settings, machine, &identity, &failure, &incarnation).await?;
+    let nodes = stored_nodes(&wal, &replica).await;
+    wal.close();
+    nodes.map(Some).map_err(|source| storage(settings, source))
+}
+
+/// Makes a copied data directory the original.
+pub(crate) fn adopt_copy(settings: &RaftSettings) -> Result<(), OpenError> {
+    provenance::record(&settings.folder).map_err(|source| storage(settings, source))
+}
+
+fn storage(settings: &RaftSettings, source: io::Error) -> OpenError {
+    OpenError::Storage { folder: settings.folder.clone(), source }
 }

@@ -66,7 +66,9 @@ impl From<ChangeError> for CallError {
             ChangeError::UnknownNode { .. } | ChangeError::LastVoter { .. } => {
                 Self::new(ErrorCode::InvalidArgument, error.to_string())
             }
-            ChangeError::AddressTaken { .. } | ChangeError::NotThere { .. } => {
+            ChangeError::AddressTaken { .. }
+            | ChangeError::NotThere { .. }
+            | ChangeError::CannotJoin { .. } => {
                 Self::new(ErrorCode::InvalidArgument, format!("raft_address: {error}"))
             }
             ChangeError::Busy | ChangeError::Behind { .. } | ChangeError::NoQuorumAfter { .. } => {

@@ -32,12 +32,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How often the log says whom the node waits for.
 const REMINDER: Duration = Duration::from_secs(5);
 
-/// Why a node with an empty folder does not start.
+/// Why a node does not start with its data directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartRefused {
     /// The settings do not say what to do with an empty folder.
     #[error(
-        "node {node} has an empty folder: bootstrap a new cluster with it, or remove it as voter, rejoin under a new id"
+        "node {node} has an empty folder: check data_dir and that its volume is mounted; a new cluster needs start = \"bootstrap\"; if the data is lost, remove it as voter, rejoin under a new id"
     )]
     EmptyFolder {
         /// This node.
@@ -45,7 +45,7 @@ pub enum StartRefused {
     },
     /// The cluster exists already, and this folder was not there when it was founded.
     #[error(
-        "node {node} has an empty folder but node {peer} is in a cluster already: remove it as voter, rejoin under a new id"
+        "node {node} has an empty folder but node {peer} is in a cluster already: check data_dir and that its volume is mounted; if the data is lost, remove it as voter, rejoin under a new id"
     )]
     ClusterExists {
         /// This node.
@@ -55,7 +55,7 @@ pub enum StartRefused {
     },
     /// The cluster knows this id as a voter.
     #[error(
-        "node {node} has an empty folder but node {peer} knows it as a voter: remove it as voter, rejoin under a new id"
+        "node {node} has an empty folder but node {peer} knows it as a voter: check data_dir and that its volume is mounted; if the data is lost, remove it as voter, rejoin under a new id"
     )]
     KnownVoter {
         /// This node.
@@ -76,6 +76,26 @@ pub enum StartRefused {
         peer: NodeId,
         /// In its words.
         reason: String,
+    },
+    /// The data directory is a copy, and the cluster has other nodes.
+    #[error(
+        "the data directory of node {node} is a copy: if the original also runs, or ran after the copy was made, one \
+         partition can get two owners"
+    )]
+    Copied {
+        /// This node.
+        node: NodeId,
+    },
+    /// Another restore of the same cluster responds.
+    #[error(
+        "this cluster was also restored on node {peer} at {address}: two restores would be two clusters that grant the same \
+         partitions"
+    )]
+    RestoredElsewhere {
+        /// The node of the other restore.
+        peer: NodeId,
+        /// Its Raft address.
+        address: String,
     },
     /// The folder had a log, and it is gone.
     #[error(

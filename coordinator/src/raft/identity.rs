@@ -15,7 +15,7 @@ use super::snapshot::sync_folder;
 use super::types::NodeId;
 
 const FORMAT: u32 = 1;
-const FILE: &str = "identity.toml";
+pub(crate) const FILE: &str = "identity.toml";
 
 /// How far the folder has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

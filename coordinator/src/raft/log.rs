@@ -131,6 +131,20 @@ impl Wal {
         self.lock().as_ref().map(RaftLog::on_disk_size)
     }
 
+    /// The files that hold the log; none once closed.
+    pub(crate) fn files(&self) -> Vec<PathBuf> {
+        let guard = self.lock();
+        let Some(log) = guard.as_ref() else { return Vec::new() };
+
+        let stat = log.stat();
+        let chunks = stat.closed_chunks.iter().chain([&stat.open_chunk]);
+        chunks.map(|chunk| log.config().wal.chunk_path(chunk.chunk_id).into()).collect()
+    }
+
+    pub(super) const fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
     /// Gives the folder free. Every later call fails.
     pub(crate) fn close(&self) {
         let log = self.lock().take();

@@ -11,6 +11,7 @@ use openraft::entry::RaftEntry as _;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::{Mutex, RwLock};
+use tenure_core::lineage::Lineage;
 use tenure_model::{Incarnation, Index, Term};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -71,6 +72,11 @@ pub trait Machine: Send + Sync + 'static {
     /// Which life of the cluster the state is of; 0 where it does not know.
     fn incarnation(&self) -> Incarnation {
         Incarnation(0)
+    }
+
+    /// The cluster ID and the restores behind the state, once it has them.
+    fn lineage(&self) -> Option<&Lineage> {
+        None
     }
 
     /// Answers what another node asks of this one, beside the log. Entries wait meanwhile: be short.
@@ -157,7 +163,7 @@ impl<M: Machine> Replica<M> {
         state.machine.restore(restored);
         state.last = meta.last_log_id;
         state.membership = meta.last_membership.clone();
-        self.incarnation.set(state.machine.incarnation());
+        self.incarnation.set(state.machine.incarnation(), state.machine.lineage());
         drop(state);
         self.publish(meta.last_log_id);
         Ok(())
@@ -178,7 +184,7 @@ impl<M: Machine> Replica<M> {
             }
         };
         state.last = Some(id);
-        self.incarnation.set(state.machine.incarnation());
+        self.incarnation.set(state.machine.incarnation(), state.machine.lineage());
         Ok(answer)
     }
 

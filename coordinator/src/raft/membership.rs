@@ -15,7 +15,8 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tenure_model::Index;
 use tokio::sync::MutexGuard;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::Code;
 
 use super::identity::Stage;
 use super::machine::Machine;
@@ -57,6 +58,19 @@ pub enum ChangeError {
     /// A known node is to be found at another address, and it is not there. Nothing happened.
     #[error("node {node} is not found at {address}: {why}: start it there first")]
     NotThere {
+        /// What was given.
+        node: NodeId,
+        /// What was given.
+        address: String,
+        /// What is there instead.
+        why: String,
+    },
+    /// The node at that address cannot become part of this cluster. Nothing happened.
+    #[error(
+        "node {node} at {address} {why}: check the node ID and the address; a new node needs start = \"join\" and a new, \
+         empty data_dir"
+    )]
+    CannotJoin {
         /// What was given.
         node: NodeId,
         /// What was given.
@@ -136,22 +150,81 @@ impl<M: Machine> RaftNode<M> {
                 self.check_identity(node, &addresses.raft_address).await?;
                 change.submit(Changes::SetNodes(entry)).await?
             }
-            None => change.submit(Changes::AddNodes(entry)).await?,
+            None => {
+                self.check_newcomer(node, &addresses.raft_address, limit / 2).await?;
+                change.submit(Changes::AddNodes(entry)).await?
+            }
         };
         self.0.network.found_at(node, &addresses.raft_address);
         Ok(index)
+    }
+
+    /// Replaces the addresses of a node. Does nothing if the node has been removed meanwhile.
+    pub(crate) async fn readdress(
+        &self,
+        node: NodeId,
+        addresses: NodeAddresses,
+        limit: Duration,
+    ) -> Result<(), ChangeError> {
+        let change = self.begin_change(limit).await?;
+        let now = change.members();
+        let Some(known) = now.nodes.get(&node) else { return Ok(()) };
+
+        let address = addresses.raft_address.clone();
+        if known.raft_address != address && now.nodes.len() > 1 {
+            self.check_identity(node, &address).await?;
+        }
+        change.submit(Changes::SetNodes(BTreeMap::from([(node, addresses)]))).await?;
+        self.0.network.found_at(node, &address);
+        Ok(())
+    }
+
+    /// Refuses a running node that is not waiting to join. A node may also be added before it starts.
+    async fn check_newcomer(
+        &self,
+        node: NodeId,
+        address: &str,
+        limit: Duration,
+    ) -> Result<(), ChangeError> {
+        let refuse = |why: &str| {
+            Err(ChangeError::CannotJoin { node, address: address.to_owned(), why: why.to_owned() })
+        };
+        let network = &self.0.network;
+
+        let (introduction, ancestry) = match timeout(limit, network.probe(node, address)).await {
+            Ok(Ok(probed)) => probed,
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
+                return refuse(&format!("is another node ({})", status.message()));
+            }
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                return refuse("does not serve Raft on that port");
+            }
+            Ok(Err(_)) | Err(_) => return Ok(()),
+        };
+
+        if let Some(objection) = network.incarnation().get().relation(&ancestry).objection() {
+            return refuse(objection);
+        }
+        if !introduction.members.is_empty() || introduction.voters.contains(&node) {
+            return refuse("has bootstrapped a cluster, or was a voter before");
+        }
+        Ok(())
     }
 
     /// Asks whoever is at `address` whether it is `node`. A stranger there would get all entries, and acknowledge in a
     /// voter's name what is on no disk.
     async fn check_identity(&self, node: NodeId, address: &str) -> Result<(), ChangeError> {
         let wrong = |why: String| ChangeError::NotThere { node, address: address.to_owned(), why };
-        let said = self.0.network.identify(node, address).await;
-        let said = said.map_err(|status| wrong(status.message().to_owned()))?;
+        let said = self.0.network.probe(node, address).await;
+        let (said, ancestry) = said.map_err(|status| wrong(status.message().to_owned()))?;
         let founders = self.0.service.founders();
         let known = founders.get(&node.to_string());
         if said.stage == Stage::Forming || known.is_some_and(|known| *known != said.incarnation) {
             return Err(wrong("the node there has another data folder".to_owned()));
+        }
+        if let Some(objection) = self.0.network.incarnation().get().relation(&ancestry).objection()
+        {
+            return Err(wrong(format!("the node there {objection}")));
         }
         Ok(())
     }

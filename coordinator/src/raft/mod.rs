@@ -6,10 +6,14 @@
 //!
 //! ```text
 //! <folder>/identity.toml       whose folder it is
+//! <folder>/provenance.json     detects a copy
+//! <folder>/former-peers.json   after a restore
+//! <folder>/last-backup         its modification time is that of the last backup
 //! <folder>/log/*.wal           log, vote, entry-committed index
 //! <folder>/snapshots/*.snapshot
 //! ```
 
+mod ancestry;
 mod background;
 pub(crate) mod backup;
 mod call_errors;
@@ -26,7 +30,10 @@ mod membership;
 mod messages;
 mod network;
 mod open;
+mod presence;
+mod provenance;
 mod refusals;
+mod rivals;
 mod service;
 mod settings;
 #[cfg(test)]
@@ -358,6 +365,16 @@ impl<M: Machine> RaftNode<M> {
     #[must_use]
     pub fn space(&self) -> &Space {
         &self.0.settings.space
+    }
+
+    /// How long the oldest unfinished write to the log has waited for the disk.
+    pub(crate) fn disk_wait(&self) -> Duration {
+        self.0.wal.disk().wait()
+    }
+
+    /// The addresses in this node's settings. The membership may hold others.
+    pub(crate) fn configured_addresses(&self) -> &NodeAddresses {
+        &self.0.settings.addresses
     }
 
     /// Index of the last applied entry.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, ready};
+use futures::future::{BoxFuture, join_all, ready};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use openraft::errors::{
@@ -31,6 +31,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
 use self::append_call::{AppendCall, Appended, Appending};
+use super::ancestry::Ancestry;
 use super::incarnation::KnownIncarnation;
 use super::messages::SnapshotAnnouncement;
 use super::settings::RaftTuning;
@@ -58,6 +59,14 @@ enum Method {
     PreVote,
     TransferLeader,
     Ask,
+}
+
+/// A node that responded to a probe.
+pub(crate) struct Probed {
+    pub(crate) node: NodeId,
+    pub(crate) address: String,
+    pub(crate) introduction: Introduction,
+    pub(crate) ancestry: Ancestry,
 }
 
 /// Connections to the other nodes. Clones share them.
@@ -101,12 +110,39 @@ impl Network {
         node: NodeId,
         address: &str,
     ) -> Result<Introduction, Status> {
+        Ok(self.request_identity(node, address).await?.0)
+    }
+
+    /// As [`Network::identify`], for a node of any lineage. Neither node stops because of it.
+    pub(crate) async fn probe(
+        &self,
+        node: NodeId,
+        address: &str,
+    ) -> Result<(Introduction, Ancestry), Status> {
+        let network = Self { wire: self.wire.without_ancestry(), ..self.clone() };
+        network.request_identity(node, address).await
+    }
+
+    /// Probes nodes concurrently and returns those that respond.
+    pub(crate) async fn probe_all(&self, nodes: &[(NodeId, String)]) -> Vec<Probed> {
+        let probes = nodes.iter().map(|(node, address)| async move {
+            let (introduction, ancestry) = self.probe(*node, address).await.ok()?;
+            Some(Probed { node: *node, address: address.clone(), introduction, ancestry })
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    async fn request_identity(
+        &self,
+        node: NodeId,
+        address: &str,
+    ) -> Result<(Introduction, Ancestry), Status> {
         let packet = self.wire.packet(node, Bytes::new());
         let call = self.send(Method::Identify, Lane::Liveness, address, packet);
         let timeout = self.tuning.connect_timeout * 2;
         let answer = tokio::time::timeout(timeout, call).await;
         let answer = answer.map_err(|_elapsed| Status::deadline_exceeded("no answer"))??;
-        self.unpack(node, &answer)
+        Ok((self.unpack(node, &answer)?, Ancestry::of(&answer)))
     }
 
     /// Asks a node's machine; the bodies are the machine's.

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryFutureExt as _};
+use openraft::StorageHelper;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -30,6 +31,9 @@ use super::log::Wal;
 use super::machine::{Machine, Replica};
 use super::membership::finish;
 use super::network::{Dial, Network, WINDOW_BYTES};
+use super::presence::{Files, stop_when_gone};
+use super::provenance::{self, Provenance};
+use super::rivals;
 use super::service::{Library, Part, RaftPort, Service};
 use super::settings::{RaftSettings, RaftSettingsError, RaftTuning, Start};
 use super::snapshot::SnapshotStore;
@@ -165,6 +169,9 @@ impl<M: Machine> RaftNode<M> {
         background.spawn(elect_with_space(library.clone(), settings.space.changes()));
         let threshold_bytes = settings.tuning.snapshot_wal_bytes;
         let snapshots = replica.snapshots().clone();
+        let directory = settings.folder.clone();
+        let files = Files { directory, wal: wal.clone(), snapshots: snapshots.clone() };
+        background.spawn(stop_when_gone(library.clone(), files, failure.clone()));
         background.spawn(snapshot_by_size(
             library.clone(),
             wal.clone(),
@@ -341,6 +348,10 @@ async fn enter<M: Machine>(
     let failure = Failure::default();
     let (wal, replica) =
         open_storage(settings, machine, identity, &failure, network.incarnation()).await?;
+    check_unique(settings, &network, &wal, &replica).await?;
+    if identity.stage == Stage::Founded && identity.founders.len() == 1 {
+        network.incarnation().set_sole_founder();
+    }
     let started =
         Library::<M>::new(settings.node, config, network, wal.clone(), replica.clone()).await;
     match started {
@@ -350,6 +361,49 @@ async fn enter<M: Machine>(
             Err(OpenError::Raft { reason })
         }
     }
+}
+
+/// Refuses a data directory that could run beside its original, or beside another restore.
+async fn check_unique<M: Machine>(
+    settings: &RaftSettings,
+    network: &Network,
+    wal: &Wal,
+    replica: &Replica<M>,
+) -> Result<(), OpenError> {
+    let (node, directory) = (settings.node, &settings.folder);
+    let storage = |source| OpenError::Storage { folder: directory.clone(), source };
+    let is_alone = || stored_nodes(wal, replica).map_ok(|nodes| nodes.into_keys().eq([node]));
+
+    match provenance::check(directory).map_err(storage)? {
+        Provenance::Original => {}
+        Provenance::Unrecorded => provenance::record(directory).map_err(storage)?,
+        Provenance::Copied if is_alone().await.map_err(storage)? => {
+            tracing::warn!("the data directory is a copy: the original must not run again");
+            provenance::record(directory).map_err(storage)?;
+        }
+        Provenance::Copied => return Err(StartRefused::Copied { node }.into()),
+    }
+
+    if network.incarnation().get().restored_from().is_some()
+        && is_alone().await.map_err(storage)?
+        && let Some(rival) = rivals::find(directory, node, network).await.map_err(storage)?
+    {
+        let (peer, address) = (rival.node, rival.address);
+        return Err(StartRefused::RestoredElsewhere { peer, address }.into());
+    }
+    Ok(())
+}
+
+/// The newest membership on disk.
+pub(super) async fn stored_nodes<M: Machine>(
+    wal: &Wal,
+    replica: &Replica<M>,
+) -> io::Result<Members> {
+    let (mut wal, mut replica) = (wal.clone(), replica.clone());
+    let stored = StorageHelper::new(&mut wal, &mut replica).get_membership().await;
+    let stored = stored.map_err(io::Error::other)?;
+
+    Ok(stored.effective().nodes().map(|(node, addresses)| (*node, addresses.clone())).collect())
 }
 
 /// Opens log and snapshots away from the runtime's threads: a large log takes seconds.

@@ -201,6 +201,8 @@ impl RaftSettings {
             enable_pre_vote: Some(true),
             // A term is led by one run of one process: what a leader keeps in memory is keyed by the term.
             enable_leader_restore: Some(false),
+            // A follower whose disk was rolled back receives the missing entries again, as it would from the next leader.
+            allow_log_reversion: Some(true),
             ..openraft::Config::default()
         };
         let checked = config.validate();

@@ -14,7 +14,7 @@
 //! synced. The older ones are removed after that.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -66,6 +66,15 @@ impl SnapshotStore {
         let named =
             |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", file.display()));
         read.map(Some).map_err(named)
+    }
+
+    /// Whether there certainly is no snapshot. False during a write, and when the process is out of file descriptors.
+    pub(crate) fn is_known_empty(&self) -> bool {
+        let Some(_changing) = self.changing.try_lock() else { return false };
+        match list(&self.folder, EXTENSION) {
+            Ok(files) => files.is_empty(),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
     }
 
     /// Size of the newest snapshot; 0 when there is none.
@@ -162,6 +171,19 @@ fn encode_head(meta: &SnapshotMeta, body_bytes: usize) -> io::Result<Vec<u8>> {
     head.extend_from_slice(&(body_bytes as u64).to_le_bytes());
     head.extend_from_slice(&description);
     Ok(head)
+}
+
+/// Reads a backup. Any other file is refused by its first bytes, whatever its size.
+pub(crate) fn read_backup(path: &Path) -> io::Result<Snapshot> {
+    let mut file = File::open(path)?;
+    let mut bytes = Vec::new();
+    (&file).take(MAGIC.len() as u64).read_to_end(&mut bytes)?;
+    if bytes != MAGIC {
+        return Err(invalid("not a Tenure backup: pass a file written by `tenure cluster backup`"));
+    }
+
+    file.read_to_end(&mut bytes)?;
+    decode(bytes)
 }
 
 pub(crate) fn decode(file: Vec<u8>) -> io::Result<Snapshot> {

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::blocking::off_thread;
+
 /// How often the disk is looked at.
 const PERIOD: Duration = Duration::from_millis(200);
 
@@ -144,7 +146,11 @@ impl Space {
         let mut ticks = tokio::time::interval(PERIOD);
         loop {
             ticks.tick().await;
-            self.look();
+            // A hung mount blocks the call.
+            let space = self.clone();
+            if off_thread(move || space.look()).await.is_err() {
+                return;
+            }
         }
     }
 }

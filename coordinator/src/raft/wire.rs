@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tenure_model::Incarnation;
 use tenure_proto::raft::Packet;
 use tonic::Status;
 
+use super::ancestry::Ancestry;
 use super::identity::{Identity, Stage};
 use super::incarnation::KnownIncarnation;
 use super::settings::{RaftSettings, Start};
@@ -57,6 +57,11 @@ impl Wire {
         }
     }
 
+    /// The same node without its ancestry: it neither retires a peer nor is retired by one.
+    pub(crate) fn without_ancestry(&self) -> Self {
+        Self { incarnation: KnownIncarnation::default(), ..self.clone() }
+    }
+
     pub(crate) fn me(&self) -> NodeId {
         self.me
     }
@@ -72,7 +77,7 @@ impl Wire {
             from: self.me.0,
             to: to.0,
             body,
-            incarnation: self.incarnation.get().0,
+            ..self.incarnation.get().into_packet()
         }
     }
 
@@ -85,7 +90,7 @@ impl Wire {
 
     /// Refuses a packet of another format, cluster or incarnation, or for another node.
     pub(crate) fn check(&self, packet: &Packet) -> Result<NodeId, Status> {
-        let Packet { format, cluster, from, to, body: _, incarnation } = packet;
+        let Packet { format, cluster, from, to, .. } = packet;
         if *format != FORMAT {
             let text = format!("packet has format {format}, node {} knows {FORMAT}", self.me);
             return Err(Status::failed_precondition(text));
@@ -101,7 +106,7 @@ impl Wire {
             let text = format!("packet is for node {to}, this is node {}", self.me);
             return Err(Status::failed_precondition(text));
         }
-        self.incarnation.check(NodeId(*from), Incarnation(*incarnation))?;
+        self.incarnation.check(NodeId(*from), &Ancestry::of(packet))?;
         Ok(NodeId(*from))
     }
 

@@ -108,7 +108,7 @@ impl Digests {
     }
 
     /// Answers the raft leader's question to this node.
-    pub(crate) fn report(&self, question: &[u8], room: Room) -> Vec<u8> {
+    pub(crate) fn report(&self, question: &[u8], room: Room) -> form::NodeReport {
         // A question of a later version asks for more, never for something else.
         let asked = form::NodeQuestion::decode(question).unwrap_or_default();
         let digest = self.at(Index(asked.digest_at)).map(|digest| digest.0);
@@ -118,7 +118,13 @@ impl Digests {
             Room::Reserve => 1,
             Room::Full => 2,
         };
-        form::NodeReport { feature_level: level::NEWEST.0, digest, version, disk }.encode_to_vec()
+        form::NodeReport {
+            feature_level: level::NEWEST.0,
+            digest,
+            version,
+            disk,
+            ..Default::default()
+        }
     }
 
     /// Last entry as of which this replica was found to be like the majority; 0: none yet.

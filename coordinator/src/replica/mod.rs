@@ -4,14 +4,18 @@ pub mod digests;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message as _;
 use tenure_core::command::Context;
+use tenure_core::lineage::Lineage;
 use tenure_core::{Applied, Command, Event, State};
 use tenure_model::{Incarnation, Index};
 use tokio::sync::{broadcast, watch};
 
 use self::digests::Digests;
+use crate::clock::wall_clock;
 use crate::codec;
 use crate::raft::{EntryContext, Fatal, Machine, Space};
+use crate::settings::Advertised;
 
 /// Entries that a slow subscriber may lag behind before it has to look at the whole state again.
 pub const CHANGES_BUFFERED_MAX: usize = 4096;
@@ -40,6 +44,8 @@ pub struct GroupMachine {
     digests: Digests,
     /// What this node says of its disk.
     space: Space,
+    /// What this node reports as its addresses.
+    advertised: Advertised,
 }
 
 impl Default for GroupMachine {
@@ -50,6 +56,7 @@ impl Default for GroupMachine {
             newest_change: watch::Sender::default(),
             digests: Digests::default(),
             space: Space::default(),
+            advertised: Advertised::default(),
         }
     }
 }
@@ -59,6 +66,10 @@ impl GroupMachine {
     #[must_use]
     pub fn on(space: Space) -> Self {
         Self { space, ..Self::default() }
+    }
+
+    pub(crate) fn advertising(self, advertised: Advertised) -> Self {
+        Self { advertised, ..self }
     }
 
     /// The state as applied.
@@ -168,8 +179,16 @@ impl Machine for GroupMachine {
         self.state.incarnation
     }
 
+    fn lineage(&self) -> Option<&Lineage> {
+        self.state.lineage.as_ref()
+    }
+
     fn answer(&self, question: &[u8]) -> Vec<u8> {
-        self.digests.report(question, self.space.room())
+        let mut report = self.digests.report(question, self.space.room());
+        report.unix_ms = Some(wall_clock().0);
+        report.client_address.clone_from(&self.advertised.client_address);
+        report.raft_address.clone_from(&self.advertised.raft_address);
+        report.encode_to_vec()
     }
 }
 

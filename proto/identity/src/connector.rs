@@ -57,7 +57,7 @@ impl Connector {
             stream.set_nodelay(true)?;
             Ok::<_, io::Error>(stream)
         };
-        let config = self.credentials.config().map_err(io::Error::other)?;
+        let config = self.credentials.config().map_err(unauthenticated)?;
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let stream = match TlsConnector::from(config).connect(name, open().await?).await {
             Ok(stream) => stream,
@@ -83,7 +83,7 @@ impl Connector {
             Some(name) => format!("is for {name}, which is not a node"),
             None => "names no node: it needs the URI tenure://CLUSTER/node/ID".to_owned(),
         };
-        Err(io::Error::other(format!("the certificate of {host} {problem}")))
+        Err(unauthenticated(format!("the certificate of {host} {problem}")))
     }
 }
 
@@ -100,6 +100,11 @@ impl Service<Uri> for Connector {
         let connector = self.clone();
         Box::pin(async move { connector.connect(&uri).await.map(TokioIo::new) })
     }
+}
+
+/// Certificate failures have the kind `InvalidData`, like those of the TLS library. It sets them apart from network faults.
+fn unauthenticated(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, cause)
 }
 
 /// What the library says, if the error is one of encryption.

@@ -66,7 +66,7 @@ impl Credentials {
     /// [`FileError`] when the file cannot be read or has no token.
     pub fn authorization(&self) -> Result<Option<MetadataValue<Ascii>>, FileError> {
         let Some(path) = &self.token else { return Ok(None) };
-        let text = std::fs::read_to_string(path).map_err(|error| FileError::new(path, error))?;
+        let text = tenure_text::read(path)?;
         let token = text.trim();
         if token.is_empty() {
             return Err(FileError::new(path, "has no token: `tenure certs token NAME` makes one"));

@@ -1,6 +1,7 @@
 //! Files with certificates and keys, all PEM.
 
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -11,6 +12,9 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use sha2::{Digest as _, Sha256};
 use webpki::{EndEntityCert, KeyUsage};
+use x509_cert::der::Decode as _;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 
 /// A file of certificates or keys that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,6 +29,12 @@ pub struct FileError {
 impl FileError {
     pub(crate) fn new(path: &Path, problem: impl Display) -> Self {
         Self { path: path.to_owned(), problem: problem.to_string() }
+    }
+}
+
+impl From<tenure_text::ReadError> for FileError {
+    fn from(error: tenure_text::ReadError) -> Self {
+        Self::new(error.path(), error.problem())
     }
 }
 
@@ -56,7 +66,9 @@ pub fn read_authorities(path: &Path) -> Result<RootCertStore, FileError> {
 ///
 /// [`FileError`] when there is none in it, or one cannot be read.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    // Bundles have comments between the certificates, in any encoding.
+    let text = tenure_text::Reader::new().latin1_fallback().read(path)?;
+    let read: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let certificates: Vec<_> = read.map_err(|error| FileError::new(path, error))?;
     if certificates.is_empty() {
         return Err(FileError::new(path, "has no certificate: give a PEM file"));
@@ -88,7 +100,7 @@ pub fn read_secret(path: &Path) -> Result<String, FileError> {
             "everybody on this machine may read or change this key: run `chmod 600` on it";
         return Err(FileError::new(path, problem));
     }
-    std::fs::read_to_string(path).map_err(|error| FileError::new(path, error))
+    Ok(tenure_text::read(path)?)
 }
 
 /// When `certificate` ends; nothing where it cannot be read.
@@ -105,6 +117,28 @@ pub fn expires_at(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
         }
         Ok(_) | Err(_) => None,
     }
+}
+
+/// The host names and IP addresses for which `certificate` is valid.
+#[must_use]
+pub fn hosts(certificate: &CertificateDer<'_>) -> Vec<String> {
+    let Ok(parsed) = x509_cert::Certificate::from_der(certificate) else { return Vec::new() };
+    let Ok(Some((_critical, SubjectAltName(names)))) = parsed.tbs_certificate.get() else {
+        return Vec::new();
+    };
+
+    names.iter().filter_map(host).collect()
+}
+
+fn host(name: &GeneralName) -> Option<String> {
+    if let GeneralName::DnsName(name) = name {
+        return Some(name.to_string());
+    }
+
+    let GeneralName::IpAddress(octets) = name else { return None };
+    let v4 = <[u8; 4]>::try_from(octets.as_bytes()).map(IpAddr::from);
+    let v6 = <[u8; 16]>::try_from(octets.as_bytes()).map(IpAddr::from);
+    Some(v4.or(v6).ok()?.to_string())
 }
 
 /// What a certificate or a token is called in the access file.

@@ -14,7 +14,7 @@ pub use channel::Channel;
 pub use connector::{Connector, Line};
 pub use credentials::Credentials;
 pub use files::{
-    FileError, KeyPair, expires_at, fingerprint, read_authorities, read_certificates,
+    FileError, KeyPair, expires_at, fingerprint, hosts, read_authorities, read_certificates,
     read_key_pair, read_secret,
 };
 pub use name::{CertificateName, Holder};

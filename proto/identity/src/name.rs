@@ -30,8 +30,16 @@ pub enum Holder {
     Authority,
     /// A coordinator node, by its id.
     Node(u64),
-    /// A service or a person: letters, digits, `.`, `_`, `-` and `:`, at most 249.
+    /// A service or a person: letters, digits, `.`, `_`, `-`, `:`, `@` and `+`, at most 249.
     Client(String),
+}
+
+impl Holder {
+    /// Whether `name` is valid for a [`Holder::Client`]. An email address is.
+    #[must_use]
+    pub fn is_client_name(name: &str) -> bool {
+        GroupId::new(&name.replace(['@', '+'], "_")).is_ok()
+    }
 }
 
 impl CertificateName {
@@ -56,7 +64,9 @@ impl FromStr for CertificateName {
         let holder = match holder.split_once('/') {
             None if holder == "authority" => Holder::Authority,
             Some(("node", id)) => Holder::Node(id.parse().map_err(|_| malformed())?),
-            Some(("client", name)) if is_name(name) => Holder::Client(name.to_owned()),
+            Some(("client", name)) if Holder::is_client_name(name) => {
+                Holder::Client(name.to_owned())
+            }
             Some(_) | None => return Err(malformed()),
         };
         if !is_name(cluster) {

@@ -33,7 +33,7 @@ pub(crate) async fn ask_as_node(
         Some(credentials) => endpoint.connect_with_connector_lazy(Connector::new(credentials)),
     };
     let (cluster, body) = (cluster.to_owned(), vec![].into());
-    let packet = Packet { format: 1, cluster, from, to: 1, body, incarnation: 0 };
+    let packet = Packet { format: 1, cluster, from, to: 1, body, ..Packet::default() };
     let asked = timeout(PATIENCE, async { RaftClient::new(channel).identify(packet).await });
     asked.await.unwrap().map(|_answer| ())
 }

@@ -157,6 +157,7 @@ async fn forge_snapshot(address: &str, node: u64) -> Result<(), Status> {
         to: node,
         body: body.into(),
         incarnation: 0,
+        lineage: None,
     };
     let chunks = (0..64).map(|_| vec![7; 1 << 20]);
     let packets = std::iter::once(announcement).chain(chunks).map(packet);

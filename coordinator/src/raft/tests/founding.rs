@@ -30,7 +30,7 @@ async fn a_voter_whose_folder_was_wiped_does_not_start() {
 
     cluster.plan.settings[wiped].start = Start::Join { peers: members };
     let error = refused(cluster.plan.open(wiped).await);
-    assert!(error.contains("knows it as a voter: remove it as voter"), "{error}");
+    assert!(error.contains("knows it as a voter: check data_dir"), "{error}");
 
     fs::remove_dir_all(&cluster.plan.settings[wiped].folder).unwrap();
     cluster.plan.settings[wiped].start = Start::Existing;

@@ -11,7 +11,7 @@ use tenure_sdk::session::{CallError, CoordinatorClient, Credentials, Repeat};
 use tonic::{Response, Status};
 
 use crate::client::connect::CONNECTION;
-use crate::client::{ConnectArgs, Service, silence};
+use crate::client::{ConnectArgs, Service, handshake, silence};
 use crate::error::Failure;
 use crate::input::time::milliseconds_in;
 use crate::render::{Output, line, structured, structured_rows};
@@ -116,6 +116,10 @@ impl Cluster {
                     |failure| failure,
                     |found| silence::failure(&found, &self.addresses),
                 )
+            }
+            CallError::Refused(refused) if refused.code == ErrorCode::Unauthenticated => {
+                let cause = handshake::check(&self.addresses, self.credentials.as_ref()).await;
+                cause.err().unwrap_or_else(|| self.failure(error, is_read))
             }
             CallError::Refused(_) | CallError::Unknown { .. } => self.failure(error, is_read),
         }

@@ -1,11 +1,11 @@
 //! Where the cluster is, and who asks: from the command line, a context or the environment.
 
-use std::fs::File;
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use tenure_identity::{read_authorities, read_key_pair};
 use tenure_sdk::session::Credentials;
 
 use super::contexts::{self, Context};
@@ -110,18 +110,16 @@ impl ConnectArgs {
             return match certificate.or(token_file) {
                 None => Ok(Self { coordinators, credentials: None }),
                 Some(file) => Err(format!(
-                    "{} is sent to nobody while it is not known which nodes to believe: give --authority FILE too",
+                    "{} requires TLS: pass the CA certificate with --authority FILE",
                     file.display()
                 )),
             };
         };
-        let files = [Some(&authority), certificate.as_ref(), key.as_ref(), token_file.as_ref()];
-        for file in files.into_iter().flatten() {
-            File::open(file).map_err(|error| format!("{}: {error}", file.display()))?;
-        }
+        read_authorities(&authority).map_err(|error| error.to_string())?;
         let mut credentials = Credentials::new(authority);
         match (certificate, key) {
             (Some(certificate), Some(key)) => {
+                read_key_pair(&certificate, &key).map_err(|error| error.to_string())?;
                 credentials = credentials.certificate(certificate, key);
             }
             (None, None) => {}
@@ -134,6 +132,7 @@ impl ConnectArgs {
         }
         if let Some(token) = token_file {
             credentials = credentials.token(token);
+            credentials.authorization().map_err(|error| error.to_string())?;
         }
         Ok(Self { coordinators, credentials: Some(credentials) })
     }

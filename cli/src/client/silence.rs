@@ -9,7 +9,7 @@ use tenure_proto::{error_of_status, v1};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{Cluster, Ownership};
+use crate::client::{Cluster, Ownership, handshake};
 use crate::error::Failure;
 use crate::render::progress::StatusLine;
 
@@ -45,6 +45,8 @@ pub(crate) async fn explain(cluster: &Cluster) -> Failure {
 
 /// What is found at the addresses of `cluster`; fails where no node there is going to answer.
 pub(crate) async fn look_around(cluster: &Cluster) -> Result<String, Failure> {
+    handshake::check(&cluster.addresses, cluster.credentials.as_ref()).await?;
+
     let found = join_all(cluster.addresses.iter().map(|address| look(cluster, address))).await;
     let is_hopeless = found.iter().all(|found| matches!(found, Found::Nothing(_)));
     let texts = found.into_iter().map(|found| match found {

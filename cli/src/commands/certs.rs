@@ -10,12 +10,13 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
-use tenure_identity::{CertificateName, Holder, expires_at, fingerprint, read_certificates};
+use rustls::pki_types::DnsName;
+use tenure_identity::{CertificateName, Holder, expires_at, fingerprint, hosts, read_certificates};
 use tenure_model::GroupId;
 
 use crate::error::Failure;
 use crate::files::write;
-use crate::render::{line, time};
+use crate::render::{line, shown, time};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const AUTHORITY_DAYS: u32 = 3_650;
@@ -80,7 +81,7 @@ pub(crate) struct CertsArgs {
     #[arg(long, default_value = "certs")]
     pub(crate) dir: PathBuf,
     /// Validity in days. Default: 365, or 3650 for a CA.
-    #[arg(long)]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
     pub(crate) days: Option<u32>,
 }
 
@@ -88,25 +89,66 @@ pub(crate) async fn run(command: &CertsCommand) -> Result<(), Failure> {
     match command {
         CertsCommand::Authority { cluster, renew, common } => authority(cluster, *renew, common),
         CertsCommand::Node { id, hosts, common } => {
-            let hosts = hosts.iter().map(|host| match host.parse() {
-                Ok(address) => Ok(SanType::IpAddress(address)),
-                Err(_) => host.as_str().try_into().map(SanType::DnsName),
-            });
-            let hosts = hosts.collect::<Result<Vec<_>, _>>();
-            let hosts = hosts.map_err(|error| Failure::usage(format!("--host: {error}")))?;
+            let hosts = hosts.iter().map(|host| parse_host(host)).collect::<Result<_, _>>()?;
             signed(Holder::Node(*id), &format!("node-{id}"), hosts, common)
         }
         CertsCommand::Client { name, common } => {
-            let name = checked(name)?;
+            let name = client_name(name)?;
             signed(Holder::Client(name.to_owned()), name, vec![], common)
         }
-        CertsCommand::Token { name, common } => token(checked(name)?, common),
+        CertsCommand::Token { name, common } => token(client_name(name)?, common),
         CertsCommand::Show { file } => show(file),
     }
 }
 
+/// Accepts an IP address or a DNS name, which may start with `*.`.
+fn parse_host(host: &str) -> Result<SanType, Failure> {
+    if let Ok(address) = host.trim_start_matches('[').trim_end_matches(']').parse() {
+        return Ok(SanType::IpAddress(address));
+    }
+
+    // A name in a certificate has no trailing dot.
+    let name = host.strip_suffix('.').unwrap_or(host);
+    let is_valid = DnsName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok();
+    match name.try_into() {
+        Ok(name) if is_valid => Ok(SanType::DnsName(name)),
+        Ok(_) | Err(_) => {
+            Err(Failure::usage(format!("--host {host:?} is not a host name or an IP address"))
+                .next("omit the scheme and the port, and repeat --host for each name"))
+        }
+    }
+}
+
+/// Refuses to replace a certificate or key unless it is known to belong to `name`.
+fn check_replaceable(
+    certificate: &Path,
+    key: &Path,
+    name: &CertificateName,
+) -> Result<(), Failure> {
+    let Some(existing) = [certificate, key].into_iter().find(|file| file.exists()) else {
+        return Ok(());
+    };
+
+    let owner =
+        read_certificates(certificate).ok().and_then(|chain| CertificateName::of(&chain[0]));
+    let problem = match owner {
+        Some(owner) if owner == *name => return Ok(()),
+        Some(owner) => format!("belongs to {owner}, not to {name}"),
+        None => format!("exists, and no certificate shows that it belongs to {name}"),
+    };
+    Err(failed(existing, problem).next("check the name, or choose another name or --dir"))
+}
+
 fn failed(path: &Path, error: impl Display) -> Failure {
     Failure::failed(format!("{}: {error}", path.display()))
+}
+
+fn client_name(name: &str) -> Result<&str, Failure> {
+    if Holder::is_client_name(name) {
+        return Ok(name);
+    }
+    Err(Failure::usage(format!("{name:?} is not a valid client name"))
+        .next("use 1 to 249 letters, digits, '.', '_', '-', ':', '@' and '+'"))
 }
 
 fn checked(name: &str) -> Result<&str, Failure> {
@@ -144,15 +186,19 @@ fn authority_params(cluster: &str, days: u32) -> Result<CertificateParams, Failu
 fn authority(cluster: &str, renew: bool, common: &CertsArgs) -> Result<(), Failure> {
     let cluster = checked(cluster)?;
     let (certificate, key_file) = authority_files(common);
-    let earlier = match fs::read_to_string(&certificate) {
+    let earlier = match tenure_text::read(&certificate) {
         Ok(earlier) if renew => earlier,
         Ok(_) => {
             let problem = "there is an authority already: --renew makes the next one beside it";
             return Err(failed(&certificate, problem));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        Err(error) => return Err(failed(&certificate, error)),
+        Err(error) => return Err(Failure::failed(error)),
     };
+    if key_file.exists() {
+        let name = CertificateName { cluster: cluster.to_owned(), holder: Holder::Authority };
+        check_replaceable(&certificate, &key_file, &name)?;
+    }
     fs::create_dir_all(&common.dir).map_err(|error| failed(&common.dir, error))?;
     let key = KeyPair::generate().map_err(|error| failed(&key_file, error))?;
     let params = authority_params(cluster, common.days.unwrap_or(AUTHORITY_DAYS))?;
@@ -184,16 +230,17 @@ fn signed(
     let Some(CertificateName { cluster, .. }) = CertificateName::of(&own[0]) else {
         return Err(failed(
             &authority,
-            "was not made by `tenure certs authority`: docs/security.md has what to ask of another authority",
+            "was not made by `tenure certs authority`: see \"External CA\" in docs/reference/access.md",
         ));
     };
-    let text = fs::read_to_string(&authority_key).map_err(|error| failed(&authority_key, error))?;
+    let text = tenure_text::read(&authority_key).map_err(Failure::failed)?;
     let issuer_key = KeyPair::from_pem(&text).map_err(|error| failed(&authority_key, error))?;
     let issuer = Issuer::new(authority_params(&cluster, AUTHORITY_DAYS)?, issuer_key);
 
     let is_node = matches!(holder, Holder::Node(_));
     let days = common.days.unwrap_or(CERTIFICATE_DAYS);
-    let mut params = params(&CertificateName { cluster, holder }, days)?;
+    let name = CertificateName { cluster, holder };
+    let mut params = params(&name, days)?;
     params.subject_alt_names.extend(hosts);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -202,6 +249,7 @@ fn signed(
     }
     let (certificate, key_file) =
         (common.dir.join(format!("{file}.pem")), common.dir.join(format!("{file}.key")));
+    check_replaceable(&certificate, &key_file, &name)?;
     let key = KeyPair::generate().map_err(|error| failed(&key_file, error))?;
     let made = params.signed_by(&key, &issuer).map_err(|error| failed(&certificate, error))?;
     write(&key_file, &key.serialize_pem(), 0o600)?;
@@ -233,6 +281,9 @@ fn show(file: &Path) -> Result<(), Failure> {
             .and_then(|end| end.duration_since(SystemTime::UNIX_EPOCH).ok())
             .map_or(0, |end| end.as_secs() * 1_000);
         line(format_args!("{name}  until {}  {}", time(end), fingerprint(certificate)));
+        for host in hosts(certificate) {
+            line(format_args!("  host {}", shown(&host)));
+        }
     }
     Ok(())
 }

@@ -71,9 +71,9 @@ fn credentials_of_the_context_in_use_go_to_no_other_address() {
     user.check(&set, &[], 0, "it is in use");
     // With the authority of the context it would speak TLS, and end at that file.
     user.check(&["groups", "-c", &dev.address], &[], 0, "no groups");
-    user.check(&["groups", "-c", &dev.address, "--context", "prod"], &[], 1, file);
+    user.check(&["groups", "-c", &dev.address, "--context", "prod"], &[], 2, file);
     let alone = ["groups", "-c", &dev.address, "--token-file", file];
-    user.check(&alone, &[], 2, "give --authority FILE too");
+    user.check(&alone, &[], 2, "requires TLS");
     let missing = ["context", "set", "x", "-c", NOBODY, "--authority", "/no/such/file"];
     user.check(&missing, &[], 2, "/no/such/file: ");
 }

@@ -1,25 +1,31 @@
 //! `tenure lock`: runs a command while this process owns a name, and stops it before that may end.
 
+mod link;
+mod running;
+mod signals;
+mod supervisor;
+mod waiting;
+
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::{ExitCode, ExitStatus};
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::Signal;
 use tenure_model::{GroupId, LeaseSettings, MemberId, TopicName};
-use tenure_proto::v1;
 use tenure_sdk::consumer::{ConsumerError, End};
 use tenure_sdk::resource::{Leading, Singleton};
-use tenure_sdk::session::{CoordinatorClient, EndCause, Repeat};
+use tenure_sdk::session::EndCause;
 use tenure_sdk::sink::BoxError;
-use tokio::process::{Child, Command};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
+use tokio::time::sleep;
 
-use crate::client::{ConnectArgs, Ownership, Service as _};
+use self::running::Running;
+pub(crate) use self::supervisor::{SupervisorArgs, supervise};
+use self::waiting::Waiter;
+use crate::client::ConnectArgs;
 use crate::error::{Failure, exit};
 use crate::input::time::{milliseconds, milliseconds_in};
 use crate::render::complain;
@@ -30,7 +36,7 @@ use crate::render::complain;
 The command receives TENURE_EPOCH, TENURE_FENCE, TENURE_LOCK and, if the nodes sign grants, TENURE_TOKEN in \
 its environment. Pass the epoch to every system that it writes to.
 
-Exit codes: that of the command, or 128 + N after signal N; 69 the coordinator refused the lock; 75 another \
+Exit codes: that of the command, or 128 + N after signal N; 69 the lock or the credentials were refused; 75 another \
 process held the lock for longer than --wait-ms; 76 the wait ended and the owner is unknown; 79 the command \
 was stopped because the lock was expiring, revoked or lost; 126 the command cannot be executed; 127 the \
 command was not found.
@@ -49,7 +55,7 @@ pub(crate) struct LockArgs {
     /// leader.
     #[arg(long, default_value_t = 10_000, value_parser = milliseconds_in(300..=3_600_000))]
     pub(crate) ttl_ms: u64,
-    /// How long to wait for the lock, in milliseconds or with a unit. Default: no limit.
+    /// How long to wait for the lock, in milliseconds or with a unit. 0 makes one attempt. Default: no limit.
     #[arg(long, value_parser = milliseconds)]
     pub(crate) wait_ms: Option<u64>,
     /// Delay between SIGTERM and SIGKILL. At most a quarter of the lease duration when the lease is expiring.
@@ -69,11 +75,13 @@ const LEASE_LOOK: Duration = Duration::from_millis(250);
 /// How long leaving may take once the command has ended.
 const LEAVE: Duration = Duration::from_secs(5);
 
-/// Longest question about who owns the name, once the wait is over.
-const LOOK: Duration = Duration::from_secs(1);
+/// Signals that wait to be passed on.
+const SIGNALS_MAX: usize = 16;
 
 /// Runs the command under the lock; answers its exit code, or one of the lock's own.
 pub(crate) async fn run(args: &LockArgs) -> Result<ExitCode, Failure> {
+    let mut signals = signals::listen()
+        .map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))?;
     let group =
         GroupId::new(&args.group).map_err(|error| Failure::usage(format!("--group: {error}")))?;
     let name =
@@ -94,101 +102,42 @@ pub(crate) async fn run(args: &LockArgs) -> Result<ExitCode, Failure> {
         command: args.command.clone(),
         kill_after: Duration::from_millis(args.kill_after_ms),
         ttl: Duration::from_millis(args.ttl_ms),
-        outcome: watch::Sender::new(None),
-        has_begun: watch::Sender::new(false),
-        signals: watch::Sender::new(None),
+        phase: watch::Sender::new(Phase::Waiting),
+        signals: broadcast::Sender::new(SIGNALS_MAX),
     });
+
     let job = Arc::clone(&held);
     let run = election.run(move |leading| Arc::clone(&job).hold(leading));
-    tokio::pin!(run);
-    let signals = pass_on_signals(Arc::clone(&held));
-    tokio::pin!(signals);
-    let wait = args.wait_ms.map_or(Duration::MAX, Duration::from_millis);
-    let too_late = async {
-        let mut begun = held.has_begun.subscribe();
-        // The sender lives in `held`.
-        let begun = async { drop(begun.wait_for(|begun| *begun).await) };
-        tokio::pin!(begun);
-        if tokio::time::timeout(wait, &mut begun).await.is_err() {
-            tokio::select! {
-                biased;
-                () = begun => {}
-                why = explain_wait(args, &member) => return why,
-            }
-        }
-        std::future::pending().await
-    };
-    tokio::pin!(too_late);
-    let mut outcome = held.outcome.subscribe();
-    let (mut gave_up, mut is_over) = (false, false);
+    let waiter =
+        Waiter { connect: &args.connect, group: &args.group, name: &args.name, member: &member };
+    let too_late = waiter.give_up(args.wait_ms);
+    tokio::pin!(run, too_late);
+
+    let mut phase = held.phase.subscribe();
     let ended = loop {
+        let is_waiting = *phase.borrow() == Phase::Waiting;
         tokio::select! {
             ended = &mut run => break ended,
-            why = &mut too_late, if !gave_up => {
-                gave_up = true;
-                held.set_outcome(why.exit);
-                complain(format_args!("error: {}", why.message));
+            failure = &mut too_late, if is_waiting => {
+                if held.end_wait(Phase::Over(failure.exit)) {
+                    complain(format_args!("error: {}", failure.message));
+                }
             }
-            number = &mut signals, if !is_over => held.set_outcome(128_u8.saturating_add(number)),
-            // Whatever it is: nothing is owned a second time.
-            Ok(_) = outcome.wait_for(Option::is_some), if !is_over => {
-                is_over = true;
-                stopper.stop(LEAVE);
+            Some(received) = signals.recv() => held.on_signal(received),
+            Ok(()) = phase.changed() => {
+                if matches!(*phase.borrow_and_update(), Phase::Over(_)) {
+                    stopper.stop(LEAVE);
+                }
             }
         }
     };
-    let outcome = *held.outcome.borrow();
-    match (outcome, ended) {
-        (Some(code), _) => Ok(ExitCode::from(code)),
-        (None, Ok(_)) => Ok(ExitCode::from(exit::LOCK_LOST)),
-        (None, Err(error)) => Err(refused(&error)),
-    }
-}
 
-/// Why `own` does not own the name when the wait is over. That another one owns it is the raft leader's word, or it is not
-/// said.
-async fn explain_wait(args: &LockArgs, own: &MemberId) -> Failure {
-    let LockArgs { name, group, .. } = args;
-    let wait_ms = args.wait_ms.unwrap_or(0);
-    let request = v1::DescribeGroupRequest { group: group.clone() };
-    let client = CoordinatorClient::identified(
-        args.connect.coordinators.clone(),
-        args.connect.credentials.clone(),
-    );
-    let asked = client.call(Repeat::Safe, LOOK, |channel| {
-        let request = request.clone();
-        async move { Ok(Ownership::open(channel).describe_group(request).await?.into_inner()) }
-    });
-    let unknown = |why: String| {
-        Failure::new(
-            exit::LOCK_OWNER_UNKNOWN,
-            format!("{name} is not owned after {wait_ms} ms, nor known to be another's: {why}"),
-        )
-    };
-    let described = match asked.await {
-        Ok(described) => described,
-        Err(error) => return unknown(error.to_string()),
-    };
-    let found = described.partitions.iter().find(|info| info.topic == *name);
-    let owner = found.map_or("", |info| info.member.as_str());
-    if owner.is_empty() || owner == own.as_str() {
-        return unknown(match found.and_then(|info| info.diagnosis.as_ref()) {
-            Some(v1::Diagnosis { cause, next, .. }) => format!("{cause}\nnext: {next}"),
-            None => "nobody else has it, wait longer".to_owned(),
-        });
+    let phase = *phase.borrow();
+    match (phase, ended) {
+        (Phase::Over(code), _) => Ok(ExitCode::from(code)),
+        (Phase::Waiting | Phase::Running, Ok(_)) => Ok(ExitCode::from(exit::LOCK_LOST)),
+        (Phase::Waiting | Phase::Running, Err(error)) => Err(refused(&error)),
     }
-    // Only the raft leader knows of leases.
-    let is_known =
-        |member: &v1::MemberInfo| member.member == owner && member.lease_remaining_ms.is_some();
-    if !described.members.iter().any(is_known) {
-        return unknown("no raft leader answers".to_owned());
-    }
-    Failure::new(
-        exit::LOCK_NOT_IN_TIME,
-        format!(
-            "{name} is still owned by {owner} after {wait_ms} ms: wait longer, or look with `tenure describe {group}`"
-        ),
-    )
 }
 
 fn refused(error: &ConsumerError) -> Failure {
@@ -210,200 +159,112 @@ struct Held {
     command: Vec<OsString>,
     kill_after: Duration,
     ttl: Duration,
-    /// Exit code; the first one counts.
-    outcome: watch::Sender<Option<u8>>,
-    has_begun: watch::Sender<bool>,
-    /// The last signal to hand on to the command.
-    signals: watch::Sender<Option<Signal>>,
+    phase: watch::Sender<Phase>,
+    /// Signals to pass on to the command.
+    signals: broadcast::Sender<Signal>,
 }
 
-/// Answers the number of a signal that came while no command ran; others go to the command.
-async fn pass_on_signals(held: Arc<Held>) -> u8 {
-    let kinds = [
-        (SignalKind::interrupt(), Signal::INT),
-        (SignalKind::terminate(), Signal::TERM),
-        (SignalKind::hangup(), Signal::HUP),
-    ];
-    let mut streams = Vec::new();
-    for (kind, number) in kinds {
-        match signal(kind) {
-            Ok(stream) => streams.push((stream, number)),
-            Err(error) => tracing::warn!(%error, "a signal cannot be listened for"),
-        }
-    }
-    loop {
-        let received = streams.iter_mut().map(|(stream, number)| {
-            Box::pin(async {
-                stream.recv().await;
-                *number
-            })
-        });
-        if received.len() == 0 {
-            std::future::pending::<()>().await;
-        }
-        let (number, _, _) = futures::future::select_all(received).await;
-        if *held.has_begun.borrow() {
-            held.signals.send_replace(Some(number));
-        } else {
-            return u8::try_from(number.as_raw()).unwrap_or(0);
-        }
-    }
+/// Only moves forward, so the command runs at most once, and never after the wait was abandoned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Waiting,
+    Running,
+    /// Holds the exit code.
+    Over(u8),
 }
 
 impl Held {
-    fn set_outcome(&self, code: u8) {
-        self.outcome.send_modify(|outcome| {
-            outcome.get_or_insert(code);
-        });
+    /// Returns false if the wait had already ended.
+    fn end_wait(&self, next: Phase) -> bool {
+        self.phase.send_if_modified(|phase| {
+            let was_waiting = *phase == Phase::Waiting;
+            if was_waiting {
+                *phase = next;
+            }
+            was_waiting
+        })
+    }
+
+    fn on_signal(&self, received: signals::Received) {
+        let code = u8::try_from(128 + received.signal.as_raw()).unwrap_or(exit::FAILED);
+        if self.end_wait(Phase::Over(code)) {
+            return;
+        }
+
+        // At a terminal the command shares this process group.
+        let has_reached_command = received.is_from_keyboard && std::io::stdin().is_terminal();
+        if !has_reached_command && self.signals.send(received.signal).is_err() {
+            tracing::debug!(?received, "the command has already exited");
+        }
     }
 
     /// Runs the command once; a lead that comes again later finds it done.
     async fn hold(self: Arc<Self>, leading: Leading) -> Result<(), BoxError> {
         // Before the command can be seen to run: no signal is lost in between.
         let signals = self.signals.subscribe();
-        if self.has_begun.send_replace(true) {
+        if !self.end_wait(Phase::Running) {
             return Ok(());
         }
-        let code = match self.start(&leading) {
-            Ok(run) => self.watch_over(&leading, run, signals).await,
+
+        let code = match Running::start(&self.name, &self.command, &leading) {
+            Ok(mut run) => {
+                let stopped = self.watch_over(&leading, &mut run, signals).await;
+                let code = run.finish().await;
+                // The supervisor acts alone while this process is suspended.
+                let has_expired =
+                    code == exit::LOCK_LOST && leading.grant().lease.remaining() < KILL_MARGIN;
+                stopped
+                    .or(has_expired.then_some("its lease ends"))
+                    .map_or(code, |why| self.stopped(why))
+            }
             Err(error) => {
-                let program = self.command[0].to_string_lossy();
-                complain(format_args!("error: {program} does not start: {error}"));
-                if error.kind() == std::io::ErrorKind::NotFound {
-                    exit::COMMAND_NOT_FOUND
-                } else {
-                    exit::COMMAND_NOT_STARTED
-                }
+                complain(format_args!("error: cannot start the command's supervisor: {error}"));
+                exit::COMMAND_NOT_STARTED
             }
         };
-        self.set_outcome(code);
+        self.phase.send_replace(Phase::Over(code));
         Ok(())
     }
 
-    /// Starts the command, in a process group of its own unless it may talk to a terminal.
-    fn start(&self, leading: &Leading) -> std::io::Result<Running> {
-        let grant = leading.grant();
-        let mut command = Command::new(&self.command[0]);
-        command
-            .args(&self.command[1..])
-            .env("TENURE_LOCK", self.name.as_str())
-            .env("TENURE_EPOCH", grant.epoch.get().to_string())
-            .env("TENURE_FENCE", grant.resource.as_str());
-        if let Some(token) = grant.token.current() {
-            command.env("TENURE_TOKEN", &*token);
-        }
-        let whole_group = !std::io::stdin().is_terminal();
-        if whole_group {
-            command.process_group(0);
-        }
-        let child = command.spawn()?;
-        let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        Ok(Running { child, pid, whole_group })
-    }
-
-    /// Waits for the command, or stops it; answers the exit code.
+    /// Waits until the command exits or has to be killed. Returns why it was stopped, if it was.
     async fn watch_over(
         &self,
         leading: &Leading,
-        mut run: Running,
-        mut signals: watch::Receiver<Option<Signal>>,
-    ) -> u8 {
+        run: &mut Running,
+        mut signals: broadcast::Receiver<Signal>,
+    ) -> Option<&'static str> {
+        let time_to_stop = self.kill_after.min(self.ttl / 4).max(KILL_MARGIN);
         let why = loop {
+            let left = run.renew(leading).saturating_sub(time_to_stop);
+            if left.is_zero() {
+                break "its lease ends";
+            }
+
             tokio::select! {
                 biased;
-                status = run.child.wait() => return run.ended(status),
+                () = run.exited() => return None,
                 end = leading.ended() => match end {
                     End::Shutdown { .. } | End::Revoked { .. } => break "it is asked for",
-                    End::Lost { .. } => {
-                        run.signal(Signal::KILL);
-                        return self.stopped(run, "it is lost").await;
-                    }
+                    End::Lost { .. } => return Some("it is lost"),
                 },
-                () = self.lease_nearly_over(leading) => break "its lease ends",
-                Ok(()) = signals.changed() => {
-                    let number = *signals.borrow_and_update();
-                    // A terminal has told the command itself.
-                    if let Some(number) = number.filter(|_| run.whole_group) {
-                        run.signal(number);
-                    }
-                }
+                Ok(signal) = signals.recv() => run.signal(signal),
+                // The lease's clock goes on while the machine is suspended, and the timer's does not.
+                () = sleep(left.min(LEASE_LOOK)) => {}
             }
         };
+
         run.signal(Signal::TERM);
-        let left = leading.grant().lease.remaining().saturating_sub(KILL_MARGIN);
-        let grace = self.kill_after.min(left);
+        let grace = self.kill_after.min(run.renew(leading).saturating_sub(KILL_MARGIN));
         tokio::select! {
-            biased;
-            _status = run.child.wait() => {}
-            _lost = leading.lost() => run.signal(Signal::KILL),
-            () = tokio::time::sleep(grace) => run.signal(Signal::KILL),
+            () = run.exited() => {}
+            _lost = leading.lost() => {}
+            () = sleep(grace) => {}
         }
-        self.stopped(run, why).await
+        Some(why)
     }
 
-    /// Waits until the lease leaves no more than the command may take to stop. Each renewal puts that off.
-    async fn lease_nearly_over(&self, leading: &Leading) {
-        let stop = self.kill_after.min(self.ttl / 4).max(KILL_MARGIN);
-        loop {
-            let left = leading.grant().lease.remaining().saturating_sub(stop);
-            if left.is_zero() {
-                return;
-            }
-            // The lease's clock goes on while the machine is suspended, and the timer's does not.
-            tokio::time::sleep(left.min(LEASE_LOOK)).await;
-        }
-    }
-
-    async fn stopped(&self, mut run: Running, why: &str) -> u8 {
+    fn stopped(&self, why: &str) -> u8 {
         complain(format_args!("{} is given up, {why}: the command was stopped", self.name));
-        // Killed or gone: this does not wait long.
-        let status = run.child.wait().await;
-        let _code = run.ended(status);
         exit::LOCK_LOST
-    }
-}
-
-/// A command that runs. Dropped, it is killed.
-struct Running {
-    child: Child,
-    /// Nothing once it has ended: the number may be another's then.
-    pid: Option<Pid>,
-    whole_group: bool,
-}
-
-impl Running {
-    fn signal(&self, number: Signal) {
-        let Some(pid) = self.pid else { return };
-        let sent = match self.whole_group {
-            true => kill_process_group(pid, number),
-            false => kill_process(pid, number),
-        };
-        if let Err(error) = sent {
-            tracing::debug!(%error, ?number, "the command takes no signal");
-        }
-    }
-
-    /// Reads how it ended. What it has left behind in its group is killed.
-    fn ended(&mut self, status: std::io::Result<ExitStatus>) -> u8 {
-        if self.whole_group {
-            self.signal(Signal::KILL);
-        }
-        self.pid = None;
-        match status {
-            Ok(status) => {
-                let code = status.code().or_else(|| status.signal().map(|number| 128 + number));
-                code.and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::FAILED)
-            }
-            Err(error) => {
-                complain(format_args!("error: the command's end is not known: {error}"));
-                exit::UNKNOWN
-            }
-        }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.signal(Signal::KILL);
     }
 }

@@ -159,6 +159,7 @@ commands! {
     }
     "Other commands" {
         Lock(lock::LockArgs) => lock::run,
+        LockSupervisor(lock::SupervisorArgs) => lock::supervise,
         #[command(subcommand)]
         Sink(sink::SinkCommand) => sink::run,
         #[command(subcommand)]

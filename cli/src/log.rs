@@ -1,10 +1,14 @@
 //! The log on standard error: what is in it, and how a running node is made to tell more.
 
+mod queue;
+
 use std::io::IsTerminal as _;
 
 use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::{EnvFilter, reload};
 
+use self::queue::Queue;
 use crate::commands::Command;
 
 /// What a node tells after SIGUSR1.
@@ -17,7 +21,7 @@ pub(crate) struct Log {
 }
 
 /// Starts the log; `TENURE_LOG` chooses what is in it (default: `info` for processes that run on, else `warn`).
-pub(crate) fn start(command: &Command) -> Log {
+pub(crate) fn start(command: &Command) -> (Log, Option<Queue>) {
     let (default, json) = if let Command::Serve(args) = command {
         ("info,openraft=error", args.log_json)
     } else if matches!(command, Command::DemoWorker(_)) {
@@ -32,20 +36,22 @@ pub(crate) fn start(command: &Command) -> Log {
     let given = std::env::var("TENURE_LOG").ok();
     let given = given.filter(|given| EnvFilter::try_new(given).is_ok());
     let usual = given.unwrap_or_else(|| default.to_owned());
+    let queue = matches!(command, Command::Serve(_)).then(Queue::start);
+    let writer = queue.as_ref().map_or_else(|| BoxMakeWriter::new(std::io::stderr), Queue::writer);
     let log = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&usual))
-        .with_writer(std::io::stderr)
+        .with_writer(writer)
         .with_ansi(std::io::stderr().is_terminal());
     if json {
         let log = log.json().with_filter_reloading();
         let handle = log.reload_handle();
         log.init();
-        Log { usual, set: Box::new(move |filter| handle.reload(filter)) }
+        (Log { usual, set: Box::new(move |filter| handle.reload(filter)) }, queue)
     } else {
         let log = log.with_filter_reloading();
         let handle = log.reload_handle();
         log.init();
-        Log { usual, set: Box::new(move |filter| handle.reload(filter)) }
+        (Log { usual, set: Box::new(move |filter| handle.reload(filter)) }, queue)
     }
 }
 

@@ -28,7 +28,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return usage::explain(&error),
     };
-    let log = log::start(&cli.command);
+    let (log, queue) = log::start(&cli.command);
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -44,6 +44,9 @@ fn main() -> ExitCode {
     });
     // A read of standard input that is still waiting must not hold the end up.
     runtime.shutdown_background();
+    if let Some(queue) = queue {
+        queue.close(outcome.as_ref().map_or_else(|failure| failure.exit, |_| 0));
+    }
     match outcome {
         Ok(code) => code,
         Err(failure) => {

@@ -57,7 +57,7 @@ pub(crate) mod exit {
     pub(crate) const USAGE: u8 = 2;
     /// No answer: it may or may not have happened.
     pub(crate) const UNKNOWN: u8 = 3;
-    /// `tenure cluster`: a majority answers, and some nodes are down.
+    /// `tenure cluster`: a majority answers, and a node is down or has another problem.
     pub(crate) const NODE_DOWN: u8 = 4;
     /// `tenure cluster`: there is no majority, or no raft leader.
     pub(crate) const NO_MAJORITY: u8 = 5;
@@ -68,6 +68,8 @@ pub(crate) mod exit {
     pub(crate) const NODE_OUTDATED: u8 = 7;
     /// `tenure replay`: others than those found may have handled such records, too long ago to be remembered.
     pub(crate) const HISTORY_TOO_SHORT: u8 = 8;
+    /// `tenure serve`: the data directory is a copy or a second restore, and an operator has to decide.
+    pub(crate) const NODE_DUPLICATE: u8 = 9;
 
     /// `tenure lock`: the coordinator refuses the lock for good.
     pub(crate) const LOCK_REFUSED: u8 = 69;

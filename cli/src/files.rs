@@ -16,6 +16,19 @@ pub(crate) fn read_settings(file: &Path) -> Result<NodeSettings, Failure> {
     })
 }
 
+/// The flags that select a node's settings, quoted for a shell.
+pub(crate) fn node_flags(config: &Path, node: Option<u64>, data_dir: Option<&Path>) -> String {
+    let mut words = vec!["--config".to_owned(), config.display().to_string()];
+    if let Some(node) = node {
+        words.extend(["--node".to_owned(), node.to_string()]);
+    }
+    if let Some(directory) = data_dir {
+        words.extend(["--data-dir".to_owned(), directory.display().to_string()]);
+    }
+
+    shlex::try_join(words.iter().map(String::as_str)).expect("arguments contain no NUL")
+}
+
 /// Writes a file whole or not at all, so that a node never reads half of one.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let part = path.with_added_extension("part");

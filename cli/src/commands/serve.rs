@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use tenure_coordinator::Node;
-use tenure_coordinator::raft::StopReason;
+use tenure_coordinator::raft::{OpenError, StartRefused, StopReason};
 use tenure_coordinator::settings::NodeSettings;
+use tenure_coordinator::{Node, StartError};
 
 use crate::error::{Failure, exit};
 use crate::files;
@@ -16,7 +16,7 @@ use crate::signals::asked_to_stop;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Exit codes: 0 stopped by a signal; 1 the node failed; 2 invalid settings; 6 the node was removed from the \
-cluster; 7 the cluster was restored without this node.
+cluster; 7 the cluster was restored without this node; 9 the data directory is a copy or a second restore.
 
 Examples:
   tenure serve --dev
@@ -70,7 +70,7 @@ pub(crate) async fn run(args: &ServeArgs) -> Result<(), Failure> {
     };
     if args.dev && args.data_dir.is_none() {
         let folder = tempfile::tempdir()
-            .map_err(|error| Failure::usage(format!("no temporary folder: {error}")))?;
+            .map_err(|error| Failure::usage(format!("no temporary directory: {error}")))?;
         settings.data_dir = folder.path().join("node");
         temporary = Some(folder);
     }
@@ -88,9 +88,11 @@ pub(crate) async fn run(args: &ServeArgs) -> Result<(), Failure> {
     let node = tokio::select! {
         () = &mut asked => return Ok(()),
         started = Node::start(settings) => started
-            .map_err(|error| Failure::failed(error.to_string()))?,
+            .map_err(|error| not_started(&error, args))?,
     };
-    line(format_args!("serving clients at {}", node.client_address()));
+    // Standard output may be the same stalled pipe as the log.
+    let address = node.client_address();
+    tokio::task::spawn_blocking(move || line(format_args!("serving clients at {address}")));
     let ended = tokio::select! {
         () = asked => None,
         reason = node.stopped() => Some(reason),
@@ -101,17 +103,43 @@ pub(crate) async fn run(args: &ServeArgs) -> Result<(), Failure> {
         None | Some(StopReason::Shutdown) => Ok(()),
         Some(StopReason::Removed) => Err(Failure::new(
             exit::NODE_REMOVED,
-            "this node was removed from the cluster: its id and its folder are used up\n\
-                      next: to have a node here again, add one under a new id and with an empty folder",
+            "this node was removed from the cluster: its ID and its data directory cannot be reused\n\
+                      next: to have a node here again, add one with a new ID and a new, empty data_dir",
         )),
         Some(StopReason::Outdated) => Err(Failure::new(
             exit::NODE_OUTDATED,
             "the cluster was restored since, and this node is of the time before\n\
-                      next: move its folder away, and let the node join the cluster with an empty one",
+                      next: keep its data directory, which may hold later writes than the backup; to add the node to the restored \
+                      cluster, give it a new, empty data_dir and start = \"join\"",
         )),
         Some(StopReason::Failed(reason)) => Err(Failure::failed(format!(
-            "the node stopped: {reason}\nnext: docs/operations.md, \"A node that stopped\""
+            "the node stopped: {reason}\nnext: docs/operate/troubleshooting.md, \"A node that stopped\""
         ))),
+    }
+}
+
+fn not_started(error: &StartError, args: &ServeArgs) -> Failure {
+    let duplicate = Failure::new(exit::NODE_DUPLICATE, error);
+
+    match error {
+        StartError::Open(OpenError::Refused(StartRefused::Copied { .. })) => {
+            let config = args.config.clone().unwrap_or_else(|| "FILE".into());
+            let flags = files::node_flags(&config, args.node, args.data_dir.as_deref());
+            duplicate.next(format_args!(
+                "if the original has been stopped since before the copy and stays stopped, run \
+                 `tenure cluster confirm-move {flags}`; otherwise use the original, or replace the node (docs/operate/nodes.md)"
+            ))
+        }
+        StartError::Open(OpenError::Refused(StartRefused::RestoredElsewhere { .. })) => duplicate.next(
+            "keep this data directory; add this node to that cluster with a new, empty data_dir and start = \"join\", \
+             or stop that cluster first",
+        ),
+        StartError::Settings(_)
+        | StartError::Listen { .. }
+        | StartError::Access(_)
+        | StartError::SigningKey(_)
+        | StartError::Open(_)
+        | StartError::Reflection(_) => Failure::failed(error),
     }
 }
 

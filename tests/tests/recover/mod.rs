@@ -124,8 +124,8 @@ fn cluster_that_lost_all_nodes_begins_again_with_a_backup() {
     let config = cluster.file(1).to_str().unwrap().to_owned();
     let mut bystanders = Bystanders::start(&cluster, folder.path());
     run(&cluster, &["backup", file]);
-    assert!(run(&cluster, &["verify", file]).contains("is whole"));
-    refuse(&cluster, &["backup", &config], "is there, and no backup");
+    assert!(run(&cluster, &["verify", file]).contains("is valid"));
+    refuse(&cluster, &["backup", &config], "exists and is not a backup");
     refuse(&cluster, &["restore", file, "--config", &config], "has data of a node");
     // What the backup does not know.
     bystanders.service.move_partitions();

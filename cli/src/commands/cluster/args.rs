@@ -3,14 +3,17 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use tenure_coordinator::NodeSettings;
 
 use crate::client::QueryArgs;
+use crate::error::Failure;
+use crate::files::{self, node_flags};
 use crate::input::time::milliseconds;
 
 /// Show or change the coordinator nodes, settings and backups.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exit codes of the status: 0 all nodes respond; 1 no node responds; 4 some nodes are down; 5 there is no \
+Exit codes of the status: 0 healthy; 1 no node responds; 4 a node is down or has another problem; 5 there is no \
 majority or no Raft leader.
 
 Examples:
@@ -60,6 +63,13 @@ Examples:
     #[command(after_help = "Examples:\n  tenure cluster recover --config node.toml")]
     Recover(ConfigArgs),
     Migrate(super::migrate::MigrateArgs),
+    /// Confirm that a copied data directory replaces its original. Run it while the node is stopped.
+    #[command(after_help = "\
+The copy must have been made after the node last ran, and the original must never start again.
+
+Examples:
+  tenure cluster confirm-move --config node.toml")]
+    ConfirmMove(ConfigArgs),
 }
 
 #[derive(Debug, Args)]
@@ -81,6 +91,26 @@ pub(crate) struct ConfigArgs {
     /// Settings file of the node, as for `tenure serve`.
     #[arg(long)]
     pub(crate) config: PathBuf,
+    /// Overrides `node`, as for `tenure serve`.
+    #[arg(long, value_name = "ID")]
+    node: Option<u64>,
+    /// Overrides `data_dir`, as for `tenure serve`.
+    #[arg(long)]
+    data_dir: Option<PathBuf>,
+}
+
+impl ConfigArgs {
+    pub(crate) fn settings(&self) -> Result<NodeSettings, Failure> {
+        let mut settings = files::read_settings(&self.config)?;
+        settings.node = self.node.unwrap_or(settings.node);
+        settings.data_dir = self.data_dir.clone().unwrap_or(settings.data_dir);
+        Ok(settings)
+    }
+
+    /// The command that starts this node.
+    pub(crate) fn serve_command(&self) -> String {
+        format!("tenure serve {}", node_flags(&self.config, self.node, self.data_dir.as_deref()))
+    }
 }
 
 #[derive(Debug, Args)]

@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 use tenure_coordinator::recovery::{self, RecoveryError, Restored, Summary};
 use tenure_proto::v1;
 
+use super::args::ConfigArgs;
 use crate::client::{Cluster, Nodes};
 use crate::error::Failure;
-use crate::files;
 use crate::render::{line, time};
 
 /// Writes the state of the running cluster to `file`, which appears only once it is whole.
 pub(crate) async fn backup(cluster: &Cluster, file: &Path) -> Result<(), Failure> {
     if file.exists() && recovery::verify(file).is_err() {
-        let message = format!("{} is there, and no backup: name another file", file.display());
+        let message = format!("{} exists and is not a backup: choose another file", file.display());
         return Err(Failure::failed(message));
     }
     let mut pieces = cluster.read(Nodes::backup, v1::BackupRequest {}).await?;
@@ -45,22 +45,44 @@ pub(crate) fn verify(cluster: &Cluster, file: &Path) -> Result<(), Failure> {
 }
 
 /// Begins again with a backup.
-pub(crate) async fn restore(cluster: &Cluster, file: &Path, config: &Path) -> Result<(), Failure> {
-    let settings = files::read_settings(config)?;
+pub(crate) async fn restore(
+    cluster: &Cluster,
+    file: &Path,
+    config: &ConfigArgs,
+) -> Result<(), Failure> {
+    let settings = config.settings()?;
     let restored = recovery::restore(file, &settings).await.map_err(|error| refused(&error))?;
     begun(cluster, &restored, config);
     Ok(())
 }
 
 /// Begins again with what one node has.
-pub(crate) async fn recover(cluster: &Cluster, config: &Path) -> Result<(), Failure> {
-    let settings = files::read_settings(config)?;
+pub(crate) async fn recover(cluster: &Cluster, config: &ConfigArgs) -> Result<(), Failure> {
+    let settings = config.settings()?;
     let recovered = recovery::recover(&settings).await.map_err(|error| refused(&error))?;
     begun(cluster, &recovered, config);
     Ok(())
 }
 
-fn begun(cluster: &Cluster, restored: &Restored, config: &Path) {
+pub(crate) async fn confirm_move(cluster: &Cluster, config: &ConfigArgs) -> Result<(), Failure> {
+    let settings = config.settings()?;
+    let was_copy = recovery::confirm_move(&settings).await.map_err(Failure::failed)?;
+
+    let (node, directory) = (settings.node, settings.data_dir.display());
+    cluster.print(json!({ "node": node, "changed": was_copy }), || {
+        if was_copy {
+            line(format_args!(
+                "{directory} is the data directory of node {node}; never start the original again"
+            ));
+            line(format_args!("next: `{}`", config.serve_command()));
+        } else {
+            line(format_args!("{directory} needs no confirmation: nothing changed"));
+        }
+    });
+    Ok(())
+}
+
+fn begun(cluster: &Cluster, restored: &Restored, config: &ConfigArgs) {
     let Restored { from, uncommitted_count, first_epoch } = restored;
     let json = json!({
         "from": summary_json(from),
@@ -83,15 +105,15 @@ fn begun(cluster: &Cluster, restored: &Restored, config: &Path) {
             from.member_count
         ));
         line(format_args!(
-            "next: `tenure serve --config {}`, then add the other nodes with empty folders and start = \"join\"",
-            config.display()
+            "next: `{}`, then add the other nodes with a new, empty data_dir and start = \"join\"; do not restore on them",
+            config.serve_command()
         ));
     });
 }
 
 fn show(cluster: &Cluster, file: &Path, summary: &Summary) {
     cluster.print(summary_json(summary), || {
-        line(format_args!("{} is whole: {}", file.display(), summary_text(summary)));
+        line(format_args!("{} is valid: {}", file.display(), summary_text(summary)));
     });
 }
 
@@ -119,5 +141,5 @@ fn summary_json(summary: &Summary) -> Value {
 }
 
 fn refused(error: &RecoveryError) -> Failure {
-    Failure::failed(format!("{error}\nnext: docs/recovery.md"))
+    Failure::failed(format!("{error}\nnext: docs/operate/backup.md"))
 }

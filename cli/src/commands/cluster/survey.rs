@@ -1,0 +1,104 @@
+//! Queries every given and every advertised address: the leader's view alone misses what only a client can see.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tenure_proto::error_of_status;
+use tenure_proto::v1::{ClusterStatusRequest, ClusterStatusResponse};
+
+use crate::client::{Cluster, Nodes, nodes};
+use crate::error::Failure;
+
+const RESPONSE_WAIT: Duration = Duration::from_secs(2);
+
+const LOCAL: ClusterStatusRequest = ClusterStatusRequest { local: true };
+
+pub(super) struct Survey {
+    /// The status of the Raft leader, or of another node if no leader responds.
+    pub(super) status: ClusterStatusResponse,
+    /// The local status at each client address, or why there is none.
+    pub(super) responses: BTreeMap<String, Result<ClusterStatusResponse, String>>,
+}
+
+impl Survey {
+    pub(super) async fn take(cluster: &Cluster) -> Result<Self, Failure> {
+        let status = cluster.read(Nodes::status, LOCAL).await?;
+        let mut survey = Self { status, responses: BTreeMap::new() };
+
+        // The first node may not know all the others.
+        for _ in 0..2 {
+            survey.query_new_addresses(cluster).await;
+            survey.choose_status();
+        }
+        Ok(survey)
+    }
+
+    async fn query_new_addresses(&mut self, cluster: &Cluster) {
+        let advertised = self.status.nodes.iter().map(|node| &node.client_address);
+        let mut addresses: BTreeSet<String> =
+            advertised.chain(&cluster.addresses).cloned().collect();
+        addresses.retain(|address| !self.responses.contains_key(address));
+
+        let responses = join_all(addresses.iter().map(|address| query(cluster, address))).await;
+        self.responses.extend(addresses.into_iter().zip(responses));
+    }
+
+    fn choose_status(&mut self) {
+        let candidates = self.responses.values().flatten().filter(|other| !self.is_foreign(other));
+        let best = candidates.chain([&self.status]).max_by_key(|status| {
+            (status.leader == status.node, !status.nodes.is_empty(), status.term)
+        });
+        if let Some(best) = best {
+            self.status = best.clone();
+        }
+    }
+
+    /// Whether `other` comes from a different cluster, or from a different restore of this one.
+    pub(super) fn is_foreign(&self, other: &ClusterStatusResponse) -> bool {
+        let own = &self.status;
+        let ids = own.cluster_id.as_ref().zip(other.cluster_id.as_ref());
+        let both_have_state = own.incarnation != 0 && other.incarnation != 0;
+
+        own.cluster != other.cluster
+            || ids.is_some_and(|(ours, theirs)| ours != theirs)
+            || (both_have_state && own.incarnation != other.incarnation)
+    }
+
+    /// What a node of this cluster reports about itself, at whichever address.
+    pub(super) fn own_status(&self, node: u64) -> Option<&ClusterStatusResponse> {
+        let mut all = self.responses.values().flatten().chain([&self.status]);
+        all.find(|status| status.node == node && !self.is_foreign(status))
+    }
+
+    /// The own status of each node that responds.
+    pub(super) fn members(&self) -> impl Iterator<Item = &ClusterStatusResponse> {
+        self.status.nodes.iter().filter_map(|node| self.own_status(node.node))
+    }
+
+    /// The nodes that do not respond to the Raft leader; without a leader, those that do not respond to this client.
+    pub(super) fn down(&self) -> BTreeSet<u64> {
+        if self.status.leader == self.status.node {
+            return nodes::unreachable(&self.status);
+        }
+        let ids = self.status.nodes.iter().map(|node| node.node);
+        ids.filter(|node| self.own_status(*node).is_none()).collect()
+    }
+
+    pub(super) fn last_backup_unix_ms(&self) -> Option<u64> {
+        self.members().filter_map(|own| own.health.as_ref()?.last_backup_unix_ms).max()
+    }
+}
+
+async fn query(cluster: &Cluster, address: &str) -> Result<ClusterStatusResponse, String> {
+    let request = async {
+        let channel = cluster.client.connect(address, RESPONSE_WAIT).await?;
+        match Nodes::new(channel).status(LOCAL).await {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status) => Err(error_of_status(&status).message),
+        }
+    };
+
+    let response = tokio::time::timeout(RESPONSE_WAIT, request).await;
+    response.unwrap_or_else(|_elapsed| Err("timed out".to_owned()))
+}

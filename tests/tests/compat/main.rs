@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod flags;
+mod identity;
 mod migration;
 mod nodes;
 mod old_clients;

@@ -7,6 +7,7 @@
 )]
 
 mod external;
+mod failures;
 mod guide;
 mod kit;
 mod known_bad;

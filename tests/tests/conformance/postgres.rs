@@ -44,15 +44,15 @@ impl Database {
     }
 }
 
-fn grant(member: &str, epoch: u64) -> Grant {
+pub(crate) fn grant(member: &str, epoch: u64) -> Grant {
     conformance::grant(member, 0, Epoch::new(epoch).unwrap())
 }
 
-fn at(offset: u64) -> NextOffset {
+pub(crate) fn at(offset: u64) -> NextOffset {
     NextOffset::new(offset).unwrap()
 }
 
-async fn owner(sink: &PostgresSink, grant: &Grant) -> (PostgresWriter, NextOffset) {
+pub(crate) async fn owner(sink: &PostgresSink, grant: &Grant) -> (PostgresWriter, NextOffset) {
     let mut writer = sink.register(grant).await.unwrap().writer;
     let verified = Verified::without_coordinator(false);
     let next = match writer.resume(&verified).await.unwrap() {

@@ -7,12 +7,15 @@ use tenure_harness::figures::tell;
 use tenure_harness::proxy::Proxy;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::conformance::{self, Check, Damage, Pauses, Row, Rows, Subject, Verdict};
-use tenure_sdk::sink::{BoxError, FencedSink, FencedWriter, SinkError, Verified};
+use tenure_sdk::sink::conformance::{
+    self, Check, Damage, FailingSubject, Outage, Pauses, Row, Rows, Subject, Verdict,
+};
+use tenure_sdk::sink::{BoxError, ErrorClass, FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_postgres_sqlx::sqlx::postgres::PgPoolOptions;
 use tenure_sink_postgres_sqlx::sqlx::{Connection as _, PgPool, query, raw_sql};
 use tenure_sink_postgres_sqlx::{PostgresSettings, SqlxSink, SqlxWriter, classify};
 
+use crate::conformance::failures::{INVALID, VALID, short_timeout};
 use crate::conformance::kit::{options, read_back};
 use crate::conformance::postgres::Database;
 
@@ -77,7 +80,7 @@ impl Subject for Right {
         let epoch = rows.epoch.get().cast_signed();
         for offset in rows.offsets() {
             let insert = query(INSERT).bind(offset.signed()).bind(epoch).bind(part);
-            insert.execute(tx.connection()).await.map_err(classify)?;
+            tx.execute(insert).await?;
             pauses.here().await;
         }
         tx.commit(rows.next).await
@@ -203,4 +206,59 @@ async fn lost_answer_to_commit_is_found_out_by_the_commit_over_sqlx() {
     assert_eq!(database.bills(), vec![0]);
     write(&mut writer, 1).await.unwrap();
     assert_eq!(database.bills(), vec![0, 1]);
+}
+
+impl FailingSubject for Right {
+    async fn set_outage(&self, outage: Outage, is_active: bool) -> Result<bool, BoxError> {
+        self.database.set_outage(outage, is_active).await
+    }
+
+    async fn write_invalid(
+        &self,
+        writer: &mut SqlxWriter,
+        _: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        Some(writer.begin().await.unwrap().execute(query(INVALID)).await.map(drop))
+    }
+
+    async fn write_ignoring_errors(
+        &self,
+        writer: &mut SqlxWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        let mut tx = writer.begin().await.unwrap();
+        tx.execute(query(VALID)).await.unwrap_err();
+        Some(tx.commit(rows.next).await)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conforms_under_failures() {
+    let Some(database) = Database::new() else { return };
+    let subject = Right { database, settings: short_timeout() };
+    let report = conformance::run_failures(&subject).await;
+    assert!(report.failed().is_empty() && report.has_passed("leader epoch"), "{report}");
+}
+
+#[tokio::test]
+async fn invalidated_statement_is_transient_through_anyhow_and_is_prepared_again() {
+    let Some(database) = Database::new() else { return };
+    let url = database.server.url_of(&database.name, database.server.port());
+    let sink =
+        SqlxSink::connect_url(&url, PostgresSettings { connections_max: 1, ..Default::default() })
+            .await
+            .unwrap();
+    sink.migrate().await.unwrap();
+    let (mut writer, _) = own(&sink, &grant("ann", 1)).await;
+    let mut insert = async |next| -> anyhow::Result<()> {
+        let mut tx = writer.begin().await?;
+        query("INSERT INTO bill VALUES (0) RETURNING *").fetch_one(tx.connection()).await?;
+        Ok(tx.commit(at(next)).await?)
+    };
+
+    insert(1).await.unwrap();
+    database.sql("ALTER TABLE bill ADD note text");
+    let error: BoxError = insert(2).await.unwrap_err().into();
+    assert_eq!(sink.classify(error.source().unwrap()), Some(ErrorClass::Transient));
+    insert(2).await.unwrap();
 }

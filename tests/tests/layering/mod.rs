@@ -86,7 +86,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "tenure-sink-postgres",
-        ours: &["tenure-model", "tenure-sdk"],
+        ours: &["tenure-model", "tenure-sdk", "tenure-text"],
         others: &[
             "deadpool-postgres", "percent-encoding", "rustls", "rustls-native-certs", "thiserror", "tokio",
             "tokio-postgres", "tokio-postgres-rustls", "tracing",
@@ -104,7 +104,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "tenure-sink-redis",
-        ours: &["tenure-model", "tenure-sdk"],
+        ours: &["tenure-model", "tenure-sdk", "tenure-text"],
         others: &["redis", "rustls", "tokio", "tracing"],
     },
     Layer {

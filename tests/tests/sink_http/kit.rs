@@ -8,7 +8,9 @@ use tenure_harness::figures::tell;
 use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
+use tenure_sdk::sink::conformance::{
+    self, Check, FailingSubject, Options, Outage, Pauses, Row, Rows, Subject, Verdict,
+};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_http::{HttpSettings, HttpSink, HttpWriter, IdempotencyKey, Receiver};
 
@@ -110,4 +112,36 @@ async fn check_before_the_handler_is_caught() {
     let outcome = conformance::run_one(&subject, options(), Check::StaleWrite).await;
     tell(format_args!("check before the handler: {outcome}"));
     assert!(matches!(outcome.verdict, Verdict::Failed(_)), "{outcome}");
+}
+
+impl FailingSubject for OverHttp {
+    async fn set_outage(&self, outage: Outage, is_active: bool) -> Result<bool, BoxError> {
+        let statement = match (outage, is_active) {
+            (Outage::Unavailable, true) => {
+                "ALTER TABLE orders ADD CONSTRAINT down CHECK (pg_terminate_backend(pg_backend_pid())) NOT VALID"
+            }
+            (Outage::Unavailable, false) => "ALTER TABLE orders DROP CONSTRAINT down",
+            (_, true) => "ALTER TABLE orders RENAME TO renamed",
+            (_, false) => "ALTER TABLE renamed RENAME TO orders",
+        };
+        self.service.server.sql(&self.service.database, statement);
+        Ok(true)
+    }
+
+    async fn write_invalid(
+        &self,
+        writer: &mut HttpWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        self.service.server.sql(&self.service.database, "ALTER TABLE orders ADD CHECK (id >= 0)");
+        Some(writer.write(order("-1 1 0", None), rows.next).await.map(drop))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conforms_under_failures() {
+    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let subject = OverHttp { service, keys: AtomicU64::new(0) };
+    let report = conformance::run_failures(&subject).await;
+    assert!(report.failed().is_empty(), "{report}");
 }

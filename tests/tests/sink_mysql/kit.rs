@@ -8,12 +8,12 @@ use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{
-    self, Check, Damage, Options, Pauses, Row, Rows, Subject, Verdict,
+    self, Check, Damage, FailingSubject, Options, Outage, Pauses, Row, Rows, Subject, Verdict,
 };
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlWriter, sqlx};
 
-use crate::sink_mysql::scene::{Database, INSERT};
+use crate::sink_mysql::scene::{Database, INSERT, insert};
 
 struct Kit {
     database: Database,
@@ -104,4 +104,48 @@ async fn kit_catches_the_damage_without_fencing() {
         tell(&outcome);
         assert!(matches!(outcome.verdict, Verdict::Failed(_)), "{outcome}");
     }
+}
+
+impl FailingSubject for Kit {
+    async fn set_outage(&self, outage: Outage, is_active: bool) -> Result<bool, BoxError> {
+        self.database.sql(match (outage, is_active) {
+            (Outage::Unavailable, true) => {
+                "CREATE TRIGGER slow BEFORE INSERT ON bill FOR EACH ROW SET NEW.epoch = SLEEP(9)"
+            }
+            (Outage::Unavailable, false) => "DROP TRIGGER slow",
+            (_, true) => "ALTER TABLE bill ADD required INT NOT NULL",
+            (_, false) => "ALTER TABLE bill DROP required",
+        });
+        Ok(true)
+    }
+
+    async fn write_invalid(
+        &self,
+        writer: &mut MysqlWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        let mut tx = writer.begin().await.unwrap();
+        tx.execute(insert(0, -1)).await.unwrap_err();
+        Some(tx.commit(rows.next).await)
+    }
+
+    async fn write_ignoring_errors(
+        &self,
+        writer: &mut MysqlWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        let mut tx = writer.begin().await.unwrap();
+        tx.execute(insert(0, 1)).await.unwrap_err();
+        Some(tx.commit(rows.next).await)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conforms_under_failures() {
+    let Some(database) = Database::new() else { return };
+    let settings =
+        MysqlSettings { statement_timeout: Duration::from_secs(2), ..Default::default() };
+    let subject = Kit { database, settings };
+    let report = conformance::run_failures(&subject).await;
+    assert!(report.failed().is_empty() && report.has_passed("leader epoch"), "{report}");
 }

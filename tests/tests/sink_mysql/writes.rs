@@ -72,6 +72,10 @@ async fn refused_data_leaves_data_and_offset_as_they_were() {
     for (statement, rejected) in [
         ("INSERT INTO bill (id, amount) VALUES (0, -1)", true),
         ("INSERT INTO bill (id, amount) VALUES (99999999999999999999, 1)", true),
+        ("INSERT INTO bill (id) VALUES ((SELECT 1 UNION SELECT 2))", true),
+        ("SELECT id FROM bill AS a, bill AS b", false),
+        ("commit;", false),
+        ("CREATE TABLE other (id INT)", false),
         ("INSERT INTO nowhere VALUES (0)", false),
     ] {
         let mut tx = writer.begin().await.unwrap();

@@ -1,6 +1,7 @@
 //! The conformance kit against three stores, and against what is known to be wrong.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_harness::figures::tell;
@@ -8,7 +9,9 @@ use tenure_harness::servers::{S3Mock, require};
 use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
+use tenure_sdk::sink::conformance::{
+    self, Check, FailingSubject, Options, Outage, Pauses, Row, Rows, Subject, Verdict,
+};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_object_store::object_store::memory::InMemory;
 use tenure_sink_object_store::object_store::path::Path;
@@ -17,7 +20,7 @@ use tenure_sink_object_store::{
     ObjectStoreSettings, ObjectStoreSink, ObjectStoreWriter, Swing, prove_conditional_put,
 };
 
-use crate::sink_object_store::s3::{Puts, S3Server, client_of};
+use crate::sink_object_store::s3::{Faults, Puts, S3Server, client_of};
 
 /// Longest request of the tests' clients.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
@@ -26,17 +29,26 @@ type Connect = Box<dyn Fn() -> (Arc<dyn ObjectStore>, Swing) + Send + Sync>;
 
 pub(crate) struct Bucket {
     connect: Connect,
+    faults: Arc<Faults>,
     settings: ObjectStoreSettings,
 }
 
 impl Bucket {
     pub(crate) fn in_memory(settings: ObjectStoreSettings) -> Self {
         let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
-        Self { connect: Box::new(move || (Arc::clone(&store), Swing::Update)), settings }
+        Self {
+            connect: Box::new(move || (Arc::clone(&store), Swing::Update)),
+            faults: Arc::default(),
+            settings,
+        }
     }
 
     pub(crate) fn s3(server: Arc<S3Server>, settings: ObjectStoreSettings) -> Self {
-        Self { connect: Box::new(move || (server.client(PATIENCE), Swing::Update)), settings }
+        Self {
+            faults: Arc::clone(&server.faults),
+            connect: Box::new(move || (server.client(PATIENCE), Swing::Update)),
+            settings,
+        }
     }
 
     pub(crate) fn sink(&self) -> ObjectStoreSink {
@@ -134,7 +146,11 @@ async fn local_folder_conforms() {
         let store = LocalFileSystem::new_with_prefix(&path).unwrap();
         (Arc::new(store) as Arc<dyn ObjectStore>, Swing::Numbered)
     };
-    assert_conforms(Bucket { connect: Box::new(connect), settings: settings() }, options()).await;
+    assert_conforms(
+        Bucket { connect: Box::new(connect), faults: Arc::default(), settings: settings() },
+        options(),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -206,4 +222,29 @@ async fn kit_catches_the_put_without_condition() {
         tell(&outcome);
         assert!(matches!(outcome.verdict, Verdict::Failed(_)), "{outcome}");
     }
+}
+
+impl FailingSubject for Bucket {
+    async fn set_outage(&self, outage: Outage, is_active: bool) -> Result<bool, BoxError> {
+        let status = if outage == Outage::Unavailable { 409 } else { 403 };
+        self.faults.data_status.store(if is_active { status } else { 0 }, Ordering::SeqCst);
+        Ok(true)
+    }
+
+    async fn write_ignoring_errors(
+        &self,
+        writer: &mut ObjectStoreWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        let mut tx = writer.begin().await.unwrap();
+        drop(tx.put("0 1").await);
+        Some(tx.commit(rows.next).await)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conforms_under_failures() {
+    let subject = Bucket::s3(Arc::new(S3Server::start(Puts::Atomic).await), settings());
+    let report = conformance::run_failures(&subject).await;
+    assert!(report.failed().is_empty(), "{report}");
 }

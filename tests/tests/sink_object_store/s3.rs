@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -42,6 +42,8 @@ pub(crate) struct Faults {
     pub(crate) release: Notify,
     /// A held one is done.
     pub(crate) released: Notify,
+    /// Unless 0, PUTs of other objects store nothing and get this status.
+    pub(crate) data_status: AtomicU16,
 }
 
 pub(crate) struct S3Server {
@@ -146,6 +148,12 @@ impl State {
     async fn perform(&self, request: hyper::Request<Body>) -> HttpResponse {
         let is_put = request.method() == Method::PUT;
         let is_manifest = is_put && request.uri().path().ends_with("manifest.json");
+        if let Ok(status) = StatusCode::from_u16(self.faults.data_status.load(Ordering::SeqCst))
+            && is_put
+            && !is_manifest
+        {
+            return Response::builder().status(status).body(Body::empty()).unwrap();
+        }
         let held = is_manifest && self.faults.hold.swap(false, Ordering::SeqCst);
         if held {
             self.faults.release.notified().await;

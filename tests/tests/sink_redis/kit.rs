@@ -7,7 +7,9 @@ use tenure_harness::servers::{Redis, require};
 use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
+use tenure_sdk::sink::conformance::{
+    self, Check, FailingSubject, Options, Outage, Pauses, Row, Rows, Subject, Verdict,
+};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_redis::{Command, RedisSettings, RedisSink, RedisWriter, redis};
 
@@ -148,4 +150,35 @@ async fn kit_catches_the_damage_without_fencing() {
         tell(&outcome);
         assert!(matches!(outcome.verdict, Verdict::Failed(_)), "{outcome}");
     }
+}
+
+impl FailingSubject for Kit {
+    async fn set_outage(&self, outage: Outage, is_active: bool) -> Result<bool, BoxError> {
+        self.server.call(&match (outage, is_active) {
+            (Outage::Unavailable, true) => ["CONFIG", "SET", "maxmemory", "1"],
+            (Outage::Unavailable, false) => ["CONFIG", "SET", "maxmemory", "0"],
+            (_, true) => ["ACL", "SETUSER", "default", "-rpush"],
+            (_, false) => ["ACL", "SETUSER", "default", "+rpush"],
+        });
+        Ok(true)
+    }
+
+    async fn write_invalid(
+        &self,
+        writer: &mut RedisWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        let tx = writer.begin().await.unwrap();
+        tx.push(Command::new("SET").arg(tx.key("sum")).arg("text")).unwrap();
+        tx.push(Command::new("INCRBY").arg(tx.key("sum")).arg("1")).unwrap();
+        Some(tx.commit(rows.next).await)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conforms_under_failures() {
+    let Some(server) = require(Redis::start()) else { return };
+    let subject = Kit { server, settings: RedisSettings::default() };
+    let report = conformance::run_failures(&subject).await;
+    assert!(report.failed().is_empty(), "{report}");
 }

@@ -2,7 +2,7 @@
 
 use tenure_harness::servers::{Redis, require};
 use tenure_model::Epoch;
-use tenure_sdk::sink::{FencedSink, SinkError};
+use tenure_sdk::sink::{ErrorClass, FencedSink, SinkError};
 use tenure_sink_redis::{Command, RedisScript, RedisSettings, RedisWriter};
 
 use crate::sink_redis::scene::{at, bills, grant, key, owner, sink_on, write};
@@ -71,7 +71,8 @@ async fn command_that_would_fail_half_way_is_refused_before_the_first_write() {
     for failing in [
         vec![word("HSET", &["f", "v"])],
         vec![word("INCRBY", &["1"])],
-        vec![word("SET", &["5"]), word("INCRBY", &["1"])],
+        vec![word("SET", &["007"]), word("INCRBY", &["1"])],
+        vec![word("DEL", &[]), word("HSET", &["f", "v"]), word("HINCRBY", &["f", "1"])],
         vec![word("SET", &["5"]), word("LPUSH", &["1"])],
         vec![word("DEL", &[]), word("HSET", &["f", "v"]), word("SADD", &["1"])],
     ] {
@@ -91,18 +92,13 @@ async fn command_that_would_fail_half_way_is_refused_before_the_first_write() {
         word("HSET", &["f", "v"]),
         word("HINCRBY", &["count", "3"]),
         Command::new("INCRBY").arg(key(0, "sum")).arg("4"),
+        Command::new("PEXPIRE").arg(key(0, "sum")).arg("600000"),
         Command::new("INCRBY").arg(key(0, "sum")).arg("-1"),
         Command::new("ZADD").arg(key(0, "rank")).arg("1.5").arg("a"),
         Command::new("XADD").arg(key(0, "log")).arg("*").arg("k").arg("v"),
     ] {
         tx.push(command).unwrap();
     }
-    let refused = tx.commit(at(1)).await.unwrap_err();
-    assert!(refused.to_string().contains("another command of this write"), "{refused}");
-    let tx = writer.begin().await.unwrap();
-    tx.push(Command::new("INCRBY").arg(key(0, "sum")).arg("4")).unwrap();
-    tx.push(Command::new("INCRBY").arg(key(0, "sum")).arg("-1")).unwrap();
-    tx.push(Command::new("XADD").arg(key(0, "log")).arg("*").arg("k").arg("v")).unwrap();
     tx.commit(at(1)).await.unwrap();
     assert_eq!(server.call(&["GET", &key(0, "sum")]), "3");
     assert_eq!(server.call(&["XLEN", &key(0, "log")]), "1");
@@ -175,4 +171,42 @@ async fn script_that_fails_half_way_stops_the_partition_until_someone_looks() {
     let (mut next_owner, resumed) = owner(&sink, &grant("bob", 2)).await;
     assert_eq!(resumed, at(0));
     write(&mut next_owner, 0).await.unwrap();
+}
+
+#[tokio::test]
+async fn offset_moves_exactly_when_a_script_succeeds() {
+    let Some(server) = require(Redis::start()) else { return };
+    let sink = sink_on(&server, RedisSettings::default()).await;
+    let (mut writer, mut offset) = owner(&sink, &grant("ann", 1)).await;
+
+    for (body, failure) in [
+        ("return redis.call('XADD', KEYS[1], '*', 'k', 'v')", None),
+        ("return redis.error_reply('no such account')", Some(ErrorClass::Data)),
+        ("return redis.pcall('INCR', KEYS[1])", Some(ErrorClass::Data)),
+        ("redis.call('INCR', KEYS[1])", Some(ErrorClass::Data)),
+        (
+            "if redis.call('SETNX', KEYS[1], 1) == 0 then return 'duplicate' end",
+            Some(ErrorClass::Data),
+        ),
+        ("redis.call('MISSPELT')", Some(ErrorClass::Misconfigured)),
+        ("return redis.call('XLEN', KEYS[1])", None),
+        (
+            "redis.call('PEXPIRE', KEYS[1], 600000) return redis.error_reply('late')",
+            Some(ErrorClass::Misconfigured),
+        ),
+    ] {
+        let tx = writer.begin().await.unwrap();
+        tx.script(&RedisScript::new(body), vec![tx.key("log")], Vec::new()).unwrap();
+        let result = tx.commit(at(offset.get() + 1)).await;
+        assert_eq!(result.as_ref().err().map(SinkError::class), failure, "{body}: {result:?}");
+
+        offset = at(offset.get() + u64::from(result.is_ok()));
+        assert_eq!(
+            server.call(&["HGET", &key(0, "tenure_fence"), "next_offset"]),
+            offset.to_string()
+        );
+    }
+
+    assert_eq!(server.call(&["XLEN", &key(0, "log")]), "1");
+    assert!(server.call(&["HGET", &key(0, "tenure_fence"), "damaged"]).contains("late"));
 }

@@ -116,14 +116,23 @@ fn own_error(answer: &Response<Bytes>, ours: Epoch, expected: Option<NextOffset>
         (StatusCode::CONFLICT, _, Some(expected), Some(found)) => {
             SinkError::OffsetConflict { expected, found }
         }
-        (StatusCode::TOO_MANY_REQUESTS, ..) => {
-            SinkError::Transient { retry_after: retry_after(map), source: said() }
-        }
+        (
+            StatusCode::TOO_MANY_REQUESTS
+            | StatusCode::MISDIRECTED_REQUEST
+            | StatusCode::LOCKED
+            | StatusCode::TOO_EARLY,
+            ..,
+        ) => SinkError::Transient { retry_after: retry_after(map), source: said() },
         (
             StatusCode::UNAUTHORIZED
             | StatusCode::FORBIDDEN
             | StatusCode::NOT_FOUND
             | StatusCode::METHOD_NOT_ALLOWED
+            | StatusCode::NOT_ACCEPTABLE
+            | StatusCode::PROXY_AUTHENTICATION_REQUIRED
+            | StatusCode::LENGTH_REQUIRED
+            | StatusCode::UNSUPPORTED_MEDIA_TYPE
+            | StatusCode::UPGRADE_REQUIRED
             | StatusCode::PRECONDITION_REQUIRED,
             ..,
         ) => SinkError::Misconfigured(said().to_string()),

@@ -6,8 +6,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use deadpool_postgres::Pool;
 use tenure_model::{Epoch, FenceRow, NextOffset};
-use tenure_sink_postgres::{Meaning, sql};
+use tenure_sink_postgres::{Meaning, is_stale_session, sql};
 use tokio_postgres::error::Error;
+use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{SimpleQueryMessage, Transaction};
 
 use crate::fence::{Answer, Change, Fences};
@@ -91,7 +92,11 @@ impl PostgresFences {
     pub async fn migrate(&self) -> Result<(), Refusal> {
         let client = self.pool.get().await.map_err(Refusal::unavailable)?;
         // In one piece, which is one transaction: the lock of the first part holds for the second.
-        let text = format!("{}; {ANSWERS}", self.fence.migrate());
+        // `IF NOT EXISTS` alone would require the CREATE privilege although the table exists.
+        let text = format!(
+            "{}; DO $$ BEGIN IF to_regclass('tenure_http_answer') IS NULL THEN {ANSWERS}; END IF; END $$",
+            self.fence.migrate()
+        );
         client.batch_execute(&text).await.map_err(|error| before_commit(&error))
     }
 
@@ -103,7 +108,7 @@ impl PostgresFences {
     /// [`Refusal::Unavailable`].
     pub async fn forget_answers(&self, age: Duration) -> Result<u64, Refusal> {
         let client = self.pool.get().await.map_err(Refusal::unavailable)?;
-        let forgotten = client.execute(FORGET, &[&age.as_secs_f64()]).await;
+        let forgotten = client.execute_typed(FORGET, &[(&age.as_secs_f64(), Type::FLOAT8)]).await;
         forgotten.map_err(|error| before_commit(&error))
     }
 
@@ -127,7 +132,7 @@ impl PostgresFences {
 fn before_commit(error: &Error) -> Refusal {
     let Some(code) = error.code() else { return Refusal::unavailable(describe(error)) };
     let why = format!("{}{}", describe(error), sql::next_step(code.code()));
-    match Meaning::of(code.code()) {
+    match Meaning::of_routine(code.code(), error.as_db_error().and_then(|cause| cause.routine())) {
         Meaning::Transient => Refusal::unavailable(why),
         Meaning::Rejected => Refusal::Rejected { why },
         Meaning::Misconfigured => Refusal::Misconfigured { why },
@@ -151,7 +156,13 @@ async fn call(
     text: &str,
     given: Option<Epoch>,
 ) -> Result<Option<FenceRow>, Refusal> {
-    let messages = transaction.simple_query(text).await.map_err(|error| {
+    let response = transaction.simple_query(&format!("SET TRANSACTION READ WRITE; {text}")).await;
+    let cause = response.as_ref().err().and_then(Error::as_db_error);
+    if cause.is_some_and(|cause| is_stale_session(cause.code().code(), cause.routine())) {
+        drop(transaction.batch_execute(sql::END_SESSION).await);
+    }
+
+    let messages = response.map_err(|error| {
         let cause = error.as_db_error().filter(|cause| cause.code().code() == sql::FENCED);
         match (given, cause) {
             (Some(given), Some(cause)) => {
@@ -221,7 +232,9 @@ impl Fences for PostgresFences {
         resource: &str,
         key: &str,
     ) -> Result<Option<Answer>, Refusal> {
-        let row = transaction.query_opt(RECALL, &[&resource, &key]).await;
+        let row = transaction
+            .query_typed_opt(RECALL, &[(&resource, Type::TEXT), (&key, Type::TEXT)])
+            .await;
         let Some(row) = row.map_err(|error| before_commit(&error))? else { return Ok(None) };
         let status: i32 = row.try_get(0).map_err(damaged)?;
         let body: Vec<u8> = row.try_get(1).map_err(damaged)?;
@@ -237,7 +250,14 @@ impl Fences for PostgresFences {
         answer: &Answer,
     ) -> Result<(), Refusal> {
         let status = i32::from(answer.status);
-        let kept = transaction.execute(KEEP, &[&resource, &key, &status, &&answer.body[..]]).await;
+        let body = &answer.body[..];
+        let values: [(&(dyn ToSql + Sync), Type); 4] = [
+            (&resource, Type::TEXT),
+            (&key, Type::TEXT),
+            (&status, Type::INT4),
+            (&body, Type::BYTEA),
+        ];
+        let kept = transaction.query_typed(KEEP, &values).await;
         kept.map(drop).map_err(|error| before_commit(&error))
     }
 

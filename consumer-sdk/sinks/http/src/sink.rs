@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::header::{HeaderMap, HeaderValue};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Method, Request, Response, Uri};
-use tenure_model::Home;
+use tenure_model::{Home, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
     Capabilities, Enforcement, FenceRow, FencedSink, Registered, Scope, SinkError, Takeover,
@@ -179,6 +179,33 @@ impl FencedSink for HttpSink {
             enforcement: Enforcement::Resource,
             takeover: Takeover::Bounded(self.shared.settings.service_pause_max),
         }
+    }
+
+    /// The grant has neither a token nor a fence, so a refusal of it shows that the service is reachable too.
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        let request =
+            Request::get(format!("{}{}", headers::FENCES_PATH, grant.resource)).body(Bytes::new());
+        let mut request = request.map_err(|error| SinkError::Misconfigured(error.to_string()))?;
+        Stamp::of(grant)?.put_on(request.headers_mut())?;
+
+        match self.shared.send(request, self.shared.settings.request_timeout).await {
+            Err(TransportError::NotSent(cause) | TransportError::NoAnswer(cause)) => {
+                Err(SinkError::transient(cause))
+            }
+            Ok(response) if response.status().is_server_error() => Err(SinkError::transient(
+                format!("the service cannot read its fences ({}): see its log", response.status()),
+            )),
+            Ok(_) => Ok(()),
+        }
+    }
+
+    async fn stored_offset(&self, grant: &Grant) -> Result<Option<NextOffset>, SinkError> {
+        let timeout = self.shared.settings.request_timeout;
+        let row = self.shared.about_fence(Method::GET, grant, HeaderMap::new(), timeout).await?;
+        if row.epoch != grant.epoch {
+            return Err(SinkError::of_epochs(grant.epoch, Some(row.epoch)));
+        }
+        Ok(row.next_offset)
     }
 
     /// A registration whose answer was lost is [`SinkError::Unknown`]; repeat it.

@@ -8,7 +8,8 @@ use http::{Method, Request, Response};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    FenceRow, FencedWriter, Fencing, Resolved, Role, SinkError, Standing, Verified, look_up,
+    FenceRow, FencedWriter, Fencing, Recorder, Resolved, Role, SinkError, Standing, Verified,
+    look_up,
 };
 
 use crate::answer::check;
@@ -23,6 +24,7 @@ pub struct HttpWriter {
     grant: Grant,
     stamp: Stamp,
     standing: Standing,
+    recorder: Recorder,
     /// The service's fence as this writer knows it; nothing beside the home before it was read.
     row: Option<FenceRow>,
 }
@@ -45,7 +47,14 @@ impl HttpWriter {
     ) -> Result<Self, SinkError> {
         let role = if row.is_some() { Role::Home } else { Role::Also };
         let standing = Standing::new(grant.epoch, role, Fencing::On);
-        Ok(Self { shared, grant: grant.clone(), stamp: Stamp::of(grant)?, standing, row })
+        Ok(Self {
+            shared,
+            grant: grant.clone(),
+            stamp: Stamp::of(grant)?,
+            standing,
+            recorder: Recorder::new(grant, role),
+            row,
+        })
     }
 
     /// Whether the service is the offset's home.
@@ -64,6 +73,14 @@ impl HttpWriter {
     /// [`SinkError::LeaseEnded`]; [`SinkError::Unknown`] when a lost answer could not be looked up either;
     /// [`SinkError::Misconfigured`] beside the home; any other: nothing was written.
     pub async fn write(
+        &mut self,
+        request: Request<Bytes>,
+        next: NextOffset,
+    ) -> Result<Response<Bytes>, SinkError> {
+        self.recorder.clone().commit(next, Box::pin(self.send_write(request, next))).await
+    }
+
+    async fn send_write(
         &mut self,
         mut request: Request<Bytes>,
         next: NextOffset,
@@ -114,7 +131,7 @@ impl HttpWriter {
         self.standing.check()?;
         request.headers_mut().insert(headers::IDEMPOTENCY_KEY, key.value().clone());
         let answer = self.send(request, None).await;
-        self.standing.note(answer)
+        self.recorder.record(self.standing.note(answer))
     }
 
     async fn send(

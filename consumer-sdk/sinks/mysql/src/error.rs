@@ -1,63 +1,137 @@
 //! What an error of MySQL or MariaDB means.
 
+use std::error::Error as StdError;
+use std::io::ErrorKind;
+
+use sqlx::Error;
+use sqlx::error::DatabaseError;
 use sqlx::mysql::MySqlDatabaseError;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{ErrorClass, SinkError};
 
 /// Numbers of what may pass.
-const PASSING: [u16; 25] = [
+const PASSING: [u16; 28] = [
     1021, 1037, 1038, 1040, 1041, 1047, 1053, 1114, 1158, 1159, 1160, 1161, 1180, 1181, 1203, 1205,
-    1206, 1213, 1226, 1317, 1927, 1969, 3024, 3101, 4031,
+    1206, 1213, 1226, 1317, 1412, 1615, 1927, 1969, 3024, 3101, 3572, 4031,
 ];
 
+const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
+
 /// Numbers of what the data does, beside what its SQLSTATE says.
-const OF_DATA: [u16; 6] = [1153, 1265, 1364, 1366, 3819, 4025];
+const OF_DATA: [u16; 7] = [1118, 1153, 1242, 1265, 1366, 3819, 4025];
+
+/// Faults of the schema that have a SQLSTATE of the data: an exhausted `AUTO_INCREMENT`, an ambiguous column.
+const OF_SCHEMA: [u16; 2] = [167, 1052];
 
 /// Meaning of an error before COMMIT was sent: nothing was written, once the transaction is rolled back.
 ///
 /// | Number | Meaning |
 /// |---|---|
-/// | 1205 (lock wait), 1213 (deadlock), 1969, 3024 (statement took too long), 1317, 1927, 4031 (ended by the server), 1040, 1203, 1226 (too many connections), 1053 (shutdown), 1021, 1037, 1038, 1041, 1114, 1206 (out of something), 1047, 3101 (cluster), 1180, 1181, 1158 to 1161; no number: the connection broke | `Transient` |
-/// | SQLSTATE 22xxx, 23xxx, 45000; 1153 (packet too large), 1265, 1364, 1366, 3819, 4025 | `Rejected` |
-/// | everything else: 1146 (no such table), 1054, 1064, 1044, 1045, 1142, 1290 and 1836 (read-only), 1305 | `Misconfigured` |
+/// | 1205 (lock wait), 1213 (deadlock), 1969, 3024 (statement took too long), 1317, 1927, 4031 (ended by the server), 1040, 1203, 1226 (too many connections), 1053 (shutdown), 1021, 1037, 1038, 1041, 1114, 1206 (out of something), 1047, 3101 (cluster), 1290, 1792, 1836 (read-only), 1412, 1615, 3572, 1180, 1181, 1158 to 1161; no number: the connection broke | `Transient` |
+/// | SQLSTATE 22xxx, 23xxx, 45000; 1153 (packet too large), 1118, 1242, 1265, 1366, 3819, 4025 | `Rejected` |
+/// | everything else: 1146 (no such table), 1054, 1064, 1044, 1045, 1142, 1305, 1364 (a column without a default), 167, 1052 | `Misconfigured` |
 #[must_use]
-pub fn classify(error: sqlx::Error) -> SinkError {
-    if let Some(cause) = database_error(&error) {
-        return match meaning(cause.number(), cause.code().unwrap_or_default()) {
-            Meaning::Transient => SinkError::transient(error),
-            Meaning::Rejected => SinkError::Rejected(Box::new(error)),
-            Meaning::Misconfigured => {
-                SinkError::Misconfigured(format!("{} ({})", cause.message(), cause.number()))
-            }
-        };
+pub fn classify(error: Error) -> SinkError {
+    match meaning_of(&error) {
+        Meaning::Transient => SinkError::transient(error),
+        Meaning::Rejected => SinkError::Rejected(Box::new(error)),
+        Meaning::Misconfigured => SinkError::Misconfigured(describe(&error)),
     }
-    if let sqlx::Error::Configuration(cause) = &error {
-        return SinkError::Misconfigured(cause.to_string());
-    }
-    let broke = matches!(
-        error,
-        sqlx::Error::Io(_)
-            | sqlx::Error::Tls(_)
-            | sqlx::Error::Protocol(_)
-            | sqlx::Error::PoolTimedOut
-            | sqlx::Error::PoolClosed
-            | sqlx::Error::WorkerCrashed
-    );
-    if broke {
-        return SinkError::transient(error);
-    }
-    // A value that does not fit, or a row that does not fit the question.
-    SinkError::Rejected(Box::new(error))
+}
+
+/// The class of one link of a handler's error chain, if it comes from the driver.
+pub(crate) fn class_of(error: &(dyn StdError + 'static)) -> Option<ErrorClass> {
+    let meaning = if let Some(error) = error.downcast_ref() {
+        meaning_of(error)
+    } else if let Some(boxed) = error.downcast_ref::<Box<dyn DatabaseError>>() {
+        of_server(boxed.try_downcast_ref()?)
+    } else {
+        of_server(error.downcast_ref()?)
+    };
+
+    Some(match meaning {
+        Meaning::Transient => ErrorClass::Transient,
+        Meaning::Rejected => ErrorClass::Data,
+        Meaning::Misconfigured => ErrorClass::Misconfigured,
+    })
 }
 
 /// Meaning of an error of a statement over the fence table.
-pub(crate) fn of_fence(error: sqlx::Error) -> SinkError {
-    match database_error(&error) {
-        Some(cause) if cause.number() == 1146 => SinkError::Misconfigured(format!(
-            "{} (1146); the fence is not installed: call migrate(), or run what `tenure sink sql mysql` prints",
-            cause.message()
-        )),
-        Some(_) | None => classify(error),
+pub(crate) fn of_fence(error: Error) -> SinkError {
+    let fix = match number(&error) {
+        Some(1146) => {
+            "the fence is not installed: call migrate(), or run what `tenure sink sql mysql` prints"
+        }
+        Some(1142 | 1143) => {
+            "have an administrator run what `tenure sink sql mysql` prints, and grant SELECT, INSERT and UPDATE on its tables"
+        }
+        Some(1305) => {
+            "the handler ended the transaction: remove its COMMIT, ROLLBACK or DDL statement"
+        }
+        Some(_) | None => return classify(error),
+    };
+    SinkError::Misconfigured(format!("{}; {fix}", describe(&error)))
+}
+
+pub(crate) fn is_read_only(error: &SinkError) -> bool {
+    let SinkError::Transient { source, .. } = error else { return false };
+    source.downcast_ref().and_then(number).is_some_and(|number| READ_ONLY.contains(&number))
+}
+
+#[allow(clippy::wildcard_enum_match_arm, reason = "the driver's enum is not exhaustive")]
+fn meaning_of(error: &Error) -> Meaning {
+    if let Some(cause) = database_error(error) {
+        return of_server(cause);
     }
+
+    match error {
+        _ if is_tls(error) => Meaning::Misconfigured,
+        Error::Io(_)
+        | Error::Protocol(_)
+        | Error::PoolTimedOut
+        | Error::PoolClosed
+        | Error::WorkerCrashed => Meaning::Transient,
+        Error::ColumnDecode { source, .. }
+            if source.to_string().starts_with("mismatched types") =>
+        {
+            Meaning::Misconfigured
+        }
+        Error::Encode(_) | Error::Decode(_) | Error::ColumnDecode { .. } | Error::RowNotFound => {
+            Meaning::Rejected
+        }
+        _ => Meaning::Misconfigured,
+    }
+}
+
+fn of_server(error: &MySqlDatabaseError) -> Meaning {
+    meaning(error.number(), error.code().unwrap_or_default())
+}
+
+/// sqlx reports a refused certificate as invalid data.
+fn is_tls(error: &Error) -> bool {
+    let is_certificate = |cause: &std::io::Error| {
+        cause.kind() == ErrorKind::InvalidData
+            && cause.to_string().to_ascii_lowercase().contains("certificate")
+    };
+    matches!(error, Error::Tls(_)) || matches!(error, Error::Io(cause) if is_certificate(cause))
+}
+
+fn describe(error: &Error) -> String {
+    let fix = match number(error) {
+        Some(1045 | 3159) => "; check the user name, the password and ssl-mode",
+        Some(1044 | 1049) => "; check the database name and the user's grants",
+        None if is_tls(error) => {
+            "; check ssl-mode, that ssl-ca is the server's CA, and that its certificate names this host"
+        }
+        Some(_) | None => "",
+    };
+    match database_error(error) {
+        Some(cause) => format!("{} ({}){fix}", cause.message(), cause.number()),
+        None => format!("{error}{fix}"),
+    }
+}
+
+fn number(error: &Error) -> Option<u16> {
+    database_error(error).map(MySqlDatabaseError::number)
 }
 
 fn database_error(error: &sqlx::Error) -> Option<&MySqlDatabaseError> {
@@ -73,8 +147,10 @@ enum Meaning {
 
 fn meaning(number: u16, state: &str) -> Meaning {
     let class = state.get(..2).unwrap_or_default();
-    if PASSING.contains(&number) {
+    if PASSING.contains(&number) || READ_ONLY.contains(&number) {
         Meaning::Transient
+    } else if OF_SCHEMA.contains(&number) {
+        Meaning::Misconfigured
     } else if OF_DATA.contains(&number) || ["22", "23", "45"].contains(&class) {
         Meaning::Rejected
     } else {
@@ -97,7 +173,7 @@ mod tests {
             (1644, "45000", Meaning::Rejected),
             (1146, "42S02", Meaning::Misconfigured),
             (1045, "28000", Meaning::Misconfigured),
-            (1836, "HY000", Meaning::Misconfigured),
+            (1836, "HY000", Meaning::Transient),
             (1305, "42000", Meaning::Misconfigured),
         ] {
             assert_eq!(meaning(number, state), expected, "{number}");

@@ -11,8 +11,8 @@
 //!
 //! /// Called once at start.
 //! async fn connect() -> Result<MysqlSink, SinkError> {
-//!     let options = "mysql://billing@127.0.0.1/billing".parse().expect("the URL is one");
-//!     let sink = MysqlSink::connect(options, MysqlSettings::default()).await?;
+//!     let url = "mysql://billing@db.example.com/billing?ssl-mode=VERIFY_IDENTITY";
+//!     let sink = MysqlSink::connect_url(url, MysqlSettings::default()).await?;
 //!     sink.migrate().await?;
 //!     Ok(sink)
 //! }
@@ -29,13 +29,17 @@
 #![warn(missing_docs)]
 
 mod error;
+mod holder;
+mod implicit_commit;
 mod settings;
 mod sink;
 pub mod sql;
 mod transaction;
+mod url;
 
 pub use error::classify;
 pub use settings::{Flavour, MysqlSettings, TIMEOUT_MIN};
 pub use sink::{MysqlSink, MysqlTx, MysqlWriter};
 pub use sqlx;
 pub use transaction::MysqlTransaction;
+pub use url::connect_options;

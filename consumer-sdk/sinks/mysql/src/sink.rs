@@ -1,19 +1,23 @@
 //! The sink: connects and keeps the fences.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions, MySqlRow};
 use sqlx::{AssertSqlSafe, Executor, MySqlPool, Row};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, SinkError, Takeover,
+    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
+    SinkError, StoredLeaderEpoch, Takeover,
 };
 
-use crate::error::classify;
+use crate::error::{class_of, classify, of_fence};
+use crate::holder;
 use crate::settings::{Flavour, MysqlSettings, TIMEOUT_MIN};
 use crate::sql::{self, Literal, fill};
-use crate::transaction::MysqlTransaction;
+use crate::transaction::{MysqlTransaction, READ_ONLY, decode};
+use crate::url::connect_options;
 
 /// Writer of one grant.
 pub type MysqlWriter = FenceWriter<MysqlSink>;
@@ -28,9 +32,22 @@ pub struct MysqlSink {
     /// Never [`Flavour::Detect`].
     flavour: Flavour,
     pool: MySqlPool,
+    has_named_locks: bool,
+    /// Whether the user can use the leader epoch table, as of the last acquire.
+    stores_leader_epochs: Arc<AtomicBool>,
+    warning: Arc<Once>,
 }
 
 impl MysqlSink {
+    /// Connects to a [URL](connect_options). Call [`MysqlSink::migrate`] before the first grant.
+    ///
+    /// # Errors
+    ///
+    /// As [`MysqlSink::connect`]; [`SinkError::Misconfigured`] for an invalid URL or a refused password or certificate.
+    pub async fn connect_url(url: &str, settings: MysqlSettings) -> Result<Self, SinkError> {
+        Self::connect(connect_options(url)?, settings).await
+    }
+
     /// Connects. Call [`MysqlSink::migrate`] before the first grant.
     ///
     /// # Errors
@@ -51,7 +68,18 @@ impl MysqlSink {
             })
             .connect_lazy_with(options);
         let flavour = look(&pool, settings.flavour).await?;
-        let sink = Self { settings: Arc::new(settings), flavour, pool };
+        let has_named_locks = match ask(&pool, holder::PROBE.to_owned()).await {
+            Err(SinkError::Misconfigured(_)) => false,
+            probed => probed.map(|_| true)?,
+        };
+        let sink = Self {
+            settings: Arc::new(settings),
+            flavour,
+            pool,
+            has_named_locks,
+            stores_leader_epochs: Arc::default(),
+            warning: Arc::new(Once::new()),
+        };
         sink.check_table().await?;
         Ok(sink)
     }
@@ -62,9 +90,19 @@ impl MysqlSink {
     ///
     /// Any [`SinkError`].
     pub async fn migrate(&self) -> Result<(), SinkError> {
-        let create = AssertSqlSafe(self.over(sql::MIGRATE, &[]));
-        sqlx::raw_sql(create).execute(&self.pool).await.map_err(classify)?;
-        self.check_table().await
+        let create =
+            |table| sqlx::raw_sql(AssertSqlSafe(self.over(table, &[]))).execute(&self.pool);
+        // `IF NOT EXISTS` requires the CREATE privilege even if the table exists.
+        if !self.check_table().await? {
+            create(sql::MIGRATE).await.map_err(of_fence)?;
+            self.check_table().await?;
+        }
+
+        match create(sql::MIGRATE_LEADER_EPOCH).await.map_err(classify) {
+            // The sink works without this table, and warns at the first acquire.
+            Ok(_) | Err(SinkError::Misconfigured(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
@@ -75,20 +113,22 @@ impl MysqlSink {
 
     /// A statement over the table of the settings, with its values.
     fn over(&self, sql: &str, values: &[Literal<'_>]) -> String {
-        fill(&sql.replace("tenure_fence", &self.settings.table), values)
+        let suffix = if sql.contains("tenure_fence_leader_epoch") { "_leader_epoch" } else { "" };
+        let quoted = format!("`{}{suffix}`", self.settings.table);
+        fill(&sql.replace(&format!("tenure_fence{suffix}"), &quoted), values)
     }
 
-    /// A table of another engine takes the statements and rolls nothing back.
-    async fn check_table(&self) -> Result<(), SinkError> {
+    /// Returns whether the fence table exists. A table of another engine takes the statements and rolls nothing back.
+    async fn check_table(&self) -> Result<bool, SinkError> {
         let table = Literal::Text(&self.settings.table);
         let query = fill(
             "SELECT engine FROM information_schema.tables WHERE table_schema = database() AND table_name = ?",
             &[table],
         );
-        let Some(row) = ask(&self.pool, query).await? else { return Ok(()) };
+        let Some(row) = ask(&self.pool, query).await? else { return Ok(false) };
         let engine: Option<String> = row.try_get(0).map_err(classify)?;
         match engine {
-            Some(engine) if engine.eq_ignore_ascii_case("innodb") => Ok(()),
+            Some(engine) if engine.eq_ignore_ascii_case("innodb") => Ok(true),
             other => Err(SinkError::Misconfigured(format!(
                 "the fence table's engine is {other:?}: it must be InnoDB"
             ))),
@@ -99,10 +139,18 @@ impl MysqlSink {
         &self,
         grant: &Grant,
         statements: &str,
-    ) -> Result<(MysqlTransaction, Option<FenceRow>), SinkError> {
-        let bounds = self.settings.bounds(&grant.lease);
-        MysqlTransaction::open(&self.pool, self.flavour, bounds, statements).await
+        lock: Option<String>,
+    ) -> Result<(MysqlTransaction, Option<MySqlRow>), SinkError> {
+        let (bounds, recorder) =
+            (self.settings.bounds(&grant.lease), Recorder::new(grant, Role::Also));
+        let statements = format!("{}; {statements}", sql::OPEN);
+        MysqlTransaction::open(&self.pool, self.flavour, bounds, recorder, &statements, lock).await
     }
+}
+
+fn leader_epoch(row: &MySqlRow) -> Option<StoredLeaderEpoch> {
+    let next_offset = NextOffset::from_signed(row.try_get(0).ok()?).ok()?;
+    Some(StoredLeaderEpoch::At { next_offset, leader_epoch: row.try_get(1).ok()? })
 }
 
 /// Asks one question outside of all writes.
@@ -124,9 +172,7 @@ SELECT version(), CAST(@@global.read_only AS SIGNED), CAST(@@global.innodb_flush
     let column = |index| row.try_get::<i64, usize>(index).map_err(classify);
     let version: String = row.try_get(0).map_err(classify)?;
     if column(1)? != 0 {
-        return Err(SinkError::Misconfigured(
-            "the server is read-only, as a replica is: connect to the primary".into(),
-        ));
+        return Err(SinkError::Misconfigured(READ_ONLY.into()));
     }
     if column(2)? != 1 {
         tracing::warn!(
@@ -156,20 +202,54 @@ impl FenceStore for MysqlSink {
         self.settings.fencing()
     }
 
+    fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
+        class_of(error)
+    }
+
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        self.open(grant, &sql::check_access(&self.settings.table), None).await.map(drop)
+    }
+
+    async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
+        let check = sql::check_access(&format!("{}_leader_epoch", self.settings.table));
+        let read = self.over(sql::READ_LEADER_EPOCH, &[Literal::Text(grant.resource.as_str())]);
+        let row = match self.open(grant, &format!("{check}; {read}"), None).await {
+            Err(SinkError::Misconfigured(cause)) if cause.contains("_leader_epoch") => {
+                self.stores_leader_epochs.store(false, Ordering::Relaxed);
+                self.warning
+                    .call_once(|| tracing::warn!(cause, "a truncated Kafka log can go undetected"));
+                return Ok(StoredLeaderEpoch::Unsupported);
+            }
+            opened => opened?.1,
+        };
+
+        self.stores_leader_epochs.store(true, Ordering::Relaxed);
+        Ok(row.as_ref().and_then(leader_epoch).unwrap_or(StoredLeaderEpoch::Absent))
+    }
+
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
         let resource = Literal::Text(grant.resource.as_str());
         let values =
             [resource, Literal::Number(grant.epoch.signed()), Literal::Text(grant.member.as_str())];
         let register = self.over(sql::REGISTER, &values);
         let read = self.over(sql::READ, &[resource]);
-        let (_ended, row) =
-            self.open(grant, &format!("{}; {register}; {read}; COMMIT", sql::OPEN)).await?;
-        row.ok_or_else(|| SinkError::Misconfigured("the fence row was not written".into()))
+        let statements = format!("{register}; {read}");
+        let bounds = self.settings.bounds(&grant.lease);
+        let patience = bounds.idle.min(bounds.statement / 2);
+
+        let (transaction, row) = tokio::select! {
+            opened = self.open(grant, &statements, None) => opened?,
+            never = holder::evict(&self.pool, &self.settings.table, grant, patience) => match never {},
+        };
+        transaction.commit_opening().await?;
+        decode(
+            &row.ok_or_else(|| SinkError::Misconfigured("the fence row was not written".into()))?,
+        )
     }
 
     async fn read(&self, grant: &Grant) -> Result<Option<FenceRow>, SinkError> {
         let read = self.over(sql::READ, &[Literal::Text(grant.resource.as_str())]);
-        Ok(self.open(grant, &read).await?.1)
+        self.open(grant, &read, None).await?.1.as_ref().map(decode).transpose()
     }
 
     async fn begin(
@@ -177,7 +257,9 @@ impl FenceStore for MysqlSink {
         grant: &Grant,
     ) -> Result<(MysqlTransaction, Option<FenceRow>), SinkError> {
         let lock = self.over(sql::LOCK, &[Literal::Text(grant.resource.as_str())]);
-        self.open(grant, &format!("{}; {lock}", sql::OPEN)).await
+        let name = self.has_named_locks.then(|| holder::lock_name(&self.settings.table, grant));
+        let (transaction, row) = self.open(grant, &lock, name).await?;
+        Ok((transaction, row.as_ref().map(decode).transpose()?))
     }
 
     async fn commit(
@@ -195,6 +277,12 @@ impl FenceStore for MysqlSink {
         ];
         // In one piece: the second is not run when the first fails.
         let moving = format!("{}; {}", sql::CHECK, self.over(sql::MOVE, &values));
-        transaction.commit(moving).await
+
+        let leader_epoch =
+            grant.leader_epoch(next).map_or(Literal::Null, |epoch| Literal::Number(epoch.into()));
+        let store = self.over(sql::STORE_LEADER_EPOCH, &[values[1], values[0], leader_epoch]);
+        transaction
+            .commit(moving, self.stores_leader_epochs.load(Ordering::Relaxed).then_some(store))
+            .await
     }
 }

@@ -20,6 +20,32 @@ CREATE TABLE IF NOT EXISTS tenure_fence (
     displaced   BIGINT          NULL
 ) ENGINE = InnoDB";
 
+/// Creates the table of Kafka's leader epochs, by which a consumer detects a truncated log. A row whose offset differs from
+/// the fence's means unknown.
+pub const MIGRATE_LEADER_EPOCH: &str = "\
+CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
+    resource     VARBINARY(1024) NOT NULL PRIMARY KEY,
+    next_offset  BIGINT          NOT NULL,
+    leader_epoch INT             NULL
+) ENGINE = InnoDB";
+
+/// Parameters: resource, offset, leader epoch.
+pub(crate) const STORE_LEADER_EPOCH: &str = "\
+INSERT INTO tenure_fence_leader_epoch VALUES (?, ?, ?)
+ON DUPLICATE KEY UPDATE next_offset = VALUES(next_offset), leader_epoch = VALUES(leader_epoch)";
+
+/// Parameter: resource.
+pub(crate) const READ_LEADER_EPOCH: &str = "\
+SELECT next_offset, leader_epoch FROM tenure_fence_leader_epoch WHERE resource = ? AND leader_epoch IS NOT NULL";
+
+/// Fails unless `table` exists and the user may read and write it. Changes nothing.
+pub(crate) fn check_access(table: &str) -> String {
+    format!(
+        "UPDATE `{table}` SET next_offset = next_offset WHERE resource = ''; \
+         INSERT INTO `{table}` SELECT * FROM `{table}` WHERE FALSE"
+    )
+}
+
 /// Opens a transaction, whatever the session's defaults.
 pub const OPEN: &str = "\
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION READ WRITE; SAVEPOINT tenure_begin";
@@ -54,6 +80,7 @@ WHERE resource = ? AND epoch = ? AND sequence = ?";
 pub(crate) enum Literal<'a> {
     Text(&'a str),
     Number(i64),
+    Null,
 }
 
 impl std::fmt::Display for Literal<'_> {
@@ -65,6 +92,7 @@ impl std::fmt::Display for Literal<'_> {
                 f.write_str("'")
             }
             Self::Number(number) => write!(f, "{number}"),
+            Self::Null => f.write_str("NULL"),
         }
     }
 }

@@ -6,9 +6,10 @@ use sqlx::mysql::{MySqlArguments, MySqlRow};
 use sqlx::pool::PoolConnection;
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor, MySql, MySqlConnection, MySqlPool, Row};
-use tenure_sdk::sink::{FenceRow, SinkError, answer_within};
+use tenure_sdk::sink::{FenceRow, Recorder, SinkError, answer_within};
 
-use crate::error::{classify, of_fence};
+use crate::error::{classify, is_read_only, of_fence};
+use crate::implicit_commit;
 use crate::settings::{Bounds, Flavour};
 
 /// What a call waits beyond the bound that the server keeps itself.
@@ -19,6 +20,9 @@ const ROLLBACK_MAX: Duration = Duration::from_secs(2);
 
 /// Undoes the `wait_timeout` that stands in for a bound inside the transaction.
 const RESTORE: &str = "SET SESSION wait_timeout = DEFAULT";
+
+pub(crate) const READ_ONLY: &str =
+    "the server is read-only, as a replica is: connect to the primary";
 
 /// Open transaction. Dropped, it is rolled back before the connection goes back to the pool.
 ///
@@ -32,24 +36,49 @@ pub struct MysqlTransaction {
     flavour: Flavour,
     /// Whether the data was at fault.
     rejected: bool,
+    /// Releases the named lock of a write, which outlives its transaction.
+    unlock: String,
+    recorder: Recorder,
 }
 
 impl MysqlTransaction {
-    /// Takes a connection and runs the first statements on it; answers the last row as one of the fence.
+    /// Takes a connection, runs the first statements on it and then takes the named `lock`. Returns their last row.
     pub(crate) async fn open(
         pool: &MySqlPool,
         flavour: Flavour,
         bounds: Bounds,
+        recorder: Recorder,
         statements: &str,
-    ) -> Result<(Self, Option<FenceRow>), SinkError> {
+        lock: Option<String>,
+    ) -> Result<(Self, Option<MySqlRow>), SinkError> {
+        let (lock, unlock) = lock
+            .map(|name| (format!("; DO GET_LOCK({name}, 0)"), format!("DO RELEASE_LOCK({name}); ")))
+            .unwrap_or_default();
         let connection = Some(pool.acquire().await.map_err(classify)?);
         let limit = bounds.statement + ANSWER_GRACE;
-        let mut transaction = Self { connection, limit, flavour, rejected: false };
-        let statements = AssertSqlSafe(format!("{}; {statements}", limits(flavour, bounds)));
-        let call = sqlx::raw_sql(statements).fetch_all(transaction.connection()?);
-        let rows = answer_within(limit, call, of_fence).await?;
-        let row = rows.last().map(decode).transpose()?;
-        Ok((transaction, row))
+        let mut transaction =
+            Self { connection, limit, flavour, rejected: false, unlock, recorder };
+
+        // `read_only` does not stop an administrator's writes, so it is queried too.
+        let statements = format!(
+            "{}; SELECT CAST(@@global.read_only AS CHAR); {statements}{lock}",
+            limits(flavour, bounds)
+        );
+        let call = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_all(transaction.connection()?);
+        match answer_within(limit, call, of_fence).await {
+            Ok(rows) if rows.first().is_some_and(is_off) => {
+                Ok((transaction, rows.into_iter().skip(1).next_back()))
+            }
+            Err(error) if !is_read_only(&error) => Err(error),
+            Ok(_) | Err(_) => {
+                // New connections resolve the host name again. The idle ones probably lead to the same server.
+                drop(Closing(transaction.connection.take()));
+                while let Some(idle) = pool.try_acquire() {
+                    drop(idle.detach());
+                }
+                Err(SinkError::transient(READ_ONLY))
+            }
+        }
     }
 
     /// The connection itself, for everything else of the driver. The transaction must not be ended through it; after an
@@ -76,7 +105,7 @@ impl MysqlTransaction {
         &mut self,
         query: Query<'_, MySql, MySqlArguments>,
     ) -> Result<u64, SinkError> {
-        let limit = self.limit;
+        let (limit, query) = (self.limit, self.noted(implicit_commit::refuse(query))?);
         let result = answer_within(limit, self.connection()?.execute(query), classify).await;
         Ok(self.noted(result)?.rows_affected())
     }
@@ -90,7 +119,7 @@ impl MysqlTransaction {
         &mut self,
         query: Query<'_, MySql, MySqlArguments>,
     ) -> Result<Vec<MySqlRow>, SinkError> {
-        let limit = self.limit;
+        let (limit, query) = (self.limit, self.noted(implicit_commit::refuse(query))?);
         let result = answer_within(limit, self.connection()?.fetch_all(query), classify).await;
         self.noted(result)
     }
@@ -101,12 +130,17 @@ impl MysqlTransaction {
             self.rejected = matches!(error, SinkError::Rejected(_));
             self.roll_back();
         }
-        result
+        self.recorder.record(result)
     }
 
-    /// Runs the last statements, of which the last must change one row, and sends COMMIT. After an error of that the
-    /// connection is closed.
-    pub(crate) async fn commit(mut self, statements: String) -> Result<(), SinkError> {
+    /// Runs the last statements, of which the last must change one row, then `more`, and sends COMMIT. After an error of
+    /// that the connection is closed.
+    pub(crate) async fn commit(
+        mut self,
+        statements: String,
+        more: Option<String>,
+    ) -> Result<(), SinkError> {
+        let statements = format!("{}{statements}", self.unlock);
         let limit = self.limit;
         let call = sqlx::raw_sql(AssertSqlSafe(statements)).execute(self.connection()?);
         let moved = answer_within(limit, call, of_fence).await?.rows_affected();
@@ -116,7 +150,8 @@ impl MysqlTransaction {
             )));
         }
         let mut closing = Closing(self.connection.take());
-        let call = sqlx::raw_sql("COMMIT").execute(closing.connection());
+        let commit = more.map_or_else(|| "COMMIT".to_owned(), |more| format!("{more}; COMMIT"));
+        let call = sqlx::raw_sql(AssertSqlSafe(commit)).execute(closing.connection());
         answer_within(limit, call, classify).await.map_err(SinkError::in_doubt)?;
         match self.flavour {
             Flavour::Detect | Flavour::MariaDb => closing.keep(),
@@ -125,11 +160,19 @@ impl MysqlTransaction {
         Ok(())
     }
 
+    /// Commits what [`MysqlTransaction::open`] ran.
+    pub(crate) async fn commit_opening(mut self) -> Result<(), SinkError> {
+        let limit = self.limit;
+        answer_within(limit, sqlx::raw_sql("COMMIT").execute(self.connection()?), classify)
+            .await
+            .map(drop)
+    }
+
     fn roll_back(&mut self) {
         let Some(connection) = self.connection.take() else { return };
         Closing(Some(connection)).end_with(match self.flavour {
-            Flavour::Detect | Flavour::MariaDb => "ROLLBACK".to_owned(),
-            Flavour::MySql => format!("ROLLBACK; {RESTORE}"),
+            Flavour::Detect | Flavour::MariaDb => format!("{}ROLLBACK", self.unlock),
+            Flavour::MySql => format!("{}ROLLBACK; {RESTORE}", self.unlock),
         });
     }
 }
@@ -138,6 +181,10 @@ impl Drop for MysqlTransaction {
     fn drop(&mut self) {
         self.roll_back();
     }
+}
+
+fn is_off(variable: &MySqlRow) -> bool {
+    matches!(variable.try_get_unchecked::<&str, _>(0), Ok("0" | "OFF"))
 }
 
 fn limits(flavour: Flavour, Bounds { statement, idle }: Bounds) -> String {
@@ -151,7 +198,7 @@ fn limits(flavour: Flavour, Bounds { statement, idle }: Bounds) -> String {
     format!("SET @@SESSION.innodb_lock_wait_timeout = {statement}, {more}")
 }
 
-fn decode(row: &MySqlRow) -> Result<FenceRow, SinkError> {
+pub(crate) fn decode(row: &MySqlRow) -> Result<FenceRow, SinkError> {
     let columns = || -> Result<_, sqlx::Error> {
         let holder: Vec<u8> = row.try_get(1)?;
         let holder = String::from_utf8_lossy(&holder).into_owned();

@@ -10,7 +10,8 @@ use object_store::local::LocalFileSystem;
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, SinkError, Takeover,
+    FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role, SinkError,
+    Takeover,
 };
 
 use crate::manifest::{Layout, Manifest};
@@ -133,8 +134,19 @@ impl FenceStore for ObjectStoreSink {
         let current = pivot.load().await?;
         let row = current.as_ref().map(|(manifest, _)| manifest.row()).transpose()?;
         let first = row.as_ref().and_then(|row| row.next_offset).unwrap_or(NextOffset::ZERO);
-        let epoch = grant.epoch;
-        Ok((ObjectTransaction { pivot, epoch, current, first, files: Vec::new() }, row))
+        let (epoch, recorder) = (grant.epoch, Recorder::new(grant, Role::Also));
+        Ok((
+            ObjectTransaction {
+                pivot,
+                epoch,
+                current,
+                first,
+                files: Vec::new(),
+                unstored: Vec::new(),
+                recorder,
+            },
+            row,
+        ))
     }
 
     async fn commit(

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use object_store::path::Path;
-use object_store::{Error, ObjectStore, PutMode, PutOptions, PutPayload};
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use tenure_model::{Epoch, NextOffset};
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{Recorder, SinkError};
 
 use crate::error::classify;
 use crate::manifest::{File, IndexReference, Manifest, encode};
@@ -20,6 +20,9 @@ pub struct ObjectTransaction {
     /// Where the offset is before the write.
     pub(crate) first: NextOffset,
     pub(crate) files: Vec<File>,
+    /// Contents whose put failed or was cancelled, and was not repeated.
+    pub(crate) unstored: Vec<Bytes>,
+    pub(crate) recorder: Recorder,
 }
 
 impl ObjectTransaction {
@@ -28,12 +31,18 @@ impl ObjectTransaction {
     ///
     /// # Errors
     ///
-    /// [`SinkError::Transient`] or [`SinkError::Misconfigured`]: nothing is published.
+    /// [`SinkError::Transient`] or [`SinkError::Misconfigured`]: nothing is published, and the commit is refused
+    /// unless the put is repeated.
     pub async fn put(&mut self, content: impl Into<Bytes>) -> Result<(), SinkError> {
         let content = content.into();
         let path = self.pivot.layout.data(self.epoch, self.first, rand::random());
         let bytes = content.len() as u64;
-        self.create(&path, PutPayload::from(content)).await?;
+
+        self.unstored.push(content.clone());
+        self.recorder.record(self.create(&path, PutPayload::from(content.clone())).await)?;
+        self.unstored.pop();
+        self.unstored.retain(|failed| *failed != content);
+
         let (path, first) = (path.to_string(), self.first.get());
         self.files.push(File { path, epoch: self.epoch.get(), first, next: first, bytes });
         Ok(())
@@ -45,6 +54,9 @@ impl ObjectTransaction {
         files_max: usize,
         next: NextOffset,
     ) -> Result<(), SinkError> {
+        if !self.unstored.is_empty() {
+            return Err(SinkError::transient("a file of this write was not stored: begin again"));
+        }
         let Some((mut manifest, replaces)) = self.current.take() else {
             return Err(SinkError::of_epochs(self.epoch, None));
         };
@@ -73,8 +85,12 @@ impl ObjectTransaction {
     async fn create(&self, path: &Path, payload: PutPayload) -> Result<(), SinkError> {
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
         match self.pivot.store.put_opts(path, payload, options).await {
-            // The name is of a random id: there already, it is ours, and the client's own repetition met it.
-            Ok(_) | Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(()),
+            Ok(_) => Ok(()),
+            // The name is random, so an existing object comes from the client's own retry. But the client also reports
+            // S3's 409, after which nothing is stored, this way.
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => {
+                self.pivot.store.head(path).await.map(drop).map_err(classify)
+            }
             Err(error) => Err(classify(error)),
         }
     }

@@ -1,48 +1,98 @@
 //! What an error of sqlx means.
 
+use std::error::Error as StdError;
+use std::io::ErrorKind;
+
+use sqlx::Error;
+use sqlx::error::DatabaseError;
 use sqlx::postgres::PgDatabaseError;
 use tenure_model::Epoch;
-use tenure_sdk::sink::SinkError;
-use tenure_sink_postgres::{Meaning, refusal};
+use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sink_postgres::statements::{TLS_FIX, refused_login};
+use tenure_sink_postgres::{Meaning, is_stale_session, refusal};
 
 /// Meaning of an error before COMMIT was sent: nothing was written. By its SQLSTATE, as `tenure-sink-postgres` has it;
 /// without one, a connection that broke or was not to be had is `Transient`, and a value that does not fit is `Rejected`.
 #[must_use]
-pub fn classify(error: sqlx::Error) -> SinkError {
-    if let Some(cause) = error.as_database_error() {
-        let code = cause.code().unwrap_or_default().into_owned();
-        return match Meaning::of(&code) {
-            Meaning::Transient => SinkError::transient(error),
-            Meaning::Rejected => SinkError::Rejected(Box::new(error)),
-            Meaning::Misconfigured => {
-                SinkError::Misconfigured(format!("{} ({code})", cause.message()))
-            }
-        };
+pub fn classify(error: Error) -> SinkError {
+    match (meaning(&error), server_error(&error)) {
+        (Meaning::Transient, _) => SinkError::transient(error),
+        (Meaning::Rejected, _) => SinkError::Rejected(Box::new(error)),
+        (Meaning::Misconfigured, Some(cause)) => {
+            SinkError::Misconfigured(format!("{} ({})", cause.message(), cause.code()))
+        }
+        (Meaning::Misconfigured, None) => SinkError::Misconfigured(error.to_string()),
     }
-    let is_connection = matches!(
-        error,
-        sqlx::Error::Io(_)
-            | sqlx::Error::Protocol(_)
-            | sqlx::Error::PoolTimedOut
-            | sqlx::Error::PoolClosed
-            | sqlx::Error::WorkerCrashed
-            | sqlx::Error::BeginFailed
-    );
-    if is_connection {
-        return SinkError::transient(error);
+}
+
+/// The class of one link of a handler's error chain, if it comes from the driver.
+pub(crate) fn class_of(error: &(dyn StdError + 'static)) -> Option<ErrorClass> {
+    if let Some(error) = error.downcast_ref() {
+        return Some(meaning(error).into());
     }
-    if matches!(error, sqlx::Error::Configuration(_) | sqlx::Error::Tls(_)) {
-        return SinkError::Misconfigured(error.to_string());
+
+    let cause: &PgDatabaseError = match error.downcast_ref::<Box<dyn DatabaseError>>() {
+        Some(boxed) => boxed.try_downcast_ref()?,
+        None => error.downcast_ref()?,
+    };
+    Some(Meaning::of_routine(cause.code(), cause.routine()).into())
+}
+
+#[allow(clippy::wildcard_enum_match_arm, reason = "the driver's enum is not exhaustive")]
+fn meaning(error: &Error) -> Meaning {
+    if let Some(cause) = server_error(error) {
+        return Meaning::of_routine(cause.code(), cause.routine());
     }
-    // A value that does not fit, or a row that does not fit the question.
-    SinkError::Rejected(Box::new(error))
+
+    match error {
+        Error::Io(_)
+        | Error::Protocol(_)
+        | Error::PoolTimedOut
+        | Error::PoolClosed
+        | Error::WorkerCrashed
+        | Error::BeginFailed => Meaning::Transient,
+        Error::ColumnDecode { source, .. }
+            if source.to_string().starts_with("mismatched types") =>
+        {
+            Meaning::Misconfigured
+        }
+        Error::Encode(_) | Error::Decode(_) | Error::ColumnDecode { .. } | Error::RowNotFound => {
+            Meaning::Rejected
+        }
+        _ => Meaning::Misconfigured,
+    }
 }
 
 /// Meaning of an error of a call over the fence.
-pub(crate) fn of_call(error: sqlx::Error, ours: Epoch) -> SinkError {
-    let cause =
-        error.as_database_error().and_then(|cause| cause.try_downcast_ref::<PgDatabaseError>());
+pub(crate) fn of_call(error: Error, ours: Epoch) -> SinkError {
+    let cause = server_error(&error);
     let refused =
         cause.and_then(|cause| refusal(ours, cause.code(), cause.message(), cause.detail()));
     refused.unwrap_or_else(|| classify(error))
+}
+
+/// Meaning of a failure to get a connection.
+pub(crate) fn of_connect(error: Error) -> SinkError {
+    // A refused certificate and an unreadable certificate file are I/O errors.
+    let of_tls = [ErrorKind::InvalidData, ErrorKind::NotFound, ErrorKind::PermissionDenied];
+    if matches!(&error, Error::Io(cause) if of_tls.contains(&cause.kind()))
+        || matches!(error, Error::Tls(_))
+    {
+        return SinkError::Misconfigured(format!("{error}; {TLS_FIX}"));
+    }
+
+    let refused =
+        server_error(&error).and_then(|cause| refused_login(cause.code(), cause.message()));
+    refused.unwrap_or_else(|| classify(error))
+}
+
+/// Whether the connection on which `error` occurred must be replaced.
+pub(crate) fn is_stale(error: &SinkError) -> bool {
+    let SinkError::Transient { source, .. } = error else { return false };
+    let cause = source.downcast_ref().and_then(server_error);
+    cause.is_some_and(|cause| is_stale_session(cause.code(), cause.routine()))
+}
+
+fn server_error(error: &Error) -> Option<&PgDatabaseError> {
+    error.as_database_error()?.try_downcast_ref()
 }

@@ -7,7 +7,7 @@
 //! use sqlx::PgPool;
 //! use tenure_model::NextOffset;
 //! use tenure_sdk::sink::SinkError;
-//! use tenure_sink_postgres_sqlx::{PostgresSettings, SqlxSink, SqlxWriter, classify};
+//! use tenure_sink_postgres_sqlx::{PostgresSettings, SqlxSink, SqlxWriter};
 //!
 //! /// Called once at start.
 //! async fn connect(pool: PgPool) -> Result<SqlxSink, SinkError> {
@@ -20,7 +20,7 @@
 //! async fn bill(writer: &mut SqlxWriter, id: i64, next: NextOffset) -> Result<(), SinkError> {
 //!     let mut tx = writer.begin().await?;
 //!     let insert = sqlx::query("INSERT INTO bill (id) VALUES ($1)").bind(id);
-//!     insert.execute(tx.connection()).await.map_err(classify)?;
+//!     tx.execute(insert).await?;
 //!     tx.commit(next).await
 //! }
 //! # let _ = (connect, bill);
@@ -31,9 +31,11 @@
 mod error;
 mod sink;
 mod transaction;
+mod url;
 
 pub use error::classify;
 pub use sink::{SqlxSink, SqlxTx, SqlxWriter};
 pub use sqlx;
 pub use tenure_sink_postgres::{PostgresSettings, sql};
 pub use transaction::SqlxTransaction;
+pub use url::connect_options;

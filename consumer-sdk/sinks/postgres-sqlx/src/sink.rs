@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use sqlx::{AssertSqlSafe, PgPool, Row};
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{AssertSqlSafe, PgPool};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, SinkError, Takeover,
-    answer_within,
+    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
+    SinkError, StoredLeaderEpoch, Takeover, answer_within,
 };
-use tenure_sink_postgres::{PostgresSettings, sql};
+use tenure_sink_postgres::statements::{Columns, INSPECT, Statements, fence_row};
+use tenure_sink_postgres::{PostgresSettings, PostgresUrl, sql};
 
-use crate::error::{classify, of_call};
-use crate::transaction::SqlxTransaction;
+use crate::error::{class_of, is_stale, of_call, of_connect};
+use crate::transaction::{SqlxTransaction, decode};
+use crate::url::options_of;
 
 /// Writer of one grant.
 pub type SqlxWriter = FenceWriter<SqlxSink>;
@@ -23,11 +26,27 @@ pub type SqlxTx<'w> = FenceTransaction<'w, SqlxSink>;
 /// Sink over one PostgreSQL database by sqlx. Cheap to clone; clones share one pool.
 #[derive(Clone, Debug)]
 pub struct SqlxSink {
-    settings: Arc<PostgresSettings>,
+    statements: Arc<Statements>,
     pool: PgPool,
 }
 
 impl SqlxSink {
+    /// Creates a pool for a [URL](crate::connect_options). Call [`SqlxSink::migrate`] before the first grant.
+    ///
+    /// # Errors
+    ///
+    /// As [`SqlxSink::over`]; [`SinkError::Misconfigured`] for an invalid URL or a refused password or certificate.
+    pub async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
+        let url: PostgresUrl = url.parse()?;
+        let statements = Statements::new(settings, &url)?;
+        let pool = PgPoolOptions::new()
+            .max_connections(
+                u32::try_from(statements.settings().connections_max).unwrap_or(u32::MAX),
+            )
+            .connect_lazy_with(options_of(&url)?);
+        Self { statements, pool }.inspect().await
+    }
+
     /// Takes a pool of the service's own. Call [`SqlxSink::migrate`] before the first grant.
     ///
     /// An open transaction holds one connection, and a look after a lost answer another: give the pool at least one more
@@ -38,15 +57,22 @@ impl SqlxSink {
     /// [`SinkError::Misconfigured`] for a bad setting or a server that is a replica; [`SinkError::Transient`] when it is
     /// not reachable.
     pub async fn over(pool: PgPool, settings: PostgresSettings) -> Result<Self, SinkError> {
-        settings.validate()?;
-        let look = sqlx::raw_sql("SELECT pg_is_in_recovery()").fetch_one(&pool);
-        let row = answer_within(settings.connect_timeout, look, classify).await?;
-        if row.try_get(0).map_err(classify)? {
-            return Err(SinkError::Misconfigured(
-                "the server is a replica: connect to the primary".into(),
-            ));
-        }
-        Ok(Self { settings: Arc::new(settings), pool })
+        Self { statements: Statements::new(settings, &PostgresUrl::default())?, pool }
+            .inspect()
+            .await
+    }
+
+    async fn inspect(self) -> Result<Self, SinkError> {
+        let inspect = sqlx::raw_sql(INSPECT).fetch_one(&self.pool);
+        let row = answer_within(self.settings().connect_timeout, inspect, of_connect).await?;
+        self.statements.inspected(&decode(&row)?)?;
+        Ok(self)
+    }
+
+    /// The sink's pool. Statements on it are not fenced.
+    #[must_use]
+    pub const fn pool(&self) -> &PgPool {
+        &self.pool
     }
 
     /// Creates the fence table and its functions, or brings the functions up to date. Does nothing, and needs no right to,
@@ -56,7 +82,7 @@ impl SqlxSink {
     ///
     /// [`SinkError::Misconfigured`] without the right to create them: it says what an administrator has to run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
-        let migrate = AssertSqlSafe(self.settings.fence().migrate());
+        let migrate = AssertSqlSafe(self.settings().fence().migrate());
         let migrated = sqlx::raw_sql(migrate).execute(&self.pool).await;
         migrated.map(drop).map_err(|error| of_call(error, Epoch::FIRST))
     }
@@ -73,13 +99,33 @@ impl SqlxSink {
         &self,
         grant: &Grant,
         text: String,
-    ) -> Result<(SqlxTransaction, Option<FenceRow>), SinkError> {
-        let begin = self.pool.begin_with(sql::BEGIN);
-        let transaction = answer_within(self.settings.connect_timeout, begin, classify).await?;
-        let limit = self.settings.answer_timeout(&grant.lease);
-        let mut open = SqlxTransaction { transaction, limit };
-        let row = open.call(text, grant.epoch).await?;
-        Ok((open, row))
+    ) -> Result<(SqlxTransaction, Columns), SinkError> {
+        // READ WRITE comes later: after a failed BEGIN, sqlx returns a connection to a standby to the pool.
+        let begin = self.pool.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
+        let transaction = answer_within(self.settings().connect_timeout, begin, of_connect).await?;
+        let limit = self.settings().answer_timeout(&grant.lease);
+        let mut open = SqlxTransaction::new(transaction, limit, Recorder::new(grant, Role::Also));
+
+        let row = open.call(format!("SET TRANSACTION READ WRITE; {text}"), grant.epoch).await;
+        if row.as_ref().is_err_and(is_stale) {
+            drop(open.call(sql::END_SESSION.to_owned(), grant.epoch).await);
+            // The idle connections probably lead to the same server.
+            while let Some(idle) = self.pool.try_acquire() {
+                drop(idle.detach());
+            }
+        }
+        Ok((open, row?))
+    }
+
+    /// Runs calls in a transaction of their own.
+    async fn alone(&self, grant: &Grant, text: String) -> Result<Columns, SinkError> {
+        let (open, row) = self.open(grant, text).await?;
+        open.commit().await?;
+        Ok(row)
+    }
+
+    fn settings(&self) -> &PostgresSettings {
+        self.statements.settings()
     }
 }
 
@@ -87,29 +133,44 @@ impl FenceStore for SqlxSink {
     type Transaction = SqlxTransaction;
 
     fn name(&self) -> &str {
-        &self.settings.name
+        &self.settings().name
     }
 
     fn takeover(&self) -> Takeover {
-        self.settings.takeover()
+        self.settings().takeover()
     }
 
     fn fencing(&self) -> Fencing {
-        self.settings.fencing()
+        self.settings().fencing()
+    }
+
+    fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
+        class_of(error)
+    }
+
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        self.alone(grant, self.statements.check_access(grant)).await.map(drop)
+    }
+
+    async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
+        self.statements.stored_leader_epoch(grant, |text| self.alone(grant, text)).await
     }
 
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
-        let (open, row) = self.open(grant, self.settings.register(grant)).await?;
-        open.commit().await?;
+        let row = fence_row(&self.alone(grant, self.settings().register(grant)).await?)?;
         row.ok_or_else(|| SinkError::Misconfigured("the registration answered no row".into()))
     }
 
     async fn read(&self, grant: &Grant) -> Result<Option<FenceRow>, SinkError> {
-        Ok(self.open(grant, self.settings.fence().read(grant.resource.as_str())).await?.1)
+        fence_row(&self.alone(grant, self.statements.read(grant)).await?)
     }
 
     async fn begin(&self, grant: &Grant) -> Result<(SqlxTransaction, Option<FenceRow>), SinkError> {
-        self.open(grant, self.settings.begin(grant)).await
+        let (mut transaction, row) = self.open(grant, self.statements.begin(grant)).await?;
+        if self.statements.is_pooled() {
+            transaction.forget_statements().await?;
+        }
+        Ok((transaction, fence_row(&row)?))
     }
 
     async fn commit(
@@ -119,7 +180,11 @@ impl FenceStore for SqlxSink {
         row: &FenceRow,
         next: NextOffset,
     ) -> Result<(), SinkError> {
-        transaction.call(self.settings.end(row, next), grant.epoch).await?;
+        if self.statements.is_pooled() {
+            transaction.forget_statements().await?;
+        }
+
+        transaction.call(self.statements.end(grant, row, next), grant.epoch).await?;
         transaction.commit().await.map_err(SinkError::in_doubt)
     }
 }

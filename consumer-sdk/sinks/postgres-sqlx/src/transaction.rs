@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgTransaction, Row, ValueRef};
+use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, Connection, PgConnection, PgTransaction, Postgres, Row};
 use tenure_model::Epoch;
-use tenure_sdk::sink::{FenceRow, SinkError, answer_within};
+use tenure_sdk::sink::{Recorder, SinkError, answer_within};
+use tenure_sink_postgres::statements::Columns;
 
 use crate::error::{classify, of_call};
 
@@ -13,44 +15,89 @@ use crate::error::{classify, of_call};
 /// before the connection goes back to the pool.
 #[derive(Debug)]
 pub struct SqlxTransaction {
-    pub(crate) transaction: PgTransaction<'static>,
-    pub(crate) limit: Duration,
+    transaction: Option<PgTransaction<'static>>,
+    limit: Duration,
+    recorder: Recorder,
 }
 
 impl SqlxTransaction {
+    pub(crate) const fn new(
+        transaction: PgTransaction<'static>,
+        limit: Duration,
+        recorder: Recorder,
+    ) -> Self {
+        Self { transaction: Some(transaction), limit, recorder }
+    }
+
+    /// Runs one statement and returns the number of changed rows.
+    ///
+    /// Unlike a statement on [`SqlxTransaction::connection`], it times out on a dead network, and the consumer learns of
+    /// its error even if the handler ignores it.
+    ///
+    /// # Errors
+    ///
+    /// As [`classify`].
+    pub async fn execute(
+        &mut self,
+        query: Query<'_, Postgres, PgArguments>,
+    ) -> Result<u64, SinkError> {
+        let result = answer_within(self.limit, query.execute(self.connection()), classify).await;
+        Ok(self.recorder.record(result)?.rows_affected())
+    }
+
+    /// As [`SqlxTransaction::execute`], for a query that returns rows.
+    ///
+    /// # Errors
+    ///
+    /// As [`classify`].
+    pub async fn fetch_all(
+        &mut self,
+        query: Query<'_, Postgres, PgArguments>,
+    ) -> Result<Vec<PgRow>, SinkError> {
+        let result = answer_within(self.limit, query.fetch_all(self.connection()), classify).await;
+        self.recorder.record(result)
+    }
+
     /// The connection inside the transaction, for any statement of sqlx; errors are for [`classify`].
     ///
     /// `begin` on it makes a savepoint. The transaction itself must not be ended through it: its commit is then refused.
     pub fn connection(&mut self) -> &mut PgConnection {
-        &mut self.transaction
+        self.transaction.as_mut().expect("taken only by commit and drop")
     }
 
     /// Runs calls over the fence for a writer of the epoch `ours`; answers the last row.
-    pub(crate) async fn call(
-        &mut self,
-        text: String,
-        ours: Epoch,
-    ) -> Result<Option<FenceRow>, SinkError> {
+    pub(crate) async fn call(&mut self, text: String, ours: Epoch) -> Result<Columns, SinkError> {
         let limit = self.limit;
         // Texts of the sink, over a table whose name the settings have let through.
         let call = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(self.connection());
         let rows = answer_within(limit, call, |error| of_call(error, ours)).await?;
-        rows.last().map(decode).transpose()
+        rows.last().map_or(Ok(Vec::new()), decode)
     }
 
-    pub(crate) async fn commit(self) -> Result<(), SinkError> {
-        answer_within(self.limit, self.transaction.commit(), classify).await
+    /// Drops the connection's cache of prepared statements.
+    pub(crate) async fn forget_statements(&mut self) -> Result<(), SinkError> {
+        answer_within(self.limit, self.connection().clear_cached_statements(), classify).await
+    }
+
+    pub(crate) async fn commit(mut self) -> Result<(), SinkError> {
+        let transaction = self.transaction.take().expect("taken only by commit and drop");
+        answer_within(self.limit, transaction.commit(), classify).await
     }
 }
 
-fn decode(row: &PgRow) -> Result<FenceRow, SinkError> {
-    let mut texts = [const { None }; 5];
-    for (at, text) in texts.iter_mut().enumerate() {
-        let value = row.try_get_raw(at).map_err(classify)?;
-        if !value.is_null() {
-            *text =
-                Some(value.as_str().map_err(|error| SinkError::Misconfigured(error.to_string()))?);
-        }
+/// Drops the prepared statements before the rollback: one that a change of the schema invalidated would fail forever.
+impl Drop for SqlxTransaction {
+    fn drop(&mut self) {
+        let Some(mut transaction) = self.transaction.take() else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+
+        let limit = self.limit;
+        drop(runtime.spawn(async move {
+            drop(tokio::time::timeout(limit, transaction.clear_cached_statements()).await);
+        }));
     }
-    Ok(FenceRow::from_texts(texts)?)
+}
+
+pub(crate) fn decode(row: &PgRow) -> Result<Columns, SinkError> {
+    (0..row.len()).map(|at| row.try_get_unchecked(at).map_err(classify)).collect()
 }

@@ -1,34 +1,73 @@
 //! What an error of PostgreSQL means.
 
-use std::error::Error as _;
+use std::error::Error as StdError;
+use std::io::{self, ErrorKind};
 
+use deadpool_postgres::{HookError, PoolError, TimeoutType};
 use tenure_model::Epoch;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{ErrorClass, SinkError};
+use tokio_postgres::Error;
+use tokio_postgres::error::DbError;
+use tokio_postgres::types::WrongType;
 
 use crate::settings::refusal;
 use crate::sqlstate::Meaning;
+use crate::statements::{TLS_FIX, refused_login};
+
+/// The driver's own errors that depend on the values of a record. It exposes their kind only as text.
+const OF_DATA: [&str; 4] = [
+    "error serializing parameter",
+    "error deserializing column",
+    "error encoding message",
+    "query returned an unexpected number of rows",
+];
 
 /// Meaning of an error before COMMIT was sent: nothing was written. By [`Meaning`]; without a SQLSTATE, a connection that
-/// broke is `Transient`.
+/// broke is `Transient`, and a Rust type that does not match its column is `Misconfigured`.
 #[must_use]
-pub fn classify(error: tokio_postgres::Error) -> SinkError {
-    let Some(code) = error.code() else {
-        return if error.is_closed() || is_connection(&error) {
-            SinkError::transient(error)
-        } else {
-            // A parameter that does not fit its column's type, or a row that does not fit the question.
-            SinkError::Rejected(Box::new(error))
-        };
-    };
-    match Meaning::of(code.code()) {
+pub fn classify(error: Error) -> SinkError {
+    match meaning(&error) {
         Meaning::Transient => SinkError::transient(error),
         Meaning::Rejected => SinkError::Rejected(Box::new(error)),
         Meaning::Misconfigured => SinkError::Misconfigured(describe(&error)),
     }
 }
 
+/// The class of one link of a handler's error chain, if it comes from the driver.
+pub(crate) fn class_of(error: &(dyn StdError + 'static)) -> Option<ErrorClass> {
+    if let Some(cause) = error.downcast_ref::<DbError>() {
+        Some(Meaning::of_routine(cause.code().code(), cause.routine()).into())
+    } else if error.is::<WrongType>() {
+        Some(ErrorClass::Misconfigured)
+    } else if error.is::<PoolError>() {
+        Some(ErrorClass::Transient)
+    } else {
+        Some(meaning(error.downcast_ref()?).into())
+    }
+}
+
+fn meaning(error: &Error) -> Meaning {
+    if let Some(cause) = error.as_db_error() {
+        return Meaning::of_routine(cause.code().code(), cause.routine());
+    }
+
+    let text = error.to_string();
+    if error.source().is_some_and(|cause| cause.is::<WrongType>()) {
+        Meaning::Misconfigured
+    } else if OF_DATA.iter().any(|start| text.starts_with(start)) {
+        Meaning::Rejected
+    } else if error.is_closed()
+        || io_kind(error).is_some()
+        || text.starts_with("unexpected message")
+    {
+        Meaning::Transient
+    } else {
+        Meaning::Misconfigured
+    }
+}
+
 /// Meaning of an error of a call over the fence.
-pub(crate) fn of_call(error: tokio_postgres::Error, ours: Epoch) -> SinkError {
+pub(crate) fn of_call(error: Error, ours: Epoch) -> SinkError {
     let refused = error
         .as_db_error()
         .and_then(|cause| refusal(ours, cause.code().code(), cause.message(), cause.detail()));
@@ -36,26 +75,58 @@ pub(crate) fn of_call(error: tokio_postgres::Error, ours: Epoch) -> SinkError {
 }
 
 /// Meaning of an error of the pool.
-pub(crate) fn no_connection(error: deadpool_postgres::PoolError) -> SinkError {
+pub(crate) fn no_connection(error: PoolError) -> SinkError {
     match error {
-        deadpool_postgres::PoolError::Backend(cause) if cause.code().is_some() => classify(cause),
-        deadpool_postgres::PoolError::Backend(cause) => SinkError::transient(cause),
-        deadpool_postgres::PoolError::Timeout(_)
-        | deadpool_postgres::PoolError::Closed
-        | deadpool_postgres::PoolError::NoRuntimeSpecified
-        | deadpool_postgres::PoolError::PostCreateHook(_) => SinkError::transient(error),
+        PoolError::Backend(cause) | PoolError::PostCreateHook(HookError::Backend(cause)) => {
+            of_connect(cause)
+        }
+        PoolError::PostCreateHook(HookError::Message(message)) => {
+            SinkError::transient(message.into_owned())
+        }
+        PoolError::Timeout(TimeoutType::Wait) => SinkError::transient(
+            "all connections of the pool are in use; if this persists, raise connections_max",
+        ),
+        PoolError::Timeout(_) => SinkError::transient(
+            "no connection within connect_timeout; check the host, the port and the network",
+        ),
+        PoolError::Closed | PoolError::NoRuntimeSpecified => SinkError::transient(error),
     }
 }
 
-fn is_connection(error: &tokio_postgres::Error) -> bool {
+/// Meaning of a failure to connect, which is never the fault of a record.
+pub(crate) fn of_connect(error: Error) -> SinkError {
+    let text = describe(&error);
+    match error.as_db_error() {
+        Some(cause) => {
+            refused_login(cause.code().code(), cause.message()).unwrap_or(match meaning(&error) {
+                Meaning::Transient => SinkError::transient(text),
+                Meaning::Rejected | Meaning::Misconfigured => SinkError::Misconfigured(text),
+            })
+        }
+        None if is_network(&error) => SinkError::transient(text),
+        None if text.contains("TLS") => SinkError::Misconfigured(format!("{text}; {TLS_FIX}")),
+        None => SinkError::Misconfigured(format!(
+            "{text}; check the credentials and options of the URL"
+        )),
+    }
+}
+
+/// Whether connecting failed in the network. rustls and SCRAM report their refusals as invalid data or input.
+pub(crate) fn is_network(error: &Error) -> bool {
+    let is_refusal = |kind| matches!(kind, ErrorKind::InvalidData | ErrorKind::InvalidInput);
+    error.is_closed() || io_kind(error).is_some_and(|kind| !is_refusal(kind))
+}
+
+pub(crate) fn io_kind(error: &Error) -> Option<ErrorKind> {
     let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    causes.any(|cause| cause.is::<std::io::Error>())
+    causes.find_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind)
 }
 
 /// The server's own words: the driver's text is only `db error`.
-fn describe(error: &tokio_postgres::Error) -> String {
-    match error.as_db_error() {
-        Some(cause) => format!("{} ({})", cause.message(), cause.code().code()),
-        None => error.to_string(),
+pub(crate) fn describe(error: &Error) -> String {
+    match (error.as_db_error(), error.source()) {
+        (Some(cause), _) => format!("{} ({})", cause.message(), cause.code().code()),
+        (None, Some(cause)) => format!("{error}: {cause}"),
+        (None, None) => error.to_string(),
     }
 }

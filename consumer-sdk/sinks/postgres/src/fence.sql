@@ -10,12 +10,32 @@ CREATE TABLE IF NOT EXISTS tenure_fence (
     displaced   bigint
 ) WITH (fillfactor = 50);
 
+-- Kafka's leader epoch at the stored offset, by which a consumer detects a truncated log. A row whose offset differs from
+-- the fence's means unknown.
+CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
+    resource     text   NOT NULL PRIMARY KEY,
+    next_offset  bigint NOT NULL,
+    leader_epoch int
+) WITH (fillfactor = 50);
+
+-- Roles that write the fence need this table too.
+DO $$
+DECLARE
+    writer regrole;
+BEGIN
+    FOR writer IN SELECT grantee FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
+        WHERE oid = 'tenure_fence'::regclass AND privilege_type = 'UPDATE' AND grantee <> 0
+    LOOP
+        EXECUTE format('GRANT SELECT, INSERT, UPDATE ON tenure_fence_leader_epoch TO %s', writer);
+    END LOOP;
+END $$;
+
 -- Version of these functions. A newer one takes every call that an older one takes.
-CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 1';
+CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 2';
 
 -- Shuts out earlier owners, under the epoch that a coordinator gave; without one, under the next epoch. Answers the row:
--- next_offset is where to go on. May be repeated. An owner that has been asleep in its transaction for `patience` loses
--- its connection, if it is of the same role.
+-- next_offset is where to go on. May be repeated. An earlier owner of the same role loses its connection once it has
+-- spent `patience` in one statement or between two.
 CREATE OR REPLACE FUNCTION tenure_fence_register(
     resource_name text, new_epoch bigint, new_holder text, patience interval DEFAULT '500 ms'
 ) RETURNS tenure_fence LANGUAGE plpgsql SET lock_timeout = 0 AS $$
@@ -26,8 +46,8 @@ DECLARE
     owner int;
     awake_for interval;
 BEGIN
-    -- A power cut must not take the registration back and let the earlier owner in again.
-    IF current_setting('synchronous_commit') = 'off' THEN
+    -- A power cut or a failover must not take the registration back and let the earlier owner in again.
+    IF current_setting('synchronous_commit') IN ('off', 'local') THEN
         PERFORM set_config('synchronous_commit', 'on', true);
     END IF;
     LOOP
@@ -36,12 +56,19 @@ BEGIN
             PERFORM pg_advisory_xact_lock(key);
             EXIT;
         EXCEPTION WHEN lock_not_available THEN
+            SELECT * INTO fence FROM tenure_fence WHERE resource = resource_name;
+            IF fence.epoch > new_epoch THEN
+                RAISE EXCEPTION 'fenced: given epoch %, current is %', new_epoch, fence.epoch
+                    USING ERRCODE = 'TN002', DETAIL = fence.epoch;
+            END IF;
             PERFORM pg_stat_clear_snapshot();
             SELECT pid, state_change + patience - clock_timestamp() INTO owner, awake_for
             FROM pg_locks JOIN pg_stat_activity USING (pid)
-            WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND database = datid
+            WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database()
               AND (classid::bigint << 32 | objid::bigint) = key
-              AND wait_event_type = 'Client' AND pg_has_role(usesysid, 'USAGE');
+              AND pg_has_role(usesysid, 'USAGE')
+              -- An owner that is flushing its commit is about to finish.
+              AND coalesce(wait_event, '') !~* '^(wal|syncrep)';
             IF awake_for > '0' THEN
                 pause := awake_for;
             ELSIF FOUND THEN
@@ -94,13 +121,15 @@ BEGIN
 END $$;
 
 -- Moves the offset, never back; with a sequence, only if the row still has it. Answers the row. In one statement with the
--- data it is a whole write by itself.
+-- data it is a whole write by itself. That must be an INSERT, UPDATE or DELETE: PostgreSQL skips an unreferenced SELECT.
 CREATE OR REPLACE FUNCTION tenure_fence_write(
     resource_name text, given_epoch bigint, next bigint, expected_sequence bigint DEFAULT NULL
 ) RETURNS tenure_fence LANGUAGE plpgsql AS $$
 DECLARE
     fence tenure_fence;
 BEGIN
+    -- By this lock the next owner finds a write that is blocked.
+    PERFORM pg_advisory_xact_lock(hashtextextended('tenure_fence/' || resource_name, 0));
     UPDATE tenure_fence f SET next_offset = next, sequence = f.sequence + 1
     WHERE resource = resource_name AND epoch = given_epoch
       AND (next_offset IS NULL OR next_offset <= next) AND sequence = coalesce(expected_sequence, sequence)

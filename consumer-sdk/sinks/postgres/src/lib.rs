@@ -11,8 +11,8 @@
 //!
 //! /// Called once at start.
 //! async fn connect() -> Result<PostgresSink, SinkError> {
-//!     let config = "postgres://billing@127.0.0.1/billing".parse().expect("the URL is one");
-//!     let sink = PostgresSink::connect(config, PostgresSettings::default()).await?;
+//!     let url = "postgres://billing@db.example.com/billing?sslmode=verify-full";
+//!     let sink = PostgresSink::connect_url(url, PostgresSettings::default()).await?;
 //!     sink.migrate().await?;
 //!     Ok(sink)
 //! }
@@ -30,14 +30,23 @@
 
 #[cfg(feature = "driver")]
 mod error;
+#[cfg(feature = "driver")]
+mod pool;
 #[cfg(feature = "sdk")]
 mod settings;
 #[cfg(feature = "driver")]
 mod sink;
 pub mod sql;
 mod sqlstate;
+#[cfg(feature = "sdk")]
+#[doc(hidden)]
+pub mod statements;
+#[cfg(feature = "driver")]
+mod tls;
 #[cfg(feature = "driver")]
 mod transaction;
+#[cfg(feature = "sdk")]
+mod url;
 
 #[cfg(feature = "driver")]
 pub use deadpool_postgres;
@@ -47,8 +56,10 @@ pub use error::classify;
 pub use settings::{PostgresSettings, TIMEOUT_MIN, refusal};
 #[cfg(feature = "driver")]
 pub use sink::{PgTx, PostgresSink, PostgresWriter};
-pub use sqlstate::Meaning;
+pub use sqlstate::{Meaning, is_stale_session};
 #[cfg(feature = "driver")]
 pub use tokio_postgres;
 #[cfg(feature = "driver")]
 pub use transaction::PgTransaction;
+#[cfg(feature = "sdk")]
+pub use url::PostgresUrl;

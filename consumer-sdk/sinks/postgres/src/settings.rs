@@ -105,7 +105,7 @@ impl PostgresSettings {
         format!(
             "UPDATE {} SET next_offset = {next}, sequence = sequence + 1 \
              WHERE resource = current_setting('tenure.resource')",
-            self.table
+            sql::identifier(&self.table)
         )
     }
 
@@ -113,7 +113,7 @@ impl PostgresSettings {
         (self.fencing() == Fencing::On).then_some(grant.epoch)
     }
 
-    fn bounds(&self, lease: &Lease) -> String {
+    pub(crate) fn bounds(&self, lease: &Lease) -> String {
         let statement = self.longest_statement(lease).as_millis();
         let idle = lease.within(self.idle_in_transaction_timeout).max(TIMEOUT_MIN).as_millis();
         format!(

@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
-use deadpool_postgres::{Manager, ManagerConfig, Pool, RecyclingMethod, Runtime};
+use deadpool_postgres::{HookError, Manager, Pool, PoolError};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, SinkError, Takeover, WriteAtOnce,
+    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, SinkError,
+    StoredLeaderEpoch, Takeover, WriteAtOnce,
 };
+use tokio_postgres::Config;
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{Config, NoTls};
 
-use crate::error::{classify, no_connection, of_call};
+use crate::error::{class_of, no_connection, of_call};
 use crate::settings::PostgresSettings;
-use crate::sql;
+use crate::statements::{Columns, STANDBY, Statements, fence_row};
 use crate::transaction::{Boxed, PgTransaction};
+use crate::url::PostgresUrl;
+use crate::{pool, sql};
 
 /// Writer of one grant.
 pub type PostgresWriter = FenceWriter<PostgresSink>;
@@ -25,49 +28,74 @@ pub type PgTx<'w> = FenceTransaction<'w, PostgresSink>;
 /// Sink over one PostgreSQL database. Cheap to clone; clones share one pool.
 #[derive(Clone, Debug)]
 pub struct PostgresSink {
-    settings: Arc<PostgresSettings>,
+    statements: Arc<Statements>,
     pool: Pool,
 }
 
 impl PostgresSink {
-    /// Connects without TLS. Call [`PostgresSink::migrate`] before the first grant.
+    /// Connects to a [URL](PostgresUrl) with libpq's meaning. Call [`PostgresSink::migrate`] before the first grant.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Misconfigured`] for a bad setting or a server that is a replica; [`SinkError::Transient`] when it is
-    /// not reachable.
-    pub async fn connect(config: Config, settings: PostgresSettings) -> Result<Self, SinkError> {
-        // A connection that broke is found out by its first statement.
-        let recycling = ManagerConfig { recycling_method: RecyclingMethod::Fast };
-        Self::connect_with(Manager::from_config(config, NoTls, recycling), settings).await
+    /// [`SinkError::Misconfigured`] for an invalid URL or setting, a refused password or certificate, or a standby;
+    /// [`SinkError::Transient`] if the server is not reachable.
+    pub async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
+        Self::connect_to(url.parse()?, settings).await
     }
 
-    /// Connects through a manager of one's own, for TLS.
+    /// As [`PostgresSink::connect_url`], with a URL that is already parsed.
     ///
     /// # Errors
     ///
-    /// As [`PostgresSink::connect`].
+    /// As [`PostgresSink::connect_url`].
+    pub async fn connect_to(
+        url: PostgresUrl,
+        settings: PostgresSettings,
+    ) -> Result<Self, SinkError> {
+        let manager = url.manager(url.config(settings.connect_timeout)?);
+        Self::open(manager, settings, url).await
+    }
+
+    /// Connects with the driver's configuration, which can request TLS but cannot verify the server's certificate.
+    ///
+    /// # Errors
+    ///
+    /// As [`PostgresSink::connect_url`].
+    pub async fn connect(config: Config, settings: PostgresSettings) -> Result<Self, SinkError> {
+        Self::connect_with(PostgresUrl::default().manager(config), settings).await
+    }
+
+    /// Connects through a custom manager, for example with another TLS library.
+    ///
+    /// # Errors
+    ///
+    /// As [`PostgresSink::connect_url`].
     pub fn connect_with(
         manager: Manager,
         settings: PostgresSettings,
     ) -> Boxed<'static, Result<Self, SinkError>> {
+        Self::open(manager, settings, PostgresUrl::default())
+    }
+
+    fn open(
+        manager: Manager,
+        settings: PostgresSettings,
+        url: PostgresUrl,
+    ) -> Boxed<'static, Result<Self, SinkError>> {
         Box::pin(async move {
-            settings.validate()?;
-            let pool = Pool::builder(manager)
-                .max_size(settings.connections_max)
-                .runtime(Runtime::Tokio1)
-                .wait_timeout(Some(settings.connect_timeout))
-                .create_timeout(Some(settings.connect_timeout))
-                .build()
-                .map_err(|error| SinkError::Misconfigured(error.to_string()))?;
-            let client = pool.get().await.map_err(no_connection)?;
-            let row = client.query_one("SELECT pg_is_in_recovery()", &[]).await;
-            if row.and_then(|row| row.try_get(0)).map_err(classify)? {
-                return Err(SinkError::Misconfigured(
-                    "the server is a replica: connect to the primary".into(),
-                ));
+            let statements = Statements::new(settings, &url)?;
+            let pool = pool::build(manager, &statements)?;
+
+            match pool.get().await {
+                Ok(_) => Ok(Self { statements, pool }),
+                // At the start a standby is a wrong address; later it is a failover.
+                Err(PoolError::PostCreateHook(HookError::Message(message)))
+                    if message == STANDBY =>
+                {
+                    Err(SinkError::Misconfigured(STANDBY.into()))
+                }
+                Err(error) => Err(no_connection(error)),
             }
-            Ok(Self { settings: Arc::new(settings), pool })
         })
     }
 
@@ -79,7 +107,7 @@ impl PostgresSink {
     /// [`SinkError::Misconfigured`] without the right to create them: it says what an administrator has to run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
         let client = self.pool.get().await.map_err(no_connection)?;
-        let migrated = client.batch_execute(&self.settings.fence().migrate()).await;
+        let migrated = client.batch_execute(&self.settings().fence().migrate()).await;
         migrated.map_err(|error| of_call(error, tenure_model::Epoch::FIRST))
     }
 
@@ -97,13 +125,52 @@ impl PostgresSink {
         FenceWriter::beside(self, grant)
     }
 
-    /// Runs a call that is a transaction by itself.
-    async fn alone(&self, grant: &Grant, text: &str) -> Result<Option<FenceRow>, SinkError> {
-        let limit = self.settings.answer_timeout(&grant.lease);
-        let connection = PgTransaction::on(&self.pool, limit).await?;
-        let row = connection.call(text, grant.epoch).await?;
-        connection.keep();
-        Ok(row)
+    fn settings(&self) -> &PostgresSettings {
+        self.statements.settings()
+    }
+
+    async fn connection(&self, grant: &Grant) -> Result<PgTransaction, SinkError> {
+        PgTransaction::on(&self.pool, self.settings(), grant).await
+    }
+
+    /// Runs calls in a transaction of their own. It is READ WRITE, so a standby refuses it and returns no outdated row.
+    async fn alone(&self, grant: &Grant, text: String) -> Result<Columns, SinkError> {
+        self.connection(grant).await?.commit_after(&format!("{}; {text}", sql::BEGIN)).await
+    }
+
+    /// Sends the data and the fence as one statement.
+    async fn write_in_one_trip(
+        &self,
+        grant: &Grant,
+        row: &FenceRow,
+        sql: &str,
+        parameters: &[&(dyn ToSql + Sync)],
+        next: NextOffset,
+    ) -> Result<(), SinkError> {
+        let leader_epoch =
+            grant.leader_epoch(next).filter(|_| self.statements.stores_leader_epochs());
+        let (resource, epoch) = (grant.resource.as_str(), row.epoch.signed());
+        let (next, sequence) = (next.signed(), row.sequence.cast_signed());
+        let fence: [&(dyn ToSql + Sync); 4] = [&resource, &epoch, &next, &sequence];
+        let [first, second, third, fourth, fifth] = [1, 2, 3, 4, 5].map(|at| parameters.len() + at);
+        let mut parameters = [parameters, &fence].concat();
+
+        // The line break ends a trailing comment.
+        let mut with = format!("data AS ({}\n)", sql.trim_end().trim_end_matches(';'));
+        if leader_epoch.is_some() {
+            let store =
+                self.statements.store_leader_epoch(&format!("${first}, ${third}, ${fifth}"));
+            with = format!("{with}, leader AS ({store})");
+            parameters.push(&leader_epoch);
+        }
+        let table = &self.settings().table;
+        let statement = format!(
+            "WITH {with} SELECT FROM {table}_write(${first}, ${second}, ${third}, ${fourth})"
+        );
+
+        let connection = self.connection(grant).await?;
+        let begin = format!("{}; {}", sql::BEGIN, self.settings().bounds(&grant.lease));
+        connection.write(&begin, &statement, &parameters).await
     }
 }
 
@@ -111,15 +178,15 @@ impl FenceStore for PostgresSink {
     type Transaction = PgTransaction;
 
     fn name(&self) -> &str {
-        &self.settings.name
+        &self.settings().name
     }
 
     fn takeover(&self) -> Takeover {
-        self.settings.takeover()
+        self.settings().takeover()
     }
 
     fn fencing(&self) -> Fencing {
-        self.settings.fencing()
+        self.settings().fencing()
     }
 
     /// Opens one more connection where all are in use and the pool has room.
@@ -133,23 +200,37 @@ impl FenceStore for PostgresSink {
         }
     }
 
+    fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
+        class_of(error)
+    }
+
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        self.alone(grant, self.statements.check_access(grant)).await.map(drop)
+    }
+
+    async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
+        self.statements.stored_leader_epoch(grant, |text| self.alone(grant, text)).await
+    }
+
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
-        let text = format!("{}; {}; COMMIT", sql::BEGIN, self.settings.register(grant));
-        let row = self.alone(grant, &text).await?;
+        let row = fence_row(&self.alone(grant, self.settings().register(grant)).await?)?;
         row.ok_or_else(|| SinkError::Misconfigured("the registration answered no row".into()))
     }
 
     async fn read(&self, grant: &Grant) -> Result<Option<FenceRow>, SinkError> {
-        self.alone(grant, &self.settings.fence().read(grant.resource.as_str())).await
+        fence_row(&self.alone(grant, self.statements.read(grant)).await?)
     }
 
     /// One trip. Data is never sent before it is answered: after a BEGIN that was cancelled, data that follows it would be
     /// committed alone.
     async fn begin(&self, grant: &Grant) -> Result<(PgTransaction, Option<FenceRow>), SinkError> {
-        let limit = self.settings.answer_timeout(&grant.lease);
-        let transaction = PgTransaction::on(&self.pool, limit).await?;
-        let text = format!("{}; {}", sql::BEGIN, self.settings.begin(grant));
-        let row = transaction.call(&text, grant.epoch).await?;
+        let transaction = self.connection(grant).await?;
+        let text = format!("{}; {}", sql::BEGIN, self.statements.begin(grant));
+        let row = fence_row(&transaction.call(&text).await?)?;
+
+        if self.statements.is_pooled() {
+            transaction.forget_statements();
+        }
         Ok((transaction, row))
     }
 
@@ -160,22 +241,30 @@ impl FenceStore for PostgresSink {
         row: &FenceRow,
         next: NextOffset,
     ) -> Result<(), SinkError> {
-        transaction.commit_after(&self.settings.end(row, next), grant.epoch).await
+        if self.statements.is_pooled() {
+            transaction.forget_statements();
+        }
+
+        let committed = transaction.commit_after(&self.statements.end(grant, row, next)).await;
+        committed.map(drop).map_err(SinkError::in_doubt)
     }
 
     /// A write in one trip holds no lock before it arrives, so the row's sequence must shut it out.
     async fn settle(&self, grant: &Grant, sequence: u64) -> Result<Option<FenceRow>, SinkError> {
-        let (transaction, row) = self.begin(grant).await?;
+        let transaction = self.connection(grant).await?;
+        let begin = format!("{}; {}", sql::BEGIN, self.settings().begin(grant));
+        let row = fence_row(&transaction.call(&begin).await?)?;
         let Some(at) = row.as_ref().filter(|row| row.sequence == sequence) else { return Ok(row) };
-        let end = self.settings.fence().end(at.next_offset);
-        let row = transaction.call(&format!("{end}; {end}; COMMIT"), grant.epoch).await?;
-        transaction.keep();
-        Ok(row)
+
+        let end = self.settings().fence().end(at.next_offset);
+        fence_row(&transaction.commit_after(&format!("{end}; {end}")).await?)
     }
 }
 
-/// Data is one statement that writes, without a semicolon at its end, and its parameters. Its text is the same each time:
-/// it is prepared once for each connection. A table with the guard takes no such write.
+/// Data is one statement and its parameters. Keep its text constant: it is prepared once for each connection.
+///
+/// An `INSERT`, `UPDATE` or `DELETE` takes one round trip, and a table with the guard refuses it. Other statements, and all
+/// statements behind a pooler, run in an ordinary fenced transaction.
 impl WriteAtOnce for PostgresSink {
     type Data<'d> = (&'d str, &'d [&'d (dyn ToSql + Sync)]);
 
@@ -186,19 +275,23 @@ impl WriteAtOnce for PostgresSink {
         (sql, parameters): Self::Data<'_>,
         next: NextOffset,
     ) -> Result<(), SinkError> {
-        let limit = self.settings.answer_timeout(&grant.lease);
-        let connection = PgTransaction::on(&self.pool, limit).await?;
-        let (resource, epoch) = (grant.resource.as_str(), row.epoch.signed());
-        let (next, sequence) = (next.signed(), row.sequence.cast_signed());
-        let fence: [&(dyn ToSql + Sync); 4] = [&resource, &epoch, &next, &sequence];
-        let [first, second, third, last] = [1, 2, 3, 4].map(|at| parameters.len() + at);
-        let statement = format!(
-            "WITH data AS ({sql}) SELECT FROM {}_write(${first}, ${second}, ${third}, ${last})",
-            self.settings.table
-        );
-        let statement = connection.prepare(&statement).await?;
-        connection.write(&statement, &[parameters, &fence].concat(), grant.epoch).await?;
-        connection.keep();
-        Ok(())
+        if always_runs_in_with(sql) && !self.statements.is_pooled() {
+            return self.write_in_one_trip(grant, row, sql, parameters, next).await;
+        }
+
+        let (transaction, locked) = self.begin(grant).await?;
+        if locked.as_ref() != Some(row) {
+            return Err(SinkError::transient("the fence row has changed since the last write"));
+        }
+        let statement = transaction.prepare(sql).await?;
+        transaction.execute(&statement, parameters).await?;
+        drop(statement);
+        self.commit(grant, transaction, row, next).await
     }
+}
+
+/// PostgreSQL runs an unreferenced `WITH` query only if it modifies data: it skips `SELECT f()`.
+fn always_runs_in_with(sql: &str) -> bool {
+    let keyword = sql.split_whitespace().next().unwrap_or_default();
+    ["INSERT", "UPDATE", "DELETE"].iter().any(|known| keyword.eq_ignore_ascii_case(known))
 }

@@ -16,16 +16,31 @@ use tenure_model::{Epoch, NextOffset};
 pub const MIGRATE: &str = include_str!("fence.sql");
 
 /// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` answers.
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
 
 /// Opens a transaction; names the isolation, because a database may have another default.
 pub const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";
+
+/// Ends the session at the server, so that neither a client's pool nor a pooler reuses it. Always returns an error.
+pub const END_SESSION: &str = "ROLLBACK; SELECT pg_terminate_backend(pg_backend_pid())";
+
+/// Removes the prepared statements of tokio-postgres and sqlx, whose names collide in a session that a pooler shares.
+///
+/// Keeps the pooler's own statements, and the type lookups that tokio-postgres cannot prepare again.
+pub const DEALLOCATE: &str = "\
+DO $$ DECLARE prepared text; BEGIN
+    FOR prepared IN SELECT name FROM pg_prepared_statements
+        WHERE name ~ '^sqlx_s_' OR name ~ '^s[0-9]+$' AND statement !~ 'FROM pg_catalog.pg_(type|enum|attribute)'
+    LOOP EXECUTE format('DEALLOCATE %I', prepared); END LOOP;
+END $$";
 
 /// SQLSTATE of a refusal by the fence. Its detail is the current epoch, or empty without a row: [`current_epoch`].
 pub const FENCED: &str = "TN002";
 
 /// SQLSTATE of a write whose offset or sequence does not fit the row any more.
 pub const OFFSET: &str = "TN003";
+
+const COLUMNS: &str = "epoch, holder, next_offset, sequence, displaced";
 
 /// Epoch of the fence, from the detail of a refusal.
 #[must_use]
@@ -44,18 +59,85 @@ pub fn next_step(sqlstate: &str) -> &'static str {
             "; have an administrator run what `tenure sink sql postgres` prints, and grant SELECT, INSERT and UPDATE on \
              its table"
         }
+        "25P02" => {
+            "; the handler ignored the error of a statement: return it instead of committing"
+        }
+        "34000" => "; the handler ended the transaction: remove its COMMIT or ROLLBACK",
         _ => "",
     }
 }
 
 /// Trigger of the optional guard, which refuses every write to a data table that does not come under a current grant:
 /// SQLSTATE `TN001` without one, `TN002` with a stale one.
+///
+/// `data_table` is a name with an optional schema, quoted or not. The guard covers `TRUNCATE` and all partitions; on a
+/// partition that is added later it covers `TRUNCATE` only after it has been installed again.
 #[must_use]
 pub fn guard(fence_table: &str, data_table: &str) -> String {
+    let table = resolve(data_table);
+    let mut tag = "$guard$".to_owned();
+    while table.contains(&tag) {
+        tag.insert(1, '_');
+    }
+
     format!(
-        "CREATE OR REPLACE TRIGGER tenure_guard\nBEFORE INSERT OR UPDATE OR DELETE ON {data_table}\n\
-         FOR EACH STATEMENT EXECUTE FUNCTION {fence_table}_guard();"
+        "DO {tag}
+DECLARE
+    guarded regclass := {table};
+    part regclass;
+BEGIN
+    FOR part IN SELECT guarded UNION SELECT relid FROM pg_partition_tree(guarded) LOOP
+        EXECUTE format('DROP TRIGGER IF EXISTS tenure_guard ON %s', part);
+        EXECUTE format('CREATE TRIGGER tenure_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
+            FOR EACH STATEMENT EXECUTE FUNCTION {fence_table}_guard()', part);
+    END LOOP;
+    -- New partitions inherit row triggers only.
+    IF (SELECT relkind FROM pg_class WHERE oid = guarded) = 'p' THEN
+        EXECUTE format('DROP TRIGGER IF EXISTS tenure_guard_row ON %s', guarded);
+        EXECUTE format('CREATE TRIGGER tenure_guard_row AFTER INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW
+            WHEN (coalesce(length(current_setting(%L, true)), 0) = 0)
+            EXECUTE FUNCTION {fence_table}_guard()', guarded, 'tenure.epoch');
+    END IF;
+END {tag};"
     )
+}
+
+/// [`MIGRATE`] for the fence table `table`.
+#[must_use]
+pub fn schema(table: &str) -> String {
+    let mut parts = MIGRATE.split("tenure_fence");
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let is_prefix = part.starts_with(['_', '/']);
+        text.push_str(&if is_prefix { table.to_owned() } else { identifier(table) });
+        text.push_str(part);
+    }
+    text
+}
+
+/// The name of a fence table in a statement. Any name but the default is quoted, because it may be a keyword.
+#[must_use]
+pub fn identifier(table: &str) -> String {
+    if table == "tenure_fence" {
+        table.to_owned()
+    } else {
+        quote_parts(&table.to_ascii_lowercase())
+    }
+}
+
+fn quote_parts(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\"").replace('.', "\".\""))
+}
+
+/// An expression for the table that `name` means in SQL, or else for the table with exactly that spelling.
+fn resolve(name: &str) -> String {
+    if name.contains('"') {
+        return quoted(name);
+    }
+
+    let (folded, exact) =
+        (quoted(&quote_parts(&name.to_ascii_lowercase())), quoted(&quote_parts(name)));
+    if folded == exact { exact } else { format!("coalesce(to_regclass({folded})::text, {exact})") }
 }
 
 /// The calls over one fence table, as text for the simple query protocol. Each but [`Fence::migrate`] answers the row, in the
@@ -72,11 +154,12 @@ impl Fence {
         Self { table: table.to_owned() }
     }
 
-    /// Installs [`MIGRATE`] where there is no such version yet, for one process at a time.
+    /// Installs [`MIGRATE`] where there is no such version yet, for one process at a time. A role that may not
+    /// upgrade an older version continues with it.
     #[must_use]
     pub fn migrate(&self) -> String {
         let table = &self.table;
-        let text = MIGRATE.replace("tenure_fence", table);
+        let text = schema(table);
         format!(
             "SET TRANSACTION READ WRITE; DO $migrate$ BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended('{table}_version', 0));
@@ -84,6 +167,8 @@ impl Fence {
         IF {table}_version() >= {VERSION} THEN RETURN; END IF;
     END IF;
     EXECUTE $text${text}$text$;
+EXCEPTION WHEN insufficient_privilege THEN
+    IF to_regprocedure('{table}_version()') IS NULL THEN RAISE; END IF;
 END $migrate$"
         )
     }
@@ -106,13 +191,27 @@ END $migrate$"
     /// Reads the row.
     #[must_use]
     pub fn read(&self, resource: &str) -> String {
-        self.row(&format!(" WHERE resource = {}", quoted(resource)))
+        format!(
+            "SELECT {COLUMNS} FROM {} WHERE resource = {}",
+            identifier(&self.table),
+            quoted(resource)
+        )
+    }
+
+    /// Returns one boolean instead of the row: whether the role can read and write the leader epoch table.
+    #[must_use]
+    pub fn has_leader_epochs(&self) -> String {
+        format!(
+            "SELECT bool_and(has_table_privilege(to_regclass({}), privilege)) IS TRUE \
+             FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) AS privilege",
+            quoted(&format!("{}_leader_epoch", self.table))
+        )
     }
 
     /// Locks the row and compares the epoch; without one, takes any.
     #[must_use]
     pub fn begin(&self, resource: &str, epoch: Option<Epoch>) -> String {
-        let (table, resource) = (&self.table, quoted(resource));
+        let (table, resource) = (identifier(&self.table), quoted(resource));
         let epoch = epoch.map_or_else(
             || format!("(SELECT epoch FROM {table} WHERE resource = {resource})"),
             |epoch| epoch.get().to_string(),
@@ -128,11 +227,12 @@ END $migrate$"
     }
 
     fn row(&self, from: &str) -> String {
-        format!("SELECT epoch, holder, next_offset, sequence, displaced FROM {}{from}", self.table)
+        format!("SELECT {COLUMNS} FROM {}{from}", self.table)
     }
 }
 
-/// A text as a literal. Names of resources and members have neither quotes nor backslashes.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
+/// A text as a literal, whatever `standard_conforming_strings` is.
+pub(crate) fn quoted(text: &str) -> String {
+    let prefix = if text.contains('\\') { "E" } else { "" };
+    format!("{prefix}'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }

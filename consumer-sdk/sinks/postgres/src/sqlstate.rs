@@ -4,9 +4,9 @@
 ///
 /// | SQLSTATE | Meaning |
 /// |---|---|
-/// | 40001, 40P01, 55P03, 57014, 25P03, 53xxx, 57P0x, 58xxx, 08xxx | `Transient` |
-/// | 22xxx, 23xxx, 25P02, P0001 (raised by a function of the database) | `Rejected` |
-/// | everything else: 42P01 (no such table), 25006 (a replica), 28xxx, 3D000, TN001, TN002 | `Misconfigured` |
+/// | 08xxx, 40xxx, 53xxx, 57xxx, 58xxx, 25006, 25P03, 25P04, 26000, 42P05, 55006, 55P03, 72000 | `Transient` |
+/// | 21000, 22xxx except 2200H, 23xxx, 44000, 54000, P0xxx (raised by a function) | `Rejected` |
+/// | everything else, such as 42xxx, 28xxx, 2200H (exhausted sequence), 25P02 (an earlier error was ignored) | `Misconfigured` |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meaning {
     /// May be tried again.
@@ -22,12 +22,35 @@ impl Meaning {
     #[must_use]
     pub fn of(code: &str) -> Self {
         match (code, code.get(..2).unwrap_or_default()) {
-            ("40001" | "40P01" | "55P03" | "57014" | "25P03", _)
-            | (_, "08" | "53" | "57" | "58") => Self::Transient,
-            ("25P02" | "P0001", _) | (_, "22" | "23") => Self::Rejected,
+            ("25006" | "25P03" | "25P04" | "26000" | "42P05" | "55006" | "55P03" | "72000", _)
+            | (_, "08" | "40" | "53" | "57" | "58") => Self::Transient,
+            ("2200H", _) => Self::Misconfigured,
+            ("54000", _) | (_, "21" | "22" | "23" | "44" | "P0") => Self::Rejected,
             _ => Self::Misconfigured,
         }
     }
+
+    /// As [`Meaning::of`], for SQLSTATEs with several causes. The error's routine, unlike its message, is not translated.
+    #[must_use]
+    pub fn of_routine(code: &str, routine: Option<&str>) -> Self {
+        match (code, routine) {
+            _ if is_stale_session(code, routine) => Self::Transient,
+            // Wraparound protection, and a table partition that has not been created yet.
+            ("54000", Some("GetNewTransactionId" | "GetNewMultiXactId"))
+            | ("23514", Some("ExecFindPartition")) => Self::Misconfigured,
+            _ => Self::of(code),
+        }
+    }
+}
+
+/// Whether an error repeats until the connection is replaced: the server is read-only, or a prepared statement is invalid.
+#[must_use]
+pub fn is_stale_session(code: &str, routine: Option<&str>) -> bool {
+    matches!(
+        (code, routine),
+        ("25006" | "26000" | "42P05", _)
+            | ("0A000", Some("call_bool_check_hook" | "RevalidateCachedQuery"))
+    )
 }
 
 #[cfg(test)]
@@ -41,8 +64,9 @@ mod tests {
             ("57P01", Meaning::Transient),
             ("08006", Meaning::Transient),
             ("23505", Meaning::Rejected),
-            ("25P02", Meaning::Rejected),
-            ("25006", Meaning::Misconfigured),
+            ("25P02", Meaning::Misconfigured),
+            ("25006", Meaning::Transient),
+            ("25P04", Meaning::Transient),
             ("TN002", Meaning::Misconfigured),
             ("", Meaning::Misconfigured),
         ] {

@@ -1,17 +1,21 @@
 //! One connection with an open transaction, bounded in time.
 
 use std::pin::Pin;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use deadpool_postgres::{Client, Object, Pool};
-
 use tenure_model::Epoch;
-use tenure_sdk::sink::{FenceRow, SinkError, answer_within};
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::{Recorder, Role, SinkError, answer_within};
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{Row, SimpleQueryMessage, ToStatement};
+use tokio_postgres::{Error, Row, SimpleQueryMessage, ToStatement};
 
 use crate::error::{classify, no_connection, of_call};
+use crate::settings::PostgresSettings;
 use crate::sql;
+use crate::sqlstate::is_stale_session;
+use crate::statements::Columns;
 
 /// Longest wait for a rollback; after it the connection is closed, which the server takes as one.
 const ROLLBACK_MAX: Duration = Duration::from_secs(2);
@@ -24,6 +28,14 @@ pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub struct PgTransaction {
     client: Option<Client>,
     limit: Duration,
+    epoch: Epoch,
+    recorder: Recorder,
+    opened_at: Instant,
+    idle_max: Duration,
+    /// Whether the session must not be reused.
+    is_stale: AtomicBool,
+    /// Whether the last statement failed because of its data.
+    was_rejected: AtomicBool,
 }
 
 impl std::fmt::Debug for PgTransaction {
@@ -33,52 +45,76 @@ impl std::fmt::Debug for PgTransaction {
 }
 
 impl PgTransaction {
-    /// Takes a connection whose answers come within `limit`. There is no transaction yet.
-    pub(crate) fn on(pool: &Pool, limit: Duration) -> Boxed<'_, Result<Self, SinkError>> {
+    /// Takes a connection for `grant`. There is no transaction yet.
+    pub(crate) fn on<'a>(
+        pool: &'a Pool,
+        settings: &'a PostgresSettings,
+        grant: &'a Grant,
+    ) -> Boxed<'a, Result<Self, SinkError>> {
         Box::pin(async move {
-            Ok(Self { client: Some(pool.get().await.map_err(no_connection)?), limit })
+            Ok(Self {
+                client: Some(pool.get().await.map_err(no_connection)?),
+                limit: settings.answer_timeout(&grant.lease),
+                epoch: grant.epoch,
+                recorder: Recorder::new(grant, Role::Also),
+                opened_at: Instant::now(),
+                idle_max: grant.lease.within(settings.idle_in_transaction_timeout),
+                is_stale: AtomicBool::new(false),
+                was_rejected: AtomicBool::new(false),
+            })
         })
     }
 
-    /// Runs calls over the fence for a writer of the epoch `ours`; answers the last row.
-    pub(crate) fn call<'a>(
-        &'a self,
-        text: &'a str,
-        ours: Epoch,
-    ) -> Boxed<'a, Result<Option<FenceRow>, SinkError>> {
+    /// Runs calls over the fence and returns the last row.
+    pub(crate) fn call<'a>(&'a self, text: &'a str) -> Boxed<'a, Result<Columns, SinkError>> {
         Box::pin(async move {
-            let call = self.client().simple_query(text);
-            let messages = answer_within(self.limit, call, |error| of_call(error, ours)).await?;
-            let row = messages.iter().rev().find_map(|message| {
-                if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None }
-            });
-            let row = row.map(|row| FenceRow::from_texts(std::array::from_fn(|at| row.get(at))));
-            Ok(row.transpose()?)
+            let meaning = |error| self.failed(error, |error| of_call(error, self.epoch));
+            Ok(last_row(
+                &answer_within(self.limit, self.client().simple_query(text), meaning).await?,
+            ))
         })
     }
 
-    /// Runs a statement that is a whole write. What the fence has not refused may have happened when it is not answered.
+    /// Sends `begin`, a statement that is a whole write, and COMMIT in one round trip.
+    ///
+    /// The statement checks the fence itself, so it is safe even if `begin` is cancelled.
     pub(crate) async fn write(
-        &self,
-        statement: &tokio_postgres::Statement,
+        self,
+        begin: &str,
+        statement: &str,
         parameters: &[&(dyn ToSql + Sync)],
-        ours: Epoch,
     ) -> Result<(), SinkError> {
-        let write = tokio::time::timeout(self.limit, self.client().query(statement, parameters));
-        let written = write.await.map_err(|elapsed| SinkError::Unknown(elapsed.into()))?;
-        written.map(drop).map_err(|error| {
-            let is_refused = error.code().is_some_and(|code| code.code() == sql::OFFSET);
-            let meaning = of_call(error, ours);
-            if is_refused { meaning } else { meaning.in_doubt() }
-        })
+        let client = self.pooled();
+        let write = async {
+            let statement = client.prepare_cached(statement).await?;
+            let (written, committed) = tokio::join!(biased; client.execute(&statement, parameters), client.batch_execute("COMMIT"));
+            written.and(committed)
+        };
+        let pipeline = async { tokio::join!(biased; client.batch_execute(begin), write) };
+        let responses = tokio::time::timeout(self.limit, pipeline).await;
+
+        match responses.map_err(|elapsed| SinkError::Unknown(elapsed.into()))? {
+            (_, Ok(())) => {
+                self.keep();
+                Ok(())
+            }
+            (Err(error), Err(_)) | (Ok(()), Err(error)) => {
+                if error
+                    .code()
+                    .is_some_and(|code| [sql::FENCED, sql::OFFSET].contains(&code.code()))
+                {
+                    return Err(of_call(error, self.epoch));
+                }
+                Err(self.failed(error, classify).in_doubt())
+            }
+        }
     }
 
     /// Runs the last call and commits, in one trip: COMMIT is not run when the call is refused.
-    pub(crate) async fn commit_after(self, call: &str, ours: Epoch) -> Result<(), SinkError> {
-        let text = format!("{call}; COMMIT");
-        self.call(&text, ours).await.map_err(SinkError::in_doubt)?;
+    pub(crate) async fn commit_after(self, call: &str) -> Result<Columns, SinkError> {
+        let row = self.call(&format!("{call}; COMMIT")).await?;
         self.keep();
-        Ok(())
+        Ok(row)
     }
 
     /// Gives the connection back: no transaction is open on it.
@@ -99,7 +135,7 @@ impl PgTransaction {
     where
         T: ?Sized + ToStatement,
     {
-        answer_within(self.limit, self.client().execute(statement, parameters), classify).await
+        self.run(self.client().execute(statement, parameters)).await
     }
 
     /// Runs one query; answers its rows.
@@ -115,16 +151,16 @@ impl PgTransaction {
     where
         T: ?Sized + ToStatement,
     {
-        answer_within(self.limit, self.client().query(statement, parameters), classify).await
+        self.run(self.client().query(statement, parameters)).await
     }
 
-    /// Prepares a statement, once per connection.
+    /// Prepares a statement, once per connection; behind a pooler, once per transaction.
     ///
     /// # Errors
     ///
     /// As [`PgTransaction::execute`].
     pub async fn prepare(&self, statement: &str) -> Result<tokio_postgres::Statement, SinkError> {
-        answer_within(self.limit, self.pooled().prepare_cached(statement), classify).await
+        self.run(self.pooled().prepare_cached(statement)).await
     }
 
     /// The connection itself, for everything else of the driver. The transaction must not be ended through it; errors
@@ -132,6 +168,45 @@ impl PgTransaction {
     #[must_use]
     pub fn client(&self) -> &tokio_postgres::Client {
         self.pooled()
+    }
+
+    /// Runs a statement of the handler.
+    async fn run<T>(
+        &self,
+        statement: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, SinkError> {
+        let result =
+            answer_within(self.limit, statement, |error| self.failed(error, classify)).await;
+        self.was_rejected.store(matches!(result, Err(SinkError::Rejected(_))), Ordering::Relaxed);
+        self.recorder.record(result)
+    }
+
+    /// Classifies an error by what happened earlier in the transaction, or else by `meaning`.
+    fn failed(&self, error: Error, meaning: impl FnOnce(Error) -> SinkError) -> SinkError {
+        if error
+            .as_db_error()
+            .is_some_and(|cause| is_stale_session(cause.code().code(), cause.routine()))
+        {
+            self.is_stale.store(true, Ordering::Relaxed);
+        }
+
+        let (code, age) = (error.code().map(|code| code.code()), self.opened_at.elapsed());
+        if code == Some("25P02") && self.was_rejected.load(Ordering::Relaxed) {
+            SinkError::Rejected(Box::new(error))
+        } else if code == Some("25P03") || error.is_closed() && age >= self.idle_max {
+            SinkError::transient(format!(
+                "connection closed {age:.1?} into the transaction; the server closes it after a pause of \
+                 idle_in_transaction_timeout ({:.1?}): do slow work before begin, or raise that setting",
+                self.idle_max
+            ))
+        } else {
+            meaning(error)
+        }
+    }
+
+    /// Drops the connection's cache of prepared statements.
+    pub(crate) fn forget_statements(&self) {
+        self.pooled().statement_cache.clear();
     }
 
     fn pooled(&self) -> &Client {
@@ -142,16 +217,28 @@ impl PgTransaction {
 impl Drop for PgTransaction {
     fn drop(&mut self) {
         let Some(client) = self.client.take() else { return };
+        let ending = if *self.is_stale.get_mut() { sql::END_SESSION } else { "ROLLBACK" };
+        // A change of the schema can have invalidated them.
+        client.statement_cache.clear();
         let mut closing = Closing(Some(client));
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         drop(runtime.spawn(async move {
             let Some(client) = &closing.0 else { return };
-            let rollback = tokio::time::timeout(ROLLBACK_MAX, client.batch_execute("ROLLBACK"));
+            let rollback = tokio::time::timeout(ROLLBACK_MAX, client.batch_execute(ending));
             if let Ok(Ok(())) = rollback.await {
                 drop(closing.0.take());
             }
         }));
     }
+}
+
+pub(crate) fn last_row(response: &[SimpleQueryMessage]) -> Columns {
+    for message in response.iter().rev() {
+        if let SimpleQueryMessage::Row(row) = message {
+            return (0..row.len()).map(|at| row.get(at).map(str::to_owned)).collect();
+        }
+    }
+    Vec::new()
 }
 
 /// Connection that is closed unless it is taken out, so that none goes back to the pool inside a transaction.

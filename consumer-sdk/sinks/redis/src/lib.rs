@@ -12,7 +12,7 @@
 //! async fn connect() -> Result<RedisSink, SinkError> {
 //!     // A registration counts once a replica has it; a fail-over may still lose it.
 //!     let settings = RedisSettings { replicas_min: 1, ..RedisSettings::default() };
-//!     RedisSink::connect("redis://127.0.0.1", settings).await
+//!     RedisSink::connect_url("rediss://cache.example.com", settings).await
 //! }
 //!
 //! /// Called for each batch, with the writer that the SDK gives out with the partition.
@@ -34,6 +34,7 @@ pub mod script;
 mod settings;
 mod sink;
 mod transaction;
+mod url;
 
 pub use command::Command;
 pub use redis;
@@ -41,3 +42,4 @@ pub use script::RedisScript;
 pub use settings::RedisSettings;
 pub use sink::{RedisSink, RedisTx, RedisWriter};
 pub use transaction::RedisTransaction;
+pub use url::client;

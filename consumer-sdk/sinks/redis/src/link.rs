@@ -6,7 +6,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, FromRedisValue, RedisError, RedisResult};
 use tokio::sync::Mutex;
 
-use crate::error::is_lost;
+use crate::error::{is_demoted, is_lost};
 use crate::settings::RedisSettings;
 
 /// Connection shared by all writers of a sink: commands go out in the order of the calls and are answered so.
@@ -52,10 +52,21 @@ impl Link {
             return Ok(Lent { number, connection: connection.clone() });
         }
         let made = self.client.get_multiplexed_async_connection_with_config(&self.config);
-        let connection = made.await?;
+        let mut connection = made.await?;
+        // A replica would return an outdated fence. The sink checks its first connection more thoroughly.
+        if number > 0 && is_replica(&mut connection).await? {
+            return Err(
+                std::io::Error::other("the server is a replica: waiting for the primary").into()
+            );
+        }
         current.number += 1;
         current.connection = Some(connection.clone());
         Ok(Lent { number: current.number, connection })
+    }
+
+    /// Drops the connection, so that the next call resolves the host name again.
+    pub(crate) async fn disconnect(&self) {
+        self.current.lock().await.connection = None;
     }
 
     /// Runs a command.
@@ -81,7 +92,9 @@ impl Link {
     /// A connection that an answer was lost on is given up, and with it whatever may still come on it.
     async fn noted<T>(&self, lent: &Lent, answer: Result<T, RedisError>) -> RedisResult<T> {
         if let Err(error) = &answer
-            && is_lost(error)
+            && (is_lost(error)
+                || error.code().is_some_and(is_demoted)
+                || error.detail().is_some_and(is_demoted))
         {
             let mut current = self.current.lock().await;
             if current.number == lent.number {
@@ -90,4 +103,9 @@ impl Link {
         }
         answer
     }
+}
+
+async fn is_replica(connection: &mut MultiplexedConnection) -> RedisResult<bool> {
+    let info: String = redis::cmd("INFO").arg("replication").query_async(connection).await?;
+    Ok(info.contains("role:slave"))
 }

@@ -17,17 +17,26 @@ end
 ";
 
 /// Raises the fence: epoch, holder. Answers the row. The key never expires. A repeated registration writes
-/// too, so that `WAIT` after it waits for something.
+/// too, so that `WAIT` after it waits for something. Consumers of the first release require the field `attempt`.
 const REGISTER: &str = "\
 local found = row()
 if not found[1] then
-  redis.call('HSET', F, 'epoch', ARGV[1], 'holder', ARGV[2], 'sequence', '0')
+  redis.call('HSET', F, 'epoch', ARGV[1], 'holder', ARGV[2], 'sequence', '0', 'attempt', '0')
 elseif found[1] < ARGV[1] then
   redis.call('HSET', F, 'epoch', ARGV[1], 'holder', ARGV[2], 'displaced', found[1])
 elseif found[1] == ARGV[1] and found[2] == ARGV[2] then
   redis.call('HSET', F, 'holder', ARGV[2])
 end
 redis.call('PERSIST', F)
+return row()
+";
+
+/// Fails unless the user may run what a registration runs. Changes nothing. Redis 6 has no `acl_check_cmd`.
+const CHECK_ACCESS: &str = "\
+redis.call('PERSIST', F)
+if redis.acl_check_cmd and not redis.acl_check_cmd('HSET', F, 'epoch', '') then
+  return redis.error_reply('NOPERM this user may not run HSET')
+end
 return row()
 ";
 
@@ -64,7 +73,22 @@ end
 /// The payload as commands: for each the type that its key must have, the type that it leaves, its check, how many words,
 /// the words. All are looked at, as they will find the keys, before the first is run.
 const COMMANDS: &str = "\
-local commands, kinds, loose, at = {}, {}, {}, 5
+local commands, kinds, at = {}, {}, 5
+-- What earlier commands leave in each key, by field ('' for a string), and the keys whose stored content they discard.
+local values, replaced = {}, {}
+local function note(name, key, words)
+  if name == 'SET' or name == 'DEL' then values[key], replaced[key] = {}, true end
+  if name == 'SET' then values[key][''] = words[3] end
+  if name == 'APPEND' then values[key][''] = 'appended' end
+  if name == 'HSET' then for i = 3, #words, 2 do values[key][words[i]] = words[i + 1] end end
+  if name == 'HDEL' then for i = 3, #words do values[key][words[i]] = false end end
+end
+local function current(key, field)
+  local value = values[key][field or '']
+  if value ~= nil or replaced[key] then return value end
+  if field then return redis.call('HGET', key, field) end
+  return redis.call('GET', key)
+end
 while at <= #ARGV do
   local wanted, left, check, count = ARGV[at], ARGV[at + 1], ARGV[at + 2], tonumber(ARGV[at + 3])
   local words = {unpack(ARGV, at + 4, at + 3 + count)}
@@ -73,16 +97,15 @@ while at <= #ARGV do
   if wanted ~= 'any' and kind ~= 'none' and kind ~= wanted then
     return {'refused', found, words[1] .. ': the key holds a ' .. kind}
   end
-  if check ~= '' and loose[key] then
-    return {'refused', found, words[1] .. ': another command of this write sets the key'}
+  if redis.acl_check_cmd and not redis.acl_check_cmd(unpack(words)) then
+    return {'refused', found, 'NOPERM this user may not run ' .. words[1] .. ' on ' .. key}
   end
-  local number = false
-  if check == 'number' and kind ~= 'none' then number = redis.call('GET', key) end
-  if check == 'field' and kind ~= 'none' then number = redis.call('HGET', key, words[3]) end
-  if number and not (#number <= 18 and string.find(number, '^%-?%d+$')) then
+  values[key] = values[key] or {}
+  local number = check ~= '' and current(key, check == 'field' and words[3])
+  if number and number ~= '0' and not (#number <= 18 and string.find(number, '^%-?[1-9]%d*$')) then
     return {'refused', found, words[1] .. ': the value is not a whole number of up to 18 digits'}
   end
-  if check == '' then loose[key] = true end
+  note(words[1], key, words)
   if left == 'same' then kinds[key] = kind else kinds[key] = left end
   commands[#commands + 1] = words
   at = at + 4 + count
@@ -101,17 +124,25 @@ const BODY_BEFORE: &str = "\
 local function body(KEYS, ARGV)
 ";
 
+/// Redis counts the changes to its data, which shows whether the body wrote. Without that counter, an error counts as damage.
 const BODY_AFTER: &str = "
 end
 local keys, arguments = {}, {}
 for i = 2, #KEYS do keys[#keys + 1] = KEYS[i] end
 for i = 5, #ARGV do arguments[#arguments + 1] = ARGV[i] end
-local ran, said = pcall(body, keys, arguments)
-if not ran then
-  if type(said) == 'table' then said = said.err end
-  return damaged('the script failed on its way: ' .. tostring(said))
+local function changes()
+  local info = redis.pcall('INFO', 'persistence')
+  return type(info) == 'string' and string.match(info, 'rdb_changes_since_last_save:(%d+)')
 end
-if type(said) == 'string' then return {'refused', found, said} end
+local before = changes()
+local ran, result = pcall(body, keys, arguments)
+local failure = type(result) == 'table' and result.err
+if failure or not ran then
+  failure = tostring(failure or result)
+  if not before or changes() ~= before then return damaged('the script failed on its way: ' .. failure) end
+  return {ran and 'refused' or 'raised', found, failure}
+end
+if type(result) == 'string' and changes() == before then return {'refused', found, result} end
 ";
 
 const MOVE: &str = "\
@@ -122,6 +153,7 @@ return {'written', found}
 /// The sink's own scripts.
 #[derive(Debug)]
 pub(crate) struct Scripts {
+    pub(crate) check_access: Script,
     pub(crate) register: Script,
     pub(crate) settle: Script,
     pub(crate) commands: Script,
@@ -130,6 +162,7 @@ pub(crate) struct Scripts {
 impl Scripts {
     pub(crate) fn new() -> Self {
         Self {
+            check_access: Script::new(&format!("{ROW}{CHECK_ACCESS}")),
             register: Script::new(&format!("{ROW}{REGISTER}")),
             settle: Script::new(&format!("{ROW}{SETTLE}")),
             commands: write_with(COMMANDS),
@@ -143,9 +176,10 @@ fn write_with(payload: &str) -> Script {
 
 /// Lua of the caller's that does the writes of a transaction, after the comparison and in the same step.
 ///
-/// The body is a function of `KEYS` and `ARGV`, both as given to [`RedisTransaction::script`](crate::RedisTransaction::script). It returns
-/// nothing, or before its first write a text: then nothing is written and the text is the error. An error that it raises
-/// leaves what it has written and stops the partition, because Redis takes nothing back: look first, then write.
+/// The body is a function of `KEYS` and `ARGV`, both as given to [`RedisTransaction::script`](crate::RedisTransaction::script).
+///
+/// To refuse the data, it returns `redis.error_reply(text)` or a string before its first write. After a write, any result
+/// but an error is success; an error stops the partition, because Redis does not roll back. Validate first, then write.
 #[derive(Clone, Debug)]
 pub struct RedisScript(pub(crate) Script);
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Client, IntoConnectionInfo, ScriptInvocation, Value};
+use redis::{IntoConnectionInfo, ScriptInvocation, Value};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{
@@ -16,6 +16,7 @@ use crate::row::{Stored, epoch_text};
 use crate::script::{FIELDS, Scripts};
 use crate::settings::RedisSettings;
 use crate::transaction::RedisTransaction;
+use crate::url;
 
 /// Writer of one grant.
 pub type RedisWriter = FenceWriter<RedisSink>;
@@ -90,6 +91,15 @@ pub struct RedisSink {
 }
 
 impl RedisSink {
+    /// Connects to a [URL](url::client), which may name certificate files.
+    ///
+    /// # Errors
+    ///
+    /// As [`RedisSink::connect`]; [`SinkError::Misconfigured`] for an invalid URL or a refused password or certificate.
+    pub async fn connect_url(url: &str, settings: RedisSettings) -> Result<Self, SinkError> {
+        Self::connect(url::client(url)?.get_connection_info().clone(), settings).await
+    }
+
     /// Connects and looks at the server. There is nothing to migrate.
     ///
     /// # Errors
@@ -101,7 +111,7 @@ impl RedisSink {
         settings: RedisSettings,
     ) -> Result<Self, SinkError> {
         settings.validate()?;
-        let client = Client::open(server).map_err(classify)?;
+        let client = url::open(server)?;
         let link = Link::new(client, &settings);
         let scripts = Scripts::new();
         let sink = Self { shared: Arc::new(Shared { settings, scripts, link }) };
@@ -172,6 +182,11 @@ impl FenceStore for RedisSink {
         self.shared.settings.fencing()
     }
 
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        let call = self.shared.scripts.check_access.key(self.shared.fence_key(&grant.resource));
+        self.shared.run(&call, false).await.map(drop)
+    }
+
     /// A registration that too few replicas have is [`SinkError::Unknown`]; repeat it.
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
         let Shared { settings, scripts, .. } = &*self.shared;
@@ -196,7 +211,7 @@ impl FenceStore for RedisSink {
         grant: &Grant,
     ) -> Result<(RedisTransaction, Option<FenceRow>), SinkError> {
         let row = self.read(grant).await?;
-        Ok((RedisTransaction::new(Arc::clone(&self.shared), grant.resource.clone()), row))
+        Ok((RedisTransaction::new(Arc::clone(&self.shared), grant), row))
     }
 
     async fn commit(

@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redis::{FromRedisValue, ScriptInvocation, Value};
 use tenure_model::{Epoch, NextOffset};
-use tenure_sdk::grant::Resource;
-use tenure_sdk::sink::{FenceRow, SinkError};
+use tenure_sdk::grant::{Grant, Resource};
+use tenure_sdk::sink::{FenceRow, Recorder, Role, SinkError};
 
 use crate::command::Command;
-use crate::error::refusal;
+use crate::error::{is_demoted, raised, refusal};
 use crate::row::{Stored, damage, epoch_text};
 use crate::script::RedisScript;
 use crate::sink::Shared;
@@ -23,6 +23,7 @@ pub struct RedisTransaction {
     resource: Resource,
     /// Behind a lock, so that `tx.push(… tx.key(…))` may ask while it adds.
     work: Mutex<Work>,
+    recorder: Recorder,
 }
 
 #[derive(Debug)]
@@ -40,6 +41,8 @@ enum Answer {
     Row(Option<FenceRow>),
     /// Nothing is in: the data.
     Refused(String),
+    /// Nothing is in: a custom script raised an error.
+    Raised(String),
     /// Part of it is in.
     Damaged(String),
 }
@@ -59,6 +62,7 @@ impl Answer {
             "written" => Ok(Self::Written),
             "row" => Ok(Self::Row(Stored::decode(found)?.map(|stored| stored.row))),
             "refused" => Ok(Self::Refused(text().map_err(|error| differs(&error))?)),
+            "raised" => Ok(Self::Raised(text().map_err(|error| differs(&error))?)),
             "damaged" => Ok(Self::Damaged(text().map_err(|error| differs(&error))?)),
             other => Err(differs(&other)),
         }
@@ -66,8 +70,13 @@ impl Answer {
 }
 
 impl RedisTransaction {
-    pub(crate) const fn new(shared: Arc<Shared>, resource: Resource) -> Self {
-        Self { shared, resource, work: Mutex::new(Work::Commands(Vec::new())) }
+    pub(crate) fn new(shared: Arc<Shared>, grant: &Grant) -> Self {
+        Self {
+            shared,
+            resource: grant.resource.clone(),
+            recorder: Recorder::new(grant, Role::Also),
+            work: Mutex::new(Work::Commands(Vec::new())),
+        }
     }
 
     /// Key of one's own in the partition's slot: `{group/topic id/partition}:name`.
@@ -83,6 +92,10 @@ impl RedisTransaction {
     /// [`SinkError::Misconfigured`] for a command or a key that the sink does not take, [`SinkError::Rejected`] for words
     /// that it does not.
     pub fn push(&self, command: Command) -> Result<(), SinkError> {
+        self.recorder.record(self.add(command))
+    }
+
+    fn add(&self, command: Command) -> Result<(), SinkError> {
         command.check()?;
         self.check_key(command.key())?;
         match &mut *self.work() {
@@ -116,7 +129,7 @@ impl RedisTransaction {
                 "the write has commands or a script already: it takes one of them".into(),
             ));
         }
-        keys.iter().try_for_each(|key| self.check_key(key.as_bytes()))?;
+        self.recorder.record(keys.iter().try_for_each(|key| self.check_key(key.as_bytes())))?;
         *work = Work::Script { script: script.clone(), keys, arguments };
         Ok(())
     }
@@ -189,9 +202,15 @@ impl RedisTransaction {
         let work = std::mem::replace(&mut *self.work(), Work::Commands(Vec::new()));
         let call = self.call(&work, row, next)?;
         let value = self.shared.run(&call, self.shared.settings.wait_on_write).await?;
-        match Answer::decode(value)? {
+        let answer = Answer::decode(value)?;
+        if matches!(&answer, Answer::Refused(text) | Answer::Raised(text) if is_demoted(text)) {
+            self.shared.link.disconnect().await;
+        }
+
+        match answer {
             Answer::Written => Ok(()),
             Answer::Refused(text) => Err(refusal(text)),
+            Answer::Raised(text) => Err(raised(text)),
             Answer::Damaged(text) => Err(damage(&text)),
             // The next begin reads the row, and tells whether the offset has moved.
             Answer::Row(Some(found)) if found.epoch == row.epoch => {

@@ -1,7 +1,8 @@
 //! The one connection of a sink, used by one caller at a time and off the async runtime's threads.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
@@ -24,6 +25,9 @@ pub(crate) const PAUSE_OF_REGISTRATION: Duration = Duration::from_micros(100);
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) settings: SqliteSettings,
+    /// Whether the leader epoch table exists, as of the last acquire.
+    pub(crate) stores_leader_epochs: AtomicBool,
+    pub(crate) warning: Once,
     connection: Arc<Mutex<Connection>>,
 }
 
@@ -34,6 +38,12 @@ pub(crate) struct Held(Option<OwnedMutexGuard<Connection>>);
 impl Held {
     fn connection(&self) -> &Connection {
         self.0.as_ref().expect("taken only in drop")
+    }
+
+    /// Sets whether a COMMIT turns into a rollback. That of a handler would store rows without their offset.
+    pub(crate) fn refuse_commits(&mut self, refuses: bool) {
+        let connection = self.0.as_mut().expect("taken only in drop");
+        connection.commit_hook(refuses.then_some(|| true)).expect("the sink owns its connection");
     }
 
     /// Does `work` on a thread that may block.
@@ -55,6 +65,7 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
+        self.refuse_commits(false);
         let Some(guard) = self.0.take() else { return };
         if guard.is_autocommit() {
             return;
@@ -79,12 +90,18 @@ impl Shared {
             (path.to_owned(), settings.synchronous, settings.busy_timeout);
         let opened = tokio::task::spawn_blocking(move || connect(&path, synchronous, busy)).await;
         let connection = opened.map_err(SinkError::transient)?.map_err(classify)?;
-        Ok(Self { settings, connection: Arc::new(Mutex::new(connection)) })
+        Ok(Self {
+            settings,
+            stores_leader_epochs: AtomicBool::new(false),
+            warning: Once::new(),
+            connection: Arc::new(Mutex::new(connection)),
+        })
     }
 
     /// A statement over the table of the settings.
     pub(crate) fn over(&self, sql: &str) -> String {
-        sql.replace("tenure_fence", &self.settings.table)
+        let suffix = if sql.contains("tenure_fence_leader_epoch") { "_leader_epoch" } else { "" };
+        sql.replace(&format!("tenure_fence{suffix}"), &format!("`{}{suffix}`", self.settings.table))
     }
 
     /// Waits for the connection, at most the busy time-out.

@@ -1,21 +1,55 @@
 //! What an error of SQLite means.
 
-use rusqlite::ErrorCode as Code;
-use tenure_sdk::sink::SinkError;
+use rusqlite::{Error, ErrorCode as Code, ffi};
+use tenure_sdk::sink::{ErrorClass, SinkError};
 
 /// Meaning of an error before COMMIT was sent: nothing was written.
-///
-/// What is not named is wrong until someone changes it; a statement that does not parse or names a missing table comes
-/// as `Unknown`.
+pub(crate) fn classify(error: Error) -> SinkError {
+    let class = class(&error);
+    if error.sqlite_extended_error_code() == Some(ffi::SQLITE_CONSTRAINT_COMMITHOOK) {
+        SinkError::Misconfigured(
+            "a handler must not send COMMIT: call commit on the transaction".into(),
+        )
+    } else if class == ErrorClass::Data {
+        SinkError::Rejected(Box::new(error))
+    } else if class == ErrorClass::Transient {
+        SinkError::transient(error)
+    } else {
+        SinkError::Misconfigured(error.to_string())
+    }
+}
+
+/// The class of one link of a handler's error chain, if it comes from the driver.
+pub(crate) fn class_of(error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
+    error.downcast_ref().map(class)
+}
+
+/// Errors of functions over a value. They share their code with syntax errors and missing tables.
+const OF_VALUE: [&str; 2] = ["malformed JSON", "integer overflow"];
+
 #[allow(clippy::wildcard_enum_match_arm, reason = "the driver's enum, which grows")]
-pub(crate) fn classify(error: rusqlite::Error) -> SinkError {
-    let Some(code) = error.sqlite_error_code() else {
-        return SinkError::Rejected(Box::new(error));
-    };
-    match code {
-        Code::ConstraintViolation | Code::TypeMismatch | Code::TooBig => {
-            SinkError::Rejected(Box::new(error))
+fn class(error: &Error) -> ErrorClass {
+    match error {
+        Error::SqliteFailure(_, Some(text)) if OF_VALUE.contains(&text.as_str()) => {
+            ErrorClass::Data
         }
+        Error::SqliteFailure(cause, _) => class_of_code(cause),
+        Error::SqlInputError { .. }
+        | Error::InvalidParameterName(_)
+        | Error::InvalidParameterCount(..)
+        | Error::InvalidColumnIndex(_)
+        | Error::InvalidColumnName(_)
+        | Error::InvalidPath(_)
+        | Error::ExecuteReturnedResults
+        | Error::MultipleStatement => ErrorClass::Misconfigured,
+        _ => ErrorClass::Data,
+    }
+}
+
+#[allow(clippy::wildcard_enum_match_arm, reason = "the driver's enum, which grows")]
+const fn class_of_code(error: &ffi::Error) -> ErrorClass {
+    match error.code {
+        Code::ConstraintViolation | Code::TypeMismatch | Code::TooBig => ErrorClass::Data,
         Code::DatabaseBusy
         | Code::DatabaseLocked
         | Code::DiskFull
@@ -24,8 +58,8 @@ pub(crate) fn classify(error: rusqlite::Error) -> SinkError {
         | Code::OperationInterrupted
         | Code::OperationAborted
         | Code::FileLockingProtocolFailed
-        | Code::SchemaChanged => SinkError::transient(error),
-        _ => SinkError::Misconfigured(error.to_string()),
+        | Code::SchemaChanged => ErrorClass::Transient,
+        _ => ErrorClass::Misconfigured,
     }
 }
 

@@ -2,19 +2,21 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use rusqlite::Connection;
+use rusqlite::{Connection, OptionalExtension};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, SinkError, Takeover,
+    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
+    SinkError, StoredLeaderEpoch, Takeover,
 };
 
 use crate::connection::{Held, PAUSE_OF_REGISTRATION, PAUSE_OF_WRITE, Shared, begin, read};
-use crate::error::{classify, of_fence};
+use crate::error::{class_of, classify, of_fence};
 use crate::settings::SqliteSettings;
 use crate::sql;
-use crate::transaction::SqliteTransaction;
+use crate::transaction::{SqliteTransaction, mark, unmark};
 
 /// Writer of one grant.
 pub type SqliteWriter = FenceWriter<SqliteSink>;
@@ -44,7 +46,8 @@ impl SqliteSink {
     ///
     /// Any [`SinkError`].
     pub async fn migrate(&self) -> Result<(), SinkError> {
-        let sql = self.shared.over(sql::MIGRATE);
+        let sql =
+            [sql::MIGRATE, sql::MIGRATE_LEADER_EPOCH].map(|sql| self.shared.over(sql)).join(";");
         self.with_connection(move |connection| connection.execute_batch(&sql)).await
     }
 
@@ -95,6 +98,35 @@ impl FenceStore for SqliteSink {
         self.shared.settings.fencing()
     }
 
+    fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
+        class_of(error)
+    }
+
+    async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
+        let (sql, resource) = (self.shared.over(sql::READ_LEADER_EPOCH), grant.resource.clone());
+        let read = move |connection: &Connection| {
+            connection.query_row(&sql, [resource.as_str()], leader_epoch).optional()
+        };
+
+        match self.with_connection(read).await {
+            Ok(stored) => {
+                self.shared.stores_leader_epochs.store(true, Ordering::Relaxed);
+                Ok(stored.unwrap_or(StoredLeaderEpoch::Absent))
+            }
+            Err(SinkError::Misconfigured(cause)) => {
+                self.shared.stores_leader_epochs.store(false, Ordering::Relaxed);
+                self.shared.warning.call_once(|| {
+                    tracing::warn!(
+                        cause,
+                        "a truncated Kafka log can go undetected: call migrate()"
+                    );
+                });
+                Ok(StoredLeaderEpoch::Unsupported)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
         let (resource, epoch) = (grant.resource.clone(), grant.epoch.signed());
         let holder = grant.member.to_string();
@@ -121,10 +153,11 @@ impl FenceStore for SqliteSink {
         let resource = grant.resource.clone();
         let work = move |connection: &Connection, shared: &Shared| {
             begin(connection, shared.settings.busy_timeout, PAUSE_OF_WRITE)?;
+            mark(connection)?;
             read(connection, shared, &resource)
         };
         let (held, row) = self.run(work).await;
-        Ok((SqliteTransaction::new(held), row?))
+        Ok((SqliteTransaction::new(held, Recorder::new(grant, Role::Also)), row?))
     }
 
     async fn commit(
@@ -134,9 +167,22 @@ impl FenceStore for SqliteSink {
         row: &FenceRow,
         next: NextOffset,
     ) -> Result<(), SinkError> {
+        transaction.allow_commit()?;
+
         let (sql, resource) = (self.shared.over(sql::MOVE), grant.resource.clone());
         let (epoch, sequence) = (row.epoch.signed(), row.sequence.cast_signed());
+        let stores = self.shared.stores_leader_epochs.load(Ordering::Relaxed);
+        let store =
+            stores.then(|| (self.shared.over(sql::STORE_LEADER_EPOCH), grant.leader_epoch(next)));
         let work = move |connection: &Connection| {
+            unmark(connection)?;
+            if let Some((sql, leader_epoch)) = store {
+                let mut store = connection.prepare_cached(&sql).map_err(classify)?;
+                store
+                    .execute((resource.as_str(), next.signed(), leader_epoch))
+                    .map_err(classify)?;
+            }
+
             let parameters = (resource.as_str(), epoch, sequence, next.signed());
             let moving = connection.prepare_cached(&sql).map_err(classify)?.execute(parameters);
             match moving.map_err(classify)? {
@@ -148,4 +194,11 @@ impl FenceStore for SqliteSink {
         };
         transaction.run_checked(work).await
     }
+}
+
+fn leader_epoch(row: &rusqlite::Row<'_>) -> rusqlite::Result<StoredLeaderEpoch> {
+    Ok(match NextOffset::from_signed(row.get(0)?) {
+        Ok(next_offset) => StoredLeaderEpoch::At { next_offset, leader_epoch: row.get(1)? },
+        Err(_) => StoredLeaderEpoch::Absent,
+    })
 }

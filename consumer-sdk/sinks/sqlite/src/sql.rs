@@ -16,6 +16,23 @@ CREATE TABLE IF NOT EXISTS tenure_fence (
     displaced   INTEGER
 ) WITHOUT ROWID";
 
+/// Creates the table of Kafka's leader epochs, by which a consumer detects a truncated log. A row whose offset differs from
+/// the fence's means unknown.
+pub const MIGRATE_LEADER_EPOCH: &str = "\
+CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
+    resource     TEXT    NOT NULL PRIMARY KEY,
+    next_offset  INTEGER NOT NULL,
+    leader_epoch INTEGER
+) WITHOUT ROWID";
+
+/// Parameters: resource, offset, leader epoch.
+pub(crate) const STORE_LEADER_EPOCH: &str =
+    "INSERT OR REPLACE INTO tenure_fence_leader_epoch VALUES (?1, ?2, ?3)";
+
+/// Parameter: resource.
+pub(crate) const READ_LEADER_EPOCH: &str = "\
+SELECT next_offset, leader_epoch FROM tenure_fence_leader_epoch WHERE resource = ?1 AND leader_epoch IS NOT NULL";
+
 /// Makes a fence, or raises a lower one: resource, epoch, holder. Whether it is ours then, [`READ`] tells.
 pub const REGISTER: &str = "\
 INSERT INTO tenure_fence (resource, epoch, holder) VALUES (?1, ?2, ?3)

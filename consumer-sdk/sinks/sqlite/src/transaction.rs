@@ -1,7 +1,7 @@
 //! What a service does inside a fenced transaction.
 
 use rusqlite::Connection;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{Recorder, SinkError};
 
 use crate::connection::Held;
 use crate::error::classify;
@@ -9,11 +9,19 @@ use crate::error::classify;
 /// Open transaction, which holds the file's write lock: while it is open no other process and no other grant writes to the
 /// file. Keep it short.
 #[derive(Debug)]
-pub struct SqliteTransaction(Option<Held>);
+pub struct SqliteTransaction {
+    held: Option<Held>,
+    /// A failure that the data did not cause. SQLite would commit the other statements without the one that failed.
+    outage: Option<String>,
+    recorder: Recorder,
+}
 
 impl SqliteTransaction {
-    pub(crate) const fn new(held: Option<Held>) -> Self {
-        Self(held)
+    pub(crate) fn new(mut held: Option<Held>, recorder: Recorder) -> Self {
+        if let Some(held) = &mut held {
+            held.refuse_commits(true);
+        }
+        Self { held, outage: None, recorder }
     }
 
     /// Does `work` inside the transaction, on a thread that may block. It must not end the transaction itself.
@@ -26,12 +34,20 @@ impl SqliteTransaction {
         &mut self,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, SinkError> {
-        self.run_checked(move |connection| {
-            let value = work(connection).map_err(classify)?;
-            check_open(connection)?;
-            Ok(value)
-        })
-        .await
+        let result = self
+            .run_checked(move |connection| {
+                let value = work(connection).map_err(classify)?;
+                check_open(connection)?;
+                Ok(value)
+            })
+            .await;
+
+        if let Err(error) = &result
+            && !matches!(error, SinkError::Rejected(_))
+        {
+            self.outage.get_or_insert_with(|| error.to_string());
+        }
+        self.recorder.record(result)
     }
 
     /// Runs one statement; answers how many rows it changed.
@@ -51,11 +67,25 @@ impl SqliteTransaction {
         self.run(move |connection| connection.prepare_cached(&sql)?.execute(parameters)).await
     }
 
+    /// Allows the sink's own COMMIT, unless there was an outage.
+    pub(crate) fn allow_commit(&mut self) -> Result<(), SinkError> {
+        if let Some(cause) = &self.outage {
+            return Err(SinkError::transient(format!(
+                "a statement of this transaction failed: {cause}"
+            )));
+        }
+
+        if let Some(held) = &mut self.held {
+            held.refuse_commits(false);
+        }
+        Ok(())
+    }
+
     pub(crate) async fn run_checked<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&Connection) -> Result<T, SinkError> + Send + 'static,
     ) -> Result<T, SinkError> {
-        let held = self.0.take().ok_or_else(|| {
+        let held = self.held.take().ok_or_else(|| {
             SinkError::transient("the transaction was rolled back: an earlier call was cancelled")
         })?;
         let (held, result) = held
@@ -65,9 +95,23 @@ impl SqliteTransaction {
                 work(connection)
             })
             .await;
-        self.0 = held;
+        self.held = held;
         result
     }
+}
+
+/// Marks the transaction that has read the fence.
+pub(crate) fn mark(connection: &Connection) -> Result<(), SinkError> {
+    connection.execute_batch("SAVEPOINT tenure_begin").map_err(classify)
+}
+
+/// Fails if the handler has ended the marked transaction and begun another.
+pub(crate) fn unmark(connection: &Connection) -> Result<(), SinkError> {
+    connection.execute_batch("RELEASE tenure_begin").map_err(|error| {
+        SinkError::Misconfigured(format!(
+            "{error}; the handler ended the transaction: remove its COMMIT or ROLLBACK"
+        ))
+    })
 }
 
 fn check_open(connection: &Connection) -> Result<(), SinkError> {

@@ -81,7 +81,7 @@ const REPEATS_MAX: u32 = 10;
 /// Pause before each of them.
 const REPEAT_PAUSE: Duration = Duration::from_millis(10);
 
-fn passed() -> Held {
+pub(super) fn passed() -> Held {
     Ok(Verdict::Passed(String::new()))
 }
 
@@ -94,7 +94,7 @@ pub(super) async fn acquire<S: Subject>(
     acquire_as::<S>(sink, &grant(&format!("owner-{value}"), partition, epoch(value))).await
 }
 
-async fn acquire_as<S: Subject>(
+pub(super) async fn acquire_as<S: Subject>(
     sink: &S::Sink,
     grant: &Grant,
 ) -> Result<(Writer<S>, NextOffset), SinkError> {
@@ -168,14 +168,14 @@ fn is_fenced<T>(result: &Result<T, SinkError>) -> bool {
     matches!(result, Err(SinkError::Fenced { .. }))
 }
 
-fn text<T>(result: &Result<T, SinkError>) -> String {
+pub(super) fn text<T>(result: &Result<T, SinkError>) -> String {
     match result {
         Ok(_) => "it went through".to_owned(),
         Err(error) => error.to_string(),
     }
 }
 
-async fn expect_rows<S: Subject>(
+pub(super) async fn expect_rows<S: Subject>(
     subject: &S,
     partition: u32,
     expected: &[(u64, u64)],

@@ -3,10 +3,13 @@
 //! A [`Subject`] says how to connect, how to write a range of offsets and how to read it back; [`run`] does the rest and
 //! answers a [`Report`] that prints as a table. A sink passes when [`Report::failed`] is empty. The kit's own tests hold
 //! that sinks which are known to be wrong fail it, each at the check that is named after its fault.
+//!
+//! [`run_failures`] checks how a sink handles outages and invalid data.
 
 mod checks;
 mod contention;
 mod cut_off;
+mod failures;
 mod grants;
 mod hammer;
 mod pauses;
@@ -22,6 +25,7 @@ use tenure_model::{Epoch, NextOffset};
 use super::{BoxError, FencedSink, SinkError};
 use crate::grant::Grant;
 
+pub use failures::{FailingSubject, FailureReport, Outage, run_failures};
 pub use grants::grant;
 pub use pauses::Pauses;
 pub use report::{Check, Outcome, Report, Verdict};

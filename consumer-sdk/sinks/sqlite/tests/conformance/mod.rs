@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::conformance::{self, Check, Damage, Options, Pauses, Row, Rows, Subject};
+use tenure_sdk::sink::conformance::{
+    self, Check, Damage, FailingSubject, Options, Outage, Pauses, Row, Rows, Subject,
+};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_sqlite::rusqlite::Connection;
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink, SqliteWriter};
@@ -31,7 +33,7 @@ impl Subject for File {
         sink.migrate().await?;
         sink.with_connection(|connection| {
             connection.execute_batch(
-                "CREATE TABLE IF NOT EXISTS effect (part INTEGER, id INTEGER, epoch INTEGER)",
+                "CREATE TABLE IF NOT EXISTS effect (part INTEGER, id INTEGER NOT NULL, epoch INTEGER)",
             )
         })
         .await?;
@@ -110,4 +112,51 @@ async fn kit_catches_the_damage_without_fencing() {
         println!("{outcome}");
         assert!(matches!(outcome.verdict, conformance::Verdict::Failed(_)), "{outcome}");
     }
+}
+
+impl FailingSubject for File {
+    async fn set_outage(&self, outage: Outage, is_active: bool) -> Result<bool, BoxError> {
+        let statement = match (outage, is_active) {
+            (Outage::Misconfigured, true) => "ALTER TABLE effect RENAME TO renamed",
+            (Outage::Misconfigured, false) => "ALTER TABLE renamed RENAME TO effect",
+            _ => return Ok(false),
+        };
+        Connection::open(&self.path)?.execute_batch(statement)?;
+        Ok(true)
+    }
+
+    async fn write_invalid(
+        &self,
+        writer: &mut SqliteWriter,
+        _: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        Some(
+            writer
+                .begin()
+                .await
+                .unwrap()
+                .execute("INSERT INTO effect VALUES (0, NULL, 1)", [])
+                .await
+                .map(drop),
+        )
+    }
+
+    async fn write_ignoring_errors(
+        &self,
+        writer: &mut SqliteWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        let mut tx = writer.begin().await.unwrap();
+        tx.execute("INSERT INTO effect VALUES (0, 0, 1)", []).await.unwrap_err();
+        Some(tx.commit(rows.next).await)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conforms_under_failures() {
+    let directory = tempfile::tempdir().unwrap();
+    let subject =
+        File { path: directory.path().join("data.db"), settings: SqliteSettings::default() };
+    let report = conformance::run_failures(&subject).await;
+    assert!(report.failed().is_empty() && report.has_passed("leader epoch"), "{report}");
 }

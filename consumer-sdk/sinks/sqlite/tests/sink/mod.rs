@@ -224,3 +224,29 @@ async fn new_file_may_be_opened_by_many_at_once() {
         }
     }
 }
+
+#[tokio::test]
+async fn mistakes_of_a_handler_are_not_blamed_on_the_record_and_move_no_offset() {
+    let directory = tempfile::tempdir().unwrap();
+    let sink = open(directory.path(), SqliteSettings::default()).await;
+    let (mut writer, _) = owner(&sink, &grant("ann", 1)).await;
+
+    let commit = "INSERT INTO bill VALUES (0, 0, 1); COMMIT";
+    let committed =
+        writer.begin().await.unwrap().run(|connection| connection.execute_batch(commit)).await;
+    assert!(matches!(committed, Err(SinkError::Misconfigured(_))), "{committed:?}");
+    assert_eq!(bills(&sink).await, Vec::<i64>::new());
+
+    let renamed = writer.begin().await.unwrap().execute("UPDATE bill SET id = renamed", []).await;
+    assert!(matches!(renamed, Err(SinkError::Misconfigured(_))), "{renamed:?}");
+
+    let mut tx = writer.begin().await.unwrap();
+    tx.run(|connection| {
+        connection.execute_batch("INSERT INTO bill VALUES (0, 0, 1); ROLLBACK; BEGIN")
+    })
+    .await
+    .unwrap();
+    let restarted = tx.commit(at(1)).await;
+    assert!(matches!(restarted, Err(SinkError::Misconfigured(_))), "{restarted:?}");
+    assert_eq!(owner(&sink, &grant("bob", 2)).await.1, at(0));
+}

@@ -1,0 +1,170 @@
+//! Connections to the primary.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use deadpool_postgres::{
+    ClientWrapper, Connect, Hook, HookError, Manager, ManagerConfig, Pool, Runtime,
+};
+use tenure_sdk::sink::SinkError;
+use tokio::task::JoinHandle;
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::{Client, Config, Error};
+
+use crate::error::{describe, io_kind, is_network, of_connect};
+use crate::settings::PostgresSettings;
+use crate::sql;
+use crate::statements::{INSPECT, STANDBY, Statements};
+use crate::tls::Tls;
+use crate::transaction::{Boxed, last_row};
+use crate::url::PostgresUrl;
+
+impl PostgresUrl {
+    /// Opens a single connection, outside of any sink.
+    ///
+    /// # Errors
+    ///
+    /// [`SinkError::Misconfigured`] for a refused password or certificate; [`SinkError::Transient`] if no host is
+    /// reachable.
+    pub async fn connect(&self) -> Result<Client, SinkError> {
+        let config = self.config(PostgresSettings::default().connect_timeout)?;
+        Ok(Connector(Tls(self.clone())).connect(&config).await.map_err(of_connect)?.0)
+    }
+
+    /// Creates a pool like that of a sink, which connects on demand and refuses a standby.
+    ///
+    /// # Errors
+    ///
+    /// [`SinkError::Misconfigured`] for an invalid parameter or an unreadable certificate file.
+    pub fn pool(&self, settings: &PostgresSettings) -> Result<Pool, SinkError> {
+        let manager = self.manager(self.config(settings.connect_timeout)?);
+        build(manager, &Statements::new(settings.clone(), self)?)
+    }
+
+    pub(crate) fn manager(&self, config: Config) -> Manager {
+        Manager::from_connect(config, Connector(Tls(self.clone())), ManagerConfig::default())
+    }
+
+    /// The driver's configuration, in which all hosts are tried within `timeout`.
+    pub(crate) fn config(&self, timeout: Duration) -> Result<Config, SinkError> {
+        Tls(self.clone())
+            .client_config()
+            .map_err(|error| SinkError::Misconfigured(error.to_string()))?;
+        let keywords: String = self.parameters().filter_map(driver_keyword).collect();
+        let mut config: Config =
+            keywords.parse().map_err(|error| SinkError::Misconfigured(describe(&error)))?;
+
+        if config.get_hosts().is_empty() {
+            for host in self.get("hostaddr").unwrap_or("localhost").split(',') {
+                config.host(host);
+            }
+        }
+        if !config.get_hosts().iter().any(|host| matches!(host, Host::Tcp(_)))
+            && self.get("hostaddr").is_none()
+        {
+            config.ssl_mode(SslMode::Disable);
+        }
+        if config.get_connect_timeout().is_none() {
+            let host_count = u32::try_from(config.get_hosts().len()).unwrap_or(u32::MAX);
+            config.connect_timeout(timeout / host_count);
+        }
+        // libpq counts milliseconds; the driver's parser counts seconds.
+        if let Some(parsed) = config.get_tcp_user_timeout().copied() {
+            config.tcp_user_timeout(Duration::from_millis(parsed.as_secs()));
+        }
+        Ok(config)
+    }
+}
+
+/// A libpq parameter in the driver's spelling; `None` for one that this crate implements.
+fn driver_keyword(parameter: (&str, &str)) -> Option<String> {
+    let (name, value) = match parameter {
+        ("sslrootcert" | "sslcert" | "sslkey" | "pgbouncer", _)
+        | ("target_session_attrs", "primary") => return None,
+        ("sslmode", "allow") => ("sslmode", "prefer"),
+        ("sslmode", "verify-ca" | "verify-full") => ("sslmode", "require"),
+        ("keepalives_count", count) => ("keepalives_retries", count),
+        same => same,
+    };
+    Some(format!("{name}='{}' ", value.replace('\\', r"\\").replace('\'', r"\'")))
+}
+
+/// Builds a pool that inspects each new connection.
+pub(crate) fn build(manager: Manager, statements: &Arc<Statements>) -> Result<Pool, SinkError> {
+    let settings = statements.settings();
+    let shared = Arc::clone(statements);
+    Pool::builder(manager)
+        .max_size(settings.connections_max)
+        .runtime(Runtime::Tokio1)
+        .wait_timeout(Some(settings.connect_timeout))
+        .create_timeout(Some(settings.connect_timeout))
+        .post_create(Hook::async_fn(move |client, _| {
+            Box::pin(inspect(client, Arc::clone(&shared)))
+        }))
+        .build()
+        .map_err(|error| SinkError::Misconfigured(error.to_string()))
+}
+
+async fn inspect(client: &ClientWrapper, statements: Arc<Statements>) -> Result<(), HookError> {
+    let inspection = async {
+        // The open transaction keeps a pooler on the same server connection.
+        let response = client.simple_query(&format!("BEGIN; {INSPECT}")).await;
+        if statements.inspected(&last_row(&response.map_err(HookError::Backend)?)).is_ok() {
+            return client.batch_execute("ROLLBACK").await.map_err(HookError::Backend);
+        }
+
+        drop(client.batch_execute(sql::END_SESSION).await);
+        Err(HookError::message(STANDBY))
+    };
+
+    let inspected = tokio::time::timeout(statements.settings().connect_timeout, inspection).await;
+    inspected.unwrap_or_else(|_| Err(HookError::message("no response within connect_timeout")))
+}
+
+type Connected = Result<(Client, JoinHandle<()>), Error>;
+
+/// Prefers a writable server among all hosts and addresses.
+struct Connector(Tls);
+
+impl Connect for Connector {
+    fn connect(&self, config: &Config) -> Boxed<'_, Connected> {
+        let config = config.clone();
+        Box::pin(async move {
+            let mut writable = config.clone();
+            writable.target_session_attrs(TargetSessionAttrs::ReadWrite);
+
+            match self.negotiate(writable).await {
+                // A primary with `default_transaction_read_only` is usable: transactions request READ WRITE.
+                Err(error) if io_kind(&error) == Some(ErrorKind::PermissionDenied) => {
+                    self.negotiate(config).await
+                }
+                connected => connected,
+            }
+        })
+    }
+}
+
+impl Connector {
+    /// With `sslmode=prefer`, retries without TLS if the server refuses the handshake or `pg_hba.conf` has no entry.
+    async fn negotiate(&self, mut config: Config) -> Connected {
+        let is_refusal =
+            |error: &Error| error.code().map_or(!is_network(error), |code| code.code() == "28000");
+        match self.open(&config).await {
+            Err(error) if config.get_ssl_mode() == SslMode::Prefer && is_refusal(&error) => {
+                self.open(config.ssl_mode(SslMode::Disable)).await.map_err(|_| error)
+            }
+            connected => connected,
+        }
+    }
+
+    async fn open(&self, config: &Config) -> Connected {
+        let (client, connection) = Box::pin(config.connect(self.0.clone())).await?;
+        let task = tokio::spawn(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(error = describe(&error), "connection to PostgreSQL ended");
+            }
+        });
+        Ok((client, task))
+    }
+}

@@ -1,0 +1,199 @@
+//! What the sinks on both drivers send, and how they read the responses. Not part of the public API.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
+
+use tenure_model::NextOffset;
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::{ErrorClass, FenceRow, SinkError, StoredLeaderEpoch};
+
+use crate::settings::PostgresSettings;
+use crate::sql::{self, identifier, quoted};
+use crate::sqlstate::Meaning;
+use crate::url::PostgresUrl;
+
+/// The columns of the last row of a response, as text; empty without a row.
+pub type Columns = Vec<Option<String>>;
+
+/// Returns whether the server is a standby, and whether a pooler opened the session.
+///
+/// Both drivers send `client_encoding` in the startup packet. A pooler sends its own packet and applies it with `SET`.
+pub const INSPECT: &str = "SELECT pg_is_in_recovery(), source <> 'client' FROM pg_settings WHERE name = 'client_encoding'";
+
+/// The error for a standby.
+pub const STANDBY: &str = "the server is a replica: connect to the primary";
+
+/// The fix for a failed TLS handshake.
+pub const TLS_FIX: &str =
+    "check sslmode, that sslrootcert is the server's CA, and that its certificate names this host";
+
+/// Makes a handler's `COMMIT` fail and roll back: a holdable cursor is evaluated at commit, and this one raises an error.
+const FORBID_COMMIT: &str = "DECLARE tenure_transaction NO SCROLL CURSOR WITH HOLD FOR \
+    SELECT current_setting('a handler must not send COMMIT: call commit on the transaction')";
+
+const ALLOW_COMMIT: &str = "CLOSE tenure_transaction";
+
+/// The settings of a sink, and what it has learnt about its database.
+#[derive(Debug)]
+pub struct Statements {
+    settings: PostgresSettings,
+    is_pooled: AtomicBool,
+    stores_leader_epochs: AtomicBool,
+    warning: Once,
+}
+
+impl Statements {
+    /// Validates the settings.
+    pub fn new(settings: PostgresSettings, url: &PostgresUrl) -> Result<Arc<Self>, SinkError> {
+        settings.validate()?;
+        Ok(Arc::new(Self {
+            settings,
+            is_pooled: AtomicBool::new(url.get("pgbouncer") == Some("true")),
+            stores_leader_epochs: AtomicBool::new(false),
+            warning: Once::new(),
+        }))
+    }
+
+    /// The settings.
+    pub const fn settings(&self) -> &PostgresSettings {
+        &self.settings
+    }
+
+    /// Reads the response to [`INSPECT`], and refuses a standby.
+    pub fn inspected(&self, columns: &Columns) -> Result<(), SinkError> {
+        self.is_pooled.fetch_or(is_true(columns, 1), Ordering::Relaxed);
+        if is_true(columns, 0) { Err(SinkError::Misconfigured(STANDBY.into())) } else { Ok(()) }
+    }
+
+    /// Whether each transaction may run in another session, so that no prepared statement may outlive it.
+    pub fn is_pooled(&self) -> bool {
+        self.is_pooled.load(Ordering::Relaxed)
+    }
+
+    /// Fails unless the fence is installed and the role has its privileges. Changes nothing.
+    pub fn check_access(&self, grant: &Grant) -> String {
+        let (name, table) = (&self.settings.table, identifier(&self.settings.table));
+        format!(
+            "{}; UPDATE {table} SET sequence = sequence WHERE false; \
+             INSERT INTO {table} SELECT * FROM {table} WHERE false; SELECT {name}_version()",
+            self.settings.bounds(&grant.lease)
+        )
+    }
+
+    /// Reads the fence, bounded in time.
+    pub fn read(&self, grant: &Grant) -> String {
+        let read = self.settings.fence().read(grant.resource.as_str());
+        format!("{}; {read}", self.settings.bounds(&grant.lease))
+    }
+
+    /// Starts a handler's transaction, and returns the locked fence.
+    pub fn begin(&self, grant: &Grant) -> String {
+        let deallocate = if self.is_pooled() { sql::DEALLOCATE } else { "" };
+        format!("{}; {FORBID_COMMIT}; {deallocate}", self.settings.begin(grant))
+    }
+
+    /// Ends what [`Statements::begin`] started, up to the `COMMIT`.
+    pub fn end(&self, grant: &Grant, row: &FenceRow, next: NextOffset) -> String {
+        let mut statements = vec![ALLOW_COMMIT.to_owned(), self.settings.end(row, next)];
+        if self.stores_leader_epochs() {
+            let epoch =
+                grant.leader_epoch(next).map_or("NULL".to_owned(), |epoch| epoch.to_string());
+            let resource = quoted(grant.resource.as_str());
+            statements.push(self.store_leader_epoch(&format!("{resource}, {next}, {epoch}")));
+        }
+        if self.is_pooled() {
+            statements.push(sql::DEALLOCATE.to_owned());
+        }
+        statements.join("; ")
+    }
+
+    /// Whether the role can use the leader epoch table, as of the last acquire.
+    pub fn stores_leader_epochs(&self) -> bool {
+        self.stores_leader_epochs.load(Ordering::Relaxed)
+    }
+
+    /// Stores a row of the leader epoch table; `values` are the expressions of its three columns.
+    pub fn store_leader_epoch(&self, values: &str) -> String {
+        format!(
+            "INSERT INTO {}_leader_epoch VALUES ({values}) ON CONFLICT (resource) \
+             DO UPDATE SET next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch",
+            self.settings.table
+        )
+    }
+
+    /// Reads the stored leader epoch through `query`, and records whether the table is usable.
+    pub async fn stored_leader_epoch<F: Future<Output = Result<Columns, SinkError>>>(
+        &self,
+        grant: &Grant,
+        query: impl Fn(String) -> F,
+    ) -> Result<StoredLeaderEpoch, SinkError> {
+        let table = &self.settings.table;
+        let is_usable = is_true(&query(self.settings.fence().has_leader_epochs()).await?, 0);
+        self.stores_leader_epochs.store(is_usable, Ordering::Relaxed);
+        if !is_usable {
+            self.warning.call_once(|| {
+                tracing::warn!(
+                    "{table}_leader_epoch is missing or not writable, so a truncated Kafka log can go undetected; \
+                     have an administrator run the output of `tenure sink sql postgres --table {table}`"
+                );
+            });
+            return Ok(StoredLeaderEpoch::Unsupported);
+        }
+
+        let resource = quoted(grant.resource.as_str());
+        let read = format!(
+            "SELECT next_offset, leader_epoch FROM {table}_leader_epoch WHERE resource = {resource}"
+        );
+        Ok(leader_epoch(&query(read).await?).unwrap_or(StoredLeaderEpoch::Absent))
+    }
+}
+
+/// Decodes a row of the fence table.
+pub fn fence_row(columns: &Columns) -> Result<Option<FenceRow>, SinkError> {
+    if columns.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(FenceRow::from_texts(std::array::from_fn(|at| text(columns, at)))?))
+}
+
+/// The error for a refused login, with its fix; `None` for other errors.
+pub fn refused_login(code: &str, message: &str) -> Option<SinkError> {
+    // PgBouncer reports everything as a protocol violation.
+    let from_pooler = |words: &str| code == "08P01" && message.contains(words);
+    let fix =
+        if code == "28P01" || from_pooler("authentication failed") || from_pooler("no such user") {
+            "check the user name and the password"
+        } else if code == "28000" || from_pooler("SSL required") {
+            "check the user name, sslmode, the client certificate and the server's pg_hba.conf"
+        } else if code == "3D000" || from_pooler("no such database") {
+            "check the database name"
+        } else if from_pooler("unsupported startup parameter") {
+            "remove it from the URL, or add it to the pooler's ignore_startup_parameters"
+        } else {
+            return None;
+        };
+    Some(SinkError::Misconfigured(format!("{message} ({code}); {fix}")))
+}
+
+impl From<Meaning> for ErrorClass {
+    fn from(meaning: Meaning) -> Self {
+        match meaning {
+            Meaning::Transient => Self::Transient,
+            Meaning::Rejected => Self::Data,
+            Meaning::Misconfigured => Self::Misconfigured,
+        }
+    }
+}
+
+fn leader_epoch(columns: &Columns) -> Option<StoredLeaderEpoch> {
+    let next_offset = NextOffset::new(text(columns, 0)?.parse().ok()?).ok()?;
+    Some(StoredLeaderEpoch::At { next_offset, leader_epoch: text(columns, 1)?.parse().ok()? })
+}
+
+fn text(columns: &Columns, at: usize) -> Option<&str> {
+    columns.get(at)?.as_deref()
+}
+
+fn is_true(columns: &Columns, at: usize) -> bool {
+    text(columns, at) == Some("t")
+}

@@ -44,12 +44,15 @@ pub(crate) struct FenceArgs {
     /// Default: TENURE_FENCE_SINKS. Use --sink-file or the variable to hide a password from `ps`.
     #[arg(long, value_name = "NAME=URL", conflicts_with = "sink_file")]
     pub(crate) sink: Option<Address>,
-    /// File that holds the same on one line.
+    /// File that holds the same, or one NAME=URL per line.
     #[arg(long, value_name = "FILE")]
     pub(crate) sink_file: Option<PathBuf>,
     /// Fence table of these sinks.
     #[arg(long, default_value = "tenure_fence")]
     pub(crate) table: String,
+    /// Accept a sink that has no fence of this group, such as a database that was just emptied.
+    #[arg(long)]
+    pub(crate) allow_empty_sink: bool,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
 }
@@ -66,10 +69,10 @@ const NAMED_MAX: usize = 5;
 pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
     let group = cluster.describe(&args.group).await?;
-    let addresses = sinks::addresses(args, &group)?;
+    let sinks = sinks::open(args, &group).await?;
     let mut since = 0;
     // Whoever names the sinks once all is done wants it done again: they may have been restored from a backup.
-    let is_again = addresses.is_some() && fence_of(&group).is_some_and(|fence| fence.missing == 0);
+    let is_again = sinks.is_some() && fence_of(&group).is_some_and(|fence| fence.missing == 0);
     if args.operator.dry_run || is_again || fence_of(&group).is_none() {
         let request = v1::ChangeIntentRequest {
             context: Some(context(&args.operator)),
@@ -84,8 +87,8 @@ pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
         }
         since = response.index;
     }
-    let member = match addresses.filter(|_| !group.partitions.is_empty()) {
-        Some(addresses) => Some(Box::pin(FencingMember::start(args, &group, &addresses)).await?),
+    let member = match sinks.filter(|_| !group.partitions.is_empty()) {
+        Some(sinks) => Some(FencingMember::start(args, &group, sinks)?),
         None => None,
     };
     let has_member = member.is_some();

@@ -204,8 +204,7 @@ async fn import(
     let wanted: BTreeSet<(TopicName, u32)> = plan.partitions().collect();
     match home {
         Home::Coordinator => own_all(args, consumer, &source, &wanted).await,
-        Home::Postgres(sink) => own_all(args, consumer.home(*sink), &source, &wanted).await,
-        Home::Sqlite(sink) => own_all(args, consumer.home(*sink), &source, &wanted).await,
+        Home::Sink(sink) => own_all(args, consumer.home(sink), &source, &wanted).await,
     }
 }
 

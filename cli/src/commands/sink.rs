@@ -27,10 +27,15 @@ URLs:
   postgres://USER:PASSWORD@HOST:PORT/DATABASE
   mysql://USER:PASSWORD@HOST:PORT/DATABASE  also mariadb://
   sqlite:PATH
-  redis://USER:PASSWORD@HOST:PORT
+  redis://USER:PASSWORD@HOST:PORT    rediss:// for TLS
   kafka://HOST:PORT,HOST:PORT/TOPIC  the input topic; no record is written
   s3://BUCKET/PREFIX                 uses the AWS_* environment variables
   file:DIRECTORY                     an object store in a local directory
+
+TLS parameters:
+  postgres  ?sslmode=verify-full&sslrootcert=FILE&sslcert=FILE&sslkey=FILE
+  mysql     ?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE&ssl-cert=FILE&ssl-key=FILE
+  rediss    ?ssl_ca_certs=FILE&ssl_certfile=FILE&ssl_keyfile=FILE
 
 The check writes only under the name tenure-check/… and deletes that afterwards. It exits with 1 if a check \
 fails, and with 0 if there are only warnings.

@@ -6,7 +6,9 @@ mod table;
 use std::time::{Duration, Instant};
 
 use look::Server;
-use tenure_sdk::sink::SinkError;
+use tenure_model::Epoch;
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::{FenceStore, SinkError, StoredLeaderEpoch};
 use tenure_sink_mysql::sqlx::mysql::{MySqlConnectOptions, MySqlRow};
 use tenure_sink_mysql::sqlx::{
     self, AssertSqlSafe, ConnectOptions as _, Connection as _, MySqlConnection, Row as _,
@@ -15,31 +17,19 @@ use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlWriter};
 
 use super::report::Report;
 use super::trial;
-use crate::error::Failure;
 
 /// How long it waits to see the bound of one second kept.
 const IDLE_SEEN: Duration = Duration::from_secs(5);
 
-pub(super) async fn check(report: &mut Report, url: &str, table: &str) -> Result<(), Failure> {
-    let options: MySqlConnectOptions = url.parse().map_err(|error| {
-        Failure::usage(format!(
-            "the URL: {error}\nnext: give mysql://USER:PASSWORD@HOST:PORT/DATABASE"
-        ))
-    })?;
-    if options.get_database().is_none_or(str::is_empty) {
-        return Err(Failure::usage(
-            "the URL names no database: mysql://USER:PASSWORD@HOST:PORT/DATABASE",
-        ));
-    }
+pub(super) async fn check(report: &mut Report, options: MySqlConnectOptions, table: &str) {
     // Statements are in errors already.
     let options = options.disable_statement_logging();
     let mut connection = match MySqlConnection::connect_with(&options).await {
         Ok(connection) => connection,
         Err(error) => {
-            let next =
-                "see that it runs, takes connections without TLS from here, and knows the user";
+            let next = "check that the server runs, and the address, credentials and TLS options of the URL";
             report.fail("connection", words(&error), next);
-            return Ok(());
+            return;
         }
     };
     let server = match Server::look(&mut connection).await {
@@ -50,7 +40,7 @@ pub(super) async fn check(report: &mut Report, url: &str, table: &str) -> Result
                 words(&error),
                 "give a user that may read the server's variables",
             );
-            return Ok(());
+            return;
         }
     };
     server.add_to(report);
@@ -62,11 +52,10 @@ pub(super) async fn check(report: &mut Report, url: &str, table: &str) -> Result
         Err(error) => report.fail("fence table", words(&error), "give a user that may read it"),
     }
     if report.has_failed() {
-        report.skip("trial", "not before the above is mended");
+        report.skip("trial", "fix the failed checks first");
     } else {
         try_out(report, options, &mut connection, table).await;
     }
-    Ok(())
 }
 
 /// The server's own words and number, without the driver's around them.
@@ -170,12 +159,19 @@ async fn try_out(
         Ok(sink) => sink,
         Err(error) => return report.fail("trial", error.to_string(), "see the message"),
     };
-    let resource = trial::resource();
+    let may_delete = tell(connection, &format!("DELETE FROM `{table}` WHERE FALSE")).await.is_ok();
+    let resource = if may_delete { trial::resource() } else { trial::reused_resource() };
     let write = async |writer: &mut MysqlWriter, next| -> Result<(), SinkError> {
         writer.begin().await?.commit(next).await
     };
     trial::run(report, &sink, &resource, write).await;
-    let delete = format!("DELETE FROM {table} WHERE resource = {}", literal(resource.as_str()));
+    let stored = sink.stored_leader_epoch(&Grant::external(resource.clone(), Epoch::FIRST)).await;
+    report.leader_epochs(matches!(stored, Ok(StoredLeaderEpoch::Absent)), table);
+    if !may_delete {
+        return report.ok("clean-up", trial::KEPT);
+    }
+
+    let delete = format!("DELETE FROM `{table}` WHERE resource = {}", literal(resource.as_str()));
     match tell(connection, &delete).await {
         Ok(()) => report.ok("clean-up", "the trial's row is gone"),
         Err(error) => report.warn(

@@ -6,13 +6,15 @@ mod table;
 use std::time::{Duration, Instant};
 
 use tenure_sdk::sink::SinkError;
-use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter, sql};
+use tenure_sink_postgres::statements::INSPECT;
+use tenure_sink_postgres::{
+    PostgresSettings, PostgresSink, PostgresUrl, PostgresWriter, classify, sql,
+};
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Config, NoTls, Row};
+use tokio_postgres::{Client, Row};
 
 use super::report::Report;
-use super::trial;
-use crate::error::Failure;
+use super::{describe, trial};
 
 /// Bound that the check asks the server to keep.
 const IDLE: Duration = Duration::from_millis(200);
@@ -20,59 +22,43 @@ const IDLE: Duration = Duration::from_millis(200);
 /// How long it waits to see the bound kept.
 const IDLE_SEEN: Duration = Duration::from_secs(3);
 
-pub(super) async fn check(report: &mut Report, url: &str, table: &str) -> Result<(), Failure> {
-    let config: Config = url.parse().map_err(|error| {
-        Failure::usage(format!(
-            "the URL: {error}\nnext: give postgres://USER:PASSWORD@HOST:PORT/DATABASE"
-        ))
-    })?;
-    let client = match connect(&config).await {
+pub(super) async fn check(report: &mut Report, url: &PostgresUrl, table: &str) {
+    let client = match url.connect().await {
         Ok(client) => client,
         Err(error) => {
-            let next =
-                "see that it runs, takes connections without TLS from here, and knows the user";
-            report.fail("connection", words(&error), next);
-            return Ok(());
+            let next = "check that the server runs, and the address, credentials and TLS options of the URL";
+            report.fail("connection", describe(&error), next);
+            return;
         }
     };
     if let Err(error) = look::server(report, &client).await {
         report.fail("server", words(&error), "give a user that may connect to the database");
-        return Ok(());
+        return;
     }
-    pooler(report, &config, &client).await;
+    pooler(report, &client).await;
     bounds(report, &client).await;
-    idle_transaction(report, &config).await;
+    idle_transaction(report, url).await;
     match table::look(&client, table).await {
         Ok(found) => found.add_to(report, table),
         Err(error) => report.fail("fence table", words(&error), "give a user that may read it"),
     }
     functions(report, &client, table).await;
+    report.leader_epochs(
+        holds(&client, &sql::Fence::new(table).has_leader_epochs(), &[]).await,
+        table,
+    );
     if report.has_failed() {
-        report.skip("trial", "not before the above is mended");
+        report.skip("trial", "fix the failed checks first");
     } else {
-        try_out(report, config, &client, table).await;
+        try_out(report, url, &client, table).await;
     }
-    Ok(())
-}
-
-async fn connect(config: &Config) -> Result<Client, tokio_postgres::Error> {
-    let (client, connection) = config.connect(NoTls).await?;
-    tokio::spawn(async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(%error, "connection ended");
-        }
-    });
-    Ok(client)
 }
 
 /// The server's own words: the driver's text is only `db error`.
 fn words(error: &tokio_postgres::Error) -> String {
     match error.as_db_error() {
         Some(cause) => format!("{} ({})", cause.message(), cause.code().code()),
-        None => {
-            let cause = std::error::Error::source(error);
-            cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
-        }
+        None => describe(error),
     }
 }
 
@@ -87,29 +73,19 @@ async fn ask(
     Ok(client.query_typed(sql, &parameters).await?.into_iter().next())
 }
 
-/// Sees one server process behind two connections, if a pooler shares it out by transaction.
-async fn pooler(report: &mut Report, config: &Config, client: &Client) {
-    const PID: &str = "SELECT pg_backend_pid()";
-    let pid = async |client: &Client| -> Result<i32, tokio_postgres::Error> {
-        ask(client, PID, &[]).await?.map_or(Ok(0), |row| row.try_get(0))
-    };
-    let compare = async {
-        let other = connect(config).await?;
-        let alone = pid(client).await?;
-        other.batch_execute("BEGIN").await?;
-        let shared = pid(&other).await? == alone;
-        let moved = pid(client).await? != alone;
-        other.batch_execute("ROLLBACK").await?;
-        Ok::<bool, tokio_postgres::Error>(shared || moved)
-    };
-    match compare.await {
-        Ok(false) => report.ok("pooler", "none in transaction mode was seen"),
-        Ok(true) => report.warn(
-            "pooler",
-            "in transaction mode",
-            "the sink works through it; do not use tx.prepare, advisory locks or LISTEN",
-        ),
-        Err(error) => report.fail("pooler", words(&error), "let the user have two connections"),
+/// Whether a query succeeds and returns true.
+async fn holds(client: &Client, sql: &str, texts: &[&str]) -> bool {
+    matches!(ask(client, sql, texts).await, Ok(Some(row)) if row.try_get(0).unwrap_or(false))
+}
+
+/// Detects a pooler as the sink does.
+async fn pooler(report: &mut Report, client: &Client) {
+    match ask(client, INSPECT, &[]).await {
+        Ok(Some(row)) if row.try_get(1).unwrap_or(false) => {
+            report.ok("pooler", "detected; the sink prepares statements once per transaction");
+        }
+        Ok(_) => report.ok("pooler", "none detected"),
+        Err(error) => report.skip("pooler", words(&error)),
     }
 }
 
@@ -130,19 +106,19 @@ SELECT set_config('statement_timeout', $1, true) = current_setting('statement_ti
 }
 
 /// Sees an idle transaction ended by the server: this is what bounds a paused owner.
-async fn idle_transaction(report: &mut Report, config: &Config) {
+async fn idle_transaction(report: &mut Report, url: &PostgresUrl) {
     const NEXT: &str =
         "a paused owner would keep the next one out: have the server end its transactions";
     let wait = async {
-        let client = connect(config).await?;
+        let client = url.connect().await?;
         let text =
             format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = {}", IDLE.as_millis());
-        client.batch_execute(&text).await?;
+        client.batch_execute(&text).await.map_err(classify)?;
         let started = Instant::now();
         while started.elapsed() < IDLE_SEEN && !client.is_closed() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Ok::<_, tokio_postgres::Error>(client.is_closed().then(|| started.elapsed()))
+        Ok::<_, SinkError>(client.is_closed().then(|| started.elapsed()))
     };
     match wait.await {
         Ok(Some(after)) => {
@@ -150,7 +126,7 @@ async fn idle_transaction(report: &mut Report, config: &Config) {
             report.ok("idle transaction", found);
         }
         Ok(None) => report.fail("idle transaction", "was not ended by the server", NEXT),
-        Err(error) => report.fail("idle transaction", words(&error), NEXT),
+        Err(error) => report.fail("idle transaction", describe(&error), NEXT),
     }
 }
 
@@ -164,24 +140,36 @@ async fn functions(report: &mut Report, client: &Client, table: &str) {
         Ok(row) => {
             let version: i32 = row.and_then(|row| row.try_get(0).ok()).unwrap_or(0);
             let is_new = u32::try_from(version).is_ok_and(|version| version >= sql::VERSION);
-            report.hold(CHECK, is_new, format!("version {version}"), &next);
+            if is_new {
+                report.ok(CHECK, format!("version {version}"));
+            } else {
+                let found = format!(
+                    "version {version}: a blocked owner delays the next, and a registration may not wait for standbys"
+                );
+                report.warn(CHECK, found, next);
+            }
         }
         Err(error) => report.fail(CHECK, words(&error), next),
     }
 }
 
-async fn try_out(report: &mut Report, config: Config, client: &Client, table: &str) {
+async fn try_out(report: &mut Report, url: &PostgresUrl, client: &Client, table: &str) {
     let settings =
         PostgresSettings { table: table.to_owned(), connections_max: 2, ..Default::default() };
-    let sink = match PostgresSink::connect(config, settings).await {
+    let sink = match PostgresSink::connect_to(url.clone(), settings).await {
         Ok(sink) => sink,
         Err(error) => return report.fail("trial", error.to_string(), "see the message"),
     };
-    let resource = trial::resource();
+    let may_delete = holds(client, "SELECT has_table_privilege($1, 'DELETE')", &[table]).await;
+    let resource = if may_delete { trial::resource() } else { trial::reused_resource() };
     let write = async |writer: &mut PostgresWriter, next| -> Result<(), SinkError> {
         writer.begin().await?.commit(next).await
     };
     trial::run(report, &sink, &resource, write).await;
+    if !may_delete {
+        return report.ok("clean-up", trial::KEPT);
+    }
+
     match clean_up(client, table, resource.as_str()).await {
         Ok(()) => report.ok("clean-up", "the trial's row is gone"),
         Err(error) => report.warn(
@@ -199,7 +187,7 @@ async fn clean_up(
 ) -> Result<(), tokio_postgres::Error> {
     // The database's default may be read-only.
     client.batch_execute("BEGIN READ WRITE").await?;
-    let delete = format!("DELETE FROM {table} WHERE resource = $1");
+    let delete = format!("DELETE FROM {} WHERE resource = $1", sql::identifier(table));
     let deleted = ask(client, &delete, &[resource]).await;
     client.batch_execute("COMMIT").await?;
     deleted.map(drop)

@@ -10,7 +10,6 @@ use tenure_sink_redis::{RedisSettings, RedisSink, RedisWriter};
 
 use super::report::Report;
 use super::trial;
-use crate::error::Failure;
 
 /// What INFO says.
 struct Info(BTreeMap<String, String>);
@@ -26,10 +25,7 @@ impl Info {
     }
 }
 
-pub(super) async fn check(report: &mut Report, url: &str, fence: &str) -> Result<(), Failure> {
-    let client = Client::open(url).map_err(|error| {
-        Failure::usage(format!("the URL: {error}\nnext: give redis://USER:PASSWORD@HOST:PORT"))
-    })?;
+pub(super) async fn check(report: &mut Report, client: &Client, fence: &str) {
     let asked = async {
         let mut connection = client.get_multiplexed_async_connection().await?;
         let info: String = redis::cmd("INFO").query_async(&mut connection).await?;
@@ -38,19 +34,18 @@ pub(super) async fn check(report: &mut Report, url: &str, fence: &str) -> Result
     let (mut connection, info) = match asked.await {
         Ok(asked) => asked,
         Err(error) => {
-            let next = "see that it runs, takes connections without TLS from here, knows the user, and lets it run INFO";
+            let next = "check that the server runs, the credentials and TLS options of the URL, and that the user may run INFO";
             report.fail("connection", error.to_string(), next);
-            return Ok(());
+            return;
         }
     };
     server(report, &info);
     durable(report, &mut connection, &info).await;
     if report.has_failed() {
-        report.skip("trial", "not before the above is mended");
+        report.skip("trial", "fix the failed checks first");
     } else {
-        try_out(report, &client, &mut connection, fence).await;
+        try_out(report, client, &mut connection, fence).await;
     }
-    Ok(())
 }
 
 fn server(report: &mut Report, info: &Info) {
@@ -78,7 +73,8 @@ fn server(report: &mut Report, info: &Info) {
         "it may drop the fence: set noeviction or a volatile policy",
     );
     match info.get("connected_slaves") {
-        "0" | "" => report.ok("replicas", "none that is connected"),
+        "" => report.skip("replicas", "not reported by the server"),
+        "0" => report.ok("replicas", "none that is connected"),
         count => report.warn(
             "replicas",
             format!("{count}, written to after the answer"),

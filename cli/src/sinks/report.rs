@@ -89,6 +89,24 @@ impl Report {
         }
     }
 
+    /// Whether the leader epoch table of the fence table `table` is usable.
+    pub(super) fn leader_epochs(&mut self, is_usable: bool, table: &str) {
+        if is_usable {
+            return self.ok("leader epochs", format!("stored in {table}_leader_epoch"));
+        }
+
+        let next = format!(
+            "a truncated Kafka log can go undetected: run the output of `tenure sink sql {} --table {table}`, \
+             and grant the privileges of the fence table",
+            self.sink
+        );
+        self.warn(
+            "leader epochs",
+            format!("{table}_leader_epoch is missing or not writable"),
+            next,
+        );
+    }
+
     fn add(
         &mut self,
         check: &'static str,

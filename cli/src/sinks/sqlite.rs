@@ -9,25 +9,17 @@ use tenure_sink_sqlite::{SqliteSettings, SqliteSink, SqliteWriter};
 
 use super::report::Report;
 use super::trial;
-use crate::error::Failure;
 
 const COLUMNS: [&str; 6] = ["resource", "epoch", "holder", "next_offset", "sequence", "displaced"];
 
-pub(super) async fn check(report: &mut Report, url: &str, table: &str) -> Result<(), Failure> {
-    let path = url.trim_start_matches("sqlite:").trim_start_matches("//");
-    if path.is_empty() || path.starts_with(":memory:") {
-        return Err(Failure::usage(
-            "give the path of a file, as in sqlite:/var/lib/billing/data.db",
-        ));
-    }
-    let path = Path::new(path);
+pub(super) async fn check(report: &mut Report, path: &Path, table: &str) {
     if !path.is_file() {
         report.fail(
             "file",
             format!("{} is not there", path.display()),
             "the sink makes it at its first start; check it then",
         );
-        return Ok(());
+        return;
     }
     file_system(report, path);
     let looked = look(path, table);
@@ -35,19 +27,18 @@ pub(super) async fn check(report: &mut Report, url: &str, table: &str) -> Result
         Ok(found) => found,
         Err(error) => {
             report.fail("file", error.to_string(), "give a SQLite file that this user may read");
-            return Ok(());
+            return;
         }
     };
     report.ok("file", format!("SQLite {}", rusqlite::version()));
     found.add_to(report, table);
     if report.has_failed() {
-        report.skip("trial", "not before the above is mended");
+        report.skip("trial", "fix the failed checks first");
     } else if found.journal_mode != "wal" {
         report.skip("trial", "opening the file as a sink would change it to WAL mode");
     } else {
         try_out(report, path, table).await;
     }
-    Ok(())
 }
 
 /// Looks at what the folder lies on.
@@ -74,6 +65,7 @@ struct Found {
     journal_mode: String,
     columns: Vec<String>,
     triggers: i64,
+    has_leader_epochs: bool,
 }
 
 /// Looks without changing anything: the sink itself would switch the file to WAL mode.
@@ -87,7 +79,8 @@ fn look(path: &Path, table: &str) -> rusqlite::Result<Found> {
         [table],
         |row| row.get(0),
     )?;
-    Ok(Found { journal_mode, columns, triggers })
+    let has_leader_epochs = statement.exists([format!("{table}_leader_epoch")])?;
+    Ok(Found { journal_mode, columns, triggers, has_leader_epochs })
 }
 
 impl Found {
@@ -117,6 +110,7 @@ impl Found {
         } else {
             report.ok("fence table", format!("{table} has its columns"));
         }
+        report.leader_epochs(self.has_leader_epochs, table);
         if self.triggers > 0 {
             report.warn(
                 "triggers",
@@ -145,7 +139,7 @@ async fn try_out(report: &mut Report, path: &Path, table: &str) {
         writer.begin().await?.commit(next).await
     };
     trial::run(report, &sink, &resource, write).await;
-    let delete = format!("DELETE FROM {table} WHERE resource = ?1");
+    let delete = format!("DELETE FROM `{table}` WHERE resource = ?1");
     let name = resource.to_string();
     match sink.with_connection(move |connection| connection.execute(&delete, [&name])).await {
         Ok(_rows) => report.ok("clean-up", "the trial's row is gone"),

@@ -1,9 +1,12 @@
 //! The harmless part of the conformance kit: two owners of a resource that nobody else has.
 
+use std::time::UNIX_EPOCH;
+
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{FencedSink, FencedWriter, Registered, SinkError, Verified};
 
+use super::describe;
 use super::report::Report;
 
 /// First word of the resources that a check makes up, and removes again.
@@ -15,6 +18,14 @@ pub(super) fn resource() -> Resource {
     Resource::named(&name).expect("two words of plain characters")
 }
 
+/// The clean-up of a user without the DELETE privilege.
+pub(super) const KEPT: &str = "without DELETE, all checks reuse the row tenure-check/reused";
+
+/// The one resource of all checks that cannot delete theirs.
+pub(super) fn reused_resource() -> Resource {
+    Resource::named(&format!("{PREFIX}/reused")).expect("two words of plain characters")
+}
+
 /// Lets one owner write, registers the next, and sees the first refused. `write` moves the offset and writes no data.
 pub(super) async fn run<S: FencedSink>(
     report: &mut Report,
@@ -22,8 +33,12 @@ pub(super) async fn run<S: FencedSink>(
     resource: &Resource,
     write: impl AsyncFn(&mut S::Writer, NextOffset) -> Result<(), SinkError>,
 ) {
+    // Epochs and offsets of a reused row must exceed those of the previous check.
+    let now_ms = UNIX_EPOCH.elapsed().map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0));
+    let base = if *resource == reused_resource() { now_ms } else { 0 };
+    let offset = |step: u64| NextOffset::new(base + step).expect("a time is below 2^63");
     let grant = |epoch: u64| {
-        Grant::external(resource.clone(), Epoch::new(epoch).expect("the trial's epochs are 1 to 3"))
+        Grant::external(resource.clone(), Epoch::new(base + epoch).expect("a time is below 2^63"))
     };
     let (first, second) = (grant(1), grant(2));
     let Some(mut old) = step(report, "registration", own(sink, &first).await) else { return };
@@ -59,7 +74,7 @@ fn step<T>(report: &mut Report, check: &'static str, result: Result<T, SinkError
     match result {
         Ok(value) => Some(value),
         Err(error) => {
-            report.fail(check, error.to_string(), next_step(&error));
+            report.fail(check, describe(&error), next_step(&error));
             None
         }
     }
@@ -83,8 +98,4 @@ fn next_step(error: &SinkError) -> &'static str {
         | SinkError::OffsetConflict { .. }
         | SinkError::FenceRegressed { .. } => "something else writes to the fence table",
     }
-}
-
-fn offset(value: u64) -> NextOffset {
-    NextOffset::new(value).expect("the trial's offsets are 1 and 2")
 }

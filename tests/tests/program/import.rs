@@ -287,7 +287,7 @@ fn password_of_a_home_is_nowhere_to_be_read_and_a_warning_tells_where_it_belongs
         ("", 2, "on one line"),
         (&format!("{right}\n{right}\n"), 2, "on one line"),
         (&"x".repeat(10_000), 2, "on one line"),
-        (&format!("mysql://tenure:{SECRET}@127.0.0.1/d"), 2, "home: give postgres://"),
+        (&format!("gopher://tenure:{SECRET}@127.0.0.1/d"), 2, "home: give postgres://"),
         (&format!("postgres://tenure:{SECRET}@127.0.0.1:port/d"), 2, "home: "),
         (&format!("postgres://tenure:{SECRET}%zz@127.0.0.1:1/d?{SECRET}=1"), 2, "home: "),
         (&address(free_port()), 1, "home: "),

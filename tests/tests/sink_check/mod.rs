@@ -38,15 +38,17 @@ pub(crate) fn verdict<'r>(report: &'r Value, check: &str) -> Option<&'r str> {
 
 #[test]
 fn printed_migrations_are_those_of_the_sinks() {
+    use {tenure_sink_mysql::sql as mysql, tenure_sink_sqlite::sql as sqlite};
+
     for (dialect, migrate) in [
-        ("postgres", tenure_sink_postgres::sql::MIGRATE),
-        ("mysql", tenure_sink_mysql::sql::MIGRATE),
-        ("sqlite", tenure_sink_sqlite::sql::MIGRATE),
+        ("postgres", tenure_sink_postgres::sql::MIGRATE.to_owned()),
+        ("mysql", format!("{};\n\n{};\n", mysql::MIGRATE, mysql::MIGRATE_LEADER_EPOCH)),
+        ("sqlite", format!("{};\n\n{};\n", sqlite::MIGRATE, sqlite::MIGRATE_LEADER_EPOCH)),
     ] {
-        let migrate = migrate.trim_end_matches([';', '\n']);
-        assert_eq!(text(&sink(&["sql", dialect]).stdout), format!("{migrate};\n"));
+        assert_eq!(text(&sink(&["sql", dialect]).stdout), migrate);
         let named = text(&sink(&["sql", dialect, "--table", "fences"]).stdout);
-        assert_eq!(named, format!("{};\n", migrate.replace("tenure_fence", "fences")));
+        let unquoted = named.replace("`fences`", "fences").replace("\"fences\"", "fences");
+        assert_eq!(unquoted, migrate.replace("tenure_fence", "fences"));
     }
     let guarded = sink(&["sql", "postgres", "--guard", "bill"]);
     let guard = tenure_sink_postgres::sql::guard("tenure_fence", "bill");
@@ -65,6 +67,7 @@ fn what_is_no_name_or_no_database_is_wrong_usage_and_names_the_next_step() {
         (&["check", "redis://h:port"][..], "redis://USER:PASSWORD@HOST:PORT"),
         (&["files", "nonsense", "a/b/0"][..], "s3://BUCKET/PREFIX or file:FOLDER"),
         (&["check", "postgres://h:port/x"][..], "postgres://USER:PASSWORD@HOST:PORT/DATABASE"),
+        (&["check", "sqlite:a.db", "--table", "x$(echo y)"][..], "is not a name"),
         (&["check", "sqlite:"][..], "give the path of a file"),
     ] {
         let output = sink(arguments);

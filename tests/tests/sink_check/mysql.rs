@@ -89,3 +89,14 @@ fn server_that_is_not_there_fails_with_the_next_step() {
     assert_eq!((code, verdict(&report, "connection")), (1, Some("fail")));
     assert!(report["checks"][0]["next"].is_string());
 }
+
+#[test]
+fn fence_table_may_be_named_like_a_keyword() {
+    let Some(server) = require(MariaDb::shared()) else { return };
+    let database = server.new_database();
+    server.sql(&database, &text(&sink(&["sql", "mysql", "--table", "order"]).stdout));
+
+    let output = sink(&["check", &url(&database, server.port()), "--table", "order"]);
+    assert!(output.status.success(), "{}", text(&output.stdout));
+    assert_eq!(server.sql(&database, "SELECT count(*) FROM `order`"), "0");
+}

@@ -87,3 +87,75 @@ fn role_without_rights_and_server_that_is_not_there_fail_with_the_next_step() {
     assert_eq!((code, verdict(&report, "connection")), (1, Some("fail")));
     assert!(report["checks"][0]["next"].is_string());
 }
+
+fn assert_guarded(server: &Postgres, database: &str, statement: &str) {
+    let output = server.psql(database).args(["-c", statement]).output().unwrap();
+    assert!(text(&output.stderr).contains("a write without an epoch"), "{statement}: {output:?}");
+}
+
+#[test]
+fn printed_sql_works_for_any_table_name() {
+    let Some(server) = require(Postgres::shared()) else { return };
+    let database = server.new_database();
+
+    for (typed, table) in [
+        ("Orders", r#""Orders""#),
+        ("Bills", "bills"),
+        ("order", r#""order""#),
+        (r#"public."a.b""#, r#""a.b""#),
+        (r"it's $guard$; \ %s", r#""it's $guard$; \ %s""#),
+    ] {
+        let printed =
+            text(&sink(&["sql", "postgres", "--table", "group", "--guard", typed]).stdout);
+        server.sql(&database, &format!("CREATE TABLE {table} (id int); {printed}"));
+        assert_guarded(server, &database, &format!("INSERT INTO {table} VALUES (1)"));
+    }
+
+    let output = sink(&["check", &server.url_of(&database, server.port()), "--table", "group"]);
+    assert!(output.status.success(), "{}", text(&output.stdout));
+}
+
+#[test]
+fn guard_covers_truncate_and_partitions() {
+    let Some(server) = require(Postgres::shared()) else { return };
+    let database = server.new_database();
+    let guard = text(&sink(&["sql", "postgres", "--guard", "bill"]).stdout);
+    server.sql(
+        &database,
+        &format!(
+            "CREATE TABLE bill (id int) PARTITION BY LIST (id);
+             CREATE TABLE early PARTITION OF bill FOR VALUES IN (1);
+             {guard} {guard}
+             CREATE TABLE late PARTITION OF bill FOR VALUES IN (2)"
+        ),
+    );
+
+    for statement in [
+        "TRUNCATE bill",
+        "TRUNCATE early",
+        "INSERT INTO early VALUES (1)",
+        "INSERT INTO late VALUES (2)",
+    ] {
+        assert_guarded(server, &database, statement);
+    }
+
+    let fence = "SELECT tenure_fence_take('r', 'ann'); SELECT tenure_fence_begin('r', 1)";
+    server.sql(&database, &format!("{fence}; INSERT INTO bill VALUES (1), (2)"));
+}
+
+#[test]
+fn local_commits_are_not_reported_as_replicated_and_a_registration_waits_for_the_standby() {
+    let Some(server) = require(Postgres::start()) else { return };
+    let database = migrated(&server);
+    server.sql(&database, "ALTER SYSTEM SET synchronous_commit = local");
+    server.sql(&database, "ALTER SYSTEM SET synchronous_standby_names = '*'");
+    server.sql(&database, "SELECT pg_reload_conf()");
+    let _standby = server.start_standby().unwrap();
+
+    let (_, report) = check(&server.url_of(&database, server.port()));
+    assert_eq!(verdict(&report, "replicas"), Some("warn"), "{report:#}");
+
+    let register =
+        "SELECT current_setting('synchronous_commit') FROM tenure_fence_take('r', 'ann')";
+    assert_eq!(server.sql(&database, register), "on");
+}

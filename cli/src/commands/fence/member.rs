@@ -18,8 +18,8 @@ use tenure_sdk::{Consumer, Stopper};
 use tokio::task::JoinHandle;
 
 use super::FenceArgs;
-use super::sinks::{Addresses, open};
 use crate::error::Failure;
+use crate::sinks::Database;
 
 /// How long leaving the group may take.
 const LEAVE: Duration = Duration::from_secs(10);
@@ -33,17 +33,15 @@ pub(super) struct FencingMember {
 }
 
 impl FencingMember {
-    pub(super) async fn start(
+    pub(super) fn start(
         args: &FenceArgs,
         group: &v1::DescribeGroupResponse,
-        addresses: &Addresses,
+        databases: Vec<Database>,
     ) -> Result<Self, Failure> {
         let settings = group.summary.as_ref().and_then(|summary| summary.settings.as_ref());
         let settings = convert::group_settings("settings", settings).map_err(failed)?;
-        let mut sinks = Vec::new();
-        for (name, address) in addresses {
-            sinks.push(open(name, address, &args.table).await?);
-        }
+        let mut sinks: Vec<_> =
+            databases.into_iter().map(|sink| Arc::new(sink) as Arc<dyn RegisterOnly>).collect();
         let topics = known_topics(group)?;
         // Whoever wants one of the topics that are read together wants all.
         let mut wanted: BTreeSet<TopicName> =

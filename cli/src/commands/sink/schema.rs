@@ -41,6 +41,14 @@ CREATE TABLE IF NOT EXISTS tenure_fence (
     displaced   BIGINT          NULL
 ) ENGINE = InnoDB";
 
+/// `tenure_sink_mysql::sql::MIGRATE_LEADER_EPOCH`, likewise.
+const MYSQL_LEADER_EPOCH: &str = "\
+CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
+    resource     VARBINARY(1024) NOT NULL PRIMARY KEY,
+    next_offset  BIGINT          NOT NULL,
+    leader_epoch INT             NULL
+) ENGINE = InnoDB";
+
 /// Prints the migrations of one sink.
 pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
     let SinkSchemaArgs { dialect, table, guard } = args;
@@ -54,21 +62,28 @@ pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
             "--table {table:?}: PostgreSQL's sink takes lower case only"
         )));
     }
-    let migrate = match dialect {
-        SqlDialect::Postgres => postgres::MIGRATE,
-        SqlDialect::Mysql => MYSQL,
-        SqlDialect::Sqlite => sqlite::MIGRATE,
+    let mut text = match dialect {
+        SqlDialect::Postgres => postgres::schema(table).trim_end().to_owned(),
+        SqlDialect::Mysql => tables(MYSQL, MYSQL_LEADER_EPOCH, table),
+        SqlDialect::Sqlite => tables(sqlite::MIGRATE, sqlite::MIGRATE_LEADER_EPOCH, table),
     };
-    let mut text = format!("{};", migrate.replace(TABLE, table).trim_end_matches([';', '\n']));
     if let Some(data) = guard {
         if *dialect != SqlDialect::Postgres {
             return Err(Failure::usage("--guard is for postgres; the other sinks have no guard"));
         }
-        check_name("--guard", data, schemas).map_err(Failure::usage)?;
+        if data.is_empty() || data.contains(char::is_control) {
+            return Err(Failure::usage("--guard: give `table` or `schema.table`"));
+        }
         text = format!("{text}\n\n{}", postgres::guard(table, data));
     }
     line(text);
     Ok(())
+}
+
+/// Both tables for MySQL or SQLite. A name other than the default is quoted, because it may be a keyword.
+fn tables(fence: &str, leader_epoch: &str, table: &str) -> String {
+    let quoted = if table == TABLE { table.to_owned() } else { format!("`{table}`") };
+    format!("{};\n\n{};", fence.replace(TABLE, &quoted), leader_epoch.replace(TABLE, table))
 }
 
 /// Takes `name`, with up to `dots` names of schemas before it.

@@ -99,7 +99,9 @@ pub(super) async fn replication(report: &mut Report, connection: &mut MySqlConne
     }
     let dumps = "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
     match ask(connection, dumps.into()).await {
-        Ok(rows) if rows.is_empty() => report.ok("replicas", "none that is connected and shown"),
+        Ok(rows) if rows.is_empty() => {
+            report.skip("replicas", "none visible; seeing them requires the PROCESS privilege")
+        }
         Ok(rows) => report.warn(
             "replicas",
             rows.len().to_string(),

@@ -49,6 +49,19 @@ pub(super) async fn server(
     if replicas > 0 && !synchronous {
         let next = "one that is promoted while behind has the old epochs: replicate synchronously";
         report.warn("replicas", format!("{replicas}, none synchronous"), next);
+    } else if synchronous && ["off", "local"].contains(&synchronous_commit.as_str()) {
+        let next = "a failover can lose recent writes, whose records are then processed again: set it to on";
+        report.warn(
+            "replicas",
+            format!("not awaited: synchronous_commit is {synchronous_commit}"),
+            next,
+        );
+    } else if synchronous && replicas == 0 {
+        report.warn(
+            "replicas",
+            "no synchronous standby is connected",
+            "commits wait for one: start it",
+        );
     } else {
         let kind = if synchronous { "synchronous replication" } else { "none that is connected" };
         report.ok("replicas", kind);

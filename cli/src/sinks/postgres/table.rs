@@ -1,5 +1,6 @@
 //! The fence table.
 
+use tenure_sink_postgres::sql;
 use tokio_postgres::Client;
 
 use super::{Report, ask};
@@ -81,7 +82,10 @@ impl Found {
         } else {
             report.ok(CHECK, format!("{name} has its columns and its key"));
         }
-        let next = format!("GRANT SELECT, INSERT, UPDATE ON {name} TO the service's role");
+        let next = format!(
+            "GRANT SELECT, INSERT, UPDATE ON {} TO the service's role",
+            sql::identifier(name)
+        );
         let found = if table.privileges { "select, insert, update" } else { "some are missing" };
         report.hold("rights", table.privileges, found, &next);
         if table.row_security {

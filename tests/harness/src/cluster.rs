@@ -66,7 +66,7 @@ impl Cluster {
     /// As [`Cluster::start`].
     #[must_use]
     pub fn start_with(count: u64, settings: &str) -> Self {
-        Self::start_nodes(count, settings, false)
+        Self::start_nodes(count, settings, false, None)
     }
 
     /// As [`Cluster::start_with`]; the nodes reach each other through proxies, see [`Cluster::proxy`].
@@ -76,15 +76,26 @@ impl Cluster {
     /// As [`Cluster::start`].
     #[must_use]
     pub fn start_proxied(count: u64, settings: &str) -> Self {
-        Self::start_nodes(count, settings, true)
+        Self::start_nodes(count, settings, true, None)
     }
 
-    fn start_nodes(count: u64, settings: &str, proxied: bool) -> Self {
+    /// As [`Cluster::start_with`], for `settings` under which the nodes require `credentials`.
+    #[must_use]
+    pub fn start_secured(count: u64, settings: &str, credentials: Credentials) -> Self {
+        Self::start_nodes(count, settings, false, Some(credentials))
+    }
+
+    fn start_nodes(
+        count: u64,
+        settings: &str,
+        proxied: bool,
+        credentials: Option<Credentials>,
+    ) -> Self {
         let folder = tempfile::Builder::new().prefix("tenure-nodes-").tempdir().expect("a folder");
         let ports: BTreeMap<u64, (u16, u16)> =
             (1..=count).map(|node| (node, (free_port(), free_port()))).collect();
         let addresses = ports.values().map(|(client, _)| format!("127.0.0.1:{client}")).collect();
-        let client = CoordinatorClient::new(Vec::clone(&addresses));
+        let client = CoordinatorClient::identified(Vec::clone(&addresses), credentials);
         let proxies = ports
             .iter()
             .filter(|_| proxied)

@@ -1,3 +1,4 @@
 //! Kafka and databases with TLS, authentication and least privilege.
 
+mod databases;
 mod kafka;

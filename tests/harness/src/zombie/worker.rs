@@ -1,5 +1,6 @@
 //! The worker process.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tenure_model::{LeaseSettings, NextOffset};
 use tenure_sdk::consumer::{AcquireStep, Consumer, ConsumerBuilder, Limits};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::lease::LeaseCheck;
-use tenure_sdk::session::CoordinatorClient;
+use tenure_sdk::session::{CoordinatorClient, Credentials};
 use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter};
 use tokio::signal::unix::{SignalKind, signal};
@@ -51,6 +52,12 @@ pub struct Args {
     /// Bootstrap servers.
     #[arg(long)]
     pub(super) kafka: String,
+    /// Properties file of a secured broker.
+    #[arg(long)]
+    kafka_config: Option<PathBuf>,
+    /// Directory with `authority.pem`, `worker.pem` and `worker.key`, for coordinators with mutual TLS.
+    #[arg(long)]
+    certificates: Option<PathBuf>,
     /// URL of the database.
     #[arg(long)]
     pub(super) postgres: String,
@@ -96,6 +103,17 @@ pub struct Args {
     without_lease_check: bool,
 }
 
+impl Args {
+    fn credentials(&self) -> Option<Credentials> {
+        let directory = self.certificates.as_ref()?;
+        let file = |name| directory.join(name);
+        Some(
+            Credentials::new(file("authority.pem"))
+                .certificate(file("worker.pem"), file("worker.key")),
+        )
+    }
+}
+
 /// When the partitions of a worker that does not answer may be taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Takeover {
@@ -133,17 +151,20 @@ async fn work(args: Args) -> Result<(), BoxError> {
         connections_max: args.connections,
         ..PostgresSettings::default()
     };
-    let sink = PostgresSink::connect(args.postgres.parse()?, settings).await?;
+    let sink = PostgresSink::connect_url(&args.postgres, settings).await?;
     let mut table = None;
     if args.offsets == OffsetHome::Table {
         let (client, connection) = tokio_postgres::connect(&args.postgres, NoTls).await?;
         drop(tokio::spawn(connection));
         table = Some(OffsetTable::new(client));
     }
-    let settings =
-        KafkaSettings { client_id: args.name.clone(), ..KafkaSettings::new(args.kafka.as_str()) };
+    let settings = match &args.kafka_config {
+        Some(file) => KafkaSettings::from_file(file)?,
+        None => KafkaSettings::new(args.kafka.as_str()),
+    };
+    let settings = KafkaSettings { client_id: args.name.clone(), ..settings };
     let source = Arc::new(KafkaSource::new(settings)?);
-    let coordinator = CoordinatorClient::new(args.coordinators.clone());
+    let coordinator = CoordinatorClient::identified(args.coordinators.clone(), args.credentials());
     let (turn, stops_made) = (Arc::new(Mutex::new(())), AtomicU32::new(0));
     let worker = Arc::new(Worker { args, sink, table, coordinator, turn, stops_made });
     let builder = Consumer::builder(
@@ -195,6 +216,7 @@ async fn consume<S: FencedSink>(
     let consumer = builder
         .client(worker.args.name.as_str())
         .lease(LeaseSettings::for_ttl(worker.args.ttl_ms))
+        .credentials(worker.args.credentials())
         .lease_check(check)
         .on_acquire_step(move |step, grant| Arc::clone(&hooked).stop_in_acquire(step, grant))
         .build()?;

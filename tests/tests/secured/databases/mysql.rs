@@ -1,0 +1,144 @@
+//! The MySQL sink on a secured MariaDB.
+
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+use tenure_harness::proxy::Proxy;
+use tenure_harness::servers::{
+    Certificates, MariaDb, Missing, PASSWORD, SERVICE, require, wait_until,
+};
+use tenure_sdk::sink::{FencedSink, SinkError, StoredLeaderEpoch};
+use tenure_sink_mysql::{Flavour, MysqlSettings, MysqlSink, sql, sqlx};
+
+use super::{TIMEOUT, acquire, assert_check_passes, assert_named, at, grant};
+
+const VERIFIED: &str = "ssl-mode=VERIFY_IDENTITY&ssl-ca=~/ca.pem";
+
+fn shared() -> Option<&'static MariaDb> {
+    static SHARED: OnceLock<Result<MariaDb, Missing>> = OnceLock::new();
+    require(SHARED.get_or_init(MariaDb::start_secured).as_ref().map_err(Clone::clone))
+}
+
+/// Creates the fence table alone, as an earlier release did.
+fn install(server: &MariaDb, database: &str) {
+    let grant = format!(
+        "GRANT SELECT, INSERT, UPDATE ON tenure_fence TO {SERVICE}, {}",
+        Certificates::CLIENT
+    );
+    server.sql(
+        "mysql",
+        &format!("CREATE DATABASE {database}; USE {database}; {}; {grant}", sql::MIGRATE),
+    );
+}
+
+fn url(server: &MariaDb, port: u16, database: &str, parameters: &str) -> String {
+    let parameters = parameters.replace("~/", &server.file(""));
+    format!("mysql://{SERVICE}:{PASSWORD}@localhost:{port}/{database}?{parameters}")
+}
+
+async fn connect(url: &str) -> Result<MysqlSink, SinkError> {
+    MysqlSink::connect_url(url, MysqlSettings::default()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sink_works_over_tls_with_minimal_grants() {
+    let Some(server) = shared() else { return };
+    install(server, "minimal");
+    let by_password = url(server, server.port(), "minimal", VERIFIED);
+    let by_certificate = url(
+        server,
+        server.port(),
+        "minimal",
+        "ssl-ca=~/ca.pem&ssl-cert=~/client.pem&ssl-key=~/client.key",
+    )
+    .replace(&format!("{SERVICE}:{PASSWORD}"), Certificates::CLIENT);
+
+    for (epoch, url) in [(1, by_password), (2, by_certificate)] {
+        let (sink, grant) = (connect(&url).await.unwrap(), grant(0, epoch));
+        sink.migrate().await.unwrap();
+        acquire(&sink, &grant).await.begin().await.unwrap().commit(at(epoch)).await.unwrap();
+
+        assert_eq!(sink.stored_leader_epoch(&grant).await.unwrap(), StoredLeaderEpoch::Unsupported);
+        assert!(!format!("{sink:?}").contains(PASSWORD));
+        assert_check_passes(&url);
+    }
+    assert_eq!(server.sql("minimal", "SELECT count(*) FROM tenure_fence"), "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_wrong_setting_is_refused_and_named() {
+    let Some(server) = shared() else { return };
+    install(server, "wrong");
+    let url = |parameters| url(server, server.port(), "wrong", parameters);
+
+    for (url, words) in [
+        (url("ssl-ca=~/other-ca.pem"), "UnknownIssuer"),
+        (url("ssl-ca=~/missing.pem"), "missing.pem"),
+        (url(VERIFIED).replace("localhost", "127.0.0.1"), "not valid for name"),
+        (url(VERIFIED).replace(PASSWORD, "wrong"), "the password"),
+        (url("ssl-mode=DISABLED"), "ssl-mode"),
+        (url("sslMode=VERIFY_IDENTITY"), "replace sslMode"),
+    ] {
+        assert_named(connect(&url).await, words);
+    }
+
+    server.sql("wrong", &format!("REVOKE INSERT ON tenure_fence FROM {SERVICE}"));
+    let sink = connect(&url(VERIFIED)).await.unwrap();
+    assert_named(sink.check_access(&grant(0, 1)).await, "grant SELECT, INSERT and UPDATE");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_to_a_demoted_primary_are_replaced() {
+    let Some(promoted) = shared() else { return };
+    let demoted = MariaDb::start_secured().unwrap();
+    install(promoted, "failover");
+    install(&demoted, "failover");
+    let address = Proxy::to_port(demoted.port());
+    let url = url(promoted, address.port(), "failover", VERIFIED);
+    let as_root = url.replace(&format!("{SERVICE}:{PASSWORD}"), "root");
+    let settings = || MysqlSettings { connections_max: 1, ..Default::default() };
+    let service = MysqlSink::connect_url(&url, settings()).await.unwrap();
+    let root = MysqlSink::connect_url(&as_root, settings()).await.unwrap();
+
+    demoted.sql("mysql", "SET GLOBAL read_only = 1");
+    address.redirect(promoted.port());
+
+    for (partition, sink) in [(0, service), (1, root)] {
+        let refused = sink.register(&grant(partition, 1)).await;
+        assert!(matches!(refused, Err(SinkError::Transient { .. })), "{refused:?}");
+        acquire(&sink, &grant(partition, 1)).await;
+    }
+    let fences = |server: &MariaDb| server.sql("failover", "SELECT count(*) FROM tenure_fence");
+    assert_eq!([fences(&demoted), fences(promoted)], ["0", "2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_statement_of_an_earlier_owner_does_not_delay_the_next() {
+    let Some(server) = shared() else { return };
+    install(server, "blocked");
+    let settings = MysqlSettings {
+        flavour: Flavour::MySql,
+        statement_timeout: Duration::from_secs(30),
+        ..Default::default()
+    };
+    let sink = MysqlSink::connect_url(&url(server, server.port(), "blocked", VERIFIED), settings)
+        .await
+        .unwrap();
+    let mut earlier = acquire(&sink, &grant(0, 1)).await;
+    let blocked = tokio::spawn(async move {
+        let mut tx = earlier.begin().await?;
+        tx.execute(sqlx::query("SELECT SLEEP(25)")).await?;
+        tx.commit(at(1)).await
+    });
+    let sleeping = "SELECT count(*) FROM information_schema.processlist WHERE state = 'User sleep'";
+    assert!(wait_until(TIMEOUT, || server.sql("mysql", sleeping) == "1"));
+
+    let started = Instant::now();
+    sink.register(&grant(0, 2)).await.unwrap();
+    assert!(
+        started.elapsed() < Duration::from_secs(6),
+        "declared: 3 s, took {:?}",
+        started.elapsed()
+    );
+    blocked.await.unwrap().unwrap_err();
+}

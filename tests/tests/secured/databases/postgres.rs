@@ -1,0 +1,94 @@
+//! TLS and authentication for both PostgreSQL drivers.
+
+use std::sync::OnceLock;
+
+use tenure_harness::servers::{Certificates, Missing, PASSWORD, Postgres, SERVICE, require};
+use tenure_sink_postgres::{PostgresSettings, PostgresSink, sql};
+use tenure_sink_postgres_sqlx::SqlxSink;
+
+use super::{assert_check_passes, assert_named};
+
+pub(super) fn shared() -> Option<&'static Postgres> {
+    static SHARED: OnceLock<Result<Postgres, Missing>> = OnceLock::new();
+    require(SHARED.get_or_init(Postgres::start_secured).as_ref().map_err(Clone::clone))
+}
+
+/// Creates a database as an administrator would: the service owns nothing.
+pub(super) fn new_database(server: &Postgres) -> String {
+    let database = server.new_database();
+    let setup = format!(
+        "{}
+         CREATE TABLE bill (part int, id bigint, session text
+             DEFAULT current_setting('transaction_isolation') || ' ' || current_setting('statement_timeout'));
+         GRANT SELECT, INSERT, UPDATE ON tenure_fence, tenure_fence_leader_epoch TO {SERVICE};
+         GRANT INSERT ON bill TO {SERVICE};
+         ALTER DATABASE {database} SET default_transaction_isolation = serializable",
+        sql::MIGRATE
+    );
+    server.sql(&database, &setup);
+    database
+}
+
+fn url(server: &Postgres, parameters: &str) -> String {
+    let parameters = parameters.replace("~/", &server.file(""));
+    format!("postgres://{SERVICE}:{PASSWORD}@localhost:{}/postgres?{parameters}", server.port())
+}
+
+#[tokio::test]
+async fn each_tls_mode_and_authentication_method_connects() {
+    let Some(server) = shared() else { return };
+    let settings = PostgresSettings::default;
+
+    for parameters in [
+        "",
+        "sslmode=require&options=-c%20search_path%3Dpublic",
+        "sslmode=verify-ca&sslrootcert=~/ca.pem&host=127.0.0.1",
+        "sslmode=verify-full&sslrootcert=~/ca.pem&pgbouncer=true",
+        &format!(
+            "sslmode=require&sslcert=~/client.pem&sslkey=~/client.key&user={}",
+            Certificates::CLIENT
+        ),
+    ] {
+        let url = url(server, parameters);
+        let sink = PostgresSink::connect_url(&url, settings()).await.expect(parameters);
+        let sqlx = SqlxSink::connect_url(&url, settings()).await.expect(parameters);
+        assert!(!format!("{sink:?} {sqlx:?}").contains(PASSWORD));
+    }
+
+    let bound = url(server, "sslmode=require&channel_binding=require");
+    PostgresSink::connect_url(&bound, settings()).await.unwrap();
+    PostgresSink::connect(bound.parse().unwrap(), settings()).await.unwrap();
+    assert_named(SqlxSink::connect_url(&bound, settings()).await, "channel_binding");
+}
+
+#[tokio::test]
+async fn each_wrong_setting_is_refused_and_named() {
+    let Some(server) = shared() else { return };
+
+    for (parameters, words) in [
+        ("sslmode=verify-full&sslrootcert=~/other-ca.pem", "UnknownIssuer"),
+        ("sslmode=require&sslrootcert=~/other-ca.pem", "UnknownIssuer"),
+        ("sslrootcert=system", "UnknownIssuer"),
+        ("sslmode=verify-full&sslrootcert=~/ca.pem&host=127.0.0.1", "not valid for name"),
+        ("sslmode=verify-full&sslrootcert=~/missing.pem", "sslrootcert"),
+        ("sslmode=disable", "sslmode"),
+        ("password=wrong", "check the user name and the password"),
+        ("dbname=misspelt", "check the database name"),
+        (&format!("user={}", Certificates::CLIENT), "requires a valid client certificate"),
+    ] {
+        let url = url(server, parameters);
+        assert_named(PostgresSink::connect_url(&url, PostgresSettings::default()).await, words);
+        assert_named(SqlxSink::connect_url(&url, PostgresSettings::default()).await, words);
+    }
+}
+
+#[test]
+fn repeated_checks_without_delete_leave_one_row() {
+    let Some(server) = shared() else { return };
+    let database = new_database(server);
+
+    for _ in 0..2 {
+        assert_check_passes(&server.secured_url(&database, server.port()));
+    }
+    assert_eq!(server.sql(&database, "SELECT resource FROM tenure_fence"), "tenure-check/reused");
+}

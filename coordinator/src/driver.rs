@@ -296,12 +296,7 @@ impl Driver {
                 self.claims.push_back(answer);
                 Some(Input::PlaceClaimed(claim))
             }
-            Request::Ends { group, ends } => {
-                let leader = self.leader.as_mut()?;
-                let hear = |machine: &GroupMachine| leader.hear_ends(&group, ends, machine.state());
-                self.parts.raft.with_machine(hear);
-                None
-            }
+            Request::Ends { group, ends } => Some(Input::EndsReported { group, ends }),
             Request::Statuses { group, answer } => {
                 let leader = leader?;
                 let statuses = self

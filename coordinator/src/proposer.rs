@@ -203,6 +203,8 @@ const fn takes_space(command: &Command) -> bool {
         | Command::AcknowledgeAcquired(_)
         | Command::AcknowledgePrepared(_)
         | Command::RevokeUnreported { .. }
+        | Command::RecordObservations { .. }
+        | Command::RetryPartitions(_)
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)
         | Command::ResetOffsets(_)
@@ -248,6 +250,8 @@ fn weight(command: &Command) -> usize {
             commit.commits.iter().map(|commit| LINE + commit.metadata.len()).sum()
         }
         Command::RevokeUnreported { grants } => grants.len() * MEMBER,
+        Command::RecordObservations { observations } => observations.len() * MEMBER,
+        Command::RetryPartitions(retry) => retry.grants.len() * LINE,
         Command::RebalanceGroup(rebalance) => rebalance.changes.len() * MEMBER,
         Command::ResetOffsets(reset) => reset.partitions.len() * LINE,
         Command::RewindOffset(rewind) => LINE + rewind.commit.metadata.len(),

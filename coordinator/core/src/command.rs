@@ -10,7 +10,8 @@ use tenure_model::{
     TopicName,
 };
 
-use crate::intent::IntentId;
+use crate::fault::{Fault, LogPosition, Observation};
+use crate::intent::{IntentId, Scope};
 use crate::lineage::ClusterId;
 
 /// What the log says of the entry that a command came in.
@@ -91,6 +92,10 @@ pub enum Command {
     CompareDigest { index: Index, digest: StateDigest },
     /// The Raft leader assigns the cluster its ID.
     IdentifyCluster { id: ClusterId },
+    /// The Raft leader stores what owners reported in their heartbeats.
+    RecordObservations { observations: Vec<(GrantRef, Observation)> },
+    /// An operator resumes partitions that are parked or backing off.
+    RetryPartitions(RetryPartitions),
 }
 
 /// Join of one member.
@@ -207,6 +212,9 @@ pub struct Release {
     pub reason: ReleaseReason,
     /// What went wrong; empty where nothing did.
     pub failure: Failure,
+    /// The final offset with its leader epoch, from feature level 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub position: Option<LogPosition>,
 }
 
 /// What went wrong with a partition at its owner.
@@ -218,6 +226,9 @@ pub struct Failure {
     pub sink: Option<String>,
     /// The epoch that a resource named as current when it refused the owner's.
     pub seen_epoch: Option<Epoch>,
+    /// From feature level 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Fault>,
 }
 
 impl Failure {
@@ -318,6 +329,9 @@ pub struct OffsetCommit {
     /// At most `METADATA_BYTES_MAX`.
     #[serde(with = "serde_bytes")]
     pub metadata: Vec<u8>,
+    /// Kafka leader epoch of the record before the offset, from feature level 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader_epoch: Option<i32>,
 }
 
 /// One grant, by the partition and its epoch.
@@ -375,6 +389,17 @@ pub struct ChangeIntent {
     pub lasts_ms: Option<u64>,
 }
 
+/// See [`Command::RetryPartitions`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetryPartitions {
+    pub operator: OperatorContext,
+    pub group: GroupId,
+    /// What the operator named.
+    pub scope: Scope,
+    /// The last grant of each partition to retry. A partition with a later grant is left alone.
+    pub grants: BTreeMap<Partition, Epoch>,
+}
+
 /// See [`Command::EvictMember`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvictMember {
@@ -404,6 +429,7 @@ impl Command {
             | Self::RebalanceGroup(RebalanceGroup { group, .. })
             | Self::ChangeIntent(ChangeIntent { group, .. })
             | Self::EvictMember(EvictMember { group, .. })
+            | Self::RetryPartitions(RetryPartitions { group, .. })
             | Self::ResumeGroup { group, .. }
             | Self::DeleteGroup { group, .. }
             | Self::DeleteTopic { group, .. } => Some(group),
@@ -418,6 +444,7 @@ impl Command {
             | Self::ChangeSettings { .. }
             | Self::RaiseFeatureLevel { .. }
             | Self::IdentifyCluster { .. }
+            | Self::RecordObservations { .. }
             | Self::MarkDigest
             | Self::CompareDigest { .. } => None,
         }

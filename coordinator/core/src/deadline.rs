@@ -21,6 +21,9 @@ use crate::{Event, Reply, State};
 /// Deadlines that one command ends.
 const ENDED_AT_ONCE_MAX: usize = 1_000;
 
+/// Longest back-off after a failure that is not the handler's, so that work resumes soon after an outage.
+const OUTAGE_BACKOFF_MS_MAX: u64 = 5_000;
+
 /// One deadline of a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Deadline {
@@ -112,6 +115,8 @@ impl Deadlines {
 pub(crate) struct Timing<'a> {
     pub(crate) now: ClusterTime,
     pub(crate) settings: &'a ClusterSettings,
+    /// Whether [`OUTAGE_BACKOFF_MS_MAX`] applies.
+    pub(crate) caps_outage_backoff: bool,
 }
 
 impl PartitionState {
@@ -156,7 +161,7 @@ impl Group {
                 self.deadlines.clear(&before);
             }
             if let Some(after) = after {
-                let end = timing.now.after(self.length_ms(&after, timing.settings));
+                let end = timing.now.after(self.length_ms(&after, timing));
                 self.deadlines.set(after, end);
             }
         }
@@ -169,7 +174,8 @@ impl Group {
         Some((grant, state.ownership.owner()?))
     }
 
-    pub(crate) fn length_ms(&self, deadline: &Deadline, settings: &ClusterSettings) -> u64 {
+    pub(crate) fn length_ms(&self, deadline: &Deadline, timing: Timing<'_>) -> u64 {
+        let settings = timing.settings;
         match deadline {
             Deadline::Drain(partition) => self.drain_length_ms(*partition, settings),
             Deadline::Acquire(_) => settings.acquire_deadline_ms,
@@ -179,7 +185,14 @@ impl Group {
                 let failed = state.and_then(|state| state.failed_acquires.as_ref());
                 let doublings = failed.map_or(0, |failed| failed.count.saturating_sub(1));
                 let factor = 1_u64.checked_shl(doublings).unwrap_or(u64::MAX);
-                settings.backoff_ms.saturating_mul(factor).min(settings.backoff_max_ms)
+                let length_ms =
+                    settings.backoff_ms.saturating_mul(factor).min(settings.backoff_max_ms);
+                if timing.caps_outage_backoff
+                    && !state.is_some_and(PartitionState::has_failing_handler)
+                {
+                    return length_ms.min(OUTAGE_BACKOFF_MS_MAX.max(settings.backoff_ms));
+                }
+                length_ms
             }
             Deadline::Return(member) => {
                 let absence = self.members.get(member).and_then(|member| member.absence);

@@ -10,6 +10,7 @@ use tenure_model::{
 };
 
 use crate::command::{Failure, OffsetCommit, ReleaseReason, TargetChange};
+use crate::fault::{Divergence, LogPosition};
 use crate::history::ChangeKind;
 use crate::intent::{Intent, IntentId};
 use crate::lineage::ClusterId;
@@ -195,6 +196,40 @@ pub enum Event {
         partition: Partition,
         reset: Option<OffsetReset>,
     },
+    /// The partition is not granted again until its offset is reset.
+    PartitionStopped {
+        group: GroupId,
+        partition: Partition,
+        divergence: Divergence,
+    },
+    /// The owner committed records, which ends the back-off of a failing handler.
+    PartitionProgressed {
+        group: GroupId,
+        partition: Partition,
+    },
+    PositionStored {
+        group: GroupId,
+        partition: Partition,
+        position: LogPosition,
+    },
+    /// A member reports another ID for a topic than the group reads. `None`: it agrees again.
+    TopicDisputed {
+        group: GroupId,
+        member: MemberId,
+        topic: TopicName,
+        topic_id: Option<TopicId>,
+    },
+    /// The brokers report an ID for a topic whose ID was derived from its name.
+    TopicIdentified {
+        group: GroupId,
+        topic_id: TopicId,
+        broker_id: TopicId,
+    },
+    /// A retired ID of a topic is read again, with its offsets. All others are retired.
+    TopicReinstated {
+        group: GroupId,
+        topic_id: TopicId,
+    },
     ClusterFounded {
         settings: ClusterSettings,
         first_epoch: Epoch,
@@ -267,6 +302,13 @@ pub enum FreeCause {
     DrainDeadline,
     /// The acquire deadline passed.
     AcquireDeadline,
+}
+
+impl FreeCause {
+    /// Whether the owner released the partition on request or at its shutdown.
+    pub(crate) const fn is_orderly(self) -> bool {
+        matches!(self, Self::Released(ReleaseReason::Revoked | ReleaseReason::Shutdown))
+    }
 }
 
 /// What an operator did.
@@ -386,6 +428,12 @@ impl Event {
             | Self::PartitionReleased { group, .. }
             | Self::PartitionBackedOff { group, .. }
             | Self::BackoffEnded { group, .. }
+            | Self::PartitionStopped { group, .. }
+            | Self::PartitionProgressed { group, .. }
+            | Self::PositionStored { group, .. }
+            | Self::TopicDisputed { group, .. }
+            | Self::TopicIdentified { group, .. }
+            | Self::TopicReinstated { group, .. }
             | Self::FormerLeasesEnded { group }
             | Self::OffsetCommitted { group, .. }
             | Self::OffsetResetChanged { group, .. } => Some(group),
@@ -453,6 +501,7 @@ impl Event {
             }
             | Self::GroupResumed { .. }
             | Self::GroupWeighed { .. }
+            | Self::TopicReinstated { .. }
             | Self::FormerLeasesEnded { .. } => {
                 Affects { targets: Some(Targets::All), plans: true, ..nothing }
             }
@@ -468,6 +517,11 @@ impl Event {
             | Self::IntentLifted { .. }
             | Self::PartitionAcquired { .. }
             | Self::PartitionBackedOff { .. }
+            | Self::PartitionStopped { .. }
+            | Self::PartitionProgressed { .. }
+            | Self::PositionStored { .. }
+            | Self::TopicDisputed { .. }
+            | Self::TopicIdentified { .. }
             | Self::OffsetCommitted { .. }
             | Self::OffsetResetChanged { .. }
             | Self::ClusterFounded { .. }

@@ -1,7 +1,7 @@
 //! From events to the next state. Decides nothing, and cannot fail: an event that would break an invariant halts its
 //! group instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenure_model::limits::{
@@ -15,7 +15,9 @@ use tenure_model::{
 use crate::command::OffsetCommit;
 use crate::deadline::{Deadline, Timing};
 use crate::event::MemberJoined;
+use crate::fault::LogPosition;
 use crate::intent::IntentId;
+use crate::level::Rule;
 use crate::lineage::Lineage;
 use crate::records::{LabelSetId, Records};
 use crate::shared_map::SharedSet;
@@ -195,7 +197,7 @@ impl State {
                     }
                     if let Ownership::Held { acquired, .. } = &mut state.ownership {
                         *acquired = true;
-                        state.failed_acquires = None;
+                        state.note_acquired();
                     }
                 });
             }
@@ -208,13 +210,21 @@ impl State {
             Event::PartitionReleased { group, partition, member, cause, .. } => {
                 let ended = self.moment();
                 let past_max = self.past_grants_max(group);
+                let is_sparse = self.follows(Rule::SparseHistory);
                 let owner = self.groups.get(group).and_then(|group| group.members.get(member));
                 let label_set = owner.map(|owner| owner.label_set).unwrap_or_default();
                 self.change_ownership(group, *partition, member, |state| {
+                    if is_sparse {
+                        state.drop_empty_grant(past_max);
+                    }
                     state.end_grant((ended, *cause), label_set, past_max);
                     state.ownership = Ownership::Free;
                     state.freed_by = Some(*cause);
-                    if state.is_registered() {
+                    // A handler that drained in order has stopped failing.
+                    let has_recovered = cause.is_orderly()
+                        && state.has_failing_handler()
+                        && !state.is_backing_off();
+                    if state.is_registered() || has_recovered {
                         state.failed_acquires = None;
                     }
                     Ok(())
@@ -242,6 +252,40 @@ impl State {
                     state.set_reset(reset.as_ref(), home.unwrap_or_default(), incarnation);
                 });
             }
+            Event::PartitionStopped { group, partition, divergence } => {
+                self.change_partition(group, *partition, |state| {
+                    state.divergence = Some(Box::new(*divergence))
+                });
+            }
+            Event::PartitionProgressed { group, partition } => {
+                self.change_partition(group, *partition, |state| state.failed_acquires = None);
+            }
+            Event::PositionStored { group, partition, position } => {
+                self.change_partition(group, *partition, |state| {
+                    state.position = Some(Box::new(*position))
+                });
+            }
+            Event::TopicDisputed { group, member, topic, topic_id } => {
+                self.change_member(group, member, |member| {
+                    match topic_id {
+                        Some(topic_id) => member.disputed_topics.insert(topic.clone(), *topic_id),
+                        None => member.disputed_topics.remove(topic),
+                    };
+                });
+            }
+            Event::TopicIdentified { group, topic_id, broker_id } => {
+                self.change_group(group, |group, _| {
+                    group
+                        .topics
+                        .entry(*topic_id)
+                        .and_modify(|topic| topic.broker_id = Some(*broker_id));
+                    Ok(())
+                })
+            }
+            Event::TopicReinstated { group, topic_id } => self.change_group(group, |group, _| {
+                group.reinstate_topic(*topic_id);
+                Ok(())
+            }),
             Event::ClusterFounded { settings, first_epoch } => {
                 self.is_founded = true;
                 self.settings = *settings;
@@ -291,6 +335,7 @@ impl State {
             owned: SharedSet::default(),
             silent_until: None,
             absence: None,
+            disputed_topics: BTreeMap::new(),
         };
         self.change_group(&joined.group, |group, timing| {
             let before = group.retention();
@@ -304,6 +349,7 @@ impl State {
     fn update_member(&mut self, joined: &MemberJoined) {
         self.change_member(&joined.group, &joined.member, |member| {
             member.topics.clone_from(&joined.topics);
+            member.disputed_topics.retain(|topic, _| joined.topics.contains(topic));
             member.ttl_ms = joined.ttl_ms;
             member.heartbeat_interval_ms = joined.heartbeat_interval_ms;
             member.client.clone_from(&joined.client);
@@ -352,6 +398,7 @@ impl State {
     }
 
     fn commit(&mut self, group: &GroupId, commit: &OffsetCommit, rewind: Option<&RequestId>) {
+        let leader_epoch = commit.leader_epoch.filter(|_| self.follows(Rule::Faults));
         // Neither deadlines nor look-ups depend on offsets, and this is the most frequent event.
         let partitions =
             self.groups.get_mut(group).map(|group| &mut Arc::make_mut(group).partitions);
@@ -368,6 +415,20 @@ impl State {
                 return;
             }
             state.home_initialised = true;
+            let next_offset = commit.next_offset;
+            match leader_epoch {
+                Some(leader_epoch) => {
+                    state.position = Some(Box::new(LogPosition { next_offset, leader_epoch }))
+                }
+                None => {
+                    drop(state.position.take_if(|position| {
+                        rewind.is_some() || position.next_offset != next_offset
+                    }))
+                }
+            }
+            if state.recovers_at(next_offset) {
+                state.failed_acquires = None;
+            }
             if let (Some(before), Some(_)) = (&state.committed, rewind) {
                 state.rewind_records(before.next_offset, commit.next_offset);
             }
@@ -425,13 +486,15 @@ impl State {
         id: &GroupId,
         change: impl FnOnce(&mut Group, Timing<'_>) -> Result<(), String>,
     ) {
+        let caps_outage_backoff = self.follows(Rule::Faults);
         let Some(shared) = self.groups.get_mut(id) else {
             debug_assert!(false, "an event names a group that exists, not {id}");
             return;
         };
         let group = Arc::make_mut(shared);
         let (before, size_before) = (group.first_deadline(), group.sizes());
-        if let Err(what) = change(group, Timing { now: self.time, settings: &self.settings }) {
+        let timing = Timing { now: self.time, settings: &self.settings, caps_outage_backoff };
+        if let Err(what) = change(group, timing) {
             #[cfg(not(test))]
             debug_assert!(false, "invariant broken in group {id}: {what}");
             group.halt.get_or_insert(Halt { index: self.applied, what });
@@ -542,6 +605,7 @@ impl Group {
             initial_partition_count: if is_later_life { 0 } else { partition_count },
             frozen_by: None,
             racks: ReplicaRacks::default(),
+            broker_id: None,
         });
         let new = topic.partition_count..partition_count;
         topic.partition_count = topic.partition_count.max(partition_count);
@@ -550,6 +614,13 @@ impl Group {
             Some((partition, PartitionState::default()))
         });
         self.partitions.extend(new);
+    }
+
+    fn reinstate_topic(&mut self, topic_id: TopicId) {
+        let Some(name) = self.topics.get(&topic_id).map(|topic| topic.name.clone()) else { return };
+        for (id, topic) in self.topics.iter_mut().filter(|(_, topic)| topic.name == name) {
+            topic.frozen_by = (*id != topic_id).then_some(topic_id);
+        }
     }
 
     fn remove_topic(&mut self, topic_id: TopicId, timing: Timing<'_>) -> Option<Topic> {

@@ -44,6 +44,9 @@ pub struct PastGrant {
     pub records: Records,
     /// The member's labels.
     pub label_set: LabelSetId,
+    /// Grants without records were dropped between this one and the next.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub precedes_gap: bool,
 }
 
 /// The grants of one partition that have ended.
@@ -201,7 +204,8 @@ impl PartitionState {
         while past.grants.len() >= past_max
             && let Some(oldest) = past.grants.pop_front()
         {
-            past.forgotten = oldest.ended;
+            let next = past.grants.front().map_or(grant.granted, |next| next.granted);
+            past.forgotten = if oldest.precedes_gap { next } else { oldest.ended };
         }
         if past.grants.len() == past.grants.capacity() {
             // Doubling would cost more than the grants themselves where there are few of them.
@@ -216,7 +220,24 @@ impl PartitionState {
             cause,
             records,
             label_set,
+            precedes_gap: false,
         });
+    }
+
+    /// Makes room in a full history at the expense of the oldest grant that processed no records.
+    pub(crate) fn drop_empty_grant(&mut self, past_max: usize) {
+        let Some(PastGrants { grants, .. }) = self.past.as_deref_mut() else { return };
+        if grants.len() < past_max || grants.iter().all(PastGrant::is_empty) {
+            return;
+        }
+
+        // The first grant has no predecessor to mark the gap, and quarantine counts the expired ones at the end.
+        let expired = grants.iter().rev().take_while(|grant| grant.cause == FreeCause::Expired);
+        let mut candidates = 1..grants.len() - expired.count().min(past_max / 2);
+        if let Some(index) = candidates.find(|index| grants[*index].is_empty()) {
+            grants.remove(index);
+            grants[index - 1].precedes_gap = true;
+        }
     }
 
     /// The grants, oldest first; the last one may go on.
@@ -229,8 +250,9 @@ impl PartitionState {
     #[must_use]
     pub fn lost_owners(&self, count: usize) -> Option<Vec<&PastGrant>> {
         let past = self.past.iter().flat_map(|past| past.grants.iter().rev()).take(count);
-        let lost: Vec<&PastGrant> =
-            past.take_while(|grant| grant.cause == FreeCause::Expired).collect();
+        let lost: Vec<&PastGrant> = past
+            .take_while(|grant| grant.cause == FreeCause::Expired && !grant.precedes_gap)
+            .collect();
         let members: BTreeSet<&MemberId> = lost.iter().map(|grant| &grant.member).collect();
         (members.len() == count).then_some(lost)
     }
@@ -250,10 +272,22 @@ impl PartitionState {
         let before = self.forgotten();
         let found = self.grants().filter(|grant| past.reaches(grant.granted)).last();
         match found {
-            Some(Grant { end: Some((ended, _)), .. }) if past.reaches(ended) => Ok(None),
+            Some(Grant { epoch, end: Some((ended, _)), .. }) if past.reaches(ended) => {
+                match self.gap_after(epoch) {
+                    Some(before) if !past.reaches(before) => Err(Forgotten { before }),
+                    Some(_) | None => Ok(None),
+                }
+            }
             None if !past.reaches(before) => Err(Forgotten { before }),
             found => Ok(found),
         }
+    }
+
+    /// The end of the gap in the history after a grant, if there is one.
+    fn gap_after(&self, epoch: Epoch) -> Option<Moment> {
+        let grant = self.past.as_ref()?.grants.iter().find(|grant| grant.epoch == epoch)?;
+        let next = self.grants().find(|next| next.epoch > epoch)?;
+        grant.precedes_gap.then_some(next.granted)
     }
 
     fn last_grant(&self) -> Option<Grant> {
@@ -272,6 +306,11 @@ impl PartitionState {
 }
 
 impl PastGrant {
+    /// Whether its owner is known to have processed no record.
+    fn is_empty(&self) -> bool {
+        self.records.first == self.records.next
+    }
+
     fn to_grant(&self) -> Grant {
         Grant {
             epoch: self.epoch,

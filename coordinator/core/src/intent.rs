@@ -319,6 +319,18 @@ impl Group {
         !self.intents.is_empty() && scopes().iter().any(|id| self.intents.contains_key(id))
     }
 
+    /// Whether `scope` includes `partition`.
+    #[must_use]
+    pub fn covers(&self, scope: &Scope, partition: Partition) -> bool {
+        match scope {
+            Scope::Group => true,
+            Scope::Topic(name) => {
+                self.topics.get(&partition.topic_id).is_some_and(|topic| topic.name == *name)
+            }
+            Scope::Partition(one) => *one == partition,
+        }
+    }
+
     /// The widest intent of one kind that is about `partition`.
     fn covering(&self, kind: fn(Scope) -> IntentId, partition: Partition) -> Option<IntentId> {
         // Nearly always there is none of the kind, and this is asked for each partition.

@@ -75,7 +75,8 @@ pub(crate) fn follow_reset(id: &GroupId, group: &Group, partition: Partition, dr
 impl State {
     /// Starts every deadline at its full duration. Release 28246fe did not store deadlines.
     pub fn start_deadlines(&mut self) {
-        let timing = Timing { now: self.time, settings: &self.settings };
+        let caps_outage_backoff = self.stores_faults();
+        let timing = Timing { now: self.time, settings: &self.settings, caps_outage_backoff };
         for group in self.groups.values_mut().map(Arc::make_mut) {
             let mut deadlines = vec![group.retention()];
             deadlines.extend(group.members.iter().map(|(id, member)| member.deadline(id)));

@@ -25,6 +25,15 @@ pub(crate) enum Rule {
     ClusterId,
     /// The wall clock of the state follows a Raft leader whose clock is well behind it.
     ClockCorrection,
+    /// Faults and leader epochs are stored. A diverged log stops its partition, the back-off after an outage is capped, and
+    /// that of a failing handler grows until there is progress.
+    Faults,
+    /// A topic's ID changes only when all its subscribers report the same new one.
+    TopicIdentity,
+    /// A quarantine starts short and doubles with each further lost owner.
+    GrowingQuarantine,
+    /// A full history drops grants without records first.
+    SparseHistory,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -34,7 +43,12 @@ impl Rule {
     /// The level from which on it is decided the new way.
     const fn since(self) -> FeatureLevel {
         match self {
-            Self::ClusterId | Self::ClockCorrection => FeatureLevel(2),
+            Self::ClusterId
+            | Self::ClockCorrection
+            | Self::Faults
+            | Self::TopicIdentity
+            | Self::GrowingQuarantine
+            | Self::SparseHistory => FeatureLevel(2),
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(3),
         }

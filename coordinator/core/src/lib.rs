@@ -13,6 +13,7 @@
 pub mod command;
 pub mod deadline;
 pub mod event;
+pub mod fault;
 pub mod history;
 pub mod intent;
 pub mod legacy;

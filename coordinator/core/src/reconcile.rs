@@ -3,7 +3,7 @@
 //! | owned by        | target        | step                                                         |
 //! |-----------------|---------------|--------------------------------------------------------------|
 //! | nobody          | none          | wait for a plan                                              |
-//! | nobody          | m             | grant to m at the next epoch, which it has acquired where it runs at once; wait while it backs off or is shut by a fence, or m may not own it, is absent, or is full, or leases from before a restore may last, or another has a part of its unit |
+//! | nobody          | m             | grant to m at the next epoch, which it has acquired where it runs at once; wait while it backs off, is stopped or is shut by a fence, or m may not own it, is absent, or is full, or leases from before a restore may last, or another has a part of its unit |
 //! | a               | a             | nothing                                                      |
 //! | a               | none          | revoke                                                       |
 //! | a               | m             | revoke; wait while m may not own it, is absent, or is full   |
@@ -138,7 +138,8 @@ fn step(
     match (&state.ownership, target) {
         (Ownership::Free, Some(member)) => {
             let may = group.may_be_granted(member, partition) && !group.awaits_former_leases();
-            if state.is_backing_off() || group.is_shut(state) || !may {
+            let is_stopped = state.is_stopped() && !group.is_fenced();
+            if is_stopped || state.is_backing_off() || group.is_shut(state) || !may {
                 return None;
             }
             if group.is_too_old(member, state) {

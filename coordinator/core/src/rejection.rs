@@ -60,7 +60,7 @@ pub enum Rejection {
     )]
     StaleTarget { group: GroupId, given: GroupEpoch, current: GroupEpoch },
     #[error(
-        "group {group} is halted since entry {}: {}: look at it, then `tenure resume {group}`", halt.index, halt.what
+        "group {group} is halted since entry {}: {}: report it, then run `tenure resume {group} --reason TEXT`", halt.index, halt.what
     )]
     GroupHalted { group: GroupId, halt: Halt },
     #[error(

@@ -99,6 +99,13 @@ impl PartitionState {
         let stage = reset.map(|reset| reset.stage).filter(|_| was_begun);
         let Some(ResetStage::Done(found)) = stage else { return };
         self.home_initialised = true;
+        if found.from != Some(found.to) || self.divergence.is_some() {
+            self.position = None;
+        }
+        self.divergence = None;
+        if self.has_failing_handler() && !self.is_backing_off() {
+            self.failed_acquires = None;
+        }
         let Some(epoch) = self.epoch.filter(|_| home == Home::Coordinator) else { return };
         let before = self.committed.take();
         self.committed = Some(Committed {

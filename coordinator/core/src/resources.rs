@@ -36,7 +36,10 @@ impl Topic {
     /// Whether this is a named resource, and no topic of a broker.
     #[must_use]
     pub fn is_resource(&self, id: TopicId) -> bool {
-        self.partition_count == 1 && self.frozen_by.is_none() && id == TopicId::of_name(&self.name)
+        self.partition_count == 1
+            && self.frozen_by.is_none()
+            && self.broker_id.is_none()
+            && id == TopicId::of_name(&self.name)
     }
 }
 
@@ -84,6 +87,9 @@ impl State {
                     if self.resource_name(group, *partition).is_some() =>
                 {
                     touched.group(self, group).topics.insert(partition.topic_id);
+                }
+                Event::TopicReinstated { group, .. } => {
+                    touched.group(self, group).needs_plan = true
                 }
                 Event::PartitionBackedOff { group, partition, .. } => {
                     touched.group(self, group).topics.insert(partition.topic_id);

@@ -14,6 +14,7 @@ use crate::Rejection;
 use crate::command::{Failure, ReleaseReason, TargetChange};
 use crate::deadline::{Deadline, Deadlines, Timing};
 use crate::event::{FreeCause, OperatorAction};
+use crate::fault::{Divergence, Fault, LogPosition};
 use crate::history::{Changes, Moment, PastGrants};
 use crate::intent::{Intent, IntentId};
 use crate::lineage::Lineage;
@@ -155,6 +156,9 @@ pub struct Member {
     /// Set while its process is gone and its lines of the target wait for the next one with its instance id. It owns
     /// nothing then, and its member id is used up.
     pub absence: Option<Absence>,
+    /// Topics for which its last report has another ID than the group reads.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disputed_topics: BTreeMap<TopicName, TopicId>,
 }
 
 /// A static member whose place is kept.
@@ -177,6 +181,9 @@ pub struct Topic {
     pub frozen_by: Option<TopicId>,
     /// Where its replicas are, as the last member said that knew it.
     pub racks: ReplicaRacks,
+    /// The ID that the brokers report, if the group reads the topic under the ID derived from its name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub broker_id: Option<TopicId>,
 }
 
 /// One partition of a group.
@@ -206,6 +213,12 @@ pub struct PartitionState {
     pub offset_reset: Option<Box<OffsetReset>>,
     /// What its owner has handled.
     pub records: Records,
+    /// The last known leader epoch. It applies only while its offset equals the one in the home.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub position: Option<Box<LogPosition>>,
+    /// Set from the report of a truncated log until an offset reset is done.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub divergence: Option<Box<Divergence>>,
 }
 
 /// Who may write to a partition.
@@ -248,7 +261,7 @@ pub struct Committed {
     pub rewinds: Box<[RequestId]>,
 }
 
-/// Failed acquires since the last one that succeeded.
+/// Failures since the last acquire that succeeded or, for a failing handler, since the last committed progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedAcquires {
     /// How many in a row; the back-off grows with it.
@@ -569,6 +582,41 @@ impl PartitionState {
     pub(crate) fn forget_registration(&mut self) {
         if self.is_registered() {
             self.freed_by = Some(FreeCause::Expired);
+        }
+    }
+
+    /// Whether its log diverged and no pending reset resolves that. It is then granted only to register a fence.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        let Some(divergence) = &self.divergence else { return false };
+        !self.pending_reset().is_some_and(|reset| divergence.is_resolved_by(reset.to))
+    }
+
+    /// Whether its handler failed and no progress was reported since.
+    #[must_use]
+    pub fn has_failing_handler(&self) -> bool {
+        let fault = self.failed_acquires.as_ref().and_then(|failed| failed.last.fault);
+        matches!(fault, Some(Fault::Handler { .. }))
+    }
+
+    /// Whether a commit of `next_offset` by the owner shows that a failing handler works again.
+    pub(crate) fn recovers_at(&self, next_offset: NextOffset) -> bool {
+        self.has_failing_handler()
+            && self.runs()
+            && self.records.first.is_some_and(|first| first < next_offset)
+    }
+
+    /// Updates the failures after an acquire, which proves nothing about a failing handler.
+    pub(crate) fn note_acquired(&mut self) {
+        if !self.has_failing_handler() {
+            self.failed_acquires = None;
+        }
+        let Some(failed) = &mut self.failed_acquires else { return };
+        failed.members.clear();
+
+        let previous = self.past.as_ref().and_then(|past| past.grants.back());
+        if previous.is_some_and(|grant| grant.records.next > grant.records.first) {
+            failed.count = 1;
         }
     }
 

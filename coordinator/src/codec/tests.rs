@@ -44,7 +44,9 @@ fn release() -> Release {
             error: "broke".into(),
             sink: Some("rows".into()),
             seen_epoch: Some(Epoch::new(9).unwrap()),
+            fault: None,
         },
+        position: None,
     }
 }
 
@@ -130,6 +132,7 @@ pub(super) fn commands() -> Vec<Command> {
                 sequence: CommitSequence(9),
                 next_offset: NextOffset::new(42).unwrap(),
                 metadata: vec![1, 2],
+                leader_epoch: None,
             }],
         }),
         Command::EndDue,
@@ -206,6 +209,7 @@ pub(super) fn commands() -> Vec<Command> {
                 sequence: CommitSequence(9),
                 next_offset: NextOffset::new(42).unwrap(),
                 metadata: vec![],
+                leader_epoch: None,
             },
             request: "r-1".parse().unwrap(),
         }),
@@ -425,6 +429,7 @@ pub(super) fn busy_commands() -> Vec<Command> {
                 sequence: CommitSequence(1),
                 next_offset: NextOffset::new(5).unwrap(),
                 metadata: b"note".to_vec(),
+                leader_epoch: None,
             }],
         }),
         Command::MovePartition(MovePartition {

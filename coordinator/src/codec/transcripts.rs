@@ -5,6 +5,7 @@
 //! lines may gain fields, and rejections may be reworded. `TENURE_WRITE_TRANSCRIPTS=1` freezes the newest level for a
 //! release, and never changes an existing transcript.
 
+mod faults;
 mod scenarios;
 
 use std::collections::BTreeSet;
@@ -123,7 +124,11 @@ fn every_event_kind_is_in_a_transcript() {
 fn newest_transcripts() -> Vec<(&'static str, String)> {
     let is_of_level = |command: &Command| !matches!(command, Command::RaiseFeatureLevel { .. });
     let story = busy_commands().into_iter().chain(commands().into_iter().filter(is_of_level));
-    vec![("story", play(NEWEST, story)), ("walk", play(NEWEST, walk(NEWEST)))]
+    vec![
+        ("story", play(NEWEST, story)),
+        ("walk", play(NEWEST, walk(NEWEST))),
+        ("faults", play(NEWEST, faults::commands())),
+    ]
 }
 
 fn is_released(level: FeatureLevel) -> bool {
@@ -329,6 +334,7 @@ impl Dice {
                     sequence: CommitSequence(step),
                     next_offset: NextOffset::new(step * 10).unwrap(),
                     metadata: if self.roll(2) == 0 { b"note".to_vec() } else { vec![] },
+                    leader_epoch: None,
                 }],
             }),
             16 => Command::RevokeUnreported {
@@ -387,7 +393,7 @@ impl Dice {
             _ => (ReleaseReason::Revoked, Failure::default()),
         };
         let next_offset = (self.roll(2) == 0).then(|| NextOffset::new(self.roll(2_000)).unwrap());
-        Release { partition, epoch, next_offset, reason, failure }
+        Release { partition, epoch, next_offset, reason, failure, position: None }
     }
 
     /// Some live member, if there is one.

@@ -126,6 +126,7 @@ impl v1::leases_server::Leases for Services {
             next_offset: None,
             reason: ReleaseReason::Shutdown,
             failure: Failure::default(),
+            position: None,
         });
         let leave = Command::LeaveGroup(LeaveGroup {
             group: named.group.clone(),

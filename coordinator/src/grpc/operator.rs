@@ -23,10 +23,13 @@ use super::cluster::settings_to_wire;
 use super::{Services, validate};
 use crate::access::Call;
 use crate::error::{CallError, unexpected};
+use crate::leader::health::Concern;
 use crate::leader::planner_input::{self, Limits, Rebalance};
 use crate::session::join::check_labels;
 use crate::views::dry_run::{contradictions, wanted, would_happen};
+use crate::views::heard::heard;
 use crate::views::operations::requested;
+use crate::views::retry;
 
 /// How often a rebalance is planned because the group moved on meanwhile.
 const REBALANCE_ATTEMPTS: usize = 5;
@@ -253,7 +256,9 @@ impl Services {
     ) -> Result<Response<v1::OperatorResponse>, CallError> {
         self.at_leader().await?;
         self.linearize().await?;
-        let measured = self.0.driver.measured(group).await;
+        let mut measured = self.0.driver.measured(group).await;
+        // A rebalance ends the probation.
+        measured.concerns.retain(|_, concern| !matches!(concern, Concern::Probation { .. }));
         let id = group.clone();
         let planned = self.look(move |state| {
             let found = state.group(&id)?;
@@ -308,6 +313,18 @@ impl Services {
         self.operate(group, command, dry_run).await
     }
 
+    /// What a `resume` does where nothing is paused. Only heartbeats show which partitions are parked.
+    async fn retry_for(
+        &self,
+        group: &GroupId,
+        command: &Command,
+    ) -> Result<Option<Command>, CallError> {
+        let Some(resumed) = retry::resumed(command) else { return Ok(None) };
+        let (id, statuses) = (group.clone(), self.statuses(Some(group.clone())).await);
+        self.look(move |state| retry::command(state, &id, resumed, heard(state, statuses.as_ref())))
+            .await
+    }
+
     async fn operate(
         &self,
         group: &GroupId,
@@ -315,6 +332,7 @@ impl Services {
         dry_run: bool,
     ) -> Result<Response<v1::OperatorResponse>, CallError> {
         self.at_leader().await?;
+        let command = self.retry_for(group, &command).await?.unwrap_or(command);
         let (reply, index, yields) = if dry_run {
             self.linearize().await?;
             let measured = self.0.driver.measured(group).await;

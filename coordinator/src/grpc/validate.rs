@@ -101,6 +101,7 @@ pub fn commit(wire: v1::CommitRequest) -> Result<(CommitOffsets, SecretHash), Ma
             sequence: CommitSequence(commit.sequence),
             next_offset: next_offset(FIELD, commit.next_offset)?,
             metadata: commit.metadata,
+            leader_epoch: commit.leader_epoch,
         })
     });
     let commits = commits.collect::<Result<_, Malformed>>()?;

@@ -2,7 +2,7 @@
 
 use tenure_core::command::MemberRef;
 use tenure_core::{Applied, Event, State};
-use tenure_model::{GroupId, Index, MemberId, Takeover};
+use tenure_model::{GroupId, Index, MemberId, NextOffset, Takeover};
 use tenure_proto::v1::session_down::Down;
 
 use super::Leader;
@@ -51,6 +51,12 @@ impl Leader {
             if let Event::MemberExpired { group, .. } = event {
                 self.bereft.insert(group.clone());
             }
+            if let Event::PartitionStopped { group, partition, divergence } = event {
+                let partition = partition_name(state, group, *partition);
+                let offset = divergence.offset.map(NextOffset::get);
+                tracing::error!(%group, %partition, offset, "log was truncated, partition is stopped until its offset is reset");
+            }
+            self.health.follow(event, state, self.time);
             let affects = event.affects();
             self.has_new_plans |= affects.plans;
             if let (Some(group), Some(member)) = (event.group(), affects.member) {

@@ -21,10 +21,11 @@ use super::planner_input::Measured;
 impl Leader {
     /// What the partitions of a group do; empty where that does not matter, or is not known yet.
     pub fn measured(&self, id: &GroupId, state: &State) -> Measured {
+        let concerns = self.health.concerns(id, self.time);
         let (Some(load), Ok(group)) = (self.loads.groups.get(id), state.group(id)) else {
-            return Measured::default();
+            return Measured { concerns, ..Measured::default() };
         };
-        Measured { loads: load.meter.loads(group.members.len()), moves_max: None }
+        Measured { loads: load.meter.loads(group.members.len()), moves_max: None, concerns }
     }
 
     /// Records per second of each member of a group that is even by them, over the last window.
@@ -104,7 +105,8 @@ impl Leader {
             }
             *moves_left = Some(budget);
             let moves_max = Some(u32::try_from(budget).unwrap_or(u32::MAX));
-            let measured = Measured { loads, moves_max };
+            let concerns = self.health.concerns(id, self.time);
+            let measured = Measured { loads, moves_max, concerns };
             out.push(Output::Plan { group: id.clone(), partial: false, measured });
         }
     }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use tenure_core::State;
 use tenure_core::command::MemberRef;
+use tenure_core::fault::Fault;
 use tenure_model::{Epoch, GroupId, MemberId, Partition};
 
+use super::health::Concern;
 use super::reported_ends::ReportedEnd;
 use crate::naming::partition_name;
 
@@ -62,6 +64,8 @@ pub struct Held {
     pub still_ms: u64,
     /// End of the partition as its owner last heard it.
     pub end_offset: Option<u64>,
+    /// The class of `error`, if the member reports it.
+    pub fault: Option<Fault>,
 }
 
 impl Held {
@@ -84,6 +88,10 @@ pub struct MemberStatus {
     pub awaited_by: String,
     /// What it processes, in groups that are even by that; nothing: not known.
     pub records_per_second: Option<u64>,
+    /// Why it cannot use its source or a sink. Empty: no known problem.
+    pub setup_error: String,
+    /// Why plans prefer other members, if they do.
+    pub concern: Option<Concern>,
     /// Grants that were reported as stalled, so that each is reported once.
     pub(crate) stalled: BTreeSet<(Partition, Epoch)>,
 }

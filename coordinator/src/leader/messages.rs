@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use tenure_core::command::MemberRef;
 use tenure_core::{Applied, Rejection, Reply};
-use tenure_model::{ErrorCode, GroupId, Index, Tick};
+use tenure_model::{ErrorCode, GroupId, Index, Partition, Tick};
 use tenure_proto::v1::session_down::Down;
 
 use super::planner_input::Measured;
 use super::proposals::{Proposal, ProposalKind};
+use super::reported_ends::ReportedEnd;
 use super::sessions::{Heartbeat, SessionId};
 use super::static_members::{Claim, Place};
 
@@ -43,6 +44,8 @@ pub enum Input {
     Heartbeat(Heartbeat),
     /// A process wants the place of a static member; answered at once with [`Output::PlaceAnswered`].
     PlaceClaimed(Claim),
+    /// A lag reporter sent the end offsets of partitions.
+    EndsReported { group: GroupId, ends: Vec<(Partition, ReportedEnd)> },
     /// A confirmation may begin for everything received so far.
     ConfirmationAllowed,
     /// The confirmation has ended. When it succeeded, the state has everything committed before it began.

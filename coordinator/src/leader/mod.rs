@@ -11,14 +11,17 @@
 
 mod answers;
 mod assignment;
+mod avoidance;
 pub mod clock;
 mod explanation;
 mod follow;
+pub mod health;
 pub mod leases;
 mod loads;
 pub mod member_status;
 pub mod messages;
 pub mod meters;
+mod observations;
 pub mod planner_input;
 pub mod proposals;
 pub mod reasons;
@@ -32,19 +35,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tenure_core::command::MemberRef;
-use tenure_core::{Rejection, Reply, State};
+use tenure_core::fault::Fault;
+use tenure_core::{Command, Rejection, Reply, State};
 use tenure_model::{
     ClusterTime, Epoch, ErrorCode, GroupId, Index, MemberId, Partition, Takeover, Term, Tick,
 };
 
 use self::clock::LeaderClock;
+use self::health::Health;
 use self::leases::{Answer, Leases, Notice};
 use self::member_status::{MemberStatus, Statuses, Vanished};
 use self::messages::{Input, Outcome, Output};
 use self::meters::GroupLoads;
-use self::proposals::{CARRY_ON_MS, Due, Foundation, Pending, ProposalKind};
+use self::observations::Observations;
+use self::proposals::{CARRY_ON_MS, Due, Foundation, Pending, Proposal, ProposalKind};
 use self::rebalance_delay::RebalanceDelay;
-use self::reported_ends::{ReportedEnd, ReportedEnds};
+use self::reported_ends::ReportedEnds;
 use self::sessions::{Heartbeat, Named, Session, SessionId, Sessions, Waiting, WaitingSessions};
 use self::static_members::{Claim, Place, StaticMembers};
 use self::unreported::UnreportedGrants;
@@ -86,6 +92,8 @@ pub struct Leader {
     rebalance_delay: RebalanceDelay,
     loads: GroupLoads,
     ends: ReportedEnds,
+    health: Health,
+    observations: Observations,
     pending: Pending,
     /// When to look next for what is due.
     look_at: Tick,
@@ -129,6 +137,8 @@ impl Leader {
             rebalance_delay: RebalanceDelay::default(),
             loads: GroupLoads::default(),
             ends: ReportedEnds::default(),
+            health: Health::new(state),
+            observations: Observations::default(),
             pending: Pending::default(),
             look_at: now,
             wants_look: true,
@@ -160,6 +170,7 @@ impl Leader {
                 | Input::SessionClosed { .. }
                 | Input::Heartbeat(_)
                 | Input::PlaceClaimed(_)
+                | Input::EndsReported { .. }
                 | Input::ConfirmationAllowed
                 | Input::LeadershipConfirmed { .. }
                 | Input::ProposalEnded { .. }
@@ -200,16 +211,6 @@ impl Leader {
         self.confirming.is_none() && !self.waiting.is_empty()
     }
 
-    /// Remembers where partitions of a group end.
-    pub fn hear_ends(
-        &mut self,
-        group: &GroupId,
-        ends: Vec<(Partition, ReportedEnd)>,
-        state: &State,
-    ) {
-        self.ends.hear(group, ends, state, self.time);
-    }
-
     /// What is known of the members of `group`, or of all groups.
     pub fn statuses(&self, group: Option<&GroupId>, state: &State) -> Statuses {
         let vanished = self
@@ -237,6 +238,9 @@ impl Leader {
             members.insert(named.member.clone(), status);
         }
         for (id, members) in &mut statuses.members {
+            for (member, concern) in self.health.concerns(id, self.time) {
+                members.entry(member).and_modify(|status| status.concern = Some(concern));
+            }
             for (member, rate) in self.rates(id, state) {
                 members.entry(member).and_modify(|status| status.records_per_second = Some(rate));
             }
@@ -265,6 +269,7 @@ impl Leader {
             Input::PlaceClaimed(claim) => {
                 out.push(Output::PlaceAnswered(self.claim(&claim, state)))
             }
+            Input::EndsReported { group, ends } => self.ends.hear(&group, ends, state, self.time),
             Input::ConfirmationAllowed => {
                 if self.wants_confirmation() {
                     self.confirming = Some(std::mem::take(&mut self.waiting));
@@ -284,15 +289,21 @@ impl Leader {
             Input::ProposalEnded { kind, members, outcome } => {
                 self.proposal_ended(kind, &members, outcome, state, now, out);
             }
-            Input::PlanEnded { group, outcome } => match outcome {
-                Some(Ok(_)) => self.rebalance_delay.installed(&group),
-                Some(Err(Rejection::StaleTarget { .. })) => self.rebalance_delay.refused(&group),
-                Some(Err(rejection)) => {
-                    tracing::warn!(%group, %rejection, "target was refused, the group is planned again");
-                    self.rebalance_delay.wrong(&group, rejection.to_string(), self.time);
-                }
-                None => self.rebalance_delay.lost(&group, self.time),
-            },
+            Input::PlanEnded { group, outcome } => self.plan_ended(&group, outcome),
+        }
+    }
+
+    fn plan_ended(&mut self, group: &GroupId, outcome: Outcome) {
+        self.health
+            .plan_ended(group, matches!(outcome, None | Some(Err(Rejection::StaleTarget { .. }))));
+        match outcome {
+            Some(Ok(_)) => self.rebalance_delay.installed(group),
+            Some(Err(Rejection::StaleTarget { .. })) => self.rebalance_delay.refused(group),
+            Some(Err(rejection)) => {
+                tracing::warn!(%group, %rejection, "target was refused, the group is planned again");
+                self.rebalance_delay.wrong(group, rejection.to_string(), self.time);
+            }
+            None => self.rebalance_delay.lost(group, self.time),
         }
     }
 
@@ -308,6 +319,7 @@ impl Leader {
             out.push(Output::LetGo { session: earlier });
         }
         self.static_members.reopened(&member);
+        self.health.opened(&member);
         self.statuses.insert(member.clone(), MemberStatus::default());
         self.sessions.insert(id, Session::new(member, lease));
         self.waiting.add(id, Waiting { is_join: true, heartbeat: None, heard });
@@ -325,6 +337,7 @@ impl Leader {
     fn close(&mut self, id: SessionId, by_peer: bool, state: &State) {
         let Some(Session { member, lease, .. }) = self.end_session(id) else { return };
         let Ok((group, record)) = state.member(&member.group, &member.member) else { return };
+        self.health.closed(&member, by_peer, self.time);
         if !by_peer || group.settings.takeover != Takeover::Fence {
             return;
         }
@@ -344,7 +357,15 @@ impl Leader {
 
     /// Renews the lease; the answer waits for a confirmation.
     fn heartbeat(&mut self, heartbeat: Heartbeat, state: &State, out: &mut Vec<Output>) {
-        let Heartbeat { session: id, receipt, sequence, report, takes_as_held } = heartbeat;
+        let Heartbeat {
+            session: id,
+            receipt,
+            sequence,
+            report,
+            takes_as_held,
+            setup_error,
+            checkpoints,
+        } = heartbeat;
         let Some(session) = self.sessions.get(id) else { return };
         let heard = self.clock.at_receipt(receipt);
         if self.leases.renew(session.lease, heard) == Answer::Gone {
@@ -357,6 +378,12 @@ impl Leader {
         if named != Named::Outdated {
             status.report_stalled(&session.member, state);
         }
+
+        let has_outage = status.held.iter().any(|held| held.fault.is_some_and(Fault::is_outage));
+        self.health.reported(&session.member, has_outage || !setup_error.is_empty());
+        self.observations.add(&session.member, &status.held, checkpoints, state);
+        status.setup_error = setup_error;
+
         let waiting = Waiting { is_join: false, heartbeat: Some((sequence, named)), heard };
         self.waiting.add(id, waiting);
     }
@@ -366,6 +393,7 @@ impl Leader {
         self.leases.remove(member);
         self.static_members.forget(member);
         self.unreported.forget(member);
+        self.health.forget(&member.group, &member.member);
         self.statuses.remove(member);
         if let Some(session) = self.sessions.id(member) {
             self.end_session(session);
@@ -431,11 +459,33 @@ impl Leader {
                 out.push(Output::Propose(proposal));
             }
         }
-        for (group, partial) in self.rebalance_delay.take_due(self.time, &state.settings) {
+        self.propose_observations(state, now, out);
+
+        let mut plans = self.rebalance_delay.take_due(self.time, &state.settings);
+        plans.extend(
+            self.health.groups_to_plan(state, self.time).into_iter().map(|group| (group, false)),
+        );
+        for (group, partial) in plans {
             let measured = self.measured(&group, state);
+            self.health.plan_started(&group, &measured.concerns);
             out.push(Output::Plan { group, partial, measured });
         }
         self.look_at_loads(state, out);
+    }
+
+    fn propose_observations(&mut self, state: &State, now: Tick, out: &mut Vec<Output>) {
+        let kind = ProposalKind::RecordObservations;
+        if !self.pending.is_free(kind, now) {
+            return;
+        }
+
+        let observations = self.observations.next_batch(state, self.time);
+        if observations.is_empty() {
+            return self.pending.end(kind);
+        }
+        self.pending.begin(kind);
+        let command = Command::RecordObservations { observations };
+        out.push(Output::Propose(Proposal { kind, members: Vec::new(), command }));
     }
 
     /// What the log says of silence is read from the state, not from a verdict: later entries may have said otherwise
@@ -463,6 +513,7 @@ impl Leader {
             | ProposalKind::MarkHeard
             | ProposalKind::Expire
             | ProposalKind::Reserve
+            | ProposalKind::RecordObservations
             | ProposalKind::EndDue => {}
         }
         for (named, verdict) in members.iter().zip(verdicts) {
@@ -480,6 +531,7 @@ impl Leader {
                 ProposalKind::Reserve if verdict.is_err() => self.static_members.turn_away(named),
                 ProposalKind::Expire
                 | ProposalKind::Reserve
+                | ProposalKind::RecordObservations
                 | ProposalKind::Found
                 | ProposalKind::EndDue
                 | ProposalKind::RevokeUnreported => {}

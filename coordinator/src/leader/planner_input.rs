@@ -10,7 +10,11 @@ use tenure_core::{Command, State};
 use tenure_model::{GroupId, LoadSettings, LoadUnit, MemberId, Partition, Timestamp, TopicName};
 use tenure_planner::{Evenness, Input, Loads, Member, Owners, Topic};
 
-use super::explanation;
+use super::health::Concerns;
+use super::{avoidance, explanation};
+
+/// Consecutive failures of a handler after which its partition is retried on the same member.
+const HANDLER_FAILURES_MOVED: u32 = 4;
 
 /// What the partitions of a group do, as far as it matters to a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +24,8 @@ pub struct Measured {
     /// Set: the plan is for nothing else. No more partitions than this move then, and none that has moved lately. Not set:
     /// nobody is relieved, only what has no owner is given away by load, and a new member gets its share.
     pub moves_max: Option<u32>,
+    /// Members that get no new partitions while others can take them.
+    pub concerns: Concerns,
 }
 
 /// The loads by which a plan of `group` is made; nothing where all partitions count alike. `current` is who is meant to
@@ -29,7 +35,7 @@ fn loads(group: &Group, measured: Measured, current: &Owners, now: Timestamp) ->
     if unit == LoadUnit::Count {
         return None;
     }
-    let Measured { loads: of, moves_max } = measured;
+    let Measured { loads: of, moves_max, .. } = measured;
     let is_resting = |(partition, state): &(&Partition, &PartitionState)| {
         // A first grant is no move.
         let has_moved =
@@ -47,7 +53,8 @@ fn loads(group: &Group, measured: Measured, current: &Owners, now: Timestamp) ->
 }
 
 /// What a plan of `group` is made from; it stays close to the last target and to who owns what.
-pub fn input(id: &GroupId, group: &Group, measured: Measured, now: Timestamp) -> Input {
+pub fn input(id: &GroupId, group: &Group, mut measured: Measured, now: Timestamp) -> Input {
+    let concerns = std::mem::take(&mut measured.concerns);
     let cordoned = group.members.keys().filter(|name| group.cordoned_by(name).is_some());
     let cordoned: BTreeSet<&MemberId> = cordoned.collect();
     let knows_racks = group.topics.values().any(|topic| !topic.racks.is_empty());
@@ -93,7 +100,9 @@ pub fn input(id: &GroupId, group: &Group, measured: Measured, now: Timestamp) ->
         .filter_map(|(partition, state)| state.epoch.map(|epoch| (*partition, epoch.get())));
     let avoid = group.partitions.iter().filter_map(|(partition, state)| {
         let failed_acquires = state.failed_acquires.as_ref()?;
-        Some((*partition, failed_acquires.members.clone()))
+        // A handler that keeps failing fails anywhere, and each move would displace a healthy partition.
+        let stays = state.has_failing_handler() && failed_acquires.count >= HANDLER_FAILURES_MOVED;
+        (!stays).then(|| (*partition, failed_acquires.members.clone()))
     });
     // Who is away finds what is kept for it, and is given nothing more.
     let away =
@@ -110,7 +119,7 @@ pub fn input(id: &GroupId, group: &Group, measured: Measured, now: Timestamp) ->
         let is_cordoned = || line.is_some_and(|line| cordoned.contains(line));
         !has_failed && (group.frozen_by(*partition).is_some() || is_cordoned())
     });
-    Input {
+    let mut input = Input {
         group: id.to_string(),
         members: members.collect(),
         topics: topics.collect(),
@@ -126,7 +135,9 @@ pub fn input(id: &GroupId, group: &Group, measured: Measured, now: Timestamp) ->
             LoadUnit::Count => group.settings.load.rack_slack,
             LoadUnit::Records => 0,
         },
-    }
+    };
+    avoidance::apply(&mut input, group, &concerns);
+    input
 }
 
 /// Lines in one part of a target: more parts are better than one that holds up all other groups. A part has at most 2 MiB,

@@ -32,6 +32,7 @@ pub enum ProposalKind {
     Reserve,
     EndDue,
     RevokeUnreported,
+    RecordObservations,
 }
 
 /// A command that is due.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenure_core::command::MemberRef;
+use tenure_core::fault::Observation;
 use tenure_core::queries::Assignment;
 use tenure_model::{ClusterTime, Epoch, Index, Partition, Tick};
 
@@ -23,7 +24,13 @@ pub struct Heartbeat {
     pub report: Report,
     /// The member understands an answer without a list.
     pub takes_as_held: bool,
+    /// Why the member cannot use its source or a sink. Empty: no known problem.
+    pub setup_error: String,
+    pub checkpoints: Vec<Checkpoint>,
 }
+
+/// An offset that a member committed in a sink under a grant.
+pub type Checkpoint = (Partition, Epoch, Observation);
 
 /// What a heartbeat says is held.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,6 +140,7 @@ fn running<'a>(
         // A grant that has stalled is reported one by one.
         still_ms: 0,
         end_offset: lag.checked_sub(1).map(|lag| position.saturating_add(lag)),
+        fault: None,
     })
 }
 

@@ -73,6 +73,7 @@ pub(super) fn member(old: old::Member) -> Converted<Member> {
         // Every lease restarts at its full duration.
         silent_until: None,
         absence: old.away_since.and(Some(Absence { returning_within_ms: old.returning_within_ms })),
+        disputed_topics: std::collections::BTreeMap::new(),
     })
 }
 
@@ -83,6 +84,7 @@ pub(super) fn topic(old: &old::Topic) -> Converted<Topic> {
         initial_partition_count: old.initial_partition_count,
         frozen_by: old.frozen_by.as_deref().map(topic_id).transpose()?,
         racks: ReplicaRacks::default(),
+        broker_id: None,
     })
 }
 
@@ -135,6 +137,7 @@ fn past_grant(old: &old::PastGrant) -> Converted<PastGrant> {
         cause: cause(old.cause)?,
         records: Records::default(),
         label_set: FORGOTTEN_LABELS,
+        precedes_gap: false,
     })
 }
 

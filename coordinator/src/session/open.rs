@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::command::MemberRef;
+use tenure_core::command::{LeaveGroup, MemberRef, ReleasePartitions};
 use tenure_core::{Command, Rejection, Reply, State};
+use tenure_model::limits::ERROR_TEXT_BYTES_MAX;
 use tenure_model::{ErrorCode, Tick};
 use tenure_proto::convert::Malformed;
 use tenure_proto::v1;
@@ -39,6 +40,15 @@ impl Action {
         let mut command = *self.0;
         if let Command::ReportTopics(report) = &mut command {
             racks::omit_known(state, &report.group, &mut report.topics);
+        }
+
+        if !state.stores_faults()
+            && let Command::ReleasePartitions(ReleasePartitions { partitions, .. })
+            | Command::LeaveGroup(LeaveGroup { partitions, .. }) = &mut command
+        {
+            for release in partitions {
+                (release.position, release.failure.fault) = (None, None);
+            }
         }
         command
     }
@@ -143,8 +153,19 @@ impl Session {
 
     fn heartbeat(&self, beat: v1::Heartbeat, receipt: Tick) -> Result<Received, CallError> {
         let (session, sequence, takes_as_held) = (self.id, beat.sequence, beat.takes_as_held);
+        let setup_error =
+            validate::text("heartbeat.setup_error", &beat.setup_error, ERROR_TEXT_BYTES_MAX)?;
+        let checkpoints = validate::checkpoints(&beat.checkpoints)?;
         let report = validate::report(beat)?;
-        Ok(Received::Heartbeat(Heartbeat { session, receipt, sequence, report, takes_as_held }))
+        Ok(Received::Heartbeat(Heartbeat {
+            session,
+            receipt,
+            sequence,
+            report,
+            takes_as_held,
+            setup_error,
+            checkpoints,
+        }))
     }
 
     fn enqueue(&mut self, request: u64, command: Result<Command, Malformed>) -> Received {

@@ -7,6 +7,7 @@ use tenure_core::command::{
     AcknowledgeAcquired, AcknowledgePrepared, Failure, JoinGroup, LeaveGroup, MemberRef, Release,
     ReleasePartitions, ReleaseReason, ReportTopics, TopicReport,
 };
+use tenure_core::fault::{Divergence, Fault, LogPosition, Observation};
 use tenure_model::limits::{
     ERROR_TEXT_BYTES_MAX, LABELS_MAX, NAME_BYTES_MAX, RACK_SETS_MAX, REASON_BYTES_MAX,
     REPLICA_RACKS_MAX, REQUEST_PARTITIONS_MAX, RETURNING_WITHIN_MS_MAX, SECRET_BYTES,
@@ -22,7 +23,7 @@ use tenure_proto::convert::{
 use tenure_proto::v1;
 
 use crate::leader::member_status::{Held, Phase};
-use crate::leader::sessions::Report;
+use crate::leader::sessions::{Checkpoint, Report};
 
 /// Reads a join; lengths that are 0 are the coordinator's.
 pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malformed> {
@@ -197,6 +198,7 @@ fn held(wire: &[v1::HeldPartition]) -> Result<Vec<Held>, Malformed> {
                 phase_ms: held.phase_ms,
                 error: text(FIELD, &held.error, ERROR_TEXT_BYTES_MAX)?,
                 still_ms: held.still_ms,
+                fault: fault(FIELD, held.fault)?,
                 end_offset: match held.end_offset {
                     Some(end) => Some(next_offset(FIELD, end)?.get()),
                     None => None,
@@ -268,7 +270,9 @@ fn releases(field: &'static str, wire: &[v1::Released]) -> Result<Vec<Release>, 
                 epoch,
                 next_offset: offset.transpose()?,
                 reason: release_reason(field, released.reason)?,
+                position: released.position.map(|wire| position(field, wire)).transpose()?,
                 failure: Failure {
+                    fault: fault(field, released.fault)?,
                     error: text(field, &released.error, ERROR_TEXT_BYTES_MAX)?,
                     sink: match released.sink.as_str() {
                         "" => None,
@@ -282,6 +286,39 @@ fn releases(field: &'static str, wire: &[v1::Released]) -> Result<Vec<Release>, 
             })
         })
         .collect()
+}
+
+/// Reads the class of a failure. A kind from a later release counts as unknown.
+fn fault(field: &'static str, wire: Option<v1::Fault>) -> Result<Option<Fault>, Malformed> {
+    let Some(wire) = wire else { return Ok(None) };
+    let offset = wire.offset.map(|offset| next_offset(field, offset)).transpose()?;
+    Ok(match wire.kind() {
+        v1::FaultKind::Unspecified => None,
+        v1::FaultKind::Sink => Some(Fault::Sink),
+        v1::FaultKind::Source => Some(Fault::Source),
+        v1::FaultKind::Handler => Some(Fault::Handler { record: offset }),
+        v1::FaultKind::LogDiverged => Some(Fault::LogDiverged(Divergence { offset })),
+    })
+}
+
+fn position(field: &'static str, wire: v1::LogPosition) -> Result<LogPosition, Malformed> {
+    Ok(LogPosition {
+        next_offset: next_offset(field, wire.next_offset)?,
+        leader_epoch: wire.leader_epoch,
+    })
+}
+
+/// Reads the committed offsets in a heartbeat.
+pub(super) fn checkpoints(wire: &[v1::Checkpoint]) -> Result<Vec<Checkpoint>, Malformed> {
+    at_most("heartbeat.checkpoints", wire.len(), REQUEST_PARTITIONS_MAX)?;
+    wire.iter().map(checkpoint).collect()
+}
+
+fn checkpoint(wire: &v1::Checkpoint) -> Result<Checkpoint, Malformed> {
+    const FIELD: &str = "heartbeat.checkpoints";
+    let next_offset = next_offset(FIELD, wire.next_offset)?;
+    let committed = Observation::Committed { next_offset, leader_epoch: wire.leader_epoch };
+    Ok((partition(FIELD, wire.partition.as_ref())?, epoch(FIELD, wire.epoch)?, committed))
 }
 
 fn release_reason(field: &'static str, wire: i32) -> Result<ReleaseReason, Malformed> {

@@ -6,6 +6,7 @@ use tenure_core::State;
 use tenure_core::command::ReleaseReason;
 use tenure_core::deadline::Deadline;
 use tenure_core::event::{FreeCause, OperatorAction};
+use tenure_core::fault::Fault;
 use tenure_core::intent::{Intent, IntentId, Scope, Selector};
 use tenure_core::reset::OffsetReset;
 use tenure_core::state::{Group, Member, Ownership, PartitionState};
@@ -19,7 +20,7 @@ use super::diagnosis::{Diagnosis, Known, is_sink_unreachable};
 use super::heard::{Heard, held_by};
 use super::history::operated;
 use super::lag::Lags;
-use super::wire::{count, label, labels_to_wire};
+use super::wire::{count, fault_to_wire, label, labels_to_wire};
 use crate::leader::member_status::{Held, Phase};
 use crate::naming::with_topic_names;
 
@@ -290,6 +291,7 @@ fn partition_info(
     let topic = group.topics.get(&partition.topic_id);
     let target = group.target.get(&partition);
     let text = |member: Option<&MemberId>| member.map_or_else(String::new, ToString::to_string);
+    let (error, fault) = error(found, held.as_ref(), heard);
     let unreachable = match is_sink_unreachable(group, partition, found) {
         true => "sink unreachable; ",
         false => "",
@@ -308,7 +310,7 @@ fn partition_info(
             + &match (topic.and_then(|topic| topic.frozen_by), kept_for(group, target)) {
                 (Some(later), _) => {
                     let before = cause(found, held.as_ref());
-                    format!("{before}; frozen: the topic was created anew as {later}")
+                    format!("{before}; the topic was recreated as {later}")
                 }
                 (None, Some(instance)) if owner.is_none() => {
                     format!("{}; kept for instance {instance}", cause(found, None))
@@ -326,7 +328,7 @@ fn partition_info(
             .as_ref()
             .filter(|held| held.phase.should_advance() || held.phase == Phase::Draining)
             .map(|held| held.position),
-        error: (owner.is_none() || report.is_some()).then(|| error(found, held.as_ref())),
+        error: (owner.is_none() || report.is_some()).then_some(error),
         still_ms: held
             .as_ref()
             .filter(|held| held.phase.should_advance())
@@ -346,7 +348,7 @@ fn partition_info(
         offset_reset: None,
         fenced: group.is_shut(found),
         replaced: topic.is_some_and(|topic| topic.frozen_by.is_some()),
-        fault: None,
+        fault: fault.map(fault_to_wire),
     }
 }
 
@@ -371,14 +373,18 @@ fn kept_for<'a>(group: &'a Group, target: Option<&MemberId>) -> Option<&'a Insta
     member.absence.and(member.instance.as_ref())
 }
 
-fn error(found: &PartitionState, held: Option<&Held>) -> String {
-    match held {
-        Some(held) if !held.error.is_empty() => held.error.clone(),
-        Some(_) | None => found
-            .failed_acquires
-            .as_ref()
-            .map_or_else(String::new, |failed| failed.last.error.clone()),
+/// The current error of a partition, and its class.
+fn error(found: &PartitionState, held: Option<&Held>, heard: Heard<'_>) -> (String, Option<Fault>) {
+    if let Some(divergence) = &found.divergence {
+        return ("the log was truncated".to_owned(), Some(Fault::LogDiverged(**divergence)));
     }
+    if let Some(held) = held.filter(|held| !held.error.is_empty()) {
+        return (held.error.clone(), held.fault);
+    }
+    heard
+        .failure(found, held)
+        .map(|failure| (failure.error.clone(), failure.fault))
+        .unwrap_or_default()
 }
 
 /// Why the partition is where it is, for people.

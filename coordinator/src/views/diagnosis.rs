@@ -4,24 +4,24 @@
 use std::collections::BTreeSet;
 
 use tenure_core::State;
-use tenure_core::command::ReleaseReason;
 use tenure_core::deadline::Deadline;
-use tenure_core::event::FreeCause;
 use tenure_core::history::PastGrant;
-use tenure_core::intent::{Intent, IntentId, Scope, Selector};
-use tenure_core::reset::OffsetReset;
+use tenure_core::intent::{Intent, IntentId};
 use tenure_core::state::{Group, Member, Ownership, PartitionState, Topic};
 use tenure_model::limits::SINK_UNREACHABLE_AFTER;
 use tenure_model::{GroupId, MemberId, Partition, TopicName};
 use tenure_proto::v1;
 
-use super::heard::{Heard, held_by};
+use super::heard::Heard;
+use super::operations::target_text;
 use super::wire::count;
-use crate::leader::member_status::{Held, Phase};
 use crate::naming::{partition_name, with_topic_names};
 
+mod commands;
+mod failures;
 mod legacy;
 mod members;
+mod owned;
 mod problem;
 
 use problem::Problem;
@@ -46,14 +46,6 @@ pub(super) struct Diagnosis {
 impl Diagnosis {
     fn new(problem: Problem, cause: String, next: impl Into<String>) -> Self {
         Self { problem, cause, next: next.into() }
-    }
-
-    /// Says also that an operator waits for the offset to be moved.
-    fn with_reset(mut self, group: &GroupId, name: &str, reset: &OffsetReset) -> Self {
-        self.cause += &format!("; its next owner resets its offset to {}", reset.to);
-        self.next +=
-            &format!("; `tenure offsets undo {group} {name} --reason TEXT` takes the reset back");
-        self
     }
 
     pub(super) fn to_wire(&self) -> v1::Diagnosis {
@@ -83,7 +75,7 @@ impl Known<'_> {
                 Problem::DiskFull,
                 "the disk of the raft leader is nearly full: offsets and new members are refused"
                     .to_owned(),
-                "make room there, it goes on by itself; `tenure cluster` shows which node leads",
+                "free disk space there, and writes resume automatically; `tenure cluster` shows the leader",
             ));
         }
         let Some(halt) = &self.group.halt else {
@@ -93,7 +85,8 @@ impl Known<'_> {
                 Problem::TargetRefused,
                 format!("the last {} plans of group {id} were refused: {why}", refused.count),
                 format!(
-                    "`tenure describe {id}` shows the intents: lift the one in question, or report it with the log of the raft leader"
+                    "{} shows the intents: remove the conflicting one, or report a bug with the log of the raft leader",
+                    self.query("describe", None)
                 ),
             ));
         };
@@ -102,7 +95,8 @@ impl Known<'_> {
             Problem::GroupHalted,
             format!("group {id} is halted since entry {}: {what}", halt.index),
             format!(
-                "report it with the log of the raft leader, then `tenure resume {id} --reason TEXT`"
+                "report a bug with the log of the raft leader, then run {}",
+                self.change("resume", None, &[])
             ),
         ))
     }
@@ -124,7 +118,7 @@ impl Known<'_> {
             let may_be_wrong = || {
                 !found.runs() || found.preparation.is_some() || self.lost_owners(found).is_some()
             };
-            if found.failed_acquires.is_some() {
+            if found.failed_acquires.is_some() || found.is_stopped() {
                 failed.push(*partition);
             } else if suspects.len() < LOOKED_AT && may_be_wrong() {
                 suspects.push(*partition);
@@ -153,10 +147,10 @@ impl Known<'_> {
             Diagnosis::new(
                 Problem::MovesUsedUp,
                 format!(
-                    "members of {id} are not evenly loaded, and the {} moves a minute that it may make for that are used up",
+                    "the load of {id} is unbalanced, and its limit of {} moves per minute is reached",
                     load.moves_per_minute
                 ),
-                "wait: it goes on by itself; with a higher `moves_per_minute` in the `load` of its service it is done sooner",
+                "wait, or raise `moves_per_minute` in the service's `load` settings",
             )
         })
     }
@@ -167,13 +161,13 @@ impl Known<'_> {
         Some(Diagnosis::new(
             Problem::JoinRefused,
             format!(
-                "{} was not let into group {} {} ago: {}",
+                "{} failed to join group {} {} ago: {}",
                 refused.member,
                 self.id,
                 seconds(refused.ago_ms),
                 refused.error
             ),
-            "change the settings of that process as the message says, and start it again",
+            "correct the settings of that process and restart it",
         ))
     }
 
@@ -188,12 +182,18 @@ impl Known<'_> {
             return Some(Diagnosis::new(
                 Problem::EpochAboveCounter,
                 format!(
-                    "a sink of {name} has seen {seen}, this cluster has given none above e{counter}"
+                    "a sink of {name} has seen {seen}, but this cluster has granted none above e{counter}"
                 ),
                 format!("`tenure raise-epoch-floor {} --reason TEXT`", seen.get()),
             ));
         }
         let topic = self.group.topics.get(&partition.topic_id)?;
+        if let Some(divergence) = &found.divergence
+            && found.is_stopped()
+            && topic.frozen_by.is_none()
+        {
+            return Some(self.of_divergence(&name, **divergence));
+        }
         let diagnosis = match &found.ownership {
             Ownership::Free => {
                 self.of_group().or_else(|| self.of_free(&name, topic, partition, found))
@@ -202,11 +202,14 @@ impl Known<'_> {
                 self.of_owned(&name, member, partition, found)
             }
         };
-        let diagnosis = diagnosis.into_iter().chain(self.of_lost_owners(&name, found)).min();
-        diagnosis.map(|diagnosis| match &found.offset_reset {
-            Some(reset) if reset.is_pending() => diagnosis.with_reset(self.id, &name, reset),
-            Some(_) | None => diagnosis,
-        })
+        let mut diagnosis = diagnosis.into_iter().chain(self.of_lost_owners(&name, found)).min()?;
+        if let Some(reset) = found.offset_reset.as_ref().filter(|reset| reset.is_pending()) {
+            diagnosis.cause +=
+                &format!("; its next owner resets its offset to {}", target_text(reset.to));
+            diagnosis.next +=
+                &format!("; {} cancels the reset", self.change("offsets undo", Some(&name), &[]));
+        }
+        Some(diagnosis)
     }
 
     /// Whether it may be the partition itself that ends its owners.
@@ -216,9 +219,8 @@ impl Known<'_> {
             Problem::OwnersLost,
             format!("{name} has lost {OWNERS_LOST} owners in a row: {lost}"),
             format!(
-                "look at how their processes ended; if a record ends them, `tenure pause {} {name} --reason TEXT` keeps it \
-                 from the others",
-                self.id
+                "check why their processes exited; if a record crashes them, {} protects the other members",
+                self.change("pause", Some(name), &[])
             ),
         ))
     }
@@ -249,15 +251,19 @@ impl Known<'_> {
             return diagnosis(Problem::PartitionFenced, why, self.lift(&IntentId::Fence));
         }
         if let Some(later) = topic.frozen_by.filter(|_| !group.is_fenced()) {
-            let why = format!("its topic was created anew as {later}");
-            return diagnosis(Problem::TopicReplaced, why, "nothing: the new one is read".into());
+            let why = format!("its topic was recreated as {later}");
+            return diagnosis(
+                Problem::TopicReplaced,
+                why,
+                "nothing: the group reads the new topic".into(),
+            );
         }
         let topic_name = &topic.name;
         if let Some(pause) = group.paused_by(partition) {
             if let Some(found) = group.intents.get(&pause).filter(|found| found.is_automatic()) {
                 let again = found.until.map_or(0, |until| until.since(self.state.time));
                 let next = format!(
-                    "look at how their processes ended; once that is mended, {}; it is tried again in {}",
+                    "check why their processes exited; after the fix, run {}; the next retry is in {}",
                     self.lift(&pause),
                     seconds(again)
                 );
@@ -276,7 +282,7 @@ impl Known<'_> {
                     Problem::NoMembers,
                     format!("group {id} has no members"),
                     match group.is_fenced() {
-                        true => format!("`tenure fence {id} --sink NAME=URL --reason TEXT`"),
+                        true => self.change("fence", None, &[("--sink", "NAME=URL")]),
                         false => format!("start a consumer of group {id}"),
                     },
                 ),
@@ -284,8 +290,8 @@ impl Known<'_> {
                     Problem::NoSubscriber,
                     format!("no member of group {id} reads {topic_name}"),
                     format!(
-                        "start a member that reads it; if nobody is to, `tenure delete topic {id} {topic_name} \
-                         --reason TEXT`"
+                        "start a member that reads it, or remove it with {}",
+                        self.change("delete topic", Some(topic_name.as_str()), &[])
                     ),
                 ),
             };
@@ -316,8 +322,8 @@ impl Known<'_> {
             && group.members.get(member).is_some_and(|record| record.absence.is_some())
         {
             let wait = self.until(&Deadline::Return(member.clone())).unwrap_or_default();
-            let why = format!("it is kept {wait} for the return of {member}");
-            return diagnosis(Problem::MemberAway, why, format!("start {member} again, or wait"));
+            let why = format!("it is reserved for {member} for {wait}");
+            return diagnosis(Problem::MemberAway, why, format!("restart {member}, or wait"));
         }
         if target.is_none() && group.target_epoch == group.epoch {
             return Some(self.of_room(name, topic_name));
@@ -328,10 +334,10 @@ impl Known<'_> {
         });
         if let Some((part, owner)) = other {
             let part = partition_name(self.state, id, part);
-            let why = format!("{owner} still has {part}, which is read together with it");
-            return diagnosis(Problem::UnitWaits, why, format!("`tenure why {id} {part}`"));
+            let why = format!("{owner} still has {part}, which is co-partitioned with it");
+            return diagnosis(Problem::UnitWaits, why, self.query("why", Some(&part)));
         }
-        diagnosis(Problem::PlanDue, "the next plan gives it one".into(), "look again".into())
+        diagnosis(Problem::PlanDue, "the next plan assigns one".into(), "check again".into())
     }
 
     /// Why nobody can have a partition of topics that are read together.
@@ -348,7 +354,7 @@ impl Known<'_> {
         };
         if partition.index.get() >= count {
             return diagnosis(
-                format!("{topic} is read together with {fewest}, which has {count} partitions"),
+                format!("{topic} is co-partitioned with {fewest}, which has {count} partitions"),
                 format!("give {fewest} as many partitions as {topic}"),
             );
         }
@@ -359,7 +365,7 @@ impl Known<'_> {
             return None;
         }
         diagnosis(
-            format!("no member reads all of {names}, which are read together"),
+            format!("no member reads all of {names}, which are co-partitioned"),
             format!("start a member of group {id} that reads them all"),
         )
     }
@@ -398,153 +404,14 @@ impl Known<'_> {
                 })
             })
             .flatten();
-        let why = format!("{name} has no owner: every member that reads {topic} has all that it");
+        let why = format!("{name} has no owner: every member that reads {topic} has reached its");
         let (why, next) = match cap {
-            None => (format!("{why} takes"), "raise `partitions_max` of those there".to_owned()),
+            None => (format!("{why} partition limit"), "raise their `partitions_max`".to_owned()),
             Some((most, cap)) => {
-                (format!("{why} may have, {most} by the cap{}", self.by(&cap)), self.lift(&cap))
+                (format!("{why} cap of {most}, set{}", self.by(&cap)), self.lift(&cap))
             }
         };
         Diagnosis::new(Problem::AllFull, why, format!("start another member, or {next}"))
-    }
-
-    /// Why nobody could acquire it since it last ran.
-    fn of_failed(
-        &self,
-        name: &str,
-        partition: Partition,
-        found: &PartitionState,
-    ) -> Option<Diagnosis> {
-        let failed = found.failed_acquires.as_ref()?;
-        let (count, error) = (failed.count, &failed.last.error);
-        let again = match self.until(&Deadline::Backoff(partition)) {
-            Some(wait) => format!("it is tried again in {wait}"),
-            None => "it is being tried again".to_owned(),
-        };
-        if found.freed_by == Some(FreeCause::Released(ReleaseReason::HandlerFailed)) {
-            return Some(Diagnosis::new(
-                Problem::HandlerFails,
-                format!("{name} does not run: its handler failed: {error}"),
-                format!("mend the handler, or {}; {again}", self.skip(name)),
-            ));
-        }
-        let sink = failed.last.sink.as_ref();
-        Some(match sink.filter(|_| is_sink_unreachable(self.group, partition, found)) {
-            Some(sink) => Diagnosis::new(
-                Problem::SinkUnreachable,
-                format!(
-                    "{name} does not run: no member can register at the sink {sink}: {}",
-                    // The SDK names the sink too.
-                    error.strip_prefix(&format!("sink {sink}: ")).unwrap_or(error)
-                ),
-                format!("mend the sink {sink}; {again}"),
-            ),
-            None => Diagnosis::new(
-                Problem::AcquireFails,
-                format!("{name} does not run: {count} acquires failed in a row: {error}"),
-                format!("mend what the error names; {again}"),
-            ),
-        })
-    }
-
-    fn of_owned(
-        &self,
-        name: &str,
-        owner: &MemberId,
-        partition: Partition,
-        found: &PartitionState,
-    ) -> Option<Diagnosis> {
-        let id = self.id;
-        if let Some(silent) = self.of_silent(owner) {
-            return Some(silent);
-        }
-        let report = self.heard.report(id, owner);
-        let held = report.and_then(|report| held_by(report, partition, found));
-        let phase = held.as_ref().map_or_else(String::new, |Held { phase, phase_ms, .. }| {
-            format!(", {} for {}", phase.as_str(), seconds(*phase_ms))
-        });
-        let most = |deadline| {
-            let wait = self.until(&deadline).unwrap_or_else(|| "moments".to_owned());
-            format!("wait: it is taken back in {wait} at the latest")
-        };
-        if found.ownership.is_revoking() {
-            let next_owner = self.group.target.get(&partition).filter(|next| *next != owner);
-            let waits =
-                next_owner.map_or_else(String::new, |next| format!(", {next} waits for it"));
-            return Some(Diagnosis::new(
-                Problem::Releasing,
-                format!("{owner} was asked to release {name}{phase}{waits}"),
-                most(Deadline::Drain(partition)),
-            ));
-        }
-        if !found.runs() {
-            let acquiring = || match held.as_ref().filter(|held| !held.error.is_empty()) {
-                Some(held) => Diagnosis::new(
-                    Problem::AcquireFails,
-                    format!("{owner} cannot acquire {name} yet: {}", held.error),
-                    "mend what the error names; it is tried again by itself",
-                ),
-                None => Diagnosis::new(
-                    Problem::Acquiring,
-                    format!("{owner} is acquiring {name}{phase}"),
-                    most(Deadline::Acquire(partition)),
-                ),
-            };
-            return Some(self.of_failed(name, partition, found).unwrap_or_else(acquiring));
-        }
-        let held = held?;
-        let error = match held.error.as_str() {
-            "" => String::new(),
-            error => format!(": {error}"),
-        };
-        let stands = format!("{name} is owned by {owner} and not read{error}");
-        match held.phase {
-            Phase::Parked => {
-                let next = format!("mend the handler, or {}", self.skip(name));
-                return Some(Diagnosis::new(Problem::Parked, stands, next));
-            }
-            Phase::Frozen => {
-                let next = format!(
-                    "see what is lost, then `tenure offsets reset {id} {name} --to earliest --reason TEXT`"
-                );
-                return Some(Diagnosis::new(Problem::Unreadable, stands, next));
-            }
-            Phase::Registering
-            | Phase::Verifying
-            | Phase::Resuming
-            | Phase::Running
-            | Phase::Draining => {}
-        }
-        if held.is_stalled(self.heard.stalled_after_ms) {
-            return Some(Diagnosis::new(
-                Problem::Stalled,
-                format!(
-                    "{name} has stood still for {}, its owner {owner} lives{error}",
-                    seconds(held.still_ms)
-                ),
-                format!(
-                    "look at the handler of {owner}; `tenure move {id} {name} --to MEMBER --reason TEXT` gives it away"
-                ),
-            ));
-        }
-        if !error.is_empty() {
-            return Some(Diagnosis::new(
-                Problem::ErrorReported,
-                format!("{owner} runs {name} and reports an error{error}"),
-                format!("look at the log of {owner}"),
-            ));
-        }
-        let preparation = found.preparation.as_ref().filter(|one| !one.ready)?;
-        Some(Diagnosis::new(
-            Problem::Preparing,
-            format!("{name} moves from {owner} to {}, which prepares for it", preparation.member),
-            "wait",
-        ))
-    }
-
-    /// The command that leaves out the record at which a partition stands.
-    fn skip(&self, name: &str) -> String {
-        format!("`tenure offsets skip {} {name} --reason TEXT` leaves the record out", self.id)
     }
 
     /// Who made an intent, and why.
@@ -552,31 +419,6 @@ impl Known<'_> {
         let intent = self.group.intents.get(id);
         let by = |Intent { actor, reason, .. }: &Intent| format!(" by {actor} ({reason})");
         intent.map_or_else(String::new, by)
-    }
-
-    /// The command that ends an intent.
-    fn lift(&self, id: &IntentId) -> String {
-        let subject = match id {
-            IntentId::Pin(partition)
-            | IntentId::Freeze(Scope::Partition(partition))
-            | IntentId::Pause(Scope::Partition(partition)) => {
-                format!(" {}", partition_name(self.state, self.id, *partition))
-            }
-            IntentId::Freeze(Scope::Topic(topic)) | IntentId::Pause(Scope::Topic(topic)) => {
-                format!(" {topic}")
-            }
-            IntentId::Fence | IntentId::Freeze(Scope::Group) | IntentId::Pause(Scope::Group) => {
-                String::new()
-            }
-            IntentId::Drain(members) | IntentId::Cordon(members) | IntentId::Cap(members) => {
-                match members {
-                    Selector::Member(member) => format!(" {member}"),
-                    Selector::Instance(instance) => format!(" --instance {instance}"),
-                    Selector::Label { name, value } => format!(" --label {name}={value}"),
-                }
-            }
-        };
-        format!("`tenure {} {}{subject} --reason TEXT`", id.action(true).as_str(), self.id)
     }
 
     /// How long a deadline still runs.

@@ -1,6 +1,7 @@
 //! Read access to what members reported in their heartbeats.
 
 use tenure_core::State;
+use tenure_core::command::Failure;
 use tenure_core::state::{Group, PartitionState};
 use tenure_model::{GroupId, MemberId, Partition, Timestamp};
 
@@ -52,6 +53,21 @@ impl Heard<'_> {
 
     pub(super) fn status(&self, group: &GroupId, member: &MemberId) -> Option<&MemberStatus> {
         self.statuses?.members.get(group)?.get(member)
+    }
+
+    /// The failure of an earlier owner, while the present one has not disproved it.
+    ///
+    /// A commit removes it from the state. It also stops counting where there is nothing to commit, and once a lack of
+    /// progress would show as a stall.
+    pub(super) fn failure<'f>(
+        &self,
+        found: &'f PartitionState,
+        held: Option<&Held>,
+    ) -> Option<&'f Failure> {
+        let failure = &found.failed_acquires.as_ref()?.last;
+        let range = found.records.first.zip(held.and_then(|held| held.end_offset));
+        let is_idle = range.is_some_and(|(first, end)| end <= first.get());
+        (!found.runs() || (self.is_new(found) && !is_idle)).then_some(failure)
     }
 
     /// Targets of a group that were refused one after the other.

@@ -162,6 +162,7 @@ mod tests {
             error: String::new(),
             still_ms: 0,
             end_offset: Some(100),
+            fault: None,
         }
     }
 
@@ -188,6 +189,7 @@ mod tests {
             initial_partition_count: 3,
             frozen_by: None,
             racks: tenure_model::ReplicaRacks::default(),
+            broker_id: None,
         };
         group.topics.insert(partition(0).topic_id, topic);
         for index in 0..3 {

@@ -9,5 +9,6 @@ pub(crate) mod lag;
 pub(crate) mod operations;
 pub(crate) mod pages;
 pub(crate) mod records;
+pub(crate) mod retry;
 pub(crate) mod verify;
 mod wire;

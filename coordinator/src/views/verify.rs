@@ -1,10 +1,11 @@
 //! The response to `Ownership.Verify`.
 
 use tenure_core::{Rejection, State};
-use tenure_model::{Epoch, GroupId, Home, MemberId, Partition};
+use tenure_model::{Epoch, ErrorCode, GroupId, Home, MemberId, Partition};
 use tenure_proto::convert::offset_target_to_wire;
 use tenure_proto::v1;
 
+use super::wire::position_to_wire;
 use crate::error::CallError;
 
 /// Verdicts on grants that `member` believes to hold.
@@ -18,6 +19,13 @@ pub fn verify(
     let home = known.settings.home;
     let verdicts = grants.iter().map(|(partition, epoch)| {
         match state.check_owner(group, member, *partition, *epoch) {
+            // The reset or the fence for which it was granted has been withdrawn.
+            Ok(found) if found.is_stopped() && !known.is_fenced() => {
+                let message =
+                    "the partition is stopped because its log was truncated: see `tenure why`";
+                let error = CallError::new(ErrorCode::NotOwned, message);
+                v1::VerifyVerdict { error: Some(error.to_wire()), ..v1::VerifyVerdict::default() }
+            }
             Ok(found) => v1::VerifyVerdict {
                 error: None,
                 next_offset: match home {
@@ -34,7 +42,7 @@ pub fn verify(
                     found: reset.stage.found().map(|found| found.to.get()),
                 }),
                 fence_holds: known.is_fenced(),
-                position: None,
+                position: found.position.as_deref().map(position_to_wire),
             },
             Err(rejection) => v1::VerifyVerdict {
                 error: Some(CallError::from(rejection).named(state, group).to_wire()),

@@ -366,6 +366,7 @@ fn large_commits(node: &Node) -> Vec<Command> {
                 sequence: CommitSequence(1),
                 next_offset: NextOffset::new(u64::from(partition.index.get()) + 1).unwrap(),
                 metadata: vec![7; 1_024],
+                leader_epoch: None,
             }],
         }))
     });

@@ -42,6 +42,10 @@ pub enum Protection {
     ClockDrift,
     /// An operator's reset is told to one owner after the other until the offset has moved.
     ResetUntilDone,
+    /// Members that join during a crash loop take no partitions from healthy ones.
+    Probation,
+    /// A truncated log stops its partition in the replicated state.
+    StopStored,
 }
 
 impl Protection {
@@ -65,6 +69,8 @@ impl Protection {
         Self::ProposalOrder,
         Self::ClockDrift,
         Self::ResetUntilDone,
+        Self::Probation,
+        Self::StopStored,
     ];
 
     /// Its name on the command line.
@@ -89,6 +95,8 @@ impl Protection {
             Self::ProposalOrder => "proposal-order",
             Self::ClockDrift => "clock-drift",
             Self::ResetUntilDone => "reset-until-done",
+            Self::Probation => "probation",
+            Self::StopStored => "stop-stored",
         }
     }
 }

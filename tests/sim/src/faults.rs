@@ -4,13 +4,20 @@
 //! who was heard late is then not heard at all, a raft leader that could not propose comes back with what it wanted.
 //! The leaning is part of every run, whether a protection is missing or not.
 
+mod crash_loop;
 mod leaders;
 mod members;
+mod truncation;
 mod ways;
 
+use tenure_coordinator::leader::messages::Input;
+use tenure_coordinator::leader::reported_ends::ReportedEnd;
+use tenure_core::Command;
+use tenure_core::level::NEWEST;
 use tenure_model::{MemberId, Partition};
 
 use super::network::Host;
+use super::node::Waiter;
 use super::rng::nanos;
 use super::world::{Event, LEASE, NODE_COUNT, World};
 
@@ -48,6 +55,8 @@ pub enum Kind {
     Load,
     /// An operator moves the offset of a partition.
     Reset,
+    /// A broker loses the end of a log.
+    Truncation,
 }
 
 impl Kind {
@@ -72,6 +81,7 @@ impl Kind {
         Self::Return,
         Self::Load,
         Self::Reset,
+        Self::Truncation,
     ];
 
     /// Its name, for tables.
@@ -97,6 +107,7 @@ impl Kind {
             Self::Return => "return",
             Self::Load => "load",
             Self::Reset => "reset",
+            Self::Truncation => "truncation",
         }
     }
 
@@ -118,7 +129,8 @@ impl Kind {
             | Self::SinkDown
             | Self::Move
             | Self::Load
-            | Self::Reset => 1,
+            | Self::Reset
+            | Self::Truncation => 1,
         }
     }
 }
@@ -151,6 +163,10 @@ pub enum Fault {
     Insist,
     /// An operator lifts the fence of the group, again and again.
     Unfence,
+    /// The feature level is raised, until it is the newest.
+    Upgrade,
+    /// An operator resets the partitions whose logs were truncated.
+    ResetStopped,
 }
 
 /// How long refusals are counted for a fault after it struck, in milliseconds.
@@ -248,7 +264,11 @@ impl World {
             Kind::Move if self.rng.chance(50) => return self.intend(length),
             Kind::Move => return self.move_somewhere(),
             Kind::Return => return self.there_and_back(),
-            Kind::Load => return self.change_loads(),
+            Kind::Load => {
+                self.report_ends(node);
+                return self.change_loads();
+            }
+            Kind::Truncation => return self.truncate(),
             Kind::Reset => return self.reset_somewhere(),
         }
         true
@@ -260,6 +280,8 @@ impl World {
             Fault::Cut(from, to) => self.network.cut(from, to, false),
             Fault::Slow(from, to) => self.network.slow(from, to, 0),
             Fault::Insist => self.insist(),
+            Fault::ResetStopped => self.reset_stopped(),
+            Fault::Upgrade => self.upgrade(),
             Fault::Unfence => self.unfence(),
             _ if self.healed_at.is_some() => {}
             Fault::Unheard { member, length } => self.silence(member, length),
@@ -271,6 +293,30 @@ impl World {
             }
             Fault::RestartLeader => self.restart_leader(),
             Fault::Return { partition, to } => self.move_to(partition, to),
+        }
+    }
+
+    fn upgrade(&mut self) {
+        if self.log.state.level == NEWEST {
+            return;
+        }
+        if let Some(node) = self.leading() {
+            self.submit(node, Command::RaiseFeatureLevel { level: NEWEST }, Waiter::Nobody);
+        }
+        self.after(nanos(INSIST_MS), Event::Mend { fault: Fault::Upgrade });
+    }
+
+    /// A lag reporter sends the end offsets to a node.
+    fn report_ends(&mut self, node: usize) {
+        let end = ReportedEnd {
+            end_offset: self.record_count(),
+            position: None,
+            waiting_ms: None,
+            age_ms: 0,
+        };
+        let ends = self.partitions.iter().map(|partition| (*partition, end)).collect();
+        if self.nodes[node].paused.is_none() {
+            self.receive(node, vec![Input::EndsReported { group: self.group.clone(), ends }]);
         }
     }
 
@@ -287,6 +333,7 @@ impl World {
         self.say(|| "everything is healed".to_owned());
         self.healed_at = Some(self.now);
         self.network.heal();
+        self.restore_logs();
         self.traps.clear();
         self.sleepers.clear();
         self.lost_answers.clear();

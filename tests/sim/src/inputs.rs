@@ -70,7 +70,8 @@ inputs!(OF_PARTITION, name_of_partition, partition::Input {
     partition::Input::Failed(StepError::Transient { .. }) => "partition: step transient",
     partition::Input::Failed(StepError::Unknown { .. }) => "partition: step unknown",
     partition::Input::Failed(StepError::Waiting { .. }) => "partition: step waiting",
-    partition::Input::Failed(StepError::Frozen { .. } | StepError::Diverged { .. }) => "partition: step frozen",
+    partition::Input::Failed(StepError::Frozen { .. }) => "partition: step frozen",
+    partition::Input::Failed(StepError::Diverged { .. }) => "partition: step diverged",
     partition::Input::Failed(StepError::Lost { .. }) => "partition: step lost",
 });
 
@@ -86,11 +87,9 @@ inputs!(OF_LEADER, name_of_leader, leader::Input {
     leader::Input::LeadershipConfirmed { succeeded: false } => "leader: not confirmed",
     leader::Input::ProposalEnded { .. } => "leader: proposal ended",
     leader::Input::PlanEnded { .. } => "leader: plan ended",
+    leader::Input::EndsReported { .. } => "leader: ends reported",
     leader::Input::PlaceClaimed(_) => "leader: place claimed",
 });
-
-/// Static members are not simulated; `coordinator/src/leader/tests/static_members.rs` has them.
-const NOT_SIMULATED: &[&str] = &["leader: place claimed"];
 
 /// How often each input was sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -120,6 +119,6 @@ impl Inputs {
     #[must_use]
     pub fn missing(&self) -> Vec<&'static str> {
         let all = OF_SESSION.iter().chain(OF_PARTITION).chain(OF_LEADER).copied();
-        all.filter(|name| !self.0.contains_key(name) && !NOT_SIMULATED.contains(name)).collect()
+        all.filter(|name| !self.0.contains_key(name)).collect()
     }
 }

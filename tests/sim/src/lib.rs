@@ -1,7 +1,7 @@
 //! One-thread simulator: the real parts of both ends of the protocol in a virtual world.
 //!
 //! Real are the group state machine behind its stored forms, the raft leader's lease table, deadlines and answers, the
-//! planner, the edge of the gRPC services, and the SDK's machines of a session and of a partition. Modelled are the
+//! planner, the sessions of a node, and the SDK's machines of a session and of a partition. Modelled are the
 //! replicated log, the network, the clocks, the sinks, the records and the handlers. openraft and tonic are tested
 //! elsewhere.
 //!
@@ -42,6 +42,8 @@ pub struct Plan {
     pub without: Option<Protection>,
     /// Whether members prepare for partitions before they get them.
     pub is_warm: bool,
+    /// Whether the only fault is a member that crashes at its first write and is restarted.
+    pub is_crash_loop: bool,
     /// Whether each step is printed.
     pub prints: bool,
 }
@@ -99,5 +101,6 @@ pub fn replay(plan: Plan) -> String {
     let without =
         plan.without.map_or_else(String::new, |gone| format!(" --without {}", gone.as_str()));
     let warm = if plan.is_warm { " --warm" } else { "" };
-    format!("cargo run -p tenure-sim --bin sim -- --seed {}{without}{warm}", plan.seed)
+    let crash_loop = if plan.is_crash_loop { " --crash-loop" } else { "" };
+    format!("cargo run -p tenure-sim --bin sim -- --seed {}{without}{warm}{crash_loop}", plan.seed)
 }

@@ -145,6 +145,7 @@ impl World {
         }
         self.oracle.refused(&outcomes);
         let state = Arc::clone(&self.log.state);
+        self.refill_stopped(&outcomes);
         self.fact(&Fact::Committed {
             index,
             commands: &commands,
@@ -227,6 +228,7 @@ impl World {
             }
             Protection::DeadlinesGoOn => return None,
             Protection::FinalOffset => no_final_offset,
+            Protection::StopStored => no_stop,
             Protection::AckEpoch => current_ack,
             _ => return None,
         };
@@ -261,6 +263,16 @@ fn current_commit(state: &State, command: &mut Command) {
 fn no_end(_state: &State, command: &mut Command) {
     if *command == Command::EndDue {
         *command = Command::MarkDigest;
+    }
+}
+
+fn no_stop(_state: &State, command: &mut Command) {
+    match command {
+        Command::RecordObservations { observations } => observations.clear(),
+        Command::ReleasePartitions(release) => {
+            release.partitions.iter_mut().for_each(|line| line.failure.fault = None)
+        }
+        _ => {}
     }
 }
 

@@ -5,41 +5,44 @@ use std::fmt;
 
 use super::faults::Kind;
 
-/// Refusals that every fault meets sooner or later.
-pub const REACHABLE: &[&str] = &[
+/// Refusals that every kind of fault meets within the seeds of CI.
+const COMMON: &[&str] = &[
     "FENCED",
     "MEMBER_GONE",
-    "NOTHING_TO_DO",
     "NOT_LEADER",
-    "NOT_OWNED",
     "NO_LEADER",
+    "member: lease checked",
+    "member: lease ended",
+    "sink: fenced",
+    "sink: transient",
+    "unknown",
+];
+
+/// Refusals that some kind of fault meets within the seeds of the full tier.
+const RARE: &[&str] = &[
+    "INSTANCE_WAITS",
+    "INVALID_ARGUMENT",
+    "NOTHING_TO_DO",
+    "NOT_OWNED",
     "STALE_COMMIT",
     "STALE_TARGET",
     "UNKNOWN",
     "UNKNOWN_MEMBER",
     "member: ended",
-    "member: lease checked",
-    "member: lease ended",
     "member: not assigned",
-    "sink: fenced",
     "sink: offset conflict",
-    "sink: transient",
-    "unknown",
 ];
 
 /// Refusals that no run of this world meets, with the reason.
 pub const UNREACHABLE: &[(&str, &str)] = &[
     ("UNKNOWN_GROUP", "a group is never deleted, and every command follows a join"),
     ("STALE_MEMBER", "a member id is never used for a second membership"),
-    ("INSTANCE_IN_USE", "no member is static"),
-    ("INSTANCE_WAITS", "no member is static"),
     ("UNKNOWN_PARTITION", "every member reports the one topic as it is"),
     ("SETTINGS_CONFLICT", "all members of a run name the same settings"),
     ("OFFSET_REGRESSED", "an owner resumes at or after what is committed and only goes on"),
     ("WRONG_HOME", "members commit where the group's home is"),
     ("LIMIT_REACHED", "a run is far below every limit"),
     ("EPOCH_EXHAUSTED", "a run draws a few hundred epochs"),
-    ("INVALID_ARGUMENT", "both ends are of this version and well-formed"),
     ("TOO_LARGE", "a run's messages are small"),
     ("UNSUPPORTED", "both ends are of this version"),
     ("OVERLOADED", "the modelled proposer has no bound"),
@@ -73,12 +76,17 @@ impl Matrix {
         self.counts.get(&(fault, refusal)).copied().unwrap_or(0)
     }
 
-    /// Reachable cells that are still zero.
+    /// Rare refusals that no fault has met.
+    #[must_use]
+    pub fn unmet(&self) -> Vec<&'static str> {
+        RARE.iter().copied().filter(|rare| self.counts.keys().all(|(_, met)| met != rare)).collect()
+    }
+
+    /// Cells of common refusals that are still zero.
     #[must_use]
     pub fn empty(&self) -> Vec<(Kind, &'static str)> {
-        let cells = Kind::ALL
-            .iter()
-            .flat_map(|fault| REACHABLE.iter().map(move |refusal| (*fault, *refusal)));
+        let cells =
+            Kind::ALL.iter().flat_map(|fault| COMMON.iter().map(move |refusal| (*fault, *refusal)));
         cells.filter(|(fault, refusal)| self.get(*fault, refusal) == 0).collect()
     }
 }

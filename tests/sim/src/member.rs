@@ -164,15 +164,16 @@ impl World {
         if self.plan.without == Some(Protection::DrainOutlastsLease) {
             settings.takeover = Takeover::Fence;
         }
+        let is_static = member < self.static_count;
         fresh.machine = Some(Machine::new(Settings {
             coordinators: (0..NODE_COUNT).map(address).collect(),
             group: self.group.clone(),
             member: fresh.id.clone(),
-            instance: None,
-            returning_within: None,
+            instance: is_static.then(|| format!("i{member}").parse().expect("a name")),
+            returning_within: (is_static && self.rng.chance(50)).then_some(Duration::from_secs(2)),
             topics: vec![self.topic.clone()],
             settings,
-            lease: LEASE,
+            lease: self.settings.cluster_settings.lease(),
             partitions_max: None,
             client: String::new(),
             rejoin: true,

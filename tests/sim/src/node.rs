@@ -18,6 +18,7 @@ use tenure_coordinator::leader::sessions::SessionId;
 use tenure_coordinator::parts::error::CallError;
 use tenure_coordinator::raft::{EntryContext, Machine as _, ProposeError};
 use tenure_coordinator::replica::{Change, GroupMachine};
+use tenure_coordinator::session::ActionId;
 use tenure_core::command::MemberRef;
 use tenure_core::{Applied, Command, State};
 use tenure_model::{Epoch, GroupId, Index, Tick};
@@ -25,7 +26,7 @@ use tenure_proto::v1;
 use tokio::sync::broadcast;
 
 use self::calls::Call;
-use self::sessions::Session;
+use self::sessions::Stage;
 use super::clock::DriftingClock;
 use super::control::Protection;
 use super::invariants::Fact;
@@ -64,7 +65,7 @@ pub enum Waiter {
     },
     Act {
         stream: u64,
-        request: u64,
+        request: ActionId,
     },
     Proposal {
         term: u64,
@@ -126,7 +127,7 @@ pub struct Node {
     wakes_at: Option<u64>,
     /// Heartbeats wait for others, to share a confirmation.
     is_batching: bool,
-    pub(super) sessions: BTreeMap<u64, Session>,
+    pub(super) sessions: BTreeMap<u64, Stage>,
     queue: VecDeque<(Command, Waiter)>,
     flight: Option<(u64, Vec<Waiter>)>,
     /// The task that proposes stands still until then.
@@ -281,8 +282,7 @@ impl World {
                 self.end_stream(stream, None);
             }
             Output::LetGo { session: SessionId(stream) } => self.let_go(node, stream),
-            // No member of a run is static.
-            Output::PlaceAnswered(_) => {}
+            Output::PlaceAnswered(place) => self.claim_decided(node, place),
             Output::Propose(Proposal { kind, members, command }) => {
                 let waiter = Waiter::Proposal { term, kind, members };
                 match self.plan.without {
@@ -298,7 +298,10 @@ impl World {
                     _ => self.submit(node, command, waiter),
                 }
             }
-            Output::Plan { group, partial, measured } => {
+            Output::Plan { group, partial, mut measured } => {
+                if self.plan.without == Some(Protection::Probation) {
+                    measured.concerns.clear();
+                }
                 let state = self.nodes[node].machine.state();
                 let question = planner_input::question(state, &group, measured);
                 // Groups of a run are small: one part.

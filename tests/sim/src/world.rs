@@ -58,9 +58,13 @@ pub struct World {
     pub log: Log,
     pub nodes: Vec<Node>,
     pub members: Vec<Member>,
+    /// The first so many members have instance IDs.
+    pub static_count: usize,
     pub network: Network,
     pub partitions: Vec<Partition>,
     pub sinks: BTreeMap<Partition, Sink>,
+    /// Partitions whose next owner finds the log truncated.
+    pub truncated: BTreeSet<Partition>,
     /// No sink can be reached until then.
     pub sinks_down_until: u64,
     /// When each partition was last written to.
@@ -101,13 +105,16 @@ impl World {
         let sinks = vec![SinkSetting { name: "sink".to_owned(), enforces_epoch: true }];
         let topic_id = TopicId::from_bits(1);
         let partition_count = u32::try_from(rng.within(3, 6)).expect("a small number");
-        let member_count = rng.within(3, 5);
+        let member_count = if plan.is_crash_loop { 3 } else { rng.within(3, 5) };
         let mut settings = node_settings(&mut rng, plan.is_warm);
         if plan.without == Some(Protection::DrainOutlastsLease) {
             settings.cluster_settings.drain_deadline_ms = LEASE.ttl_ms;
             // The group state machine takes the group for one whose sinks fence; nothing else may follow from that.
             settings.cluster_settings.fence_grace_most = 0;
             settings.cluster_settings.acquire_deadline_ms = 60_000;
+        }
+        if plan.is_crash_loop {
+            settings.cluster_settings = ClusterSettings::default();
         }
         let settings = Arc::new(settings);
         let mut world = Self {
@@ -119,9 +126,11 @@ impl World {
             log: Log::default(),
             nodes: (0..NODE_COUNT).map(|_| Node::new(&mut rng)).collect(),
             members: Vec::new(),
+            static_count: if rng.chance(40) { 1 + rng.position(3) } else { 0 },
             network: Network::default(),
             partitions: Vec::new(),
             sinks: BTreeMap::new(),
+            truncated: BTreeSet::new(),
             sinks_down_until: 0,
             last_written: BTreeMap::new(),
             settings,
@@ -163,6 +172,13 @@ impl World {
 
     fn start(&mut self) {
         self.after(0, Event::Beat);
+        // Some runs begin under the rules of the first release.
+        let upgrade_at = if self.rng.chance(15) { self.rng.millis(0, HEALED_AT_MS) } else { 0 };
+        self.after(upgrade_at, Event::Mend { fault: Fault::Upgrade });
+        if self.plan.is_crash_loop {
+            return self.start_crash_loop();
+        }
+
         self.after(nanos(3_700), Event::Mend { fault: Fault::Insist });
         let count = self.rng.within(10, 16);
         for _ in 0..count {
@@ -254,6 +270,9 @@ impl World {
             }
             Event::Work { member, boot, grant, id, input } => {
                 self.work_on(member, boot, grant, id, input);
+            }
+            Event::Send { member, boot, ask, .. } if self.crashes_at(member, boot, ask) => {
+                self.crash_and_restart(member)
             }
             Event::Send { member, boot, grant, id, ask } => {
                 self.send_ask(member, boot, grant, id, ask);

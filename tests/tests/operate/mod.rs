@@ -6,6 +6,7 @@
 )]
 
 mod commands;
+mod containment;
 mod faults;
 mod inputs;
 mod large;

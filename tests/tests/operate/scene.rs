@@ -46,7 +46,7 @@ pub(crate) fn orders() -> TopicName {
     TopicName::new("orders").unwrap()
 }
 
-fn runtime() -> Runtime {
+pub(crate) fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 

@@ -49,14 +49,16 @@ fn operators_pause_cordon_cap_freeze_and_pin_and_hear_what_yields() {
     until("an owner again", || !owner(&dev, 0).is_empty());
     assert!(refused(&["resume", "billing", "orders/0"]).contains("NOTHING_TO_DO"));
 
-    // A cordoned member gets nothing new, a capped one no more than it may.
+    // A cordoned member gets no new partitions, a capped one no more than it may.
     until("shares of two again", || (owned("ann"), owned("bob")) == (2, 2));
     ask(&["cordon", "billing", "bob"]);
     ask(&["cap", "billing", "ann", "--most", "1"]);
     until("a partition without room", || group()["unowned"] == 1);
     let text = said(&dev.run(&["why", "billing"]));
     assert!(text.contains("or `tenure uncap billing ann --reason TEXT`"), "{text}");
-    assert!(why("bob").starts_with("bob is cordoned by ann (bad data): it gets nothing new\n"));
+    assert!(
+        why("bob").starts_with("bob is cordoned by ann (bad data): it gets no new partitions\n")
+    );
     assert_eq!((owned("ann"), owned("bob")), (1, 2));
     ask(&["uncordon", "billing", "bob"]);
     until("the rest at bob", || (owned("ann"), owned("bob")) == (1, 3));

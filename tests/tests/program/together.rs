@@ -42,7 +42,7 @@ fn partitions_of_one_index_have_one_owner_and_move_together() {
     };
     until("units", || owners().len() == 5 && is_shared(&owners()));
     let why = said(&dev.run(&["why", "billing", "orders/2"]));
-    let cause = "orders/2 has no owner: orders is read together with payments, which has 2";
+    let cause = "orders/2 has no owner: orders is co-partitioned with payments, which has 2";
     assert!(why.starts_with(cause), "{why}");
     let group = said(&dev.run(&["describe", "billing"]));
     assert!(group.contains("\nco-partitioned: orders, payments\n"), "{group}");

@@ -155,6 +155,12 @@ fn what(event: &Event) -> Option<String> {
         | Event::IntentSet { .. }
         | Event::PartitionPlanned { .. }
         | Event::ClusterIdentified { .. }
+        | Event::PartitionStopped { .. }
+        | Event::PartitionProgressed { .. }
+        | Event::PositionStored { .. }
+        | Event::TopicDisputed { .. }
+        | Event::TopicIdentified { .. }
+        | Event::TopicReinstated { .. }
         | Event::FeatureLevelRaised { .. }
         | Event::ClusterFounded { .. } => return None,
         Event::GroupWeighed { .. }
@@ -366,6 +372,7 @@ impl Driver {
                     next_offset: None,
                     reason: ReleaseReason::Revoked,
                     failure: Failure::default(),
+                    position: None,
                 }],
             }),
         })

@@ -224,7 +224,7 @@ fn begin(id: &GroupId, group: &Group, intent_id: &IntentId, draft: &mut Draft) -
         IntentId::Pause(scope) => {
             let is_meant = |partition: &Partition| {
                 let is_unit = |paused| group.is_unit(paused, *partition);
-                covers(group, scope, *partition)
+                group.covers(scope, *partition)
                     || matches!(scope, Scope::Partition(paused) if is_unit(*paused))
             };
             let owned = group.partitions.iter().filter(|(partition, _)| is_meant(partition));
@@ -246,7 +246,7 @@ fn begin(id: &GroupId, group: &Group, intent_id: &IntentId, draft: &mut Draft) -
         IntentId::Freeze(scope) => {
             let stays = |partition, ownership: &Ownership| {
                 let is_held = matches!(ownership, Ownership::Held { .. });
-                is_held && covers(group, scope, partition) && group.pin(partition).is_none()
+                is_held && group.covers(scope, partition) && group.pin(partition).is_none()
             };
             for name in group.derived.waiting.keys() {
                 call_back(id, group, name, stays, draft);
@@ -254,16 +254,6 @@ fn begin(id: &GroupId, group: &Group, intent_id: &IntentId, draft: &mut Draft) -
             Vec::new()
         }
         IntentId::Pin(_) | IntentId::Cap(_) => Vec::new(),
-    }
-}
-
-fn covers(group: &Group, scope: &Scope, partition: Partition) -> bool {
-    match scope {
-        Scope::Group => true,
-        Scope::Topic(name) => {
-            group.topics.get(&partition.topic_id).is_some_and(|topic| topic.name == *name)
-        }
-        Scope::Partition(one) => *one == partition,
     }
 }
 

@@ -43,12 +43,12 @@ impl State {
             None => first_join(context, join, existing, &mut draft)?,
         };
         self.check_quotas(&draft)?;
-        let taken =
-            self.grow_topics(&join.group, existing, &join.topics, &join.report, &mut draft)?;
+        let reports = self.identify_topics(&join.group, &join.member, &join.report, &mut draft);
+        let taken = self.grow_topics(&join.group, existing, &join.topics, &reports, &mut draft)?;
         // Nobody is turned away because a topic has grown that the group reads already. He reports it again.
         let is_known = existing.is_some_and(|group| {
             group.members.contains_key(&join.member)
-                || join.report.iter().all(|topic| group.topics.contains_key(&topic.topic_id))
+                || reports.iter().all(|topic| group.topics.contains_key(&topic.topic_id))
         });
         if !is_known {
             taken?;
@@ -64,8 +64,9 @@ impl State {
     pub(super) fn report_topics(&self, report: &ReportTopics) -> Decided {
         let (group, _) = self.member(&report.group, &report.member)?;
         let mut draft = Draft::default();
-        let taken =
-            self.grow_topics(&report.group, Some(group), &[], &report.topics, &mut draft)?;
+        let reports =
+            self.identify_topics(&report.group, &report.member, &report.topics, &mut draft);
+        let taken = self.grow_topics(&report.group, Some(group), &[], &reports, &mut draft)?;
         let reply = match taken {
             Ok(()) => Reply::Done,
             Err(rejection) if draft.is_empty() => return Err(rejection),

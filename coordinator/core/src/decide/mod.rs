@@ -2,6 +2,7 @@
 
 mod cluster;
 mod deletion;
+mod faults;
 mod intents;
 pub(crate) mod membership;
 mod offsets;
@@ -12,6 +13,7 @@ mod quarantine;
 mod quotas;
 mod resets;
 mod target;
+mod topic_identity;
 
 use std::collections::BTreeSet;
 
@@ -69,6 +71,8 @@ impl State {
             Command::DeleteTopic { operator, group, topic } => {
                 self.delete_topic(operator, group, topic)
             }
+            Command::RecordObservations { observations } => self.record_observations(observations),
+            Command::RetryPartitions(retry) => self.retry_partitions(retry),
             Command::IdentifyCluster { id } => self.identify_cluster(*id),
             Command::RaiseFeatureLevel { level } => self.raise_feature_level(*level),
             // What they are about is outside of the state: the replica's driver of this machine looks at them.

@@ -87,7 +87,8 @@ impl State {
                 let grant = GrantRef { group: id.clone(), partition, epoch };
                 let cause = FreeCause::Released(reason_that_counts(group, state, release.reason));
                 let failure = counts_as_failed(release.reason, &state.ownership)
-                    .then(|| release.failure.clone());
+                    .then(|| self.failure_of(id, release));
+                self.record_release(&grant, release, draft);
                 free(&grant, member, cause, failure, draft);
                 Ok(())
             })
@@ -223,6 +224,7 @@ fn final_offset(group: &Group, state: &PartitionState, release: &Release) -> Opt
         sequence: tenure_model::CommitSequence(newest.saturating_add(1)),
         next_offset,
         metadata: committed.map_or_else(Vec::new, |committed| committed.metadata.clone()),
+        leader_epoch: None,
     })
 }
 

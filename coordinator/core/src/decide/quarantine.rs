@@ -9,8 +9,14 @@ use super::Draft;
 use super::intents::set_intent;
 use crate::State;
 use crate::command::MemberRef;
+use crate::event::FreeCause;
+use crate::history::PastGrant;
 use crate::intent::{Intent, IntentId, Scope};
+use crate::level::Rule;
 use crate::state::{Group, Member, PartitionState};
+
+/// How often a quarantine doubles before it lasts `quarantine_ms`.
+const DOUBLINGS: usize = 5;
 
 impl State {
     /// Pauses the partition that may be what ends its owners, of whom `last` is lost now: the last few members of the group
@@ -44,7 +50,7 @@ impl State {
             reason: format!(
                 "the last {owners} members that were lost all had it, {last_name} last"
             ),
-            until: Some(self.time.after(self.settings.quarantine_ms)),
+            until: Some(self.time.after(self.quarantine_ms(&group.partitions[&suspect], before))),
         };
         let pause = IntentId::Pause(Scope::Partition(suspect));
         // A group with as many intents as it may have is no reason to keep a member that is lost.
@@ -56,9 +62,35 @@ impl State {
     fn has_ended(&self, state: &PartitionState, members: &[&MemberId]) -> bool {
         let Some(lost) = state.lost_owners(members.len()) else { return false };
         let first = lost.last().map_or(state.granted, |grant| grant.granted);
+        let elapsed_ms = if self.follows(Rule::GrowingQuarantine) {
+            // Time in quarantine does not count.
+            let current_ms = self.now.0.saturating_sub(state.granted.time.0);
+            lost.iter().copied().map(duration_ms).fold(current_ms, u64::saturating_add)
+        } else {
+            self.now.0.saturating_sub(first.time.0)
+        };
         lost.iter().map(|grant| &grant.member).eq(members.iter().copied())
-            && self.now.0.saturating_sub(first.time.0) <= self.settings.quarantine_window_ms
+            && elapsed_ms <= self.settings.quarantine_window_ms
     }
+
+    /// The duration of a quarantine. The first one follows `threshold` lost owners before the present one.
+    fn quarantine_ms(&self, state: &PartitionState, threshold: usize) -> u64 {
+        if !self.follows(Rule::GrowingQuarantine) {
+            return self.settings.quarantine_ms;
+        }
+
+        let newest_first = state.past.iter().flat_map(|past| past.grants.iter().rev());
+        let lost = newest_first.take_while(|grant| {
+            grant.cause == FreeCause::Expired
+                && duration_ms(grant) <= self.settings.quarantine_window_ms
+        });
+        let retries = lost.count().saturating_sub(threshold);
+        (self.settings.quarantine_ms >> DOUBLINGS.saturating_sub(retries)).max(1)
+    }
+}
+
+const fn duration_ms(grant: &PastGrant) -> u64 {
+    grant.ended.time.0.saturating_sub(grant.granted.time.0)
 }
 
 /// Locks and schedules have no records that could end anybody. What an operator has paused stays as he wants it.

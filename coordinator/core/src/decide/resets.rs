@@ -43,6 +43,7 @@ impl State {
             if let Some(name) = self.resource_name(id, *partition) {
                 check_resource(name, state, *to)?;
             }
+            check_stopped(*partition, state, *to)?;
             let to = match to.map_or_else(|| undo(*partition, state), |to| Ok(Some(to))) {
                 Ok(to) => to,
                 Err(nothing) => {
@@ -80,7 +81,7 @@ impl State {
                 draft.push(Event::PartitionRevoked { group, partition: *partition, member, epoch });
             }
             // What owners have failed at may have been the offset.
-            if state.is_backing_off() {
+            if state.is_backing_off() || state.divergence.is_some() {
                 draft.push(Event::BackoffEnded { group: id.clone(), partition: *partition });
             }
             crate::legacy::follow_reset(id, group, *partition, &mut draft);
@@ -137,6 +138,22 @@ fn last_reset(
     };
     let of_last = resets().filter(|(_, reset)| reset.request.whole() == last.request.whole());
     Ok(of_last.map(|(partition, _)| (partition, None)).collect())
+}
+
+/// Rejects a reset that is relative to an offset in a log that no longer exists.
+fn check_stopped(
+    partition: Partition,
+    state: &PartitionState,
+    to: Option<OffsetTarget>,
+) -> Result<(), Rejection> {
+    let (Some(divergence), Some(to)) = (&state.divergence, to) else { return Ok(()) };
+    if divergence.is_resolved_by(to) {
+        return Ok(());
+    }
+    let what = format!(
+        "the log of {partition} was truncated: choose a new offset with `tenure offsets reset`"
+    );
+    Err(Rejection::Invalid { what })
 }
 
 /// A lock has no offset, and that of a schedule is a time: there are no records to look for.

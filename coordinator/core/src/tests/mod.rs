@@ -5,6 +5,7 @@
 
 mod deadlines;
 mod deletion;
+mod faults;
 mod frozen;
 mod history;
 mod intents;
@@ -19,6 +20,7 @@ mod records;
 mod resets;
 mod resources;
 mod restore;
+mod topic_identity;
 mod units;
 mod words;
 
@@ -65,6 +67,22 @@ struct Run {
 }
 
 impl Run {
+    /// Runs the lines of `script` at a feature level.
+    fn at_level(level: u32, script: &str) -> Self {
+        let mut run = Self::default();
+        run.state.level = tenure_model::FeatureLevel(level);
+        run.lines(script);
+        run
+    }
+
+    /// Runs lines that are separated by `;` and must succeed.
+    fn lines(&mut self, script: &str) {
+        for line in script.split(';') {
+            let result = self.line(line);
+            assert!(!result.contains("no: "), "{line}: {result}");
+        }
+    }
+
     fn line(&mut self, line: &str) -> String {
         let words: Vec<&str> = line.split_whitespace().collect();
         let answer = match words.as_slice() {
@@ -392,6 +410,7 @@ fn topic(name: &str) -> TopicName {
 fn life(text: &str) -> (TopicName, TopicId) {
     match text.split_once('#') {
         None if text.starts_with("lock") => (topic(text), TopicId::of_name(&topic(text))),
+        Some((name, "derived")) => (topic(name), TopicId::of_name(&topic(name))),
         None => (topic(text), TopicId::of_text(&format!("{text}:1"))),
         Some((name, life)) => {
             (topic(name), TopicId::of_name(&topic(&format!("{name}:life:{life}"))))
@@ -469,6 +488,7 @@ fn releases(words: &[&str]) -> Vec<Release> {
                     next_offset: offset.map(next_offset),
                     reason: ReleaseReason::Revoked,
                     failure: Failure::of("sink is away"),
+                    position: None,
                 });
                 continue;
             }
@@ -491,7 +511,7 @@ fn commit(text: &str) -> OffsetCommit {
     let sequence = CommitSequence(rest.next().unwrap().parse().unwrap());
     let next_offset = next_offset(rest.next().unwrap());
     let metadata = rest.next().unwrap_or("").as_bytes().to_vec();
-    OffsetCommit { partition, epoch, sequence, next_offset, metadata }
+    OffsetCommit { partition, epoch, sequence, next_offset, metadata, leader_epoch: None }
 }
 
 /// `ann`, `instance i1` or `label rack=r1`; also gives what follows.

@@ -504,7 +504,14 @@ impl World {
 }
 
 fn release(partition: Partition, epoch: Epoch, reason: ReleaseReason) -> Release {
-    Release { partition, epoch, next_offset: None, reason, failure: Failure::default() }
+    Release {
+        partition,
+        epoch,
+        next_offset: None,
+        reason,
+        failure: Failure::default(),
+        position: None,
+    }
 }
 
 fn instance(at: u8) -> tenure_model::InstanceId {

@@ -148,6 +148,13 @@ fn describe_event(event: &Event) -> String {
         Event::SettingsChanged { .. } => "settings changed".to_owned(),
         Event::EpochFloorRaised { floor } => format!("floor {floor}"),
         Event::ClusterIdentified { id } => format!("cluster {id}"),
+        Event::PartitionStopped { partition, .. } => format!("{partition} stopped"),
+        Event::PartitionProgressed { partition, .. } => format!("{partition} progressed"),
+        Event::PositionStored { partition, .. } => format!("position of {partition} stored"),
+        Event::TopicDisputed { member, topic_id: Some(id), .. } => format!("{member} reports {id}"),
+        Event::TopicDisputed { member, topic, .. } => format!("{member} agrees on {topic}"),
+        Event::TopicIdentified { broker_id, .. } => format!("brokers report {broker_id}"),
+        Event::TopicReinstated { topic_id, .. } => format!("{topic_id} reinstated"),
         Event::FeatureLevelRaised { level } => format!("level {level}"),
         Event::OperatorActed { request, .. } => format!("{request} logged"),
     }

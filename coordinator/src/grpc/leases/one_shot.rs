@@ -156,6 +156,7 @@ fn first_heartbeat(
         error: String::new(),
         still_ms: 0,
         end_offset: None,
+        fault: None,
     };
     Heartbeat {
         session,
@@ -163,6 +164,8 @@ fn first_heartbeat(
         sequence: 1,
         report: Report::List(vec![held]),
         takes_as_held: false,
+        setup_error: String::new(),
+        checkpoints: Vec::new(),
     }
 }
 

@@ -38,6 +38,7 @@ fn record(silent_until: Option<ClusterTime>) -> Member {
         owned: SharedSet::default(),
         silent_until,
         absence: None,
+        disputed_topics: BTreeMap::new(),
     }
 }
 

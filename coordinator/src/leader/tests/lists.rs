@@ -13,6 +13,7 @@ pub(super) fn running(partition: Partition, epoch: Epoch) -> Held {
         error: String::new(),
         still_ms: 0,
         end_offset: None,
+        fault: None,
     }
 }
 

@@ -90,7 +90,8 @@ fn acquire_all(rig: &mut Rig) {
         let Ownership::Revoking { member } = &found.ownership else { continue };
         let (partition, member, epoch) = (*partition, member.clone(), found.epoch.unwrap());
         let (reason, failure) = (ReleaseReason::Revoked, Failure::default());
-        let release = Release { partition, epoch, next_offset: None, reason, failure };
+        let release =
+            Release { partition, epoch, next_offset: None, reason, failure, position: None };
         let release = ReleasePartitions { group: group(), member, partitions: vec![release] };
         assert!(rig.apply(&Command::ReleasePartitions(release)).result.is_ok());
     }
@@ -136,7 +137,7 @@ fn new_raft_leader_plans_for_load_after_a_whole_window_and_never_where_all_count
     work(&mut rig, 0..5);
     assert_eq!(rig.plans, []);
     work(&mut rig, 5..8);
-    let Measured { loads, moves_max } = rig.plans.first().expect("ann does too much").clone();
+    let Measured { loads, moves_max, .. } = rig.plans.first().expect("ann does too much").clone();
     assert_eq!((loads.len(), moves_max), (6, Some(20)));
     let question = planner_input::question(&rig.state, &group(), rig.plans[0].clone()).unwrap();
     let [Command::InstallTarget(install)] = &question.answer(false)[..] else { panic!() };
@@ -152,7 +153,11 @@ fn new_raft_leader_plans_for_load_after_a_whole_window_and_never_where_all_count
 
     let mut rig = uneven_rig(LoadSettings::default());
     work(&mut rig, 0..8);
-    assert_eq!(rig.plans, []);
+    assert_eq!(
+        rig.plans,
+        [Measured::default()],
+        "unequal counts are planned once, and not for load"
+    );
 }
 
 #[test]

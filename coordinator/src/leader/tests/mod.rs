@@ -1,5 +1,6 @@
 //! The machine over the real group state machine. What it proposes is applied at once, unless a test holds it back.
 
+mod health;
 mod lists;
 mod loads;
 mod static_members;
@@ -236,7 +237,15 @@ impl Rig {
 
     fn beat(&mut self, session: SessionId, sequence: u64, report: Report, takes_as_held: bool) {
         let receipt = at(self.now_ms);
-        let heartbeat = Heartbeat { session, receipt, sequence, report, takes_as_held };
+        let heartbeat = Heartbeat {
+            session,
+            receipt,
+            sequence,
+            report,
+            takes_as_held,
+            setup_error: String::new(),
+            checkpoints: Vec::new(),
+        };
         self.step(vec![Input::Heartbeat(heartbeat)]);
     }
 
@@ -485,6 +494,7 @@ fn machine_looks_at_the_whole_state_where_changes_are_missing() {
             next_offset: None,
             reason: tenure_core::command::ReleaseReason::Revoked,
             failure: tenure_core::command::Failure::default(),
+            position: None,
         }],
     };
     rig.apply(&Command::ReleasePartitions(released));

@@ -96,6 +96,7 @@ fn commit(client: u32, next: u64, metadata: Vec<u8>) -> Command {
             sequence: CommitSequence(next),
             next_offset: NextOffset::new(next).expect("a small number"),
             metadata,
+            leader_epoch: None,
         }],
     })
 }

@@ -6,6 +6,7 @@ use tenure_core::state::Member;
 use tenure_model::{MemberId, TopicId};
 
 use super::{Diagnosis, Known, Problem, seconds};
+use crate::leader::health::Concern;
 
 impl Known<'_> {
     /// What is wrong with a member itself.
@@ -17,23 +18,27 @@ impl Known<'_> {
         let group = self.group;
         if member.absence.is_some() {
             let wait = self.until(&Deadline::Return(name.clone())).unwrap_or_default();
-            let cause = format!("the process of {name} is gone, its partitions are kept {wait}");
-            return Some(Diagnosis::new(Problem::MemberAway, cause, "start it again, or wait"));
+            let cause =
+                format!("the process of {name} has exited; its partitions are reserved for {wait}");
+            return Some(Diagnosis::new(Problem::MemberAway, cause, "restart it, or wait"));
         }
         if let Some(silent) = self.of_silent(name) {
             return Some(silent);
+        }
+        if let Some(unhealthy) = self.of_health(name).or_else(|| self.of_dispute(name, member)) {
+            return Some(unhealthy);
         }
         if member.draining {
             return Some(match self.undrain(name) {
                 Some(undrain) => Diagnosis::new(
                     Problem::MemberDrained,
                     format!("{name} is drained: it gets no partitions"),
-                    format!("{undrain} gives it some again"),
+                    format!("{undrain} ends the drain"),
                 ),
                 None => Diagnosis::new(
                     Problem::MemberDrained,
-                    format!("{name} stops: it gets no partitions"),
-                    "nothing: it leaves by itself",
+                    format!("{name} is shutting down: it gets no partitions"),
+                    "nothing: it leaves automatically",
                 ),
             });
         }
@@ -41,8 +46,8 @@ impl Known<'_> {
             let cordon = IntentId::Cordon(selector);
             return Some(Diagnosis::new(
                 Problem::MemberCordoned,
-                format!("{name} is cordoned{}: it gets nothing new", self.by(&cordon)),
-                format!("{} ends that", self.lift(&cordon)),
+                format!("{name} is cordoned{}: it gets no new partitions", self.by(&cordon)),
+                format!("{} ends the cordon", self.lift(&cordon)),
             ));
         }
         if !member.owned.is_empty() || group.target_epoch != group.epoch {
@@ -73,15 +78,52 @@ impl Known<'_> {
             let (why, next) = match group.pins().next().filter(|_| is_uneven) {
                 Some(_) => (
                     "partitions were moved away and are pinned to others",
-                    format!("`tenure rebalance {} --reason TEXT` evens out the others", self.id),
+                    format!("{} balances the rest", self.change("rebalance", None, &[])),
                 ),
                 None => (
                     "no partition is left for it",
-                    "nothing: it takes over when another ends".to_owned(),
+                    "nothing: it takes over when another member leaves".to_owned(),
                 ),
             };
             Diagnosis::new(Problem::MemberIdle, format!("{name} owns nothing: {why}"), next)
         })
+    }
+
+    fn of_health(&self, name: &MemberId) -> Option<Diagnosis> {
+        let status = self.heard.status(self.id, name)?;
+        if !status.setup_error.is_empty() {
+            return Some(Diagnosis::new(
+                Problem::SetupFails,
+                format!("{name} is not ready: {}", status.setup_error),
+                "fix the cause of the error; the member retries automatically, but reads changed settings only at a restart",
+            ));
+        }
+
+        let Concern::Probation { until } = status.concern? else { return None };
+        let (wait, rebalance) =
+            (seconds(until.since(self.state.time)), self.change("rebalance", None, &[]));
+        Some(Diagnosis::new(
+            Problem::CrashLoop,
+            format!(
+                "new members keep exiting right after their first grant, so {name} takes no partitions from healthy members for {wait}"
+            ),
+            format!("check why their processes exited; after the fix, wait or run {rebalance}"),
+        ))
+    }
+
+    /// Whether a member reports another ID for a topic than the group reads.
+    fn of_dispute(&self, name: &MemberId, member: &Member) -> Option<Diagnosis> {
+        let (topic, reported) = member.disputed_topics.first_key_value()?;
+        let (other, _) = self.group.members.iter().find(|(_, other)| {
+            other.subscribes_to(topic) && other.disputed_topics.get(topic) != Some(reported)
+        })?;
+        Some(Diagnosis::new(
+            Problem::TopicDisputed,
+            format!(
+                "members disagree on the ID of topic {topic}: {name} reports {reported}, and {other} does not"
+            ),
+            "if the topic was recreated, wait until all members report the new ID; otherwise check that they use the same Kafka cluster",
+        ))
     }
 
     /// What keeps partitions that a member reads where they are.
@@ -112,18 +154,20 @@ impl Known<'_> {
             return Some(Diagnosis::new(
                 Problem::MembersVanished,
                 format!(
-                    "{} members vanished at once, {name} among them: no lease is ended for {}",
+                    "{} members stopped sending heartbeats at once, including {name}: lease expiry is paused for {}",
                     vanished.count,
                     seconds(vanished.remaining_ms)
                 ),
-                "look at the network between members and coordinators",
+                "check the network between members and coordinators",
             ));
         }
         let wait = seconds(end.since(self.state.time));
         Some(Diagnosis::new(
             Problem::MemberSilent,
-            format!("{name} is not heard; its lease lasts {wait}, then others get its partitions"),
-            format!("look at the process of {name} and its way to the coordinators"),
+            format!(
+                "no heartbeat from {name}; its lease expires in {wait} and its partitions will be reassigned"
+            ),
+            format!("check the process of {name} and its connection to the coordinators"),
         ))
     }
 }

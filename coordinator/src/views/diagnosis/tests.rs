@@ -2,24 +2,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::command::{Failure, ReleaseReason};
 use tenure_core::event::FreeCause;
+use tenure_core::fault::{Divergence, Fault};
 use tenure_core::history::{Moment, PastGrants};
+use tenure_core::intent::{Scope, Selector};
 use tenure_core::records::{LabelSetId, Records};
 use tenure_core::shared_map::SharedSet;
 use tenure_core::state::{Absence, FailedAcquires, Halt, Preparation};
 use tenure_model::{
-    ClusterTime, Epoch, GroupEpoch, Index, MemberEpoch, PartitionIndex, SecretHash, Timestamp,
-    TopicId,
+    ClusterTime, Epoch, GroupEpoch, Index, MemberEpoch, NextOffset, PartitionIndex, SecretHash,
+    Timestamp, TopicId,
 };
 
 use super::super::describe::{describe_group, list_groups};
 use super::*;
-use crate::leader::member_status::{MemberStatus, RefusedJoin, RefusedTarget, Statuses, Vanished};
+use crate::leader::health::Concern;
+use crate::leader::member_status::{
+    Held, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses, Vanished,
+};
 
 /// `ann` runs `orders/0` of the group `billing`, and nothing is wrong.
 struct Scene {
     group: Group,
     /// What `ann` says of the partition.
     held: Held,
+    status: MemberStatus,
+    now: Timestamp,
     /// What the raft leader knows besides.
     statuses: Statuses,
 }
@@ -57,6 +64,7 @@ fn member() -> Member {
         owned: SharedSet::default(),
         silent_until: None,
         absence: None,
+        disputed_topics: BTreeMap::new(),
     }
 }
 
@@ -69,6 +77,7 @@ impl Scene {
             initial_partition_count: 1,
             frozen_by: None,
             racks: tenure_model::ReplicaRacks::default(),
+            broker_id: None,
         };
         group.topics.insert(partition().topic_id, topic);
         group
@@ -88,8 +97,15 @@ impl Scene {
             error: String::new(),
             still_ms: 0,
             end_offset: None,
+            fault: None,
         };
-        Self { group, held, statuses: Statuses::default() }
+        Self {
+            group,
+            held,
+            status: MemberStatus::default(),
+            now: Timestamp(0),
+            statuses: Statuses::default(),
+        }
     }
 
     fn ann(&mut self) -> &mut Member {
@@ -121,6 +137,7 @@ impl Scene {
             cause: FreeCause::Expired,
             records: Records::default(),
             label_set: LabelSetId::default(),
+            precedes_gap: false,
         });
         let past = PastGrants { grants: grants.collect(), ..PastGrants::default() };
         self.found().past = Some(Box::new(past));
@@ -154,24 +171,29 @@ impl Scene {
         self.group.deadlines.set(Deadline::Backoff(partition()), ClusterTime(2_000));
     }
 
+    fn report(&mut self, fault: Fault) {
+        (self.held.error, self.held.fault) = ("refused".to_owned(), Some(fault));
+    }
+
     /// The gravest problem.
     fn diagnosis(mut self) -> Option<v1::Diagnosis> {
         self.group.rebuild_derived();
         let id = billing();
         let held = vec![self.held].into();
-        let status = MemberStatus { held, has_reported: true, ..MemberStatus::default() };
+        let status = MemberStatus { held, has_reported: true, ..self.status };
         let statuses = Statuses {
             members: [(id.clone(), [(name("ann"), status)].into())].into(),
             ..self.statuses
         };
         let mut state = State::default();
         state.groups.insert(id.clone(), self.group.into());
-        let heard =
-            Heard { statuses: Some(&statuses), now: Timestamp(0), stalled_after_ms: 30_000 };
+        let heard = Heard { statuses: Some(&statuses), now: self.now, stalled_after_ms: 30_000 };
         let found = describe_group(&state, &id, &state.groups[&id], heard).diagnosis;
         let listed = list_groups(&state, heard).groups.remove(0).diagnosis;
         // In a list, a group without members may have ended for good; a small one is looked at as a whole.
-        let wrong = found.clone().filter(|found| found.problem != Problem::NoMembers.as_str());
+        let wrong = found
+            .clone()
+            .filter(|found| !matches!(found.problem.as_str(), "no-members" | "not-reported"));
         assert_eq!(listed, wrong);
         found
     }
@@ -185,6 +207,46 @@ fn failure(sink: Option<&str>, seen_epoch: Option<Epoch>) -> Failure {
 type Case = (fn(&mut Scene), Problem, &'static str);
 
 const CASES: &[Case] = &[
+    (
+        |scene| {
+            scene.free();
+            scene.found().divergence =
+                Some(Box::new(Divergence { offset: NextOffset::new(17).ok() }));
+        },
+        Problem::LogDiverged,
+        "orders/0 is stopped: its log was truncated at offset 17",
+    ),
+    (
+        |scene| scene.status.setup_error = "wrong password".to_owned(),
+        Problem::SetupFails,
+        "ann is not ready: wrong password",
+    ),
+    (
+        |scene| scene.report(Fault::Source),
+        Problem::SourceUnreachable,
+        "its source is unavailable: refused",
+    ),
+    (
+        |scene| scene.status.concern = Some(Concern::Probation { until: ClusterTime(9_000) }),
+        Problem::CrashLoop,
+        "ann takes no partitions from healthy members for 9 s",
+    ),
+    (
+        |scene| {
+            scene.group.members.insert(name("bob"), member());
+            scene.ann().disputed_topics.insert("orders".parse().unwrap(), TopicId::from_bits(8));
+        },
+        Problem::TopicDisputed,
+        "members disagree on the ID of topic orders",
+    ),
+    (
+        |scene| {
+            scene.held.epoch = Epoch::new(2).unwrap();
+            scene.now = Timestamp(60_000);
+        },
+        Problem::NotReported,
+        "the progress of orders/0 is unknown",
+    ),
     (
         |scene| {
             let what = format!("{} has two owners", partition());
@@ -217,7 +279,7 @@ const CASES: &[Case] = &[
             scene.fail(3, failure(Some("pg"), None));
         },
         Problem::SinkUnreachable,
-        "no member can register at the sink pg: refused",
+        "no member can use the sink pg: refused",
     ),
     (
         |scene| {
@@ -225,7 +287,7 @@ const CASES: &[Case] = &[
             scene.fail(2, failure(None, None));
         },
         Problem::AcquireFails,
-        "2 acquires failed in a row: refused",
+        "attempt 2 to acquire it failed: refused",
     ),
     (
         |scene| {
@@ -243,7 +305,7 @@ const CASES: &[Case] = &[
             scene.fail(1, Failure::of("bad row"));
         },
         Problem::HandlerFails,
-        "orders/0 does not run: its handler failed: bad row",
+        "orders/0 is not running: its handler failed: bad row",
     ),
     (
         |scene| {
@@ -251,7 +313,7 @@ const CASES: &[Case] = &[
             scene.held.error = "out of range".to_owned();
         },
         Problem::Unreadable,
-        "orders/0 is owned by ann and not read: out of range",
+        "orders/0 is owned by ann and cannot be read: out of range",
     ),
     (
         |scene| {
@@ -260,7 +322,7 @@ const CASES: &[Case] = &[
             scene.held.error = "bad row".to_owned();
         },
         Problem::Parked,
-        "orders/0 is owned by ann and not read: bad row",
+        "orders/0 is parked by ann: bad row",
     ),
     (
         |scene| {
@@ -286,7 +348,7 @@ const CASES: &[Case] = &[
             scene.statuses.vanished = Some(Vanished { count: 7, remaining_ms: 4_000 });
         },
         Problem::MembersVanished,
-        "7 members vanished at once, ann among them: no lease is ended for 4 s",
+        "7 members stopped sending heartbeats at once, including ann: lease expiry is paused for 4 s",
     ),
     (
         |scene| {
@@ -294,12 +356,12 @@ const CASES: &[Case] = &[
             scene.held.error = "no disk".to_owned();
         },
         Problem::Stalled,
-        "orders/0 has stood still for 40 s, its owner ann lives: no disk",
+        "orders/0 has been stalled for 40 s, although its owner ann is alive: no disk",
     ),
     (
         |scene| scene.ann().silent_until = Some(ClusterTime(5_000)),
         Problem::MemberSilent,
-        "ann is not heard; its lease lasts 5 s",
+        "no heartbeat from ann; its lease expires in 5 s",
     ),
     (
         |scene| {
@@ -308,14 +370,14 @@ const CASES: &[Case] = &[
             scene.statuses.refused_joins.insert(billing(), refused);
         },
         Problem::JoinRefused,
-        "bob was not let into group billing 3 s ago: SETTINGS_CONFLICT: another home",
+        "bob failed to join group billing 3 s ago: SETTINGS_CONFLICT: another home",
     ),
     (
         |scene| {
             scene.statuses.held_up.insert(billing());
         },
         Problem::MovesUsedUp,
-        "the 20 moves a minute that it may make for that are used up",
+        "its limit of 20 moves per minute is reached",
     ),
     (
         |scene| {
@@ -365,7 +427,7 @@ const CASES: &[Case] = &[
             scene.group.target.clear();
         },
         Problem::AllFull,
-        "has all that it takes",
+        "has reached its partition limit",
     ),
     (
         |scene| {
@@ -405,7 +467,7 @@ const CASES: &[Case] = &[
             scene.group.deadlines.set(Deadline::Return(name("ann")), ClusterTime(9_000));
         },
         Problem::MemberAway,
-        "kept 9 s for the return of ann",
+        "reserved for ann for 9 s",
     ),
     (
         |scene| {
@@ -414,7 +476,7 @@ const CASES: &[Case] = &[
             scene.move_to_bob();
         },
         Problem::Releasing,
-        "ann was asked to release orders/0, draining for 2 s, bob waits for it",
+        "orders/0 is being revoked from ann, draining for 2 s, bob waits for it",
     ),
     (
         |scene| {
@@ -479,7 +541,7 @@ const CASES: &[Case] = &[
     (
         |scene| scene.intend(IntentId::Cordon(Selector::Member(name("ann")))),
         Problem::MemberCordoned,
-        "ann is cordoned by eve (old host): it gets nothing new",
+        "ann is cordoned by eve (old host): it gets no new partitions",
     ),
     (
         |scene| {
@@ -501,9 +563,61 @@ const CASES: &[Case] = &[
             topic.frozen_by = Some(TopicId::from_bits(8));
         },
         Problem::TopicReplaced,
-        "its topic was created anew",
+        "its topic was recreated",
     ),
 ];
+
+#[test]
+fn skip_is_advised_only_for_one_known_record() {
+    let known = Fault::Handler { record: NextOffset::new(41).ok() };
+    for fault in [Fault::Sink, Fault::Source, Fault::Handler { record: None }, known] {
+        let [mut retrying, mut parked, mut released] = [(); 3].map(|()| Scene::new());
+        retrying.report(fault);
+        parked.report(fault);
+        parked.held.phase = Phase::Parked;
+        released.free();
+        released.found().freed_by = Some(FreeCause::Released(ReleaseReason::HandlerFailed));
+        released.fail(1, Failure { fault: Some(fault), ..Failure::of("refused") });
+
+        for scene in [retrying, parked, released] {
+            let next = scene.diagnosis().unwrap().next;
+            assert_eq!(next.contains("skip"), fault == known, "{next}");
+            assert_eq!(
+                next.contains("offsets skip billing orders/0 --at 41 "),
+                fault == known,
+                "{next}"
+            );
+        }
+    }
+}
+
+#[test]
+fn new_owner_of_a_failing_partition_is_not_healthy_before_it_commits() {
+    let mut scene = Scene::new();
+    scene.fail(
+        2,
+        Failure { fault: Some(Fault::Handler { record: None }), ..Failure::of("bad row") },
+    );
+    assert_eq!(scene.diagnosis().unwrap().problem, "handler-fails");
+}
+
+#[test]
+fn label_in_a_command_stays_one_argument_in_a_shell() {
+    for value in ["data platform", "x$(echo INJECTED)", "it's \"a\"; b", "a=b*", ""] {
+        let mut scene = Scene::new();
+        scene.ann().labels.insert("team".parse().unwrap(), value.to_owned());
+        scene.intend(IntentId::Cordon(Selector::Label {
+            name: "team".parse().unwrap(),
+            value: value.to_owned(),
+        }));
+        let next = scene.diagnosis().unwrap().next;
+
+        let script = format!("printf '%s|' {}", next.split('`').nth(1).unwrap());
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        let expected = format!("tenure|uncordon|billing|--label|team={value}|--reason|TEXT|");
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
+    }
+}
 
 /// Owners that died, or that one process was twice, are no sign of a partition that ends its owners.
 #[test]

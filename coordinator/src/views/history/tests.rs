@@ -156,6 +156,7 @@ fn grant_that_an_operator_ended_names_him_and_his_reason() {
         cause,
         records: Records::default(),
         label_set: LabelSetId::default(),
+        precedes_gap: false,
     };
     let revoked = FreeCause::Released(ReleaseReason::Revoked);
     let grants = [grant(1, 3, revoked), grant(4, 7, revoked), grant(8, 9, FreeCause::Evicted)];

@@ -27,6 +27,9 @@ struct Options {
     /// Members prepare for partitions before they get them.
     #[arg(long)]
     warm: bool,
+    /// The only fault is a member that crashes at its first write and is restarted.
+    #[arg(long)]
+    crash_loop: bool,
 }
 
 fn protection(name: &str) -> Result<Protection, String> {
@@ -36,9 +39,10 @@ fn protection(name: &str) -> Result<Protection, String> {
 }
 
 fn main() -> ExitCode {
-    let Options { seeds, first, seed, without, warm: is_warm } = Options::parse();
+    let Options { seeds, first, seed, without, warm: is_warm, crash_loop: is_crash_loop } =
+        Options::parse();
     if let Some(seed) = seed {
-        let report = sim::run(Plan { seed, without, is_warm, prints: true });
+        let report = sim::run(Plan { seed, without, is_warm, is_crash_loop, prints: true });
         println!("{:?} trace {:016x}", report.violation, report.trace);
         return if report.violation.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
@@ -47,7 +51,7 @@ fn main() -> ExitCode {
     let (mut entries, mut events, mut handoffs, mut faults, mut broken) = (0, 0, 0, 0, 0_u64);
     let mut fewest = (usize::MAX, usize::MAX);
     for seed in first..first + seeds {
-        let plan = Plan { seed, without, is_warm, prints: false };
+        let plan = Plan { seed, without, is_warm, is_crash_loop, prints: false };
         let report = sim::run(plan);
         if let Some(violation) = &report.violation {
             broken += 1;

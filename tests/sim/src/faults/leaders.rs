@@ -30,7 +30,7 @@ impl World {
         }
         let partitions = self.partitions.clone().into_iter();
         let loads = partitions.map(|partition| (partition, self.rng.within(1, 1_000))).collect();
-        self.plan_for_load(node, Measured { loads, moves_max: Some(2) })
+        self.plan_for_load(node, Measured { loads, moves_max: Some(2), ..Measured::default() })
     }
 
     /// Elects any node but this one.

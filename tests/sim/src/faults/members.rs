@@ -94,7 +94,7 @@ impl World {
     }
 
     /// A partition that is held and acquired, with its owner.
-    fn owned_partition(&mut self) -> Option<(Partition, MemberId)> {
+    pub(super) fn owned_partition(&mut self) -> Option<(Partition, MemberId)> {
         let group = self.log.state.group(&self.group).ok()?;
         let owned =
             |(partition, found): (&Partition, &tenure_core::state::PartitionState)| match &found
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// A member of the group that is not this one.
-    fn other_member(&mut self, than: &MemberId) -> Option<MemberId> {
+    pub(super) fn other_member(&mut self, than: &MemberId) -> Option<MemberId> {
         let group = self.log.state.group(&self.group).ok()?;
         let mut others: Vec<_> =
             group.members.keys().filter(|member| *member != than).cloned().collect();
@@ -187,7 +187,7 @@ impl World {
         }
     }
 
-    fn operator(&self) -> OperatorContext {
+    pub(super) fn operator(&self) -> OperatorContext {
         let request = format!("operator-{}-{}", self.now, self.event_count);
         OperatorContext {
             request: RequestId::new(&request).expect("a name"),

@@ -64,7 +64,9 @@ impl FreedInTime {
                 let heard = Heard { at: view.now, silent_until: None };
                 self.members.entry(joined.member.clone()).or_insert(heard).at = view.now;
             }
-            Event::MemberLeft { member, .. } | Event::MemberExpired { member, .. } => {
+            Event::MemberLeft { member, .. }
+            | Event::MemberExpired { member, .. }
+            | Event::MemberAbsent { member, .. } => {
                 self.members.remove(member);
             }
             Event::MemberSilenced { member, until, .. } => {

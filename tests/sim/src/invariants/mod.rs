@@ -2,6 +2,7 @@
 
 pub mod acknowledged_offset_kept;
 pub mod acquired_after_resume;
+pub mod crash_loop_contained;
 pub mod effects_in_order;
 pub mod epochs_rise;
 pub mod freed_in_time;
@@ -17,6 +18,7 @@ pub mod records_remembered;
 pub mod replicas_equal;
 pub mod reset_once;
 pub mod sink_fenced;
+pub mod stop_holds;
 
 use tenure_coordinator::NodeSettings;
 use tenure_core::reset::ResetStage;
@@ -54,6 +56,12 @@ pub enum Fact<'a> {
     Blamed { partition: Partition, record: u64, bad: Option<u64> },
     /// A handler took its first batch after an outage.
     Retried { partition: Partition, failed_len: u64, len: u64 },
+    /// A member crashed at its first write. `partitions` are all those of the group.
+    CrashedInLoop { partitions: &'a [Partition] },
+    /// An owner validated its offset against the log. It reads unless the log is truncated.
+    LogChecked { partition: Partition, epoch: Epoch, is_truncated: bool },
+    /// The records that a log had lost are back.
+    LogRestored { partition: Partition },
     /// The run is over, long enough after everything was healed.
     Ended { state: &'a State, healed_at: u64, progress: &'a [(Partition, u64)] },
 }
@@ -123,6 +131,8 @@ pub fn all() -> Vec<Box<dyn Property>> {
         Box::new(reset_once::ResetOnce::default()),
         Box::new(replicas_equal::ReplicasEqual),
         Box::new(freed_in_time::FreedInTime::default()),
+        Box::new(crash_loop_contained::CrashLoopContained::default()),
+        Box::new(stop_holds::StopHolds::default()),
         Box::new(owned_again::OwnedAgain),
         Box::new(records_remembered::RecordsRemembered::default()),
     ]

@@ -2,6 +2,7 @@
 //! resource refuses it.
 
 use tenure_core::Event;
+use tenure_core::event::FreeCause;
 use tenure_model::Takeover;
 
 use super::{Fact, Property, View};
@@ -21,7 +22,12 @@ impl Property for NoEarlyEnd {
             return Ok(());
         }
         for event in outcomes.iter().flat_map(|outcome| &outcome.events) {
-            let Event::MemberExpired { member, .. } = event else { continue };
+            // A static member whose place is kept loses its partitions without expiring.
+            let (Event::MemberExpired { member, .. }
+            | Event::PartitionReleased { member, cause: FreeCause::Expired, .. }) = event
+            else {
+                continue;
+            };
             let holder = view.members.iter().find(|holder| holder.is_up && holder.id == *member);
             if let Some(left) = holder.and_then(|holder| holder.lease_left(view.now)) {
                 return Err(format!("{member} expires {left:?} before the end of its lease"));

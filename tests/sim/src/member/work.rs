@@ -379,7 +379,7 @@ impl World {
                 Input::Failed(SourceError::OutOfRange { topic, index, wanted }.into())
             }
             5 if !is_healed => Input::Failed(StepError::Waiting { reason: "not yet".to_owned() }),
-            _ => Input::Opened,
+            _ => self.check_log(grant, from).map_or_else(Input::Failed, |()| Input::Opened),
         };
         self.finish(member, grant, input);
     }

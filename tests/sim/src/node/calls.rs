@@ -75,6 +75,7 @@ impl World {
                     sequence: CommitSequence(sequence),
                     next_offset: NextOffset::new(next).expect("a run is short"),
                     metadata: Vec::new(),
+                    leader_epoch: None,
                 };
                 let command = CommitOffsets {
                     group: self.group.clone(),

@@ -1,50 +1,28 @@
-//! The sessions of a node, as `Membership.Session` serves them.
+//! Carries the streams of a node to the shipped session code, as `Membership.Session` does.
 
-use std::collections::VecDeque;
-
+use tenure_coordinator::error::CallError;
 use tenure_coordinator::leader::messages::Input;
-use tenure_coordinator::leader::sessions::{Heartbeat, SessionId};
-use tenure_coordinator::parts::error::CallError;
-use tenure_coordinator::parts::{action_result, validate};
-use tenure_core::command::MemberRef;
-use tenure_core::{Command, Reply};
-use tenure_model::{GroupId, MemberId, Tick};
-use tenure_proto::convert::Malformed;
+use tenure_coordinator::leader::sessions::SessionId;
+use tenure_coordinator::leader::static_members::Place;
+use tenure_coordinator::session::join::{self, Admission, Conflict, Joining};
+use tenure_coordinator::session::{ActionId, Received, Session, validate};
+use tenure_model::{Incarnation, Tick};
 use tenure_proto::v1;
-use tenure_proto::v1::session_down::Down as DownKind;
-use tenure_proto::v1::session_up::Up;
 
 use super::super::control::Protection;
 use super::super::invariants::Fact;
 use super::super::network::Host;
 use super::super::rng::nanos;
-use super::super::world::{Event, LEASE, World};
+use super::super::world::{Event, World};
 use super::{Verdict, Waiter};
 
-/// One session.
-pub enum Session {
-    /// The join is being proposed.
-    Joining {
-        group: GroupId,
-        member: MemberId,
-        receipt: Tick,
-    },
-    Open(OpenSession),
-}
-
-/// A session that the raft leader's machine knows.
-pub struct OpenSession {
-    member: MemberRef,
-    /// Acts in the order in which they came, with what they are answered.
-    acts: VecDeque<Act>,
-    /// The machine let go: what has an answer is still answered.
-    is_let_go: bool,
-}
-
-struct Act {
-    request: u64,
-    is_leave: bool,
-    answer: Option<Result<(), v1::Error>>,
+/// How far a stream has come.
+pub enum Stage {
+    /// The leader decides about the claim to an instance ID.
+    Claiming(Conflict),
+    /// The join that was received at this time is being proposed.
+    Joining(Joining, Tick),
+    Open(Session),
 }
 
 impl World {
@@ -67,8 +45,7 @@ impl World {
         let Some(message) = stream.up.pop_front() else { return };
         match message {
             None => self.stream_ended(node, number),
-            Some(v1::SessionUp { up: Some(up) }) => self.take(node, number, up),
-            Some(v1::SessionUp { up: None }) => {}
+            Some(message) => self.take(node, number, message),
         }
     }
 
@@ -79,46 +56,26 @@ impl World {
         self.end_stream(number, None);
     }
 
-    fn take(&mut self, node: usize, number: u64, up: Up) {
+    fn take(&mut self, node: usize, number: u64, message: v1::SessionUp) {
         let receipt = self.node_clock(node);
-        let member = match self.nodes[node].sessions.get(&number) {
-            None => return self.join(node, number, up, receipt),
-            Some(Session::Joining { .. }) => return,
-            Some(Session::Open(open)) if open.is_let_go => return,
-            Some(Session::Open(open)) => open.member.clone(),
+        let heard_at = self.as_heard(node, receipt);
+        let session = match self.nodes[node].sessions.get_mut(&number) {
+            None => return self.join(node, number, message, receipt),
+            Some(Stage::Open(session)) if session.is_reading(usize::MAX) => session,
+            Some(_) => return,
         };
-        match up {
-            Up::Join(_) => {}
-            Up::Heartbeat(beat) => {
-                let session = SessionId(number);
-                let (sequence, takes_as_held) = (beat.sequence, beat.takes_as_held);
-                let report = validate::report(beat).expect("the SDK's heartbeats are well-formed");
-                let heard = member.member.clone();
-                self.fact(&Fact::Heard { member: &heard });
-                let receipt = self.as_heard(node, receipt);
-                let beat = Heartbeat { session, receipt, sequence, report, takes_as_held };
+
+        let member = session.member().member.clone();
+        match session.receive(message, heard_at).expect("the SDK's messages are well-formed") {
+            Received::Heartbeat(beat) => {
+                self.fact(&Fact::Heard { member: &member });
                 self.receive(node, vec![Input::Heartbeat(beat)]);
             }
-            Up::Acquired(wire) => {
-                let command = validate::acquired(&member, &wire).map(Command::AcknowledgeAcquired);
-                self.act(node, number, wire.request, command);
+            Received::Action(id, action) => {
+                let command = action.into_command(self.nodes[node].machine.state());
+                self.submit(node, command, Waiter::Act { stream: number, request: id });
             }
-            Up::Prepared(wire) => {
-                let command = validate::prepared(&member, &wire).map(Command::AcknowledgePrepared);
-                self.act(node, number, wire.request, command);
-            }
-            Up::Release(wire) => {
-                let command = validate::release(&member, &wire).map(Command::ReleasePartitions);
-                self.act(node, number, wire.request, command);
-            }
-            Up::ReportTopics(wire) => {
-                let command = validate::report_topics(&member, &wire).map(Command::ReportTopics);
-                self.act(node, number, wire.request, command);
-            }
-            Up::Leave(wire) => {
-                let command = validate::leave(&member, &wire).map(Command::LeaveGroup);
-                self.act(node, number, wire.request, command);
-            }
+            Received::Rejected => unreachable!("the SDK's requests are well-formed"),
         }
     }
 
@@ -134,78 +91,86 @@ impl World {
         }
     }
 
-    fn act(&mut self, node: usize, number: u64, request: u64, command: Result<Command, Malformed>) {
-        let command = command.expect("the SDK's acts are well-formed");
-        let is_leave = matches!(command, Command::LeaveGroup(_));
-        if let Some(Session::Open(open)) = self.nodes[node].sessions.get_mut(&number) {
-            open.acts.push_back(Act { request, is_leave, answer: None });
+    fn join(&mut self, node: usize, number: u64, message: v1::SessionUp, receipt: Tick) {
+        // Anything else was in flight when its session ended.
+        let Ok(wire) = join::first_message(Some(message)) else { return };
+        if self.nodes[node].leader.is_none() {
+            return self.refuse(number, &self.nodes[node].not_leader(node));
         }
-        self.submit(node, command, Waiter::Act { stream: number, request });
+
+        let defaults = self.settings.cluster_settings.lease();
+        let join = validate::join(&wire, defaults).expect("the SDK's joins are well-formed");
+        match join::admit(self.nodes[node].machine.state(), join, Incarnation(wire.incarnation)) {
+            Ok(Admission::Propose(command, joining)) => {
+                self.nodes[node].sessions.insert(number, Stage::Joining(joining, receipt));
+                self.submit(node, *command, Waiter::Join { stream: number });
+            }
+            Ok(Admission::Claim(claim, conflict)) => {
+                self.nodes[node].sessions.insert(number, Stage::Claiming(conflict));
+                self.receive(node, vec![Input::PlaceClaimed(claim)]);
+            }
+            Err(error) => self.refuse(number, &error),
+        }
     }
 
-    fn join(&mut self, node: usize, number: u64, up: Up, receipt: Tick) {
-        let Up::Join(wire) = up else { return };
-        if self.nodes[node].leader.is_none() {
-            let refusal = self.nodes[node].not_leader(node);
-            self.oracle.count_refusal(refusal.code.as_str());
-            self.end_stream(number, Some(refusal.to_wire()));
-            return;
+    /// The leader responds to a claim at once, so only one stream waits for it.
+    pub(super) fn claim_decided(&mut self, node: usize, place: Place) {
+        let sessions = &mut self.nodes[node].sessions;
+        let waiting = sessions.iter().find(|(_, stage)| matches!(stage, Stage::Claiming(_)));
+        let number = *waiting.expect("a stream made the claim").0;
+        if let Some(Stage::Claiming(conflict)) = sessions.remove(&number) {
+            self.refuse(number, &conflict.error(place));
         }
-        let join = validate::join(&wire, LEASE).expect("the SDK's joins are well-formed");
-        let session =
-            Session::Joining { group: join.group.clone(), member: join.member.clone(), receipt };
-        self.nodes[node].sessions.insert(number, session);
-        self.submit(node, Command::JoinGroup(join), Waiter::Join { stream: number });
+    }
+
+    fn refuse(&mut self, number: u64, error: &CallError) {
+        self.oracle.count_refusal(error.code.as_str());
+        self.end_stream(number, Some(error.to_wire()));
     }
 
     pub(super) fn join_decided(&mut self, node: usize, number: u64, verdict: &Verdict) {
-        let found = self.nodes[node].sessions.remove(&number);
-        let Some(Session::Joining { group, member, receipt }) = found else { return };
-        let joined = match verdict {
-            Ok((outcomes, position)) => {
-                outcomes[*position].result.as_ref().map_err(CallError::from)
-            }
-            Err(error) => Err(CallError::from(error.clone())),
-        };
-        let member_epoch = match joined {
-            Ok(Reply::Joined { member_epoch, .. }) => *member_epoch,
-            Ok(_) => unreachable!("a join is answered with Joined"),
-            Err(refusal) => {
-                self.oracle.count_refusal(refusal.code.as_str());
-                self.end_stream(number, Some(refusal.to_wire()));
-                return;
-            }
-        };
-        self.follow(node);
-        self.fact(&Fact::Heard { member: &member });
-        let member = MemberRef { group, member, member_epoch };
-        let session = SessionId(number);
-        let open = OpenSession { member: member.clone(), acts: VecDeque::new(), is_let_go: false };
-        self.nodes[node].sessions.insert(number, Session::Open(open));
-        if self.nodes[node].leader.is_none() {
-            self.refuse_sessions(node);
+        let Some(Stage::Joining(joining, receipt)) = self.nodes[node].sessions.remove(&number)
+        else {
             return;
+        };
+        let joined = match verdict {
+            Ok((outcomes, position)) => joining.decided(outcomes[*position].result.as_ref()),
+            Err(error) => Err(error.clone().into()),
+        };
+        let member = match joined {
+            Ok(member) => member,
+            Err(error) => return self.refuse(number, &error),
+        };
+
+        self.follow(node);
+        self.fact(&Fact::Heard { member: &member.member });
+        let session = SessionId(number);
+        self.nodes[node]
+            .sessions
+            .insert(number, Stage::Open(Session::new(session, member.clone())));
+        if self.nodes[node].leader.is_none() {
+            return self.refuse_sessions(node);
         }
-        let opened = Input::SessionOpened { session, member, receipt, heartbeat: None };
-        self.receive(node, vec![opened]);
+        self.receive(
+            node,
+            vec![Input::SessionOpened { session, member, receipt, heartbeat: None }],
+        );
     }
 
     /// The machine sends nothing more down a session.
     pub(super) fn let_go(&mut self, node: usize, number: u64) {
-        if let Some(Session::Open(open)) = self.nodes[node].sessions.get_mut(&number) {
-            open.is_let_go = true;
+        if let Some(Stage::Open(session)) = self.nodes[node].sessions.get_mut(&number) {
+            session.detach();
         }
-        self.answer_acts(node, number);
+        self.respond(node, number);
     }
 
     /// This node leads no more: every session is told where to go.
     pub(super) fn refuse_sessions(&mut self, node: usize) {
-        let error = tenure_proto::error_of_status(&self.nodes[node].not_leader(node).into());
-        let open = |(number, session): (&u64, &Session)| match session {
-            Session::Open(_) => Some(*number),
-            Session::Joining { .. } => None,
-        };
-        let numbers: Vec<u64> = self.nodes[node].sessions.iter().filter_map(open).collect();
+        let error = self.nodes[node].not_leader(node).to_wire();
+        let open =
+            self.nodes[node].sessions.iter().filter(|(_, stage)| matches!(stage, Stage::Open(_)));
+        let numbers: Vec<u64> = open.map(|(number, _)| *number).collect();
         for number in numbers {
             self.nodes[node].sessions.remove(&number);
             self.end_stream(number, Some(error.clone()));
@@ -216,49 +181,32 @@ impl World {
         &mut self,
         node: usize,
         number: u64,
-        request: u64,
+        action: ActionId,
         verdict: &Verdict,
     ) {
-        let Some(Session::Open(open)) = self.nodes[node].sessions.get_mut(&number) else { return };
-        let Some(act) =
-            open.acts.iter_mut().find(|act| act.request == request && act.answer.is_none())
-        else {
-            return;
-        };
+        let found = &mut self.nodes[node];
+        let Some(Stage::Open(session)) = found.sessions.get_mut(&number) else { return };
         let result = match verdict {
             Ok((outcomes, position)) => {
-                action_result(outcomes[*position].result.as_ref(), act.is_leave)
+                outcomes[*position].result.as_ref().map_err(CallError::from)
             }
-            Err(error) => Err(CallError::from(error.clone())),
+            Err(error) => Err(error.clone().into()),
         };
-        let code = result.as_ref().err().map(|refusal| refusal.code);
-        act.answer = Some(result.map_err(|refusal| refusal.to_wire()));
-        if let Some(code) = code {
-            self.oracle.count_refusal(code.as_str());
+        if let Err(error) = &result {
+            self.oracle.count_refusal(error.code.as_str());
         }
-        self.answer_acts(node, number);
+
+        session.decided(action, result, found.machine.state());
+        self.respond(node, number);
     }
 
-    /// Answers acts in their order.
-    fn answer_acts(&mut self, node: usize, number: u64) {
-        let Some(Session::Open(open)) = self.nodes[node].sessions.get_mut(&number) else { return };
-        let mut answers = Vec::new();
-        let mut has_left = false;
-        while open.acts.front().is_some_and(|act| act.answer.is_some())
-            && let Some(act) = open.acts.pop_front()
-        {
-            let error = act.answer.and_then(Result::err);
-            has_left |= act.is_leave && error.is_none();
-            answers.push(DownKind::ActAnswer(v1::ActAnswer { request: act.request, error }));
-        }
-        let is_done = has_left || (open.is_let_go && open.acts.is_empty());
-        if has_left {
-            answers.push(DownKind::Ended(v1::Ended { error: None }));
-        }
-        for down in answers {
+    fn respond(&mut self, node: usize, number: u64) {
+        let Some(Stage::Open(session)) = self.nodes[node].sessions.get_mut(&number) else { return };
+        let (responses, is_finished) = (session.take_responses(), session.is_finished());
+        for down in responses {
             self.send_down(number, v1::SessionDown { down: Some(down) });
         }
-        if is_done {
+        if is_finished {
             self.nodes[node].sessions.remove(&number);
             self.end_stream(number, None);
         }

@@ -19,7 +19,12 @@ fn is_found(gone: Protection) {
     let first = tier::seed();
     println!("seeds from {first} (TENURE_SEED), without {}", gone.as_str());
     for count in 0..SEEDS_MAX {
-        let plan = Plan { seed: first.wrapping_add(count), without: Some(gone), ..Plan::default() };
+        let plan = Plan {
+            seed: first.wrapping_add(count),
+            without: Some(gone),
+            is_crash_loop: gone == Protection::Probation,
+            ..Plan::default()
+        };
         if let Some(violation) = violation_of(plan) {
             tell(format_args!(
                 "{} was missed after {} seeds: {violation}",
@@ -80,4 +85,6 @@ controls! {
     order_of_proposals_is_missed: ProposalOrder,
     drift_of_clocks_is_missed: ClockDrift,
     reset_that_goes_on_until_it_is_done_is_missed: ResetUntilDone,
+    probation_after_a_crash_loop_is_missed: Probation,
+    stop_after_a_truncation_is_missed: StopStored,
 }

@@ -15,9 +15,6 @@ use tenure_sim::{self as sim, Plan, Report};
 /// Seeds of a full run.
 const SEEDS_FULL: usize = 2_000;
 
-/// From this many seeds on every cell of the matrix that can be reached must have been.
-const SEEDS_FOR_MATRIX: u64 = 20_000;
-
 /// From this many seeds on the machines must have been told everything that production can tell them.
 const SEEDS_FOR_INPUTS: u64 = 40;
 
@@ -89,9 +86,12 @@ fn no_seed_breaks_a_property() {
         UNREACHABLE.iter().map(|(cell, reason)| format!("not to be reached: {cell}: {reason}\n"));
     tell(format_args!("{matrix}\n{}", reasons.collect::<String>()));
     assert!(broken.is_empty(), "{} seeds are broken:\n{}", broken.len(), broken.join("\n"));
-    let empty = matrix.empty();
-    println!("cells not reached: {empty:?}");
-    assert!(count < SEEDS_FOR_MATRIX || empty.is_empty(), "cells not reached: {empty:?}");
+    if count >= tier::Tier::Ci.repetitions(SEEDS_FULL) as u64 {
+        assert_eq!(matrix.empty(), [], "a kind of fault has not met a common refusal");
+    }
+    if count >= SEEDS_FULL as u64 {
+        assert!(matrix.unmet().is_empty(), "no fault has met {:?}", matrix.unmet());
+    }
     let mut missing = inputs.missing();
     missing.retain(|name| *name != PREPARED);
     println!("inputs that no run has sent: {missing:?}");
@@ -106,6 +106,22 @@ fn no_seed_breaks_a_property_where_members_prepare() {
     tell(format_args!("{count} warm seeds: {prepared} preparations came to their end\n"));
     assert!(prepared as u64 >= count, "hardly anything was prepared: {prepared} in {count} runs");
     assert!(!inputs.missing().contains(&PREPARED));
+}
+
+#[test]
+fn member_that_crashes_in_a_loop_stalls_no_partition() {
+    let mut loops = 0;
+    for position in 0..tier::seed_count(SEEDS_FULL / 10) as u64 {
+        let plan = Plan {
+            seed: tier::seed().wrapping_add(position),
+            is_crash_loop: true,
+            ..Plan::default()
+        };
+        let report = sim::run(plan);
+        assert_eq!(report.violation, None, "{}", sim::replay(plan));
+        loops += usize::from(report.fault_count >= 2);
+    }
+    assert!(loops > 0, "no member crashed twice");
 }
 
 #[test]

@@ -31,6 +31,7 @@ impl Handover {
             sequence: CommitSequence(next.into()),
             next_offset: NextOffset::new(next.into()).unwrap(),
             metadata: Vec::new(),
+            leader_epoch: None,
         };
         let command =
             CommitOffsets { group: group(), member: member(named.0), commits: vec![commit] };
@@ -60,6 +61,7 @@ impl Handover {
                 .map(|next| NextOffset::new(next.into()).unwrap()),
             reason: ReleaseReason::Revoked,
             failure: Failure::default(),
+            position: None,
         };
         let command =
             ReleasePartitions { group: group(), member: member(owner), partitions: vec![release] };

@@ -1,0 +1,162 @@
+//! Stores the faults and the progress that owners report, and retries failed partitions. See [`crate::fault`].
+
+use std::collections::BTreeSet;
+
+use tenure_model::GroupId;
+
+use super::operator::{Wish, acted, check_operator};
+use super::{Decided, Draft};
+use crate::command::{Failure, GrantRef, Release, ReleaseReason, RetryPartitions};
+use crate::event::OperatorAction;
+use crate::fault::{Fault, LogPosition, Observation};
+use crate::intent::Scope;
+use crate::level::Rule;
+use crate::reply::PlannedMove;
+use crate::state::{Ownership, PartitionState};
+use crate::{Event, Rejection, Reply, State};
+
+impl State {
+    /// Whether the feature level allows faults and leader epochs in the log.
+    #[must_use]
+    pub fn stores_faults(&self) -> bool {
+        self.follows(Rule::Faults)
+    }
+
+    /// Whether recording an observation would change the state.
+    #[must_use]
+    pub fn is_changed_by(&self, grant: &GrantRef, observation: Observation) -> bool {
+        self.stores_faults() && !self.observe(grant, observation).is_empty()
+    }
+
+    pub(super) fn record_observations(&self, observations: &[(GrantRef, Observation)]) -> Decided {
+        self.require(Rule::Faults)?;
+
+        let mut seen = BTreeSet::new();
+        let mut events = Vec::new();
+        for (grant, observation) in observations {
+            if seen.insert(grant) {
+                events.extend(self.observe(grant, *observation));
+            }
+        }
+        Ok((Reply::Done, events))
+    }
+
+    fn observe(&self, grant: &GrantRef, observation: Observation) -> Vec<Event> {
+        let mut events = Vec::new();
+        let Some(state) = self.last_granted(grant) else { return events };
+        let GrantRef { group, partition, epoch } = grant.clone();
+
+        match observation {
+            Observation::Diverged(divergence) if state.divergence.is_none() => {
+                events.push(Event::PartitionStopped {
+                    group: group.clone(),
+                    partition,
+                    divergence,
+                });
+                if let Ownership::Held { member, .. } = &state.ownership {
+                    events.push(Event::PartitionRevoked {
+                        group,
+                        partition,
+                        member: member.clone(),
+                        epoch,
+                    });
+                }
+            }
+            // After the release, the position that it carried is the later one.
+            Observation::Committed { next_offset, leader_epoch }
+                if state.ownership.owner().is_some() =>
+            {
+                if state.recovers_at(next_offset) {
+                    events.push(Event::PartitionProgressed { group: group.clone(), partition });
+                }
+                let position =
+                    leader_epoch.map(|leader_epoch| LogPosition { next_offset, leader_epoch });
+                if let Some(position) = position
+                    && state.position.as_deref() != Some(&position)
+                {
+                    events.push(Event::PositionStored { group, partition, position });
+                }
+            }
+            Observation::Diverged(_) | Observation::Committed { .. } => {}
+        }
+        events
+    }
+
+    /// The partition of a grant, unless it has a later grant or its group is halted.
+    fn last_granted(&self, grant: &GrantRef) -> Option<&PartitionState> {
+        let group = self.groups.get(&grant.group).filter(|group| group.halt.is_none())?;
+        group.partitions.get(&grant.partition).filter(|state| state.epoch == Some(grant.epoch))
+    }
+
+    /// Stores what a release reports about the log, whatever its reason.
+    pub(super) fn record_release(&self, grant: &GrantRef, release: &Release, draft: &mut Draft) {
+        if !self.stores_faults() {
+            return;
+        }
+
+        let (group, partition) = (&grant.group, grant.partition);
+        if let Some(position) = release.position {
+            draft.push(Event::PositionStored { group: group.clone(), partition, position });
+        }
+        if let Some(Fault::LogDiverged(divergence)) = release.failure.fault {
+            draft.push(Event::PartitionStopped { group: group.clone(), partition, divergence });
+        }
+    }
+
+    /// The failure to store for a release. Members of earlier releases report only a reason.
+    pub(super) fn failure_of(&self, group: &GroupId, release: &Release) -> Failure {
+        // Locks have no records that could show progress.
+        let is_classified =
+            self.stores_faults() && self.resource_name(group, release.partition).is_none();
+        let implied = (release.reason == ReleaseReason::HandlerFailed)
+            .then_some(Fault::Handler { record: None });
+
+        let fault = release.failure.fault.or(implied).filter(|_| is_classified);
+        Failure { fault, ..release.failure.clone() }
+    }
+
+    /// Revokes parked grants and ends back-offs. It is recorded as the `resume` that the operator sent.
+    pub(super) fn retry_partitions(&self, retry: &RetryPartitions) -> Decided {
+        self.require(Rule::Faults)?;
+        let RetryPartitions { operator, group: id, scope, grants } = retry;
+        let (action, subject) = match scope {
+            Scope::Group => (OperatorAction::ResumeGroup, String::new()),
+            Scope::Topic(_) | Scope::Partition(_) => (OperatorAction::Resume, scope.to_string()),
+        };
+        let wish = Wish { action, group: Some(id), subject };
+        if let Some(decided) = self.repeated(operator, &wish) {
+            return decided;
+        }
+        check_operator(operator)?;
+
+        let group = self.group(id)?;
+        let (mut events, mut moves) = (Vec::new(), Vec::new());
+        for (&partition, &epoch) in grants {
+            let Some(state) = self.last_granted(&GrantRef { group: id.clone(), partition, epoch })
+            else {
+                continue;
+            };
+            events.push(match &state.ownership {
+                Ownership::Held { member, .. } => Event::PartitionRevoked {
+                    group: id.clone(),
+                    partition,
+                    member: member.clone(),
+                    epoch,
+                },
+                Ownership::Free if state.is_backing_off() => {
+                    Event::BackoffEnded { group: id.clone(), partition }
+                }
+                Ownership::Free | Ownership::Revoking { .. } => continue,
+            });
+            let (from, to) =
+                (state.ownership.owner().cloned(), group.target.get(&partition).cloned());
+            moves.push(PlannedMove { partition, from, to });
+        }
+
+        if events.is_empty() {
+            let what = "the partitions are already being retried".to_owned();
+            return Err(Rejection::NothingToDo { what });
+        }
+        Ok(acted(operator, wish, group.epoch, moves, events))
+    }
+}

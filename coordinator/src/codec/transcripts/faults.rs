@@ -1,0 +1,104 @@
+//! Commands that cause the events of feature level 2.
+
+use tenure_core::command::RetryPartitions;
+use tenure_core::fault::{Divergence, Fault, LogPosition, Observation};
+use tenure_core::lineage::ClusterId;
+use tenure_model::{ClusterSettings, GroupId};
+
+use super::*;
+use crate::codec::{decode_snapshot, encode_snapshot};
+
+pub(super) fn commands() -> Vec<Command> {
+    let mut commands = vec![
+        Command::FoundCluster { settings: ClusterSettings::default(), first_epoch: Epoch::FIRST },
+        Command::IdentifyCluster { id: ClusterId::new(7) },
+    ];
+    // Members `a` and `b` join, and `a` runs partition 0 at epoch 1.
+    commands.extend(busy_commands().into_iter().take(4));
+    commands.extend(failures());
+
+    let derived = TopicId::of_name(&"old".parse().unwrap());
+    let [first, second, other] = [7, 8, 9].map(TopicId::from_bits);
+    commands.extend([
+        report("a", "old", derived),
+        report("a", "old", other),
+        report("a", "orders", second),
+        report("b", "orders", second),
+        report("a", "orders", first),
+        report("b", "orders", first),
+    ]);
+    commands
+}
+
+/// A handler fails and is retried, commits, and then finds its log truncated.
+fn failures() -> Vec<Command> {
+    let partition =
+        Partition { topic_id: TopicId::from_bits(7), index: PartitionIndex::new(0).unwrap() };
+    let (member, epoch) = (MemberId::new("a").unwrap(), Epoch::new(5).unwrap());
+    let [failed, next_offset] = [3, 9].map(|offset| NextOffset::new(offset).unwrap());
+
+    let release = Release {
+        partition,
+        epoch: Epoch::FIRST,
+        next_offset: Some(failed),
+        reason: ReleaseReason::HandlerFailed,
+        failure: Failure {
+            fault: Some(Fault::Handler { record: Some(failed) }),
+            ..Failure::of("bad row")
+        },
+        position: Some(LogPosition { next_offset: failed, leader_epoch: 1 }),
+    };
+    let operator = OperatorContext {
+        request: "r".parse().unwrap(),
+        reason: "fixed".into(),
+        actor: "ops".into(),
+    };
+    let observe = |observation| Command::RecordObservations {
+        observations: vec![(GrantRef { group: group(), partition, epoch }, observation)],
+    };
+
+    vec![
+        Command::ReleasePartitions(ReleasePartitions {
+            group: group(),
+            member: member.clone(),
+            partitions: vec![release],
+        }),
+        Command::RetryPartitions(RetryPartitions {
+            operator,
+            group: group(),
+            scope: Scope::Group,
+            grants: [(partition, Epoch::FIRST)].into(),
+        }),
+        Command::AcknowledgeAcquired(AcknowledgeAcquired {
+            group: group(),
+            member,
+            partition,
+            epoch,
+            home_initialised: true,
+            resume: Some(failed),
+        }),
+        observe(Observation::Committed { next_offset, leader_epoch: Some(2) }),
+        observe(Observation::Diverged(Divergence { offset: Some(failed) })),
+    ]
+}
+
+fn group() -> GroupId {
+    "g".parse().unwrap()
+}
+
+fn report(member: &str, topic: &str, topic_id: TopicId) -> Command {
+    let racks = tenure_model::ReplicaRacks::default();
+    let topics =
+        vec![TopicReport { topic: topic.parse().unwrap(), topic_id, partition_count: 2, racks }];
+    Command::ReportTopics(ReportTopics { group: group(), member: member.parse().unwrap(), topics })
+}
+
+#[test]
+fn commands_and_states_of_level_2_read_back_unchanged() {
+    let mut play = Play::new(NEWEST);
+    for command in commands() {
+        play.step(&command);
+        assert_eq!(decode_snapshot(&encode_snapshot(&play.state)).unwrap(), play.state);
+    }
+    assert_eq!(entries(&play.text).collect::<Vec<_>>(), commands());
+}

@@ -1,0 +1,131 @@
+//! What the leader concludes from the faults in heartbeats.
+
+use tenure_core::command::{Failure, Release, ReleasePartitions, ReleaseReason};
+use tenure_core::fault::{Divergence, Observation};
+use tenure_core::level::NEWEST;
+use tenure_model::NextOffset;
+
+use super::super::health::Concern;
+use super::super::member_status::Held;
+use super::lists::running;
+use super::*;
+
+fn rig() -> Rig {
+    let mut rig = Rig::of(&Shape { member_count: 3, ..SHAPE });
+    rig.apply(&Command::RaiseFeatureLevel { level: NEWEST });
+    rig
+}
+
+fn heartbeat(rig: &Rig, session: SessionId) -> Heartbeat {
+    Heartbeat {
+        session,
+        receipt: at(rig.now_ms),
+        sequence: 1,
+        report: Report::List(Vec::new()),
+        takes_as_held: false,
+        setup_error: String::new(),
+        checkpoints: Vec::new(),
+    }
+}
+
+fn report_setup_error(rig: &mut Rig, name: &str) -> SessionId {
+    let session = rig.join(name);
+    let beat = Heartbeat { setup_error: "wrong password".to_owned(), ..heartbeat(rig, session) };
+    rig.step(vec![Input::Heartbeat(beat)]);
+    session
+}
+
+/// Ann releases the partition after an outage. Returns the member to which the next plan gives it.
+fn successor(rig: &mut Rig) -> String {
+    let failure = Failure { fault: Some(Fault::Sink), ..Failure::of("timeout") };
+    let release = Release {
+        partition: partition(),
+        epoch: Epoch::FIRST,
+        next_offset: None,
+        reason: ReleaseReason::HandlerFailed,
+        failure,
+        position: None,
+    };
+    rig.apply(&Command::ReleasePartitions(ReleasePartitions {
+        group: group(),
+        member: member("ann").member,
+        partitions: vec![release],
+    }));
+    rig.step(vec![]);
+    rig.pass_to(rig.now_ms + 500);
+
+    let question = planner_input::question(&rig.state, &group(), rig.plans.pop().unwrap()).unwrap();
+    let outcome = Some(rig.apply(&question.answer(false)[0]).result);
+    rig.step(vec![Input::PlanEnded { group: group(), outcome }]);
+    rig.state.groups[&group()].target[&partition()].to_string()
+}
+
+#[test]
+fn partition_goes_to_the_member_without_an_outage() {
+    for (failing, healthy) in [("bob", "cec"), ("cec", "bob")] {
+        let mut rig = rig();
+        report_setup_error(&mut rig, failing);
+        assert_eq!(successor(&mut rig), healthy);
+    }
+}
+
+#[test]
+fn partition_keeps_being_retried_when_no_member_is_healthy() {
+    for (failing, disconnected) in [("bob", "cec"), ("cec", "bob")] {
+        let mut rig = rig();
+        report_setup_error(&mut rig, failing);
+        let session = rig.join(disconnected);
+        rig.step(vec![Input::SessionClosed { session, by_peer: true }]);
+        assert_eq!(successor(&mut rig), failing);
+    }
+}
+
+#[test]
+fn group_is_planned_again_when_an_avoided_member_recovers() {
+    let mut rig = rig();
+    let session = report_setup_error(&mut rig, "bob");
+    successor(&mut rig);
+    rig.pass_to(2_000);
+    assert_eq!(rig.plans, []);
+
+    rig.step(vec![Input::Heartbeat(heartbeat(&rig, session))]);
+    rig.pass_to(3_500);
+    assert_eq!(rig.plans.len(), 1);
+    assert_eq!(rig.plans[0].concerns, [(member("ann").member, Concern::Unavailable)].into());
+}
+
+#[test]
+fn only_the_owner_can_stop_a_partition() {
+    for (name, is_stopped) in [("ann", true), ("bob", false)] {
+        let mut rig = rig();
+        let session = rig.join(name);
+        let fault = Some(Fault::LogDiverged(Divergence { offset: None }));
+        let held = Held { phase: Phase::Frozen, fault, ..running(partition(), Epoch::FIRST) };
+        rig.beat(session, 1, Report::List(vec![held]), false);
+        rig.pass_to(100);
+        assert_eq!(rig.state.partition(&group(), partition()).unwrap().is_stopped(), is_stopped);
+    }
+}
+
+#[test]
+fn checkpoint_survives_a_lost_proposal_and_is_returned_by_verify() {
+    let mut rig = rig();
+    let session = rig.join("ann");
+    let committed =
+        Observation::Committed { next_offset: NextOffset::new(42).unwrap(), leader_epoch: Some(3) };
+    let checkpoints = vec![(partition(), Epoch::FIRST, committed)];
+
+    rig.has_quorum = false;
+    rig.step(vec![Input::Heartbeat(Heartbeat { checkpoints, ..heartbeat(&rig, session) })]);
+    rig.pass_to(500);
+    rig.has_quorum = true;
+    rig.pass_to(3_000);
+
+    let grants = [(partition(), Epoch::FIRST)];
+    let verified =
+        crate::views::verify::verify(&rig.state, &group(), &member("ann").member, &grants);
+    assert_eq!(
+        verified.unwrap().verdicts[0].position,
+        Some(v1::LogPosition { next_offset: 42, leader_epoch: 3 })
+    );
+}

@@ -1,0 +1,109 @@
+//! Diagnoses of failures. Only a failure that its owner narrowed down to one record leads to the advice to skip.
+
+use tenure_core::command::ReleaseReason;
+use tenure_core::deadline::Deadline;
+use tenure_core::event::FreeCause;
+use tenure_core::fault::{Divergence, Fault};
+use tenure_core::state::{FailedAcquires, PartitionState};
+use tenure_model::{NextOffset, Partition};
+
+use super::{Diagnosis, Known, Problem, is_sink_unreachable};
+
+impl Known<'_> {
+    /// Why earlier owners released a partition.
+    pub(super) fn of_failed(
+        &self,
+        name: &str,
+        partition: Partition,
+        found: &PartitionState,
+    ) -> Option<Diagnosis> {
+        let FailedAcquires { count, last, .. } = found.failed_acquires.as_deref()?;
+        let error = &last.error;
+        let retry = match self.until(&Deadline::Backoff(partition)) {
+            Some(wait) => format!("the next retry is in {wait}"),
+            None => "it is being retried".to_owned(),
+        };
+
+        if let Some(sink) = &last.sink
+            && is_sink_unreachable(self.group, partition, found)
+        {
+            // The SDK names the sink too.
+            let error = error.strip_prefix(&format!("sink {sink}: ")).unwrap_or(error);
+            return Some(Diagnosis::new(
+                Problem::SinkUnreachable,
+                format!("{name} is not running: no member can use the sink {sink}: {error}"),
+                format!("fix the sink {sink}; {retry}"),
+            ));
+        }
+
+        let was_handler = found.freed_by == Some(FreeCause::Released(ReleaseReason::HandlerFailed));
+        match last.fault.or(was_handler.then_some(Fault::Handler { record: None })) {
+            // The stop has its own diagnosis, and ends before this record of it does.
+            Some(Fault::LogDiverged(_)) => None,
+            Some(fault) => Some(self.of_fault(name, fault, error, &retry)),
+            None => Some(Diagnosis::new(
+                Problem::AcquireFails,
+                format!("{name} is not running: attempt {count} to acquire it failed: {error}"),
+                format!("fix the cause of the error; {retry}"),
+            )),
+        }
+    }
+
+    /// A failure of a known class. `retry` tells when the partition is retried.
+    pub(super) fn of_fault(&self, name: &str, fault: Fault, error: &str, retry: &str) -> Diagnosis {
+        let (problem, what, fix) = match fault {
+            Fault::LogDiverged(divergence) => return self.of_divergence(name, divergence),
+            Fault::Sink => (
+                Problem::SinkUnreachable,
+                "a sink is unavailable".to_owned(),
+                "fix the sink".to_owned(),
+            ),
+            Fault::Source => (
+                Problem::SourceUnreachable,
+                "its source is unavailable".to_owned(),
+                "fix the brokers or the consumer's access to them".to_owned(),
+            ),
+            Fault::Handler { record } => (
+                Problem::HandlerFails,
+                format!("its handler failed{}", at_offset(record)),
+                self.fix_handler(name, record),
+            ),
+        };
+        Diagnosis::new(
+            problem,
+            format!("{name} is not running: {what}: {error}"),
+            format!("{fix}; {retry}"),
+        )
+    }
+
+    pub(super) fn fix_handler(&self, name: &str, record: Option<NextOffset>) -> String {
+        let Some(record) = record else { return "fix the cause of the error".to_owned() };
+        let skip = self.change("offsets skip", Some(name), &[("--at", &record.to_string())]);
+        format!("fix the handler, or skip that record with {skip}")
+    }
+
+    pub(super) fn of_divergence(&self, name: &str, Divergence { offset }: Divergence) -> Diagnosis {
+        let cause = format!(
+            "{name} is stopped: its log was truncated{}, so processed records are gone and new ones may reuse their offsets",
+            at_offset(offset)
+        );
+        let next = match offset {
+            Some(offset) => {
+                let reset =
+                    self.change("offsets reset", Some(name), &[("--to", &offset.to_string())]);
+                format!("check the effects of the lost records, then continue with {reset}")
+            }
+            None => {
+                let reset = self.change("offsets reset", Some(name), &[("--to", "OFFSET")]);
+                format!(
+                    "find the truncation offset in the broker's log, then continue with {reset}"
+                )
+            }
+        };
+        Diagnosis::new(Problem::LogDiverged, cause, next)
+    }
+}
+
+pub(super) fn at_offset(offset: Option<NextOffset>) -> String {
+    offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default()
+}

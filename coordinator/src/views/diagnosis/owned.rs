@@ -1,0 +1,192 @@
+//! What keeps a partition that has an owner from making progress.
+
+use tenure_core::deadline::Deadline;
+use tenure_core::fault::{Divergence, Fault};
+use tenure_core::state::PartitionState;
+use tenure_model::{MemberId, Partition};
+
+use super::failures::at_offset;
+use super::{Diagnosis, Known, Problem, seconds};
+use crate::leader::member_status::{Held, Phase};
+use crate::views::heard::held_by;
+
+impl Known<'_> {
+    pub(super) fn of_owned(
+        &self,
+        name: &str,
+        owner: &MemberId,
+        partition: Partition,
+        found: &PartitionState,
+    ) -> Option<Diagnosis> {
+        if let Some(silent) = self.of_silent(owner) {
+            return Some(silent);
+        }
+
+        let report = self.heard.report(self.id, owner);
+        let held = report.and_then(|report| held_by(report, partition, found));
+        let held = held.as_ref();
+        if found.ownership.is_revoking() {
+            return Some(self.of_releasing(name, owner, partition, held));
+        }
+
+        if let Some(blocked) = held.and_then(|held| self.of_blocked(name, owner, held)) {
+            return Some(blocked);
+        }
+        if self.heard.failure(found, held).is_some()
+            && let Some(failed) = self.of_failed(name, partition, found)
+        {
+            return Some(failed);
+        }
+        if !found.runs() {
+            return Some(self.of_acquiring(name, owner, partition, held));
+        }
+
+        match held {
+            Some(held) => self.of_running(name, owner, found, held),
+            None if self.heard.is_new(found) => None,
+            None => Some(Diagnosis::new(
+                Problem::NotReported,
+                format!("the progress of {name} is unknown: this node has no report from {owner}"),
+                "check again after the next heartbeat",
+            )),
+        }
+    }
+
+    /// What the owner reports as the reason for not processing records.
+    fn of_blocked(&self, name: &str, owner: &MemberId, held: &Held) -> Option<Diagnosis> {
+        let error = suffix(&held.error);
+        match (held.phase, held.fault) {
+            (_, Some(Fault::LogDiverged(divergence))) => Some(self.of_divergence(name, divergence)),
+            (Phase::Parked, fault) => {
+                let record =
+                    if let Some(Fault::Handler { record }) = fault { record } else { None };
+                let resume = self.change("resume", Some(name), &[]);
+                Some(Diagnosis::new(
+                    Problem::Parked,
+                    format!("{name} is parked by {owner}{}{error}", at_offset(record)),
+                    format!("{}; {resume} retries it", self.fix_handler(name, record)),
+                ))
+            }
+            (Phase::Frozen, _) => {
+                let cause = format!("{name} is owned by {owner} and cannot be read{error}");
+                Some(Diagnosis::new(Problem::Unreadable, cause, self.fix_unreadable(name, held)))
+            }
+            (_, Some(fault)) => Some(self.of_fault(
+                name,
+                fault,
+                &held.error,
+                &format!("{owner} retries automatically"),
+            )),
+            (_, None) => None,
+        }
+    }
+
+    fn fix_unreadable(&self, name: &str, held: &Held) -> String {
+        // A member of an earlier release does not classify a truncation.
+        if held.end_offset.is_some_and(|end| end < held.position) {
+            return self.of_divergence(name, Divergence { offset: None }).next;
+        }
+        let reset = self.change("offsets reset", Some(name), &[("--to", "earliest")]);
+        format!(
+            "fix the cause of the error; if unread records were deleted, {reset} continues with the oldest one left"
+        )
+    }
+
+    fn of_releasing(
+        &self,
+        name: &str,
+        owner: &MemberId,
+        partition: Partition,
+        held: Option<&Held>,
+    ) -> Diagnosis {
+        let next_owner = self.group.target.get(&partition).filter(|next| *next != owner);
+        let waits = next_owner.map(|next| format!(", {next} waits for it")).unwrap_or_default();
+        Diagnosis::new(
+            Problem::Releasing,
+            format!("{name} is being revoked from {owner}{}{waits}", phase(held)),
+            self.wait_for(&Deadline::Drain(partition)),
+        )
+    }
+
+    fn of_acquiring(
+        &self,
+        name: &str,
+        owner: &MemberId,
+        partition: Partition,
+        held: Option<&Held>,
+    ) -> Diagnosis {
+        match held.filter(|held| !held.error.is_empty()) {
+            Some(held) => Diagnosis::new(
+                Problem::AcquireFails,
+                format!("{owner} cannot acquire {name} yet: {}", held.error),
+                "fix the cause of the error; it is retried automatically",
+            ),
+            None => Diagnosis::new(
+                Problem::Acquiring,
+                format!("{owner} is acquiring {name}{}", phase(held)),
+                self.wait_for(&Deadline::Acquire(partition)),
+            ),
+        }
+    }
+
+    fn of_running(
+        &self,
+        name: &str,
+        owner: &MemberId,
+        found: &PartitionState,
+        held: &Held,
+    ) -> Option<Diagnosis> {
+        let error = suffix(&held.error);
+        if held.is_stalled(self.heard.stalled_after_ms) {
+            let cause = format!(
+                "{name} has been stalled for {}, although its owner {owner} is alive{error}",
+                seconds(held.still_ms)
+            );
+            let mut next = format!("check the handler of {owner}");
+            let mut others = self.group.members.keys().filter(|member| *member != owner);
+            if let Some(other) = others.find(|other| self.can_take(other, held.partition)) {
+                next += &format!(
+                    "; {} reassigns it",
+                    self.change("move", Some(name), &[("--to", other.as_str())])
+                );
+            }
+            return Some(Diagnosis::new(Problem::Stalled, cause, next));
+        }
+
+        if !error.is_empty() {
+            return Some(Diagnosis::new(
+                Problem::ErrorReported,
+                format!("{owner} runs {name} and reports an error{error}"),
+                format!("check the log of {owner}"),
+            ));
+        }
+
+        let preparation = found.preparation.as_ref().filter(|one| !one.ready)?;
+        Some(Diagnosis::new(
+            Problem::Preparing,
+            format!("{name} moves from {owner} to {}, which prepares for it", preparation.member),
+            "wait",
+        ))
+    }
+
+    fn can_take(&self, member: &MemberId, partition: Partition) -> bool {
+        let group = self.group;
+        group.may_be_granted(member, partition)
+            && group.cordoned_by(member).is_none()
+            && group.partitions_max(member).is_none_or(|most| group.planned_count(member) < most)
+    }
+
+    fn wait_for(&self, deadline: &Deadline) -> String {
+        let wait = self.until(deadline).unwrap_or_else(|| seconds(0));
+        format!("wait: it times out in {wait}")
+    }
+}
+
+fn phase(held: Option<&Held>) -> String {
+    held.map(|held| format!(", {} for {}", held.phase.as_str(), seconds(held.phase_ms)))
+        .unwrap_or_default()
+}
+
+fn suffix(error: &str) -> String {
+    if error.is_empty() { String::new() } else { format!(": {error}") }
+}

@@ -19,6 +19,7 @@ pub mod metrics;
 pub mod offsets;
 #[doc(hidden)]
 pub mod partition;
+mod predecessor;
 pub mod resource;
 pub mod session;
 pub mod sink;
@@ -32,3 +33,4 @@ pub use consumer::{
     Batch, Consumer, ConsumerBuilder, End, ErrorPolicy, HandlerError, Input, Limits, Owned, Stopper,
 };
 pub use offsets::{CommitError, OffsetWriter};
+pub use predecessor::Predecessor;

@@ -109,6 +109,10 @@ impl KafkaGroup {
         self.client.context().fault().map_or_else(|| error.to_string(), |fault| fault.message)
     }
 
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
     fn failed(&self, source: KafkaError) -> GroupError {
         GroupError::Kafka { group: self.name.clone(), source }
     }

@@ -23,6 +23,7 @@ use crate::lease::LeaseCheck;
 use crate::metrics::Metrics;
 use crate::offsets::{COMMIT_INTERVAL, CoordinatorOffsets, OffsetMirror};
 use crate::partition::{self, Step};
+use crate::predecessor::{GuardedMirror, Predecessor};
 use crate::session::{Credentials, SessionConfig};
 use crate::sink::{BoxError, Enforcement, FencedSink, RegisterOnly};
 use crate::source::{ReadAhead, RecordSource, ResetPolicy};
@@ -189,6 +190,7 @@ impl ConsumerBuilder<CoordinatorOffsets> {
             grants: Arc::default(),
             setup: Arc::default(),
             preparations: Preparations::default(),
+            predecessor: None,
             mirror: None,
             letters: None,
         };
@@ -465,6 +467,16 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
+    /// Continues the work of `predecessor`, such as a Kafka consumer group. Default: none.
+    ///
+    /// While the predecessor is active, the consumer is ready and owns partitions, but neither reads nor mirrors. It then
+    /// starts at the predecessor's offsets, unless the home is ahead. If the predecessor returns, handlers are aborted.
+    #[must_use]
+    pub fn succeeds(mut self, predecessor: Arc<dyn Predecessor>) -> Self {
+        self.parts().predecessor = Some(predecessor);
+        self
+    }
+
     /// Hook that runs before each step of each acquire; the acquire waits for it. For tests and observation.
     #[must_use]
     pub fn on_acquire_step<F, Fut>(mut self, hook: F) -> Self
@@ -515,6 +527,10 @@ impl Draft {
         }
         if parts.mirror.is_some() && session.settings.home == Home::KafkaTransaction {
             return Err(BuildError::MirrorOfTransactions);
+        }
+        if let (Some(mirror), Some(predecessor)) = (parts.mirror.clone(), parts.predecessor.clone())
+        {
+            parts.mirror = Some(Arc::new(GuardedMirror { mirror, predecessor }));
         }
         parts.offsets.set_mirror(parts.mirror.clone());
         let names = parts.also.iter().map(|sink| sink.name()).chain([parts.home.name()]);

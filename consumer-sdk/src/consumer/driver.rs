@@ -59,6 +59,7 @@ pub(super) async fn serve(running: Arc<Running>, grant: Grant, control: Arc<Cont
             grant,
             control,
             abort: Notify::new(),
+            first_wait: std::sync::Once::new(),
             journal: Mutex::default(),
             log: Mutex::default(),
         }),
@@ -454,7 +455,7 @@ impl Scope {
     }
 
     /// Nobody needs to look for another owner.
-    fn tell_acquired(&self, home_initialised: bool) {
+    pub(super) fn tell_acquired(&self, home_initialised: bool) {
         let (Grant { partition, epoch, .. }, resume) = (&self.grant, self.control.position());
         let (partition, epoch) = (*partition, *epoch);
         let act = Act::Acquired { partition, epoch, home_initialised, resume };

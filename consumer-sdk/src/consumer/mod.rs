@@ -23,6 +23,7 @@ mod run;
 mod setup;
 mod steps;
 mod stream;
+mod succession;
 mod topics;
 mod truncation;
 

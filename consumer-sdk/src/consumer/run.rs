@@ -26,6 +26,7 @@ use crate::grant::Grant;
 use crate::metrics::{self, Metrics};
 use crate::offsets::{CoordinatorOffsets, OffsetMirror};
 use crate::partition::{self, End, LostCause, ReleaseReason};
+use crate::predecessor::Predecessor;
 use crate::session::machine::Act;
 use crate::session::{EndCause, SessionEvent};
 use crate::sink::RegisterOnly;
@@ -68,6 +69,7 @@ pub(crate) struct Parts {
     pub(crate) grants: Arc<Grants>,
     pub(crate) setup: Arc<Setup>,
     pub(crate) preparations: Preparations,
+    pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
     pub(crate) mirror: Option<Arc<dyn OffsetMirror>>,
     pub(crate) letters: Option<LettersAtHome>,
 }

@@ -1,7 +1,7 @@
 //! The steps of one grant: what each of them does with sinks, source, coordinator and handler.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -42,6 +42,8 @@ pub(super) struct Scope {
     pub(super) control: Arc<Control>,
     /// The handler is to be aborted.
     pub(super) abort: Notify,
+    /// The grant has started to wait for the predecessor.
+    pub(super) first_wait: Once,
     /// Of the current run, or of the one that is being acquired.
     pub(super) journal: Mutex<Arc<Journal>>,
     pub(super) log: Mutex<LogState>,
@@ -132,6 +134,7 @@ impl Scope {
                     verified = verified.of_any_home();
                 }
                 let next = tools.writer().read_offset(&verified).await?;
+                let next = self.succeed(next, tools).await?;
                 self.control.set_position(next.unwrap_or(NextOffset::ZERO));
                 self.read_leader_epoch(next, &verified).await?;
                 Ok(Input::OffsetRead(next))
@@ -233,6 +236,11 @@ impl Scope {
         let result = tokio::select! {
             biased;
             result = &mut task.0 => result,
+            end = self.predecessor_returned() => {
+                task.0.abort();
+                let _aborted = (&mut task.0).await;
+                return end;
+            }
             () = self.overdue(&journal) => {
                 task.0.abort();
                 // Whatever it comes to: it did not end in time.

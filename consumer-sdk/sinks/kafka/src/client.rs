@@ -31,8 +31,8 @@ use crate::stamp;
 const PEEK_MAX: Duration = Duration::from_secs(1);
 /// Longest wait for the abort of a transaction that is given up.
 const ABORT_MAX: Duration = Duration::from_secs(5);
-/// Longest wait for each of the two requests of an access check.
-const CHECK_MAX: Duration = Duration::from_millis(3500);
+/// Timeout of an access check; below that of the consumer, which would hide the cause.
+const CHECK_MAX: Duration = Duration::from_secs(6);
 
 /// Moments of a registration or recovery, for tests that stop an owner between two of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -263,12 +263,14 @@ impl Shared {
 /// Checks the connection and the ACLs, under an ID that no partition has.
 pub(crate) fn check_access(shared: &Shared, grant: &Grant) -> Result<(), SinkError> {
     let id = format!("{}/check", id_of(&shared.settings, grant));
-    drop(initialise(shared, &id, CHECK_MAX)?);
-
     let (topic, partition) = offset_key(&shared.settings, grant)?;
     let reader =
         RequestClient::new(&shared.settings.reader(&id), &shared.tokens).map_err(classify)?;
-    fetch(&reader, &topic, partition, CHECK_MAX)
+
+    let started_at = Instant::now();
+    drop(initialise(shared, &id, CHECK_MAX)?);
+    let remaining = CHECK_MAX.saturating_sub(started_at.elapsed()).max(PEEK_MAX);
+    fetch(&reader, &topic, partition, remaining)
         .map_err(|error| explain(error, reader.context(), &id))?;
     Ok(())
 }

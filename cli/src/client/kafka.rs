@@ -1,29 +1,42 @@
 //! Kafka client settings from the command line.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::Args;
 use tenure_kafka::KafkaSettings;
 
 use crate::error::Failure;
 
-/// Settings of a Kafka client: where it is, and what a file says in librdkafka's words.
-pub(crate) fn kafka_settings(kafka: &str, file: Option<&Path>) -> Result<KafkaSettings, Failure> {
-    let mut settings = KafkaSettings::new(kafka);
-    let Some(file) = file else { return Ok(settings) };
-    let at = format!("--kafka-config {}", file.display());
-    let text =
-        std::fs::read_to_string(file).map_err(|error| Failure::usage(format!("{at}: {error}")))?;
-    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        // The line itself may hold a password.
-        let Some((name, value)) = line.split_once('=') else {
-            return Err(Failure::usage(format!(
-                "{at}: line {number} is not of the form NAME=VALUE"
-            )));
-        };
-        settings.extra.insert(name.trim().to_owned(), value.trim().to_owned());
+#[derive(Debug, Args)]
+pub(crate) struct KafkaArgs {
+    /// Brokers, HOST:PORT, comma-separated. Default: bootstrap.servers in --kafka-config.
+    #[arg(long, value_name = "BROKERS", required_unless_present = "kafka_config")]
+    kafka: Option<String>,
+    /// Kafka client properties for TLS and SASL, in the format of librdkafka or the Java client.
+    #[arg(long, value_name = "FILE")]
+    kafka_config: Option<PathBuf>,
+}
+
+impl KafkaArgs {
+    pub(crate) fn settings(&self) -> Result<KafkaSettings, Failure> {
+        kafka_settings(self.kafka.as_deref().unwrap_or_default(), self.kafka_config.as_deref())
+    }
+}
+
+/// Reads `file`. Unless `brokers` is empty, it overrides the `bootstrap.servers`.
+pub(crate) fn kafka_settings(brokers: &str, file: Option<&Path>) -> Result<KafkaSettings, Failure> {
+    let mut settings = match file {
+        Some(file) => KafkaSettings::from_file(file)
+            .map_err(|error| Failure::usage(format!("--kafka-config {error}")))?,
+        None => KafkaSettings::new(""),
+    };
+    if !brokers.is_empty() {
+        brokers.clone_into(&mut settings.bootstrap);
+    }
+
+    if settings.bootstrap.trim().is_empty() {
+        return Err(Failure::usage("no Kafka broker is given")
+            .next("pass --kafka HOST:PORT, or set bootstrap.servers in --kafka-config"));
     }
     Ok(settings)
 }

@@ -13,7 +13,7 @@ mod evict;
 mod fence;
 mod groups;
 mod history;
-mod import;
+mod kafka_group;
 mod lock;
 mod manual;
 mod offsets;
@@ -146,7 +146,8 @@ commands! {
         Unfence(unfence::UnfenceArgs) => unfence::run,
         #[command(subcommand)]
         Delete(delete::DeleteCommand) => delete::run,
-        ImportKafkaGroup(import::ImportArgs) => import::run,
+        ImportKafkaGroup(kafka_group::import::ImportArgs) => kafka_group::import::run,
+        ExportKafkaGroup(kafka_group::export::ExportArgs) => kafka_group::export::run,
     }
     "Cluster commands" {
         Serve(serve::ServeArgs) => serve::run,

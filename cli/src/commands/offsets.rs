@@ -85,11 +85,11 @@ pub(crate) struct ResetArgs {
     topic: Vec<String>,
     #[command(flatten)]
     target: TargetArgs,
-    /// Has the dry run look in Kafka, HOST:PORT, at which offsets that is now.
+    /// Brokers, HOST:PORT, at which the dry run resolves the target offsets.
     #[arg(long, value_name = "BROKERS", requires = "dry_run")]
     pub(crate) kafka: Option<String>,
-    /// As `tenure report-lag` takes it.
-    #[arg(long, value_name = "FILE", requires = "kafka")]
+    /// Kafka client properties for TLS and SASL, in the format of librdkafka or the Java client.
+    #[arg(long, value_name = "FILE", requires = "dry_run")]
     pub(crate) kafka_config: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
@@ -257,7 +257,7 @@ async fn reset(args: &ResetArgs) -> Result<(), Failure> {
         return Err(Failure::failed("NOTHING_TO_DO: the reset selects no partition"));
     }
 
-    let resolved = match &args.kafka {
+    let resolved = match args.kafka.as_deref().or(args.kafka_config.as_ref().map(|_| "")) {
         Some(kafka) => find_in_kafka(args, kafka, &before, &targets).await?,
         None => HashMap::new(),
     };

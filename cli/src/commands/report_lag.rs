@@ -3,7 +3,6 @@
 //! The coordinator knows how far groups are, and has no client of Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -18,7 +17,7 @@ use tenure_proto::v1;
 use tenure_sdk::source::{ReadAhead, RecordSource, SourceError};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::client::kafka::kafka_settings;
+use crate::client::kafka::KafkaArgs;
 use crate::client::{Cluster, ConnectArgs, Offsets, Ownership, QueryArgs};
 use crate::error::Failure;
 use crate::input::time::milliseconds_in;
@@ -29,13 +28,8 @@ use crate::signals::asked_to_stop;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  tenure report-lag --kafka broker-1:9092")]
 pub(crate) struct ReportLagArgs {
-    /// Brokers, HOST:PORT, comma-separated.
-    #[arg(long)]
-    pub(crate) kafka: String,
-    /// File with more settings of the Kafka client, a NAME=VALUE on each line, by the names of librdkafka:
-    /// security.protocol, sasl.username, …
-    #[arg(long, value_name = "FILE")]
-    pub(crate) kafka_config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) kafka: KafkaArgs,
     /// Polling interval, in milliseconds or with a unit.
     #[arg(long, default_value_t = 10_000, value_parser = milliseconds_in(100..=3_600_000))]
     pub(crate) interval_ms: u64,
@@ -62,7 +56,8 @@ pub(crate) async fn run(args: &ReportLagArgs) -> Result<(), Failure> {
     let asked = asked_to_stop();
     tokio::pin!(asked);
     let (name, value) = FETCH_BYTES;
-    let mut settings = kafka_settings(&args.kafka, args.kafka_config.as_deref())?;
+    let mut settings = args.kafka.settings()?;
+    let brokers = settings.bootstrap.clone();
     settings.extra.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     "tenure-report-lag".clone_into(&mut settings.client_id);
     settings.headers = false;
@@ -76,7 +71,7 @@ pub(crate) async fn run(args: &ReportLagArgs) -> Result<(), Failure> {
         looks: BTreeMap::new(),
         failing: BTreeSet::new(),
     };
-    tracing::info!(kafka = args.kafka, interval_ms = args.interval_ms, "lag is reported");
+    tracing::info!(kafka = brokers, interval_ms = args.interval_ms, "lag is reported");
     let mut rounds = interval(Duration::from_millis(args.interval_ms));
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -151,6 +146,16 @@ impl Reporter {
             let reported = self.cluster.read(Offsets::report_ends, request).await;
             reported.map_err(|failure| failure.message)?;
         }
+
+        // A denied topic is omitted above, so that it does not block the others.
+        for known in &described.topics {
+            if let (Ok(id), Ok(topic)) =
+                (TopicId::parse(&known.topic_id), TopicName::new(&known.topic))
+                && looks.keys().all(|partition| partition.topic_id != id)
+            {
+                self.source.check_access(&topic).await.map_err(|error| error.to_string())?;
+            }
+        }
         Ok(looks)
     }
 }
@@ -178,12 +183,20 @@ async fn look(
     let names = group.topics.iter().filter_map(|topic| TopicName::new(&topic.topic).ok());
     let names: BTreeSet<TopicName> = names.collect();
     let topics = source.topics(&names.into_iter().collect::<Vec<_>>()).await?;
-    let topics: BTreeMap<TopicId, TopicName> =
-        topics.into_iter().map(|info| (info.topic_id, info.topic)).collect();
+    // A group keeps its topic ID when the brokers start or stop reporting IDs.
+    let mut names = BTreeMap::new();
+    for known in &group.topics {
+        if let Some(info) = topics.iter().find(|info| info.topic.as_str() == known.topic)
+            && let Ok(id) = TopicId::parse(&known.topic_id)
+            && (id == info.topic_id || [id, info.topic_id].contains(&TopicId::of_name(&info.topic)))
+        {
+            names.insert(id, &info.topic);
+        }
+    }
     // All at once: the source asks for them together.
     let ends = join_all(group.partitions.iter().map(async |info| {
         let partition = partition("partition", info.partition.as_ref()).ok()?;
-        let topic = topics.get(&partition.topic_id)?;
+        let topic = *names.get(&partition.topic_id)?;
         let end = source.find_end(topic, partition).await?;
         let before = before.get(&partition);
         let position = position(info, before);
@@ -265,6 +278,7 @@ mod tests {
     use tenure_sdk::testing::MemorySource;
 
     use super::*;
+    use crate::client::kafka::kafka_settings;
 
     /// Looks at partition 0 of `orders`, of which `info` is known.
     async fn check(

@@ -61,6 +61,9 @@ pub(crate) struct SinkCheckArgs {
     /// File that holds the URL on one line.
     #[arg(long, value_name = "FILE")]
     pub(crate) url_file: Option<PathBuf>,
+    /// Kafka client properties for TLS and SASL, in the format of librdkafka or the Java client.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) kafka_config: Option<PathBuf>,
     /// Name of the fence table; with Redis, last part of the fence key.
     #[arg(long, default_value = "tenure_fence")]
     pub(crate) table: String,
@@ -107,12 +110,12 @@ pub(crate) async fn run(command: &SinkCommand) -> Result<(), Failure> {
 }
 
 async fn check_url(args: &SinkCheckArgs) -> Result<(), Failure> {
-    let SinkCheckArgs { url, url_file, table, output, timeout_ms } = args;
+    let SinkCheckArgs { url, url_file, kafka_config, table, output, timeout_ms } = args;
     let url = URL.find(url.as_ref(), url_file.as_deref())?.ok_or_else(|| {
         Failure::usage(format!(
             "name the sink by {}, {} FILE or {}",
             URL.argument, URL.file, URL.variable
         ))
     })?;
-    check(url.expose(), table, *output, *timeout_ms).await
+    check(url.expose(), table, kafka_config.as_deref(), *output, *timeout_ms).await
 }

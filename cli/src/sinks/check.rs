@@ -1,5 +1,6 @@
 //! `tenure sink check`: runs the checks of one sink within a timeout.
 
+use std::path::Path;
 use std::time::Duration;
 
 use super::report::Report;
@@ -12,15 +13,19 @@ use crate::render::Output;
 pub(crate) async fn check(
     url: &str,
     table: &str,
+    kafka_config: Option<&Path>,
     output: Output,
     timeout_ms: u64,
 ) -> Result<(), Failure> {
     let url = SinkUrl::parse(url)?;
     url.check_table(table)?;
+    if kafka_config.is_some() && !matches!(url, SinkUrl::Kafka(_)) {
+        return Err(Failure::usage("--kafka-config applies to kafka:// URLs only"));
+    }
 
     let mut report = Report::new(url.kind());
     let limit = Duration::from_millis(timeout_ms);
-    let work = Box::pin(perform(&mut report, url, table));
+    let work = Box::pin(perform(&mut report, url, table, kafka_config));
     match tokio::time::timeout(limit, work).await {
         Ok(result) => result?,
         Err(_elapsed) => {
@@ -37,11 +42,16 @@ pub(crate) async fn check(
     report.print(output)
 }
 
-async fn perform(report: &mut Report, url: SinkUrl, table: &str) -> Result<(), Failure> {
+async fn perform(
+    report: &mut Report,
+    url: SinkUrl,
+    table: &str,
+    kafka_config: Option<&Path>,
+) -> Result<(), Failure> {
     match url {
         SinkUrl::Postgres(url) => postgres::check(report, &url, table).await,
         SinkUrl::Sqlite(path) => sqlite::check(report, &path, table).await,
-        SinkUrl::Kafka(url) => kafka::check(report, &url).await?,
+        SinkUrl::Kafka(url) => kafka::check(report, &url, kafka_config).await?,
         #[cfg(feature = "sink-mysql")]
         SinkUrl::Mysql(options) => super::mysql::check(report, *options, table).await,
         #[cfg(feature = "sink-redis")]

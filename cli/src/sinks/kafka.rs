@@ -1,18 +1,21 @@
 //! A Kafka cluster as a sink.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
-use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use tenure_sdk::sink::SinkError;
+use rdkafka::consumer::Consumer;
+use rdkafka::error::RDKafkaErrorCode;
+use tenure_kafka::KafkaSettings;
+use tenure_kafka::connect::{self, RequestClient, Tokens, missing_acl};
+use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
 
 use super::report::Report;
 use super::trial;
+use crate::client::kafka::kafka_settings;
 use crate::error::Failure;
 
 /// Longest single request.
@@ -36,72 +39,82 @@ impl Target {
     }
 }
 
-pub(super) async fn check(report: &mut Report, url: &str) -> Result<(), Failure> {
+pub(super) async fn check(
+    report: &mut Report,
+    url: &str,
+    config: Option<&Path>,
+) -> Result<(), Failure> {
     let target = Target::parse(url).ok_or_else(|| {
         Failure::usage(
             "give kafka://HOST:PORT,HOST:PORT/TOPIC; the topic's offsets are kept under it",
         )
     })?;
-    let asked = target.clone();
-    let brokers = tokio::task::spawn_blocking(move || Brokers::look(&asked)).await;
-    let brokers = match brokers
-        .map_err(|error| error.to_string())
-        .and_then(|found| found.map_err(|error| error.to_string()))
-    {
+    let kafka = kafka_settings(&target.bootstrap, config)?;
+
+    let (for_thread, topic) = (kafka.clone(), target.topic.clone());
+    let connected = tokio::task::spawn_blocking(move || Brokers::connect(&for_thread, &topic));
+    let brokers = match connected.await.map_err(Failure::failed)? {
         Ok(brokers) => brokers,
         Err(error) => {
-            let next = "see that they run, take connections without TLS from here, and advertise an address that works";
-            report.fail("connection", error, next);
+            let next = "check the brokers and their advertised addresses; pass TLS and SASL settings with --kafka-config";
+            report.fail("connection", error.to_string(), next);
             return Ok(());
         }
     };
+
     brokers.add_to(report, &target.topic);
     let mut takes_orders = true;
-    match (admin(&target), brokers.ids.first()) {
-        (Ok(admin), Some(broker)) => takes_orders = settings(report, &admin, *broker).await,
-        (Err(error), _) => report.skip("settings", error.to_string()),
-        (Ok(_), None) => report.skip("settings", "no broker to ask"),
+    match brokers.ids.first() {
+        Some(broker) => takes_orders = settings(report, &brokers.admin, *broker).await,
+        None => report.skip("settings", "no broker to ask"),
     }
+
     if report.has_failed() {
-        report.skip("trial", "not before the above is mended");
+        report.skip("trial", "fix the failures above first");
     } else {
-        try_out(report, &target, takes_orders).await;
+        try_out(report, &kafka, target.topic, takes_orders.then_some(&brokers.admin)).await;
     }
     Ok(())
 }
 
-fn client(target: &Target) -> ClientConfig {
-    let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", &target.bootstrap);
-    config
-}
-
-fn admin(target: &Target) -> Result<AdminClient<DefaultClientContext>, KafkaError> {
-    client(target).create()
-}
-
 struct Brokers {
+    admin: AdminClient<DefaultClientContext>,
     ids: Vec<i32>,
     /// Partitions of the topic; 0: it is not there.
     partitions: usize,
+    is_topic_denied: bool,
 }
 
 impl Brokers {
-    fn look(target: &Target) -> Result<Self, KafkaError> {
-        let mut config = client(target);
+    fn connect(kafka: &KafkaSettings, topic: &str) -> Result<Self, BoxError> {
+        let mut config = connect::config(&kafka.bootstrap, &[], &kafka.extra);
         config.set("allow.auto.create.topics", "false");
-        let consumer: BaseConsumer = config.create()?;
-        let metadata = consumer.fetch_metadata(Some(&target.topic), REQUEST)?;
-        let topic = metadata.topics().iter().find(|topic| topic.name() == target.topic);
-        let there = topic.filter(|topic| topic.error().is_none());
+        let tokens = Tokens::from_properties(&kafka.extra);
+
+        let client = RequestClient::new(&config, &tokens)?;
+        let metadata = client.fetch_metadata(Some(topic), REQUEST).map_err(|error| {
+            client.context().fault().map_or_else(|| error.to_string(), |fault| fault.message)
+        })?;
+
+        let found = metadata.topics().iter().find(|found| found.name() == topic);
+        let error = found.and_then(|found| found.error()).map(RDKafkaErrorCode::from);
         Ok(Self {
+            admin: connect::admin(&config, &tokens)?,
             ids: metadata.brokers().iter().map(|broker| broker.id()).collect(),
-            partitions: there.map_or(0, |topic| topic.partitions().len()),
+            partitions: found.map_or(0, |found| found.partitions().len()),
+            is_topic_denied: error == Some(RDKafkaErrorCode::TopicAuthorizationFailed),
         })
     }
 
     fn add_to(&self, report: &mut Report, topic: &str) {
         report.ok("connection", format!("{} brokers", self.ids.len()));
+        if self.is_topic_denied {
+            return report.fail(
+                "topic",
+                format!("{topic} is denied"),
+                missing_acl("READ", "topic", topic),
+            );
+        }
         report.hold(
             "topic",
             self.partitions > 0,
@@ -122,6 +135,11 @@ async fn settings(
     let asked = [ResourceSpecifier::Broker(broker)];
     let described = admin.describe_configs(&asked, &options).await;
     let found = match described.map(|mut found| found.pop()) {
+        // rdkafka drops the error of a denied resource.
+        Ok(Some(Ok(found))) if found.entries.is_empty() => {
+            report.skip("settings", "unknown without DESCRIBE_CONFIGS on the cluster");
+            return true;
+        }
         Ok(Some(Ok(found))) => found,
         Ok(Some(Err(error))) => {
             report.skip("settings", format!("not told: {error}"));
@@ -158,7 +176,7 @@ async fn settings(
     let minutes = number("offsets.retention.minutes");
     let found = format!("offsets.retention.minutes is {minutes}");
     if minutes < OFFSETS_RETENTION_MIN_MINUTES {
-        let next = "a partition without commits for that long loses its offset and stops: give it a week or more";
+        let next = "a partition that is paused or unowned for that long loses its offset and stops: give it a week or more";
         report.warn("retention", found, next);
     } else {
         report.ok("retention", found);
@@ -183,11 +201,16 @@ fn copies(report: &mut Report, check: &'static str, factor: u64, in_sync_min: u6
     }
 }
 
-async fn try_out(report: &mut Report, target: &Target, takes_orders: bool) {
+async fn try_out(
+    report: &mut Report,
+    kafka: &KafkaSettings,
+    topic: String,
+    admin: Option<&AdminClient<DefaultClientContext>>,
+) {
     let settings = KafkaSinkSettings {
-        anchor: Some(target.topic.clone()),
+        anchor: Some(topic),
         prefix: trial::PREFIX.into(),
-        ..KafkaSinkSettings::new(&target.bootstrap)
+        ..KafkaSinkSettings::from(kafka)
     };
     let sink = match KafkaSink::new(settings) {
         Ok(sink) => sink,
@@ -199,8 +222,8 @@ async fn try_out(report: &mut Report, target: &Target, takes_orders: bool) {
     };
     trial::run(report, &sink, &resource, write).await;
     let group = format!("{}/{resource}", trial::PREFIX);
-    if takes_orders {
-        clean_up(report, target, &group).await;
+    if let Some(admin) = admin {
+        clean_up(report, admin, &group).await;
     } else {
         // The client would not survive its own question.
         report.skip("clean-up", format!("these brokers delete no groups: {group} stays"));
@@ -208,13 +231,10 @@ async fn try_out(report: &mut Report, target: &Target, takes_orders: bool) {
 }
 
 /// Removes the private group. The transactional id is forgotten by the brokers themselves.
-async fn clean_up(report: &mut Report, target: &Target, group: &str) {
+async fn clean_up(report: &mut Report, admin: &AdminClient<DefaultClientContext>, group: &str) {
     let options = AdminOptions::new().request_timeout(Some(REQUEST));
-    let deleted = async {
-        let deleted = admin(target)?.delete_groups(&[group], &options).await?;
-        Ok::<_, KafkaError>(deleted.into_iter().find_map(Result::err))
-    };
-    let failure = match deleted.await {
+    let deleted = admin.delete_groups(&[group], &options).await;
+    let failure = match deleted.map(|groups| groups.into_iter().find_map(Result::err)) {
         Ok(None) => return report.ok("clean-up", "the trial's group is gone"),
         Ok(Some((_, code))) => code.to_string(),
         Err(error) => error.to_string(),

@@ -23,7 +23,7 @@ fn client(kafka: &Kafka, group: &str) -> BaseConsumer {
     config.create().unwrap()
 }
 
-fn commit(kafka: &Kafka, group: &str, topic: &str, offsets: &[(i32, i64)]) {
+pub(super) fn commit(kafka: &Kafka, group: &str, topic: &str, offsets: &[(i32, i64)]) {
     let mut list = TopicPartitionList::new();
     for (index, offset) in offsets {
         list.add_partition_offset(topic, *index, Offset::Offset(*offset)).unwrap();
@@ -32,7 +32,7 @@ fn commit(kafka: &Kafka, group: &str, topic: &str, offsets: &[(i32, i64)]) {
 }
 
 /// Offset and metadata of each partition that has one.
-fn committed(kafka: &Kafka, group: &str, topic: &str) -> BTreeMap<i32, (i64, String)> {
+pub(super) fn committed(kafka: &Kafka, group: &str, topic: &str) -> BTreeMap<i32, (i64, String)> {
     let mut list = TopicPartitionList::new();
     list.add_partition_range(topic, 0, 2);
     // A group that is new has no coordinator for a moment.

@@ -20,6 +20,7 @@ mod bench;
 mod causes;
 mod compacted;
 mod contexts;
+mod copier;
 mod deploy;
 mod examples;
 mod fence;
@@ -29,6 +30,7 @@ mod lag;
 mod lock;
 mod log;
 mod metadata;
+mod migration;
 mod names;
 mod offsets;
 mod page;
@@ -37,6 +39,7 @@ mod racks;
 mod replay;
 mod retention;
 mod together;
+mod unclean_election;
 mod why;
 
 struct Dev {

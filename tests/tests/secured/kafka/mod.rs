@@ -2,12 +2,16 @@
 
 #![allow(clippy::unwrap_used, reason = "clippy exempts only test functions")]
 
+mod commands;
+mod faults;
 mod mechanisms;
 
+use std::process::{Command, Output};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::servers::{Access, SecuredKafka};
 use tenure_kafka::KafkaSettings;
 use tenure_model::TopicName;
@@ -43,4 +47,31 @@ fn jwt(user: &str, expires_at: SystemTime) -> String {
     let expiry = expires_at.duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
     let claims = format!(r#"{{"sub":"{user}","exp":{expiry:.3}}}"#);
     format!("{}.{}.", URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#), URL_SAFE_NO_PAD.encode(claims))
+}
+
+/// A development coordinator.
+struct Node {
+    _process: Process,
+    address: String,
+}
+
+impl Node {
+    fn start() -> Self {
+        let mut command = Command::new(tenure_bin());
+        command.args(["serve", "--dev", "--listen", "127.0.0.1:0", "--raft-listen", "127.0.0.1:0"]);
+        let process = Process::spawn("node", &mut command);
+        let line =
+            process.wait_for_line(|line| line.contains("serving clients at "), TIMEOUT).unwrap();
+        Self { _process: process, address: line.rsplit(' ').next().unwrap().to_owned() }
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(tenure_bin());
+        command.args(arguments).args(["--coordinators", &self.address]).env("TENURE_ACTOR", "test");
+        command
+    }
+}
+
+fn text_of(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }

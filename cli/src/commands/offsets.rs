@@ -85,6 +85,9 @@ pub(crate) struct ResetArgs {
     topic: Vec<String>,
     #[command(flatten)]
     target: TargetArgs,
+    /// Accepted as in `kafka-consumer-groups`. The reset is applied with or without it, unless --dry-run is given.
+    #[arg(long = "execute", conflicts_with = "dry_run")]
+    _execute: bool,
     /// Brokers, HOST:PORT, at which the dry run resolves the target offsets.
     #[arg(long, value_name = "BROKERS", requires = "dry_run")]
     pub(crate) kafka: Option<String>,

@@ -144,11 +144,11 @@ async fn of_cluster(cluster: &Cluster) -> Result<(), Failure> {
             line(format_args!("{}: {}\n", group.group, group_verdict(group).unwrap_or_default()));
         }
         line(format_args!(
-            "{} of {} up; no problem found in {} of {}",
+            "{} of {} up; {} checked, {} to review",
             status.nodes.len() - down.len(),
             count(status.nodes.len(), "node"),
-            total - groups.len(),
-            count(total, "group")
+            count(total, "group"),
+            groups.len()
         ));
     });
     Ok(())

@@ -68,8 +68,12 @@ pub(crate) fn check_number(
         return Ok(());
     }
 
-    if let Some(time) = unix_time(&number.to_string())
-        && LIKELY_UNIX_SECONDS.contains(&time.as_second())
+    // A schedule has no end, and its offset is a time.
+    let is_schedule = end.is_none()
+        && reached
+            .is_some_and(|offset| offset > u64::from(u32::MAX) && likely_time(offset).is_some());
+    if let Some(time) = likely_time(number.get())
+        && !is_schedule
     {
         return Err(format!(
             "--to {number} is ambiguous: write --to @{number} for the time {time}, or --to-offset {number} for the offset"
@@ -82,6 +86,10 @@ pub(crate) fn check_number(
         )),
         Some(_) | None => Ok(()),
     }
+}
+
+fn likely_time(number: u64) -> Option<jiff::Timestamp> {
+    unix_time(&number.to_string()).filter(|time| LIKELY_UNIX_SECONDS.contains(&time.as_second()))
 }
 
 #[cfg(test)]
@@ -103,5 +111,11 @@ mod tests {
         assert!(check_number(number, None, None).unwrap_err().contains("2026-12-25T01:12:15Z"));
         assert!(check_number(number, Some(300), Some(300)).is_err());
         assert_eq!(check_number(number, Some(1_800_000_000), None), Ok(()));
+    }
+
+    #[test]
+    fn schedule_can_be_moved_to_a_later_time() {
+        let later = offset("1798161135000").unwrap();
+        assert_eq!(check_number(later, Some(1_798_000_000_000), None), Ok(()));
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn read(path: &Path, group: &str) -> Result<FileOffsets, Failure> {
 fn parse(text: &str, group: &str) -> Result<FileOffsets, String> {
     // Only records reach the CSV reader, so that an error can name its line in the file.
     let (numbers, lines): (Vec<usize>, Vec<&str>) = (1..)
-        .zip(text.split(['\n', '\r']).map(str::trim))
+        .zip(text.split(['\n', '\r']).map(|line| line.trim().trim_end_matches([',', ';'])))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
         .unzip();
     let first = lines.first().copied().unwrap_or_default();
@@ -97,6 +97,7 @@ mod tests {
             "orders,0,120\norders,1,7\n\n",
             "\"orders\",0,120\n# comment\n orders , 1 , 7",
             "billing,orders,0,120\nother,orders,0,9\nbilling,orders,1,7\n",
+            "orders,0,120,\n,,,\norders,1,7,\n",
             "orders 0 120\norders  1   7\n",
             "orders\t0\t120\rorders\t1\t7",
             "Topic;Partition;Offset\norders;0;120\norders;1;7\n",

@@ -97,7 +97,7 @@ fn offsets_move_by_file_and_by_shift() {
         0,
         &[],
     );
-    let result = scene.json_of(&format!("{RESET} --from-file kafka.csv"));
+    let result = scene.json_of(&format!("{RESET} --from-file kafka.csv --execute"));
     assert_eq!(new_offsets(&result), [120, 120, 7]);
     assert_eq!(
         result["records"],

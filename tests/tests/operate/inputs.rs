@@ -1,5 +1,7 @@
 //! Each spelling and input file gives the right result, or a message that names the cause.
 
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
 use tenure_harness::servers::wait_until;
 
@@ -116,4 +118,52 @@ fn offsets_move_by_file_and_by_shift() {
     scene.append(5);
     assert!(wait_until(LONGEST, || scene.described()["partitions"][0]["committed"] == 305));
     assert_eq!(scene.json_of(&shift)["partitions"], first["partitions"]);
+}
+
+#[test]
+fn huge_file_is_refused_within_a_second_under_a_memory_limit() {
+    let scene = Scene::new("huge-files", 1);
+    scene.expect("dd if=/dev/null of=huge bs=1 seek=3000000000 && tenure certs authority", 0, &[]);
+
+    for (command, exit) in [
+        ("offsets reset $G -r test --from-file huge", 2),
+        ("serve --config huge", 2),
+        ("sink check --url-file huge", 2),
+        ("signing-key huge", 1),
+        ("certs show huge", 2),
+        ("groups --authority huge", 2),
+        ("groups --authority certs/authority.pem --token-file huge", 2),
+        ("report-lag --kafka $TENURE_COORDINATORS --kafka-config huge", 2),
+        ("cluster verify huge", 1),
+    ] {
+        let cause =
+            if command.starts_with("cluster") { "not a Tenure backup" } else { "too large" };
+        // Other tests can delay a single attempt.
+        let is_quick = (0..10).any(|_| {
+            let started = Instant::now();
+            scene.expect(&format!("ulimit -v 1500000; tenure {command}"), exit, &["huge", cause]);
+            started.elapsed() < Duration::from_secs(1)
+        });
+        assert!(is_quick, "{command}");
+    }
+
+    let long_line = "printf '%0900000d' 0 > long.toml; tenure serve --config long.toml";
+    assert!(scene.expect(long_line, 2, &["long.toml"]).len() < 5_000);
+}
+
+#[test]
+fn byte_order_mark_does_not_change_what_a_file_means() {
+    let scene = Scene::new("marked-files", 1);
+    scene.expect("tenure signing-key key && tenure certs authority && mkdir store && echo file:$PWD/store > url", 0, &[]);
+
+    for (command, file) in [
+        ("signing-key", "key"),
+        ("certs show", "certs/authority.pem"),
+        ("sink check --url-file", "url"),
+    ] {
+        let plain = scene.expect(&format!("tenure {command} {file}"), 0, &[]);
+        let script =
+            format!(r"printf '\357\273\277' | cat - {file} > marked; tenure {command} marked");
+        assert_eq!(scene.expect(&script, 0, &[]).lines().next(), plain.lines().next());
+    }
 }

@@ -5,7 +5,10 @@ use std::time::Duration;
 use tenure_harness::servers::wait_until;
 use tenure_sdk::consumer::{Backoff, ErrorPolicy, Then};
 
-use crate::operate::scene::{LONGEST, Scene};
+use crate::operate::scene::{LONGEST, Scene, read_on};
+
+const NAME: &str = "app.kubernetes.io/team";
+const VALUE: &str = "data platform's $(echo expanded); \"$HOME\" *";
 
 /// Waits until `why` suggests `verb`, and pastes that command.
 #[track_caller]
@@ -20,6 +23,29 @@ fn follow(scene: &Scene, subject: &str, verb: &str, prints: &str) {
     });
     let Some(command) = command else { panic!("no {verb} is suggested: {:#}", scene.described()) };
     scene.expect(&format!("{command} --timeout-ms 60s"), 0, &[prints]);
+}
+
+#[test]
+fn intents_on_a_label_with_shell_syntax_are_lifted_by_the_printed_commands() {
+    let scene = Scene::new("pasted-labels", 2);
+    scene.run(scene.consumer("ann").label(NAME.parse().unwrap(), VALUE), read_on);
+    scene.until_runs("ann", 2);
+
+    let label = format!("{NAME}={VALUE}");
+    for (kind, more, subject) in
+        [("drain", &[][..], ""), ("cordon", &[], "ann"), ("cap", &["--most", "1"], "")]
+    {
+        scene.operate(kind, &[&["--label", &label], more].concat());
+        follow(
+            &scene,
+            subject,
+            &format!("un{kind}"),
+            &format!("the {kind} of label {label} is removed"),
+        );
+
+        assert_eq!(scene.described()["intents"], serde_json::json!([]));
+        scene.until_runs("ann", 2);
+    }
 }
 
 #[test]

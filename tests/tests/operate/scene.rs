@@ -146,6 +146,14 @@ impl Scene {
     /// Waits until `tenure why` says of the group, or of a member or a partition of it, what the page has.
     pub(crate) fn says(&self, subject: &[&str]) {
         page::says(self.fault, || self.tenure(&[&["why", self.fault], subject].concat()));
+
+        // The suggested commands must work as printed.
+        let mut failing = None;
+        wait_until(LONGEST, || {
+            failing = self.failing_next_command(&subject.join(" "));
+            failing.is_none()
+        });
+        assert_eq!(failing, None);
     }
 }
 

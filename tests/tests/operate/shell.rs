@@ -59,4 +59,17 @@ impl Scene {
         let next = text.lines().find_map(|line| line.strip_prefix("next: ")).unwrap_or_default();
         next.split('`').filter(|part| part.starts_with("tenure ")).map(str::to_owned).collect()
     }
+
+    /// Runs these commands as dry runs. Returns the first that fails, with its error.
+    pub(crate) fn failing_next_command(&self, subject: &str) -> Option<String> {
+        self.next_commands(subject).into_iter().find_map(|command| {
+            let output = self.shell(
+                &command
+                    .replace("--to MEMBER", "--to ann")
+                    .replace("--reason", "--dry-run --reason"),
+            );
+            (!output.status.success())
+                .then(|| format!("{command}: {}", String::from_utf8_lossy(&output.stderr)))
+        })
+    }
 }

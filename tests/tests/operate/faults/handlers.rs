@@ -32,7 +32,7 @@ fn hanging(fault: &'static str) -> (Scene, Stopper) {
 
 #[test]
 fn handler_fails() {
-    let scene = Scene::new("handler-fails", 1);
+    let scene = Scene::new("handler-fails", 2);
     scene.append(3);
     scene.run(scene.consumer("ann"), fail);
     scene.says(&["orders/0"]);
@@ -40,7 +40,7 @@ fn handler_fails() {
 
 #[test]
 fn poison_record() {
-    let scene = Scene::new("poison-record", 1);
+    let scene = Scene::new("poison-record", 2);
     scene.append(3);
     let pause = Duration::from_millis(10);
     let policy = ErrorPolicy::retry(1, Backoff { first: pause, max: pause }).then(Then::Park);

@@ -127,7 +127,7 @@ fn topic_recreated() {
 /// The source forgot records that the group has not read yet.
 #[test]
 fn records_gone() {
-    let scene = Scene::new("records-gone", 1);
+    let scene = Scene::new("records-gone", 2);
     scene.append(3);
     let ann = scene.member("ann");
     let has_read = || scene.described()["partitions"][0]["committed"] == 3;

@@ -8,11 +8,12 @@ pub(crate) mod intent;
 pub(crate) mod kafka;
 pub(crate) mod lookup;
 pub(crate) mod metadata;
-pub(crate) mod nodes;
 pub(crate) mod operator;
+pub(crate) mod problems;
 pub(crate) mod reset;
 mod services;
 pub(crate) mod silence;
+pub(crate) mod survey;
 
 pub(crate) use cluster::{Cluster, QueryArgs, request_id};
 pub(crate) use connect::ConnectArgs;

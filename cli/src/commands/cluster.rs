@@ -2,10 +2,8 @@
 
 mod args;
 mod migrate;
-mod problems;
 mod recovery;
 mod status;
-mod survey;
 
 use std::time::{Duration, Instant};
 

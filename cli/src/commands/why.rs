@@ -5,7 +5,9 @@ use serde_json::json;
 use tenure_proto::v1;
 
 use crate::client::lookup::{unknown_member, whole};
-use crate::client::{Cluster, Nodes, Ownership, QueryArgs, nodes};
+use crate::client::problems::{self, Problem};
+use crate::client::survey::Survey;
+use crate::client::{Cluster, Ownership, QueryArgs};
 use crate::error::Failure;
 use crate::render::history::{grant_json, grants_table};
 use crate::render::metadata::Metadata;
@@ -122,23 +124,27 @@ impl Evidence {
     }
 }
 
-/// Prints the nodes that are down and the most severe problem of each group.
+/// Prints the problems of the nodes and the most severe problem of each group.
 async fn of_cluster(cluster: &Cluster) -> Result<(), Failure> {
     let listed = cluster.read(Ownership::list_groups, v1::ListGroupsRequest {}).await?;
-    let status = cluster.read(Nodes::status, v1::ClusterStatusRequest { local: false }).await?;
-    let down = nodes::unreachable(&status);
+    let survey = Survey::take(cluster).await?;
+    let (status, down) = (&survey.status, survey.down());
+    let problems = problems::find(&survey, &down);
 
     let total = listed.groups.len();
     let mut groups = listed.groups;
     groups.retain(|group| group_verdict(group).is_some());
     groups.sort_by_key(|group| group.diagnosis.as_ref().is_none_or(|found| found.passes));
 
-    let json = json!({ "nodes_down": down, "groups_checked": total, "revision": listed.revision });
+    let json = json!({
+        "nodes_down": down,
+        "node_problems": problems,
+        "groups_checked": total,
+        "revision": listed.revision,
+    });
     cluster.print_rows(json, "groups", groups.iter().map(summary_json), || {
-        for node in &down {
-            line(format_args!(
-                "node {node} is down\nnext: start it; `tenure cluster` shows its addresses\n"
-            ));
+        for Problem { message, next, .. } in &problems {
+            line(format_args!("{}\nnext: {}\n", shown(message), shown(next)));
         }
         for group in &groups {
             line(format_args!("{}: {}\n", group.group, group_verdict(group).unwrap_or_default()));

@@ -131,6 +131,6 @@ fn why_without_a_group_names_a_down_node_and_a_stopped_group() {
     scene.expect(
         "tenure why",
         0,
-        &[&format!("node {follower} is down"), "whole-cluster: orders/", "has no owner"],
+        &[&format!("node {follower} does not respond"), "whole-cluster: orders/", "has no owner"],
     );
 }

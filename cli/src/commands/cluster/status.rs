@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 use tenure_proto::v1;
 
-use super::problems::{self, Problem};
-use super::survey::Survey;
 use crate::client::Cluster;
+use crate::client::problems::{self, Problem};
+use crate::client::survey::Survey;
 use crate::error::{Failure, exit};
 use crate::render::{Table, line, optional, shown, time};
 

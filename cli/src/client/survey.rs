@@ -7,22 +7,25 @@ use futures::future::join_all;
 use tenure_proto::error_of_status;
 use tenure_proto::v1::{ClusterStatusRequest, ClusterStatusResponse};
 
-use crate::client::{Cluster, Nodes, nodes};
+use crate::client::{Cluster, Nodes};
 use crate::error::Failure;
+
+/// A node that has not responded to the Raft leader for this long is down.
+const DOWN_AFTER_MS: u64 = 3_000;
 
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
 const LOCAL: ClusterStatusRequest = ClusterStatusRequest { local: true };
 
-pub(super) struct Survey {
+pub(crate) struct Survey {
     /// The status of the Raft leader, or of another node if no leader responds.
-    pub(super) status: ClusterStatusResponse,
+    pub(crate) status: ClusterStatusResponse,
     /// The local status at each client address, or why there is none.
-    pub(super) responses: BTreeMap<String, Result<ClusterStatusResponse, String>>,
+    pub(crate) responses: BTreeMap<String, Result<ClusterStatusResponse, String>>,
 }
 
 impl Survey {
-    pub(super) async fn take(cluster: &Cluster) -> Result<Self, Failure> {
+    pub(crate) async fn take(cluster: &Cluster) -> Result<Self, Failure> {
         let status = cluster.read(Nodes::status, LOCAL).await?;
         let mut survey = Self { status, responses: BTreeMap::new() };
 
@@ -55,7 +58,7 @@ impl Survey {
     }
 
     /// Whether `other` comes from a different cluster, or from a different restore of this one.
-    pub(super) fn is_foreign(&self, other: &ClusterStatusResponse) -> bool {
+    pub(crate) fn is_foreign(&self, other: &ClusterStatusResponse) -> bool {
         let own = &self.status;
         let ids = own.cluster_id.as_ref().zip(other.cluster_id.as_ref());
         let both_have_state = own.incarnation != 0 && other.incarnation != 0;
@@ -66,26 +69,26 @@ impl Survey {
     }
 
     /// What a node of this cluster reports about itself, at whichever address.
-    pub(super) fn own_status(&self, node: u64) -> Option<&ClusterStatusResponse> {
+    pub(crate) fn own_status(&self, node: u64) -> Option<&ClusterStatusResponse> {
         let mut all = self.responses.values().flatten().chain([&self.status]);
         all.find(|status| status.node == node && !self.is_foreign(status))
     }
 
     /// The own status of each node that responds.
-    pub(super) fn members(&self) -> impl Iterator<Item = &ClusterStatusResponse> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &ClusterStatusResponse> {
         self.status.nodes.iter().filter_map(|node| self.own_status(node.node))
     }
 
     /// The nodes that do not respond to the Raft leader; without a leader, those that do not respond to this client.
-    pub(super) fn down(&self) -> BTreeSet<u64> {
+    pub(crate) fn down(&self) -> BTreeSet<u64> {
         if self.status.leader == self.status.node {
-            return nodes::unreachable(&self.status);
+            return unreachable(&self.status);
         }
         let ids = self.status.nodes.iter().map(|node| node.node);
         ids.filter(|node| self.own_status(*node).is_none()).collect()
     }
 
-    pub(super) fn last_backup_unix_ms(&self) -> Option<u64> {
+    pub(crate) fn last_backup_unix_ms(&self) -> Option<u64> {
         self.members().filter_map(|own| own.health.as_ref()?.last_backup_unix_ms).max()
     }
 }
@@ -101,4 +104,16 @@ async fn query(cluster: &Cluster, address: &str) -> Result<ClusterStatusResponse
 
     let response = tokio::time::timeout(RESPONSE_WAIT, request).await;
     response.unwrap_or_else(|_elapsed| Err("timed out".to_owned()))
+}
+
+/// The nodes that are down, according to the status of the Raft leader.
+fn unreachable(status: &ClusterStatusResponse) -> BTreeSet<u64> {
+    status
+        .nodes
+        .iter()
+        .filter(|node| {
+            node.node != status.leader && node.acked_ago_ms.is_none_or(|ago| ago > DOWN_AFTER_MS)
+        })
+        .map(|node| node.node)
+        .collect()
 }

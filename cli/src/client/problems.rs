@@ -12,15 +12,15 @@ use crate::render::length;
 const STALLED_AFTER_MS: u64 = 5_000;
 
 #[derive(Debug, Serialize)]
-pub(super) struct Problem {
+pub(crate) struct Problem {
     /// Stable, for scripts.
     kind: &'static str,
     node: u64,
-    pub(super) message: String,
-    pub(super) next: String,
+    pub(crate) message: String,
+    pub(crate) next: String,
 }
 
-pub(super) fn find(survey: &Survey, down: &BTreeSet<u64>) -> Vec<Problem> {
+pub(crate) fn find(survey: &Survey, down: &BTreeSet<u64>) -> Vec<Problem> {
     let mut found = Findings { survey, problems: Vec::new() };
     found.check_one_cluster();
     found.check_epochs();

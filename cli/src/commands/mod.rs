@@ -43,7 +43,7 @@ use crate::error::Failure;
     propagate_version = true,
     max_term_width = 100,
     after_help = "\
-Run `tenure COMMAND --help` for the options of a command. Connection options, such as --coordinators and --context, \
+Add --help to a command to see its options. Connection options, such as --coordinators and --context, \
 can come before or after the command.
 
 Exit codes: 0 success; 1 refused or failed, and nothing changed; 2 usage error; 3 the outcome is unknown or incomplete.
@@ -170,5 +170,7 @@ commands! {
     }
 }
 
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

@@ -68,6 +68,7 @@ fn check(count: u32) {
     }
 }
 
+#[allow(clippy::print_stdout, reason = "--show-output prints the durations")]
 fn timed(scene: &Scene, command: &str) -> String {
     let started = Instant::now();
     let text = scene.expect(&format!("tenure {command} --timeout-ms 2m"), 0, &[]);

@@ -276,7 +276,7 @@ fn show(file: &Path) -> Result<(), Failure> {
         read_certificates(file).map_err(|error| Failure::usage(error.to_string()))?;
     for certificate in &certificates {
         let name = CertificateName::of(certificate);
-        let name = name.map_or_else(|| "names nobody".to_owned(), |name| name.to_string());
+        let name = name.map_or_else(|| "no Tenure identity".to_owned(), |name| name.to_string());
         let end = expires_at(certificate)
             .and_then(|end| end.duration_since(SystemTime::UNIX_EPOCH).ok())
             .map_or(0, |end| end.as_secs() * 1_000);

@@ -118,7 +118,7 @@ async fn look(
         // A node that is behind does not know of the fence yet.
         if group.revision >= since {
             let Some(fence) = fence_of(&group) else {
-                let message = format!("somebody has lifted the fence of {} meanwhile", args.group);
+                let message = format!("another request lifted the fence of {}", args.group);
                 return Err(Failure::failed(message));
             };
             let is_alone = group.members.is_empty() && member.is_none();
@@ -237,14 +237,14 @@ fn not_done(
     // This process was one, and has left.
     let others = group.members.len().saturating_sub(usize::from(has_member));
     let next = if has_member && others == 0 {
-        "no other member lives that could do it: repeat the command with a longer --wait"
+        "no other member is running: repeat the command with a longer --wait"
     } else if others == 0 {
-        "no member lives that could do it: repeat the command with --sink, or start a consumer, which does no more than that"
+        "no member is running: repeat the command with --sink, or start a consumer, which only registers the epochs"
     } else {
-        "it goes on by itself, and nobody new can write: repeat the command with --wait to see the end of it"
+        "fencing continues, and no new owner can write: repeat the command with --wait"
     };
     let message = format!(
-        "{} of {} partitions of {name} are not fenced yet, who owned them may still write:\n  {}{more}\nnext: {next}",
+        "{} of {} partitions of {name} are not fenced yet, so their former owners may still write:\n  {}{more}\nnext: {next}",
         left.len(),
         group.partitions.len(),
         named.collect::<Vec<_>>().join("\n  "),

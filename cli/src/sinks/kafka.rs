@@ -142,15 +142,15 @@ async fn settings(
         }
         Ok(Some(Ok(found))) => found,
         Ok(Some(Err(error))) => {
-            report.skip("settings", format!("not told: {error}"));
+            report.skip("settings", format!("unknown: {error}"));
             return true;
         }
         Ok(None) => {
-            report.skip("settings", "not told");
+            report.skip("settings", "unknown");
             return true;
         }
         Err(error) => {
-            report.skip("settings", format!("not told: {error}"));
+            report.skip("settings", format!("unknown: {error}"));
             return error.rdkafka_error_code() != Some(RDKafkaErrorCode::UnsupportedFeature);
         }
     };

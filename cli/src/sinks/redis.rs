@@ -77,7 +77,7 @@ fn server(report: &mut Report, info: &Info) {
         "0" => report.ok("replicas", "none that is connected"),
         count => report.warn(
             "replicas",
-            format!("{count}, written to after the answer"),
+            format!("{count}, replicated asynchronously"),
             "one that is promoted while behind has the old epochs: set replicas_min, which narrows that",
         ),
     }

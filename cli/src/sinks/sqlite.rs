@@ -129,7 +129,7 @@ async fn try_out(report: &mut Report, path: &Path, table: &str) {
             report.fail(
                 "trial",
                 error.to_string(),
-                "let this user write to the file and its folder",
+                "let this user write to the file and its directory",
             );
             return;
         }

@@ -56,7 +56,7 @@ fn open_folder(folder: &str) -> Result<Opened, Failure> {
     let folder = Path::new(folder.trim_start_matches("//"));
     if !folder.is_dir() {
         return Err(Failure::usage(format!(
-            "{} is no folder\nnext: give file:FOLDER, the folder that the sink was made with",
+            "{} is not a directory\nnext: give file:DIRECTORY, the sink's directory",
             folder.display()
         )));
     }

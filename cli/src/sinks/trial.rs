@@ -57,7 +57,7 @@ pub(super) async fn run<S: FencedSink>(
     let late = sink.register(&first).await.map(|Registered { .. }| ());
     refused(report, "late registration", fenced(&late), late.err());
     if step(report, "next owner", write(&mut new, offset(2)).await).is_some() {
-        report.ok("next owner", "goes on from the old owner's offset");
+        report.ok("next owner", "resumes from the old owner's offset");
     }
 }
 
@@ -88,7 +88,7 @@ fn refused(report: &mut Report, check: &'static str, holds: bool, error: Option<
 fn next_step(error: &SinkError) -> &'static str {
     match error {
         SinkError::Transient { .. } | SinkError::Unknown(_) => {
-            "run the check again; if it stays, docs/sinks.md, \"Failures\""
+            "run the check again; if it fails again, see docs/sinks.md, \"Failures\""
         }
         SinkError::Rejected(_) | SinkError::Misconfigured(_) => {
             "look for a trigger, a constraint or a missing right on the fence table"

@@ -137,7 +137,7 @@ fn status_table(response: &v1::ClusterStatusResponse, down: &BTreeSet<u64>) {
         response.cluster, response.term, response.majority_heard_ago_ms,
     ));
     line(format_args!(
-        "node {} answers: log {}  committed {}  applied {}  snapshot {}  log on disk {} bytes",
+        "node {} reports: log {}  committed {}  applied {}  snapshot {}  log on disk {} bytes",
         response.node,
         response.last_log,
         response.committed,

@@ -230,7 +230,7 @@ impl Story {
         let frozen = Instant::now();
         self.ledger.gone(name, now_us());
         self.say(format_args!(
-            "SIGSTOP to {name} (process {}): it owns partitions {owned:?} and stands still with records in hand, outside \
+            "SIGSTOP to {name} (process {}): it owns partitions {owned:?} and is suspended in the middle of a batch, outside \
              a transaction (a frozen SQLite writer would keep the file's lock)",
             self.workers[worker].id()
         ));

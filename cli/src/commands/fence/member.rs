@@ -93,7 +93,7 @@ fn run<S: FencedSink>(consumer: ConsumerBuilder<S>) -> Result<FencingMember, Fai
 
 fn failed(error: impl ToString) -> Failure {
     let message = format!(
-        "{}\nnext: the fence keeps new owners from writing, but former ones may wake up: put this right and repeat the command",
+        "{}\nnext: the fence keeps new owners from writing, but former ones may still write: fix this and repeat the command",
         error.to_string()
     );
     Failure::unknown(message)

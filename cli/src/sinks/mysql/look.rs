@@ -95,7 +95,7 @@ pub(super) async fn replication(report: &mut Report, connection: &mut MySqlConne
             "it copies from another server",
             "connect to the primary, unless this is one of two that are never written at once",
         ),
-        Err(error) => report.skip("primary", format!("not told: {}", words(&error))),
+        Err(error) => report.skip("primary", format!("unknown: {}", words(&error))),
     }
     let dumps = "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
     match ask(connection, dumps.into()).await {
@@ -107,6 +107,6 @@ pub(super) async fn replication(report: &mut Report, connection: &mut MySqlConne
             rows.len().to_string(),
             "one that is promoted while behind has the old epochs: replicate semi-synchronously",
         ),
-        Err(error) => report.skip("replicas", format!("not told: {}", words(&error))),
+        Err(error) => report.skip("replicas", format!("unknown: {}", words(&error))),
     }
 }

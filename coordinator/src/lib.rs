@@ -3,6 +3,7 @@
 //! The supported API is [`Node`], [`settings`], [`recovery`] and [`migration`]. Hidden modules exist for the simulator and the tests.
 
 mod access;
+mod activity;
 mod blocking;
 mod clock;
 mod cluster_monitor;

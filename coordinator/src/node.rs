@@ -199,8 +199,9 @@ impl Node {
             reports,
             dial,
         );
-        entrance.open(web::router(services.routes().await?, services).into());
+        entrance.open(web::router(services.routes().await?, services.clone()).into());
         let tasks = vec![
+            tokio::spawn(services.record_activity()),
             tokio::spawn(driver.run(closed.clone())),
             tokio::spawn(monitor.run(closed)),
             serving,

@@ -82,6 +82,13 @@ impl Call {
         })
     }
 
+    /// The client's name, empty without authentication, and its highest role in `group` or in any group.
+    pub(crate) fn name_and_role(&self, group: Option<&str>) -> (&str, Role) {
+        let roles = [Role::Admin, Role::Operator, Role::Member, Role::Reporter];
+        let role = roles.into_iter().find(|role| self.identity.authorise(*role, group).is_ok());
+        (self.identity.client().unwrap_or_default(), role.unwrap_or(Role::Observer))
+    }
+
     /// Whether the caller may see `group`.
     #[must_use]
     pub(crate) fn sees(&self, group: &str) -> bool {

@@ -48,6 +48,9 @@ pub(crate) const fn needs(call: Rpc) -> Role {
     match call {
         Rpc::ClusterStatus
         | Rpc::LeasesVerifyLease
+        | Rpc::MonitoringActivity
+        | Rpc::MonitoringDescribeCaller
+        | Rpc::MonitoringSearchPartitions
         | Rpc::OffsetsFetch
         | Rpc::OwnershipDescribeCluster
         | Rpc::OwnershipDescribeGroup

@@ -2,8 +2,8 @@
 
 use tenure_proto::v1;
 
+use super::Services;
 use super::metrics::Metrics;
-use super::{Services, cluster};
 use crate::net::host_of;
 use crate::raft::NodeId;
 use crate::views::describe;
@@ -28,10 +28,6 @@ impl Services {
         let mut hosts = self.0.settings.http_hosts.clone();
         hosts.extend(own.map(|node| host_of(&node.addresses.client_address).to_owned()));
         hosts
-    }
-
-    pub(crate) fn status(&self) -> v1::ClusterStatusResponse {
-        cluster::status_to_wire(self.0.settings.cluster.clone(), &self.0.raft.status())
     }
 
     pub(crate) fn disk_free_bytes(&self) -> Option<u64> {

@@ -202,6 +202,11 @@ impl SessionTask<'_> {
     }
 
     async fn receive(&mut self, message: v1::SessionUp) -> Result<(), CallError> {
+        if let Some(v1::session_up::Up::Heartbeat(beat)) = &message.up {
+            self.services
+                .record_refused_writes(&self.session.member().group, &beat.refused_writes)?;
+        }
+
         let shared = &self.services.0;
         match self.session.receive(message, shared.clock.now())? {
             Received::Heartbeat(heartbeat) => {

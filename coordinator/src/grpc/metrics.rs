@@ -10,12 +10,17 @@ use super::descriptors::{DESCRIPTORS, PACKAGE};
 const CALL_BOUNDS: [f64; 11] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0];
 
+/// Upper bounds of moves, in seconds: from a planned handoff to a passed deadline.
+const MOVE_BOUNDS: [f64; 12] =
+    [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 60.0, 300.0];
+
 /// What a node counts as it happens.
 pub(crate) struct Metrics {
     pub(crate) registry: Registry,
     /// By path. Only single calls: a stream has no length that says anything.
     calls: HashMap<String, Histogram>,
     refusals: IntCounterVec,
+    pub(super) moves: Histogram,
 }
 
 impl Metrics {
@@ -34,10 +39,17 @@ impl Metrics {
             &["code"],
         );
         let refusals = refusals.expect("names are in order");
+        let moves = HistogramOpts::new(
+            "tenure_move_duration_seconds",
+            "Time from revocation or loss of a partition until another member acquired it",
+        );
+        let moves = Histogram::with_opts(moves.buckets(MOVE_BOUNDS.to_vec()))
+            .expect("the name and the bounds are valid");
         let registry = Registry::new();
         for collector in [
             Box::new(calls.clone()) as Box<dyn prometheus::core::Collector>,
             Box::new(refusals.clone()),
+            Box::new(moves.clone()),
         ] {
             registry.register(collector).expect("each name is there once");
         }
@@ -50,7 +62,7 @@ impl Metrics {
                 calls.with_label_values(&[&format!("{}/{}", service.name(), method.name())]);
             (format!("/{}/{}", service.full_name(), method.name()), lengths)
         });
-        Self { registry, calls: calls.collect(), refusals }
+        Self { registry, calls: calls.collect(), refusals, moves }
     }
 
     /// Where the lengths of calls of a path are noted; nothing for streams.

@@ -10,9 +10,11 @@ mod leases;
 mod legacy;
 mod membership;
 mod metrics;
+mod monitoring;
 mod offsets;
 mod operator;
 mod ownership;
+mod recording;
 mod secret;
 mod signing;
 mod status_layer;
@@ -31,6 +33,7 @@ use tenure_model::{Clock, ClusterSettings, GroupId, Index};
 use tenure_proto::v1::cluster_server::ClusterServer;
 use tenure_proto::v1::leases_server::LeasesServer;
 use tenure_proto::v1::membership_server::MembershipServer;
+use tenure_proto::v1::monitoring_server::MonitoringServer;
 use tenure_proto::v1::offsets_server::OffsetsServer;
 use tenure_proto::v1::operator_server::OperatorServer;
 use tenure_proto::v1::ownership_server::OwnershipServer;
@@ -38,6 +41,7 @@ use tokio::sync::{OnceCell, watch};
 use tonic::service::Routes;
 
 use crate::access::GuardLayer;
+use crate::activity::Activity;
 use crate::cluster_monitor::Reports;
 use crate::driver::DriverHandle;
 use crate::error::CallError;
@@ -75,6 +79,7 @@ struct Shared {
     reports: watch::Receiver<Reports>,
     /// In place of TCP towards the raft leader.
     dial: Option<Dial>,
+    activity: Activity,
     metrics: Arc<Metrics>,
     refused_joins: RefusedJoins,
     last_backup: LastBackup,
@@ -110,6 +115,7 @@ impl Services {
             closing,
             reports,
             dial,
+            activity: Activity::default(),
             metrics: Arc::new(Metrics::new()),
             refused_joins: RefusedJoins::default(),
             founded: OnceCell::new(),
@@ -142,6 +148,8 @@ impl Services {
         let operator =
             OperatorServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let cluster = ClusterServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let monitoring =
+            MonitoringServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let metrics = &self.0.metrics;
         let routes = Routes::new(health_service)
             .add_service(reflection)
@@ -149,6 +157,7 @@ impl Services {
             .add_service(StatusLayer::new(offsets, metrics))
             .add_service(StatusLayer::new(ownership, metrics))
             .add_service(StatusLayer::new(leases, metrics))
+            .add_service(StatusLayer::new(monitoring, metrics))
             .add_service(StatusLayer::new(operator, metrics))
             .add_service(StatusLayer::new(cluster, metrics));
         // Health answers everybody; the page, probes and metrics are asked in their own way.

@@ -25,6 +25,7 @@ impl v1::offsets_server::Offsets for Services {
         self.check_secret(&commit.group, &commit.member, secret).await?;
         self.restrict_to_level(&mut commit.commits);
         let group = commit.group.clone();
+        let grants: Vec<_> = commit.commits.iter().map(|one| (one.partition, one.epoch)).collect();
         let proposed = self.0.proposer.propose(Command::CommitOffsets(commit)).await;
         let verdict = proposed?;
         let refusal = |rejection| self.refusal(&group, rejection);
@@ -34,6 +35,12 @@ impl v1::offsets_server::Offsets for Services {
                 return Err(unexpected("commit").into());
             }
         };
+        for (grant, verdict) in grants.into_iter().zip(verdicts) {
+            if let Err(rejection) = verdict {
+                self.record_rejected_commit(&group, grant, rejection);
+            }
+        }
+
         let verdicts = verdicts.iter().map(|verdict| v1::CommitVerdict {
             error: verdict.as_ref().err().map(|rejection| refusal(rejection).to_wire()),
         });

@@ -78,7 +78,8 @@ impl Services {
 
     /// What this node knows besides the state, if it leads.
     pub(super) async fn statuses(&self, group: Option<GroupId>) -> Option<Statuses> {
-        let heard = self.0.driver.statuses(group).await?;
+        let mut heard = self.0.driver.statuses(group).await?;
+        self.0.activity.series.lock().add_backlogs(&mut heard);
         Some(Statuses {
             refused_joins: self.0.refused_joins.recent(self.0.clock.now()),
             is_disk_full: self.0.raft.space().room() != Room::Enough,

@@ -92,8 +92,27 @@ pub struct MemberStatus {
     pub setup_error: String,
     /// Why plans prefer other members, if they do.
     pub concern: Option<Concern>,
+    /// Set while it is behind the ends of its partitions.
+    pub backlog: Option<Backlog>,
     /// Grants that were reported as stalled, so that each is reported once.
     pub(crate) stalled: BTreeSet<(Partition, Epoch)>,
+}
+
+/// The unread records of a member that does not keep up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    pub records: u64,
+    /// The partition with most of them.
+    pub largest: Partition,
+    /// `None` until the backlog has lasted long enough to measure it.
+    pub growth: Option<Growth>,
+}
+
+/// A change of the lag; negative if it fell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Growth {
+    pub records: i64,
+    pub within_ms: u64,
 }
 
 /// What the raft leader knows besides the state.

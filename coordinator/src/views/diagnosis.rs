@@ -1,6 +1,7 @@
 //! What keeps a partition, a member or a group from running, and what to do about it. Decided here alone, for the
 //! program, the page and whoever else asks.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use tenure_core::State;
@@ -17,6 +18,7 @@ use super::operations::target_text;
 use super::wire::count;
 use crate::naming::{partition_name, with_topic_names};
 
+mod backlog;
 mod commands;
 mod failures;
 mod legacy;
@@ -39,13 +41,15 @@ const LOOKED_AT: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Diagnosis {
     problem: Problem,
+    /// Orders diagnoses of the same problem: the largest comes first.
+    rank: Reverse<u64>,
     cause: String,
     next: String,
 }
 
 impl Diagnosis {
     fn new(problem: Problem, cause: String, next: impl Into<String>) -> Self {
-        Self { problem, cause, next: next.into() }
+        Self { problem, rank: Reverse(0), cause, next: next.into() }
     }
 
     pub(super) fn to_wire(&self) -> v1::Diagnosis {

@@ -71,7 +71,7 @@ impl<'a> Lags<'a> {
         &self,
         partitions: impl IntoIterator<Item = &'p Partition>,
     ) -> Option<v1::Lag> {
-        let (mut sum, mut unknown) = (None, 0);
+        let (mut sum, mut unknown, mut all_timed) = (None, 0, true);
         if self.known.is_empty() {
             return None;
         }
@@ -81,12 +81,17 @@ impl<'a> Lags<'a> {
                     let sum: &mut v1::Lag = sum.get_or_insert_default();
                     sum.records = sum.records.saturating_add(lag.records);
                     sum.waiting_ms = sum.waiting_ms.max(lag.waiting_ms);
+                    all_timed &= lag.waiting_ms.is_some();
                     sum.age_ms = sum.age_ms.max(lag.age_ms);
                 }
                 None => unknown += u32::from(self.has_records(*partition)),
             }
         }
-        sum.map(|sum| v1::Lag { unknown, ..sum })
+
+        // The longest known wait is a lower bound, but a zero would hide the partitions whose wait is unknown.
+        let sum = sum?;
+        let waiting_ms = sum.waiting_ms.filter(|ms| *ms > 0 || (all_timed && unknown == 0));
+        Some(v1::Lag { unknown, waiting_ms, ..sum })
     }
 
     /// Whether it has records for the group to read: a name that is owned has none, and those of an earlier life of a topic

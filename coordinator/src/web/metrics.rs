@@ -9,6 +9,7 @@ use prometheus::{Encoder as _, Gauge, GaugeVec, IntCounterVec, Opts, Registry, T
 use tenure_proto::v1;
 
 use crate::access::Call;
+use crate::activity::events::Counts;
 use crate::grpc::Services;
 
 /// Everything that this node has to tell now, of groups as far as the caller may see them.
@@ -19,7 +20,7 @@ pub(super) async fn scrape(services: &Services, call: &Call) -> Result<Vec<u8>, 
         gauge.set(value);
         facts.register(Box::new(gauge))
     };
-    let status = services.status();
+    let status = services.cluster_status(call);
     let leads = status.leader == status.node;
     gauge("tenure_raft_leader", "1 on the raft leader", f64::from(u8::from(leads)))?;
     gauge(
@@ -42,16 +43,88 @@ pub(super) async fn scrape(services: &Services, call: &Call) -> Result<Vec<u8>, 
             number(free),
         )?;
     }
+    for (name, help, fact) in OF_NODE {
+        if let Some(value) = fact(&status) {
+            gauge(name, help, value)?;
+        }
+    }
+    of_peers(&facts, &status.nodes)?;
+
     let mut groups = services.groups().await;
     groups.retain(|group| call.sees(&group.group));
     gauge("tenure_groups", "Groups of consumers", number(groups.len() as u64))?;
     of_groups(&facts, &groups)?;
+    of_events(&facts, services, &groups)?;
     of_identities(&facts, call)?;
     let mut text = Vec::new();
     let encoder = TextEncoder::new();
     encoder.encode(&services.metrics().registry.gather(), &mut text)?;
     encoder.encode(&facts.gather(), &mut text)?;
     Ok(text)
+}
+
+/// A gauge of this node; absent where it does not apply.
+type OfNode = (&'static str, &'static str, fn(&v1::ClusterStatusResponse) -> Option<f64>);
+
+const OF_NODE: [OfNode; 3] = [
+    (
+        "tenure_certificate_expiry_timestamp_seconds",
+        "When the certificate of this node expires",
+        |status| status.certificate_expires_unix_ms.map(seconds),
+    ),
+    (
+        "tenure_last_backup_timestamp_seconds",
+        "When this node last sent a complete backup",
+        |status| status.health.as_ref()?.last_backup_unix_ms.map(seconds),
+    ),
+    ("tenure_access_errors", "Errors in the access and TLS files of this node", |status| {
+        Some(number(status.health.as_ref()?.access_errors.len() as u64))
+    }),
+];
+
+fn of_peers(facts: &Registry, nodes: &[v1::ClusterNode]) -> Result<(), prometheus::Error> {
+    let help = "1 if the Raft leader cannot reach the node";
+    let gauges = GaugeVec::new(Opts::new("tenure_node_unreachable", help), &["node_id"])?;
+    for node in nodes {
+        if let Some(unreachable) = node.unreachable {
+            gauges.with_label_values(&[&node.node.to_string()]).set(u8::from(unreachable).into());
+        }
+    }
+    facts.register(Box::new(gauges))
+}
+
+type OfEvents = (&'static str, &'static str, fn(Counts) -> u64);
+
+const OF_EVENTS: [OfEvents; 4] = [
+    ("tenure_group_moves_total", "Partitions that changed owner", |counts| counts.moves),
+    ("tenure_group_expired_leases_total", "Members whose lease expired", |counts| {
+        counts.expired_leases
+    }),
+    ("tenure_group_fenced_commits_total", "Offset commits of stale owners", |counts| {
+        counts.fenced_commits
+    }),
+    (
+        "tenure_group_fenced_sink_writes_total",
+        "Grants under which a sink refused a write",
+        |counts| counts.fenced_sink_writes,
+    ),
+];
+
+/// Every group has these counters from the start, so that `increase()` sees its first event.
+fn of_events(
+    facts: &Registry,
+    services: &Services,
+    groups: &[v1::GroupSummary],
+) -> Result<(), prometheus::Error> {
+    for (name, help, count) in OF_EVENTS {
+        let counters = IntCounterVec::new(Opts::new(name, help), &["group"])?;
+        for group in groups {
+            let Ok(id) = group.group.parse() else { continue };
+            counters.with_label_values(&[&group.group]).inc_by(count(services.event_counts(&id)));
+        }
+        facts.register(Box::new(counters))?;
+    }
+    Ok(())
 }
 
 /// A fact about each group; nothing where it is not known.
@@ -130,6 +203,10 @@ fn of_identities(facts: &Registry, call: &Call) -> Result<(), prometheus::Error>
         facts.register(Box::new(counter))?;
     }
     Ok(())
+}
+
+const fn seconds(ms: u64) -> f64 {
+    number(ms) / 1_000.0
 }
 
 #[allow(clippy::cast_precision_loss, reason = "Prometheus has no other numbers")]

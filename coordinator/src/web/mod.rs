@@ -2,11 +2,12 @@
 //!
 //! | path | answer |
 //! |---|---|
-//! | `/` | the live page |
+//! | `/`, `/ui/FILE` | the web UI |
 //! | `/api/SERVICE/METHOD` | any gRPC method, with JSON in both directions |
 //! | `/metrics` | metrics as Prometheus reads them |
 //! | `/live`, `/ready` | one word for probes |
 
+mod assets;
 mod gateway;
 mod metrics;
 mod origin;
@@ -24,12 +25,6 @@ use crate::error::CallError;
 use crate::grpc::Services;
 use gateway::Gateway;
 
-const PAGE: &str = include_str!("page.html");
-
-/// What the page may do: nothing of another host, and nobody may frame it.
-const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
-connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-
 /// Adds the paths above to those of the gRPC services.
 pub(crate) fn router(grpc: Router, services: Services) -> Router {
     let gateway = Arc::new(Gateway::new(grpc.clone()));
@@ -37,7 +32,8 @@ pub(crate) fn router(grpc: Router, services: Services) -> Router {
         .route("/api/{service}/{method}", post(gateway::answer))
         .with_state(Arc::clone(&gateway));
     let rest = Router::new()
-        .route("/", get(page))
+        .route("/", get(assets::index))
+        .route("/ui/{name}", get(assets::file))
         .route("/metrics", get(scrape))
         .route("/live", get(|| async { "live\n" }))
         .route("/ready", get(ready))
@@ -45,16 +41,6 @@ pub(crate) fn router(grpc: Router, services: Services) -> Router {
     let own = api.merge(rest).layer(axum::middleware::from_fn_with_state(services, origin::check));
     // The gRPC paths keep their own answer to what is not there.
     grpc.merge(own)
-}
-
-async fn page() -> Response {
-    let headers = [
-        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
-        (header::CACHE_CONTROL, "no-cache"),
-        (header::CONTENT_SECURITY_POLICY, PAGE_POLICY),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    ];
-    (headers, PAGE).into_response()
 }
 
 async fn scrape(State(services): State<Services>, request: Request) -> Response {

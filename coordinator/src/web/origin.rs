@@ -10,9 +10,14 @@ use crate::net::host_of;
 
 pub(super) async fn check(
     State(services): State<Services>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
+    // An alert or a runbook may link to the UI. Its document contains no data.
+    if request.uri().path() == "/" {
+        request.headers_mut().remove("sec-fetch-site");
+    }
+
     let own = services.http_hosts();
     // HTTP/2 has the address in the request's target.
     let address = request.uri().authority().map(|address| address.as_str().to_owned());

@@ -86,8 +86,6 @@ async fn page_is_served_and_other_sites_pages_are_refused() {
     let Rig { node, _folder, .. } = rig().await;
     let (status, page) = get(&node, "/", "").await;
     assert!(status == 200 && page.contains("<title>Tenure</title>"), "{status}");
-    // It names itself where a token has to be encrypted.
-    let page = page.replace("https://${location.host}", "");
     let places = ["http://", "https://", "url(", "@import"];
     assert!(!places.iter().any(|place| page.contains(place)), "it needs nothing of other hosts");
     assert_eq!(get(&node, "/live", "").await.0, 200);
@@ -102,6 +100,31 @@ async fn page_is_served_and_other_sites_pages_are_refused() {
     let form = "content-type: application/x-www-form-urlencoded\r\n";
     let address = node.client_address();
     assert_eq!(ask(address, "POST /api/Ownership/ListGroups", form, "{}").await.0, 415);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeated_report_of_a_refused_write_counts_once() {
+    let Rig { node, mut client, _folder, .. } = rig().await;
+    let mut ann = client.open(steady("ann", 2)).await.unwrap();
+    ann.until("both partitions", |assignment| assignment.partitions.len() == 2).await;
+
+    let epoch = ann.assigned(0).unwrap().epoch;
+    for _ in 0..3 {
+        ann.sequence += 1;
+        let refused_writes =
+            vec![v1::RefusedWrite { partition: Some(partition(0)), epoch, seen_epoch: 0 }];
+        ann.send(Up::Heartbeat(v1::Heartbeat {
+            sequence: ann.sequence,
+            refused_writes,
+            ..Default::default()
+        }))
+        .await;
+    }
+    ann.heartbeat().await.unwrap();
+
+    let (_, text) = get(&node, "/metrics", "").await;
+    assert!(text.contains(&format!("fenced_sink_writes_total{{group=\"{GROUP}\"}} 1\n")), "{text}");
     node.shutdown().await;
 }
 
@@ -136,8 +159,13 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
     assert!(text.contains(&format!("tenure_group_partitions{{group=\"{GROUP}\"}} 2")), "{text}");
     assert!(text.contains(&format!("tenure_group_lag_records{{group=\"{GROUP}\"}} 7")), "{text}");
     assert!(text.contains("tenure_refusals_total{code=\"UNKNOWN_GROUP\"} 1"), "{text}");
-    let exported: BTreeSet<&str> =
+    let mut exported: BTreeSet<&str> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
+    // These need TLS or a backup; the suites `page` and `demo` cover them.
+    exported.extend([
+        "tenure_certificate_expiry_timestamp_seconds",
+        "tenure_last_backup_timestamp_seconds",
+    ]);
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let read = |name: &str| std::fs::read_to_string(docs.join(name)).unwrap();
     let page = read("reference/metrics.md");

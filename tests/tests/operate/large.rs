@@ -77,7 +77,7 @@ fn timed(scene: &Scene, command: &str) -> String {
 }
 
 /// A member that receives all grants and acquires none.
-async fn hold_grants(address: String, count: u32) {
+pub(crate) async fn hold_grants(address: String, count: u32) {
     let report = TOPICS.map(|topic| v1::TopicReport {
         topic: topic.to_owned(),
         topic_id: TopicId::of_name(&topic.parse().unwrap()).to_string(),

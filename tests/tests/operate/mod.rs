@@ -9,7 +9,7 @@ mod commands;
 mod containment;
 mod faults;
 mod inputs;
-mod large;
+pub(crate) mod large;
 mod load;
 mod next_steps;
 mod page;

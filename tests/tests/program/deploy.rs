@@ -19,12 +19,12 @@ fn read(file: &str) -> String {
 }
 
 /// Status and body of the answer of a node to a probe.
-fn probe(address: &str, path: &str) -> Option<String> {
+pub(super) fn probe(address: &str, path: &str) -> Option<String> {
     probe_as(address, address, path)
 }
 
 /// As [`probe`], through a name that resolves to `address`.
-fn probe_as(host: &str, address: &str, path: &str) -> Option<String> {
+pub(super) fn probe_as(host: &str, address: &str, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
     let request = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).ok()?;
@@ -134,7 +134,7 @@ fn backup_of_each_night_can_be_read_and_old_ones_go() {
 }
 
 /// Runs Prometheus' own check; gives whether it found nothing wrong, and what it said.
-fn promtool(arguments: &[&str], input: &str) -> Result<(bool, String), Missing> {
+pub(super) fn promtool(arguments: &[&str], input: &str) -> Result<(bool, String), Missing> {
     let mut command = Command::new("promtool");
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut check = command.spawn().map_err(|error| {

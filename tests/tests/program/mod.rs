@@ -31,6 +31,7 @@ mod lock;
 mod log;
 mod metadata;
 mod migration;
+mod monitoring;
 mod names;
 mod offsets;
 mod page;

@@ -2,28 +2,30 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
-use std::path::Path;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-use tenure_harness::servers::{Chromium, require};
 use tenure_model::TopicName;
 use tenure_sdk::testing::MemorySource;
 
 use super::{Dev, LONGEST, leased_member, owner, until};
+use ui::Ui;
 
+mod access;
+mod actions;
 mod busy;
+mod lag;
+mod large;
+mod timeline;
+mod ui;
 
 /// Nobody is to lose a lease here, however busy the machine is beside a browser.
 const TTL_MS: u64 = 20_000;
 
 const TAB: (&str, u32) = ("Tab", 9);
 const ENTER: (&str, u32) = ("Enter", 13);
-const RIGHT: (&str, u32) = ("ArrowRight", 39);
 
 /// A node with a group, and its page.
 struct Rig {
-    browser: Chromium,
+    browser: Ui,
     dev: Dev,
     source: MemorySource,
     runtime: tokio::runtime::Runtime,
@@ -31,7 +33,7 @@ struct Rig {
 
 /// Each of the members owns `share` partitions.
 fn rig(members: &[&str], share: usize) -> Option<Rig> {
-    let browser = require(Chromium::start())?;
+    let browser = Ui::start()?;
     let count = members.len() * share;
     let dev = Dev::start();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -46,9 +48,8 @@ fn rig(members: &[&str], share: usize) -> Option<Rig> {
             .as_array()
             .is_some_and(|all| all.iter().all(|member| member["owned"] == share))
     });
-    browser.open(&format!("http://{}/", dev.address));
-    let held = "document.querySelectorAll('.cell[data-state=held]').length";
-    browser.until(&format!("{held} === {count}"), LONGEST);
+    browser.open(&format!("http://{}/#billing", dev.address));
+    browser.has(count, "#partitions [data-level=ok]");
     Some(Rig { browser, dev, source, runtime })
 }
 
@@ -73,35 +74,34 @@ impl Rig {
 fn page_shows_a_change_at_once_with_its_cause_and_asks_no_other_host() {
     let Some(rig) = rig(&["ann", "bob"], 2) else { return };
     let Rig { browser, dev, source, runtime } = &rig;
-    let text = |id: &str| format!("document.getElementById('{id}').innerText");
-    browser.until(&format!("{}.includes('Nothing is wrong')", text("wrong")), LONGEST);
+    browser.shows("#title [data-level=ok]", "Healthy");
 
-    // What comes from here on comes by the watch, not by the page's look every two seconds.
-    browser.value("for (let timer = 1; timer < 1000; timer++) clearInterval(timer)");
+    browser.stop_polling();
     drop(leased_member(runtime, dev, "eve", source, TTL_MS));
     until("member", || dev.json(&["groups"])["groups"][0]["members"] == 3);
-    browser.until(&format!("{}.includes('eve')", text("members")), LONGEST);
+    browser.shows("#members", "eve");
 
     for name in ["ann", "bob", "eve"] {
         dev.json(&["drain", "billing", name, "--reason", "old host"]);
     }
     until("drained members", || dev.json(&["groups"])["groups"][0]["unowned"] == 4);
-    browser.until("document.querySelectorAll('.cell[data-state=free]').length === 4", LONGEST);
+    browser.has(4, "#partitions [data-level=problem]");
 
     // The same words as those of `tenure why`.
-    for (shown, subject) in [("wrong", None), ("cause", Some("orders/1")), ("cause", Some("bob"))] {
+    for (shown, subject) in [
+        ("main .diagnosis", None),
+        ("#details .diagnosis", Some("orders/1")),
+        ("#details .diagnosis", Some("bob")),
+    ] {
         let why = [&["why", "billing"], subject.as_slice()].concat();
         let diagnosis = &dev.json(&why)["diagnosis"];
         let cause = diagnosis["cause"].as_str().unwrap();
         if let Some(subject) = subject {
-            browser.value(&format!(
-                "[...document.querySelectorAll('.cell, .name')].find(one => \
-                 one.title.startsWith('{subject}:') || one.textContent === '{subject}').click()"
-            ));
+            browser.click("main", subject);
         }
-        browser.until(&format!("{}.includes({cause:?})", text(shown)), LONGEST);
-        let next = diagnosis["next"].as_str().unwrap().replace('`', "");
-        browser.until(&format!("{}.includes({next:?})", text(shown)), LONGEST);
+        browser.shows(shown, cause);
+        browser.shows(shown, &diagnosis["next"].as_str().unwrap().replace('`', ""));
+        browser.press("Escape", 27);
     }
 
     let own = format!("http://{}/", dev.address);
@@ -114,23 +114,16 @@ fn page_shows_a_change_at_once_with_its_cause_and_asks_no_other_host() {
 fn page_is_used_by_keyboard_alone() {
     let Some(rig) = rig(&["ann", "bob"], 2) else { return };
     let Rig { browser, dev, .. } = &rig;
-    // Each control is reached, the partitions of a group as one.
-    let controls = "[...document.querySelectorAll('button')].filter(one => one.checkVisibility())";
-    let beyond =
-        format!("{controls}.filter(one => one.tabIndex < 0 && !one.matches('.cell')).length");
-    assert_eq!(browser.value(&beyond), 0);
-    rig.tab_to("#groups button");
-    rig.tab_to(".cell");
-    rig.press(RIGHT);
+    rig.tab_to(".timeline button:nth-of-type(2)");
     rig.press(ENTER);
-    browser.until("document.getElementById('part').innerText === 'orders/1'", LONGEST);
-    browser.until("document.getElementById('past').innerText.includes('until now')", LONGEST);
+    browser.shows("#details[open] h2", "orders/1");
+    browser.shows("#details", "Current owner");
 
     let to = if owner(dev, 1) == "ann" { "bob" } else { "ann" };
-    rig.tab_to("#change");
+    rig.tab_to("#details .stack > .tools button");
     rig.press(ENTER);
-    browser.until("document.getElementById('moves').innerText.includes('1 partition')", LONGEST);
-    rig.tab_to("#reason");
+    browser.shows(".preview", "1 partition");
+    rig.tab_to("[name=reason]");
     browser.write("by keyboard");
     rig.press(ENTER);
     until("moved partition", || owner(dev, 1) == to);
@@ -139,7 +132,7 @@ fn page_is_used_by_keyboard_alone() {
 }
 
 #[test]
-fn page_of_another_site_cannot_call_a_node() {
+fn another_site_can_link_to_the_page_but_cannot_call_a_node() {
     let Some(rig) = rig(&["ann", "bob"], 2) else { return };
     let Rig { browser, dev, .. } = &rig;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -171,28 +164,18 @@ fn page_of_another_site_cannot_call_a_node() {
     for _ in 0..2 {
         dev.node.wait_for_line(is_refused, LONGEST).unwrap();
     }
+
+    browser.value(&format!("location.href = 'http://{}/#billing'", dev.address));
+    browser.has(4, ".lane");
 }
 
-/// Writes a picture of each into the folder that `TENURE_PICTURES` names, for people to look at.
 #[test]
 fn page_fits_light_dark_and_narrow_screens() {
     let members = ["ann", "bob", "eve-with-a-name-as-long-as-those-that-orchestrators-give-7f9c"];
-    let Some(rig) = rig(&members, 20) else { return };
-    let browser = &rig.browser;
-    browser.value("document.querySelector('.cell').click()");
-    browser.until("document.getElementById('past').innerText.includes('until now')", LONGEST);
-    let mut colours = Vec::new();
-    for (name, width, scheme) in
-        [("light", 1300, "light"), ("dark", 1300, "dark"), ("phone", 390, "light")]
-    {
-        browser.show(width, 900, scheme);
-        let too_wide = browser.value("document.documentElement.scrollWidth - innerWidth");
-        assert!(too_wide.as_i64().unwrap() <= 0, "{name}: {too_wide} pixels too wide");
-        colours.push(browser.value("getComputedStyle(document.body).backgroundColor"));
-        if let Some(folder) = std::env::var_os("TENURE_PICTURES") {
-            let picture = BASE64_STANDARD.decode(browser.picture()).unwrap();
-            std::fs::write(Path::new(&folder).join(name).with_extension("png"), picture).unwrap();
-        }
-    }
-    assert!(colours[0] != colours[1] && colours[0] == colours[2], "{colours:?}");
+    let Some(rig) = rig(&members, 4) else { return };
+    rig.browser.check_layouts("group");
+
+    rig.browser.click("#partitions", "orders/0");
+    rig.browser.shows("#details", "Current owner");
+    rig.browser.check_layouts("details");
 }

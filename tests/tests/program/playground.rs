@@ -14,7 +14,7 @@ use super::{said, until};
 const LONGEST: Duration = Duration::from_secs(90);
 
 /// Both want the usual port, and take another one if it is in use; none should take it from the other meanwhile.
-static PORT: Mutex<()> = Mutex::new(());
+pub(super) static PORT: Mutex<()> = Mutex::new(());
 
 /// Processes that have this folder in their command line.
 fn processes_of(folder: &Path) -> usize {

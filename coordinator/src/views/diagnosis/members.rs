@@ -15,6 +15,10 @@ impl Known<'_> {
         name: &MemberId,
         member: &Member,
     ) -> Option<Diagnosis> {
+        self.of_membership(name, member).into_iter().chain(self.of_backlog(name)).min()
+    }
+
+    fn of_membership(&self, name: &MemberId, member: &Member) -> Option<Diagnosis> {
         let group = self.group;
         if member.absence.is_some() {
             let wait = self.until(&Deadline::Return(name.clone())).unwrap_or_default();

@@ -48,6 +48,7 @@ problems! {
     TopicNotFound = "topic-not-found",
     ErrorReported = "error-reported",
     MovesUsedUp = "moves-used-up",
+    Lagging = "lagging",
     // From here on: it passes by itself, or somebody wants it so.
     LeasesBeforeRestore = "leases-before-restore",
     MemberAway = "member-away",
@@ -62,6 +63,7 @@ problems! {
     MemberDrained = "member-drained",
     MemberCordoned = "member-cordoned",
     PartitionsFrozen = "partitions-frozen",
+    Backlog = "backlog",
     MemberIdle = "member-idle",
     TopicReplaced = "topic-replaced",
 }

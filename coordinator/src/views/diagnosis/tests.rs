@@ -17,7 +17,7 @@ use super::super::describe::{describe_group, list_groups};
 use super::*;
 use crate::leader::health::Concern;
 use crate::leader::member_status::{
-    Held, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses, Vanished,
+    Backlog, Growth, Held, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses, Vanished,
 };
 
 /// `ann` runs `orders/0` of the group `billing`, and nothing is wrong.
@@ -120,6 +120,11 @@ impl Scene {
         let (actor, reason) = ("eve".to_owned(), "old host".to_owned());
         let intent = Intent { to: None, most: None, actor, reason, until: None };
         self.group.intents.insert(id, intent);
+    }
+
+    fn lag(&mut self, growth: Option<i64>) {
+        let growth = growth.map(|records| Growth { records, within_ms: 30_000 });
+        self.status.backlog = Some(Backlog { records: 4_500_000, largest: partition(), growth });
     }
 
     fn free(&mut self) {
@@ -379,6 +384,15 @@ const CASES: &[Case] = &[
         Problem::MovesUsedUp,
         "its limit of 20 moves per minute is reached",
     ),
+    (
+        |scene| scene.lag(Some(900)),
+        Problem::Lagging,
+        "ann is 4500000 records behind, most on orders/0; the lag grew by 900 in 30 s",
+    ),
+    (|scene| scene.lag(Some(0)), Problem::Lagging, "has not fallen in 30 s"),
+    (|scene| scene.lag(Some(-900)), Problem::Lagging, "fell by only 900"),
+    (|scene| scene.lag(Some(-900_000)), Problem::Backlog, "catch up in about 150 s"),
+    (|scene| scene.lag(None), Problem::Backlog, "not measured yet"),
     (
         |scene| {
             scene.free();

@@ -1,0 +1,180 @@
+//! Filters and sorts the partitions of a group, and describes one page of the result.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use tenure_core::state::{Group, PartitionState};
+use tenure_core::{Rejection, State};
+use tenure_model::{Epoch, GroupId, MemberId, Partition};
+use tenure_proto::v1::{self, PartitionOrder};
+
+use super::describe::describe_partition;
+use super::diagnosis::Known;
+use super::heard::Heard;
+use super::history::history;
+use super::lag::{self, Lags};
+use super::progress::being_read;
+use super::wire::count;
+use crate::leader::member_status::Held;
+
+pub(crate) fn search(
+    state: &State,
+    id: &GroupId,
+    request: &v1::SearchPartitionsRequest,
+    heard: Heard<'_>,
+) -> Result<v1::SearchPartitionsResponse, Rejection> {
+    let known = Known { state, id, group: state.group(id)?, heard };
+    let filter = Filter::parse(request.search.trim(), known.group);
+    let keys = Keys::new(known, request.order());
+
+    let mut rows = Vec::new();
+    for (partition, found) in &known.group.partitions {
+        let Some(topic) = known.group.topics.get(&partition.topic_id) else { continue };
+        let row = Row { topic: topic.name.as_str(), partition: *partition, found, key: None };
+        if filter.matches(&row) {
+            rows.push(Row { key: keys.of(&row), ..row });
+        }
+    }
+    rows.sort_by(|left, right| compare(left, right, request.descending));
+
+    let page = rows.iter().skip(request.skip as usize).take(request.limit as usize);
+    Ok(v1::SearchPartitionsResponse {
+        partitions: page.map(|row| describe(known, row, request.history)).collect(),
+        total: count(rows.len()),
+    })
+}
+
+/// Text sorts by the first part and numbers by the second.
+type Key<'a> = (&'a str, u64);
+
+struct Row<'a> {
+    topic: &'a str,
+    partition: Partition,
+    found: &'a PartitionState,
+    key: Option<Key<'a>>,
+}
+
+impl<'a> Row<'a> {
+    fn name(&self) -> Key<'a> {
+        (self.topic, self.partition.index.get().into())
+    }
+
+    fn owner(&self) -> Option<&'a str> {
+        self.found.ownership.owner().map(MemberId::as_str)
+    }
+}
+
+fn compare(left: &Row<'_>, right: &Row<'_>, descending: bool) -> Ordering {
+    let by_key = match (left.key, right.key) {
+        (Some(left), Some(right)) if !descending => left.cmp(&right),
+        (left, right) => right.cmp(&left),
+    };
+    by_key.then_with(|| left.name().cmp(&right.name()))
+}
+
+enum Filter<'a> {
+    Partition(&'a str, u64),
+    Index(u32),
+    Name(&'a str),
+    PartOfName(&'a str),
+}
+
+impl<'a> Filter<'a> {
+    fn parse(text: &'a str, group: &Group) -> Self {
+        if let Some((topic, index)) = text.rsplit_once('/')
+            && let Ok(index) = index.parse()
+        {
+            return Self::Partition(topic, index);
+        }
+
+        let text = text.trim_end_matches('/');
+        let topics = group.topics.values().map(|topic| topic.name.as_str());
+        if topics.chain(group.members.keys().map(MemberId::as_str)).any(|name| name == text) {
+            return Self::Name(text);
+        }
+        text.parse().map_or(Self::PartOfName(text), Self::Index)
+    }
+
+    fn matches(&self, row: &Row<'_>) -> bool {
+        match *self {
+            Self::Partition(topic, index) => row.name() == (topic, index),
+            Self::Index(index) => row.partition.index.get() == index,
+            Self::Name(name) => row.topic == name || row.owner() == Some(name),
+            Self::PartOfName(part) => {
+                row.topic.contains(part) || row.owner().is_some_and(|owner| owner.contains(part))
+            }
+        }
+    }
+}
+
+/// Computes sort keys. It indexes the heartbeats only for the orders that need them.
+struct Keys<'a> {
+    known: Known<'a>,
+    order: PartitionOrder,
+    lags: Option<Lags<'a>>,
+    held: BTreeMap<Partition, &'a Held>,
+}
+
+impl<'a> Keys<'a> {
+    fn new(known: Known<'a>, order: PartitionOrder) -> Self {
+        let Known { id, group, heard, .. } = known;
+        let lags = (order == PartitionOrder::Lag).then(|| Lags::new(id, group, heard));
+
+        let mut held = BTreeMap::new();
+        if matches!(order, PartitionOrder::State | PartitionOrder::Position)
+            && let Some(reports) = heard.statuses.and_then(|statuses| statuses.members.get(id))
+        {
+            let grants = reports.values().flat_map(|report| being_read(group, report));
+            held = grants.map(|held| (held.partition, held)).collect();
+        }
+        Self { known, order, lags, held }
+    }
+
+    fn of(&self, row: &Row<'a>) -> Option<Key<'a>> {
+        let number = match self.order {
+            PartitionOrder::Unspecified => return Some(row.name()),
+            PartitionOrder::Owner => return Some((row.owner()?, 0)),
+            PartitionOrder::State => self.state_rank(row),
+            PartitionOrder::Epoch => row.found.epoch.map(Epoch::get)?,
+            PartitionOrder::Position => match self.held.get(&row.partition) {
+                Some(held) => held.position,
+                None => row.found.committed.as_ref()?.next_offset.get(),
+            },
+            PartitionOrder::Lag => self.lags.as_ref()?.of(row.partition)?.records,
+            PartitionOrder::Changed => row.found.changed_at.0,
+        };
+        Some(("", number))
+    }
+
+    fn state_rank(&self, row: &Row<'_>) -> u64 {
+        let Known { group, heard, .. } = self.known;
+        let is_stalled =
+            |held: &&Held| !held.error.is_empty() || held.is_stalled(heard.stalled_after_ms);
+        if row.found.failed_acquires.is_some()
+            || self.held.get(&row.partition).is_some_and(is_stalled)
+        {
+            return 0;
+        }
+
+        match row.owner() {
+            None if !group.is_fenced() && group.paused_by(row.partition).is_none() => 1,
+            Some(_) if !row.found.runs() => 2,
+            None => 3,
+            Some(_) => 4,
+        }
+    }
+}
+
+fn describe(known: Known<'_>, row: &Row<'_>, with_history: bool) -> v1::FoundPartition {
+    let Row { partition, found, .. } = *row;
+    let diagnosis = known.of_partition(partition, found);
+    let info = v1::PartitionInfo {
+        lag: lag::of_partition(known.id, partition, found, known.heard),
+        ..describe_partition(known, partition, found, diagnosis.as_ref())
+    };
+
+    let past = with_history.then(|| history(known.state, known.id, partition, found, None));
+    let v1::HistoryResponse { grants, known_from_unix_ms, .. } =
+        past.and_then(Result::ok).unwrap_or_default();
+    v1::FoundPartition { info: Some(info), grants, known_from_unix_ms }
+}

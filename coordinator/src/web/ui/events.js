@@ -1,0 +1,88 @@
+// Follows the changes of one group, lists the newest, and refreshes the page when one arrives.
+
+/** @import { Change, GroupOverview } from "./protocol.js" */
+
+import { watch } from "./api.js";
+import { h } from "./dom.js";
+import { capitalize, dateTime, partitionName, words } from "./format.js";
+import { refresh } from "./updates.js";
+import { card } from "./widgets.js";
+
+const EVENTS_MAX = 60;
+const PAST_REVISIONS = 5_000;
+
+/** One revision of a larger group can hold too many changes to download. */
+const PARTITIONS_MAX = 10_000;
+
+export class EventLog {
+  /** @type {{ time: number, text: string }[]} */
+  #events = [];
+  /** @type {AbortController | undefined} */
+  #stream;
+  #compacted = 0;
+  #isTooLarge = false;
+
+  /**
+   * Opens the stream unless it is open.
+   * @param {GroupOverview} overview
+   */
+  follow({ summary, revision }) {
+    this.#isTooLarge = summary.partitions > PARTITIONS_MAX;
+    if (this.#isTooLarge) this.stop();
+    if (this.#isTooLarge || this.#stream) return;
+
+    const from = Math.max(Math.min(this.#compacted, revision), revision - PAST_REVISIONS) + 1;
+    this.#stream = new AbortController();
+    this.#read(summary.group, from, this.#stream.signal)
+      .catch((error) => console.debug("the watch ended; the next refresh reopens it", error))
+      .finally(() => (this.#stream = undefined));
+  }
+
+  stop() {
+    this.#stream?.abort();
+  }
+
+  render() {
+    const items = this.#events.toReversed().map(({ time, text }) => h("li", {}, h("time", {}, dateTime(time)), text));
+    const empty = this.#isTooLarge ? "Use tenure watch to follow a group of this size." : "No recent events.";
+    return card(
+      "events",
+      "Recent events",
+      undefined,
+      items.length > 0 && !this.#isTooLarge ? h("ul.log", { tabindex: 0 }, items) : h("p.empty", {}, empty),
+    );
+  }
+
+  /**
+   * @param {string} group
+   * @param {number} from_revision
+   * @param {AbortSignal} signal
+   */
+  async #read(group, from_revision, signal) {
+    this.#events = [];
+    for await (const { revision, compacted } of watch({ group, from_revision }, signal)) {
+      if (compacted) this.#compacted = compacted.list_from;
+      if (compacted) refresh();
+      if (!revision) continue;
+
+      const added = revision.changes
+        .slice(-EVENTS_MAX)
+        .map((change) => ({ time: revision.time_unix_ms, text: describe(change) }));
+      this.#events = [...this.#events, ...added].slice(-EVENTS_MAX);
+      refresh();
+    }
+  }
+}
+
+/** @param {Change} change */
+function describe(change) {
+  const { kind, member, operated, cause } = change;
+  if (operated) {
+    const { action, subject, target, actor, reason } = operated;
+    return `${capitalize(words(action))} ${subject} ${target && `to ${target}`} by ${actor}: ${reason}`;
+  }
+  if (!change.partition) return `${member} ${words(kind).replace("member ", "")}`;
+
+  const preposition = { granted: "to", revoked: "from" }[words(kind)] ?? "by";
+  return `${partitionName(change)} ${words(kind)} ${preposition} ${member}${words(kind) === "released" ? ` (${words(cause)})` : ""}`;
+}

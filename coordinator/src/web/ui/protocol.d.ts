@@ -1,0 +1,207 @@
+// The fields of proto/tenure/v1 that the UI reads, as the JSON gateway writes them.
+
+export interface Partition {
+  topic_id: string;
+  index: number;
+}
+
+export interface Label {
+  name: string;
+  value: string;
+}
+
+export interface Lag {
+  records: number;
+  waiting_ms?: number;
+  age_ms: number;
+  unknown: number;
+}
+
+export interface Diagnosis {
+  problem: string;
+  cause: string;
+  next: string;
+  passes: boolean;
+}
+
+export interface GroupSummary {
+  group: string;
+  members: number;
+  partitions: number;
+  unowned: number;
+  revoking: number;
+  paused: number;
+  not_advancing?: number;
+  lag?: Lag;
+  diagnosis?: Diagnosis;
+}
+
+export interface MemberInfo {
+  member: string;
+  instance_id: string;
+  client: string;
+  topics: string[];
+  ttl_ms: number;
+  draining: boolean;
+  owned: number;
+  joined_at_unix_ms: number;
+  lease_remaining_ms?: number;
+  labels: { labels: Label[] };
+  lag?: Lag;
+  diagnosis?: Diagnosis;
+}
+
+export interface PartitionInfo {
+  partition: Partition;
+  topic: string;
+  state: string;
+  member: string;
+  epoch: number;
+  committed?: number;
+  position?: number;
+  end_offset?: number;
+  since_unix_ms: number;
+  cause: string;
+  error?: string;
+  pinned: boolean;
+  paused: boolean;
+  replaced: boolean;
+  lag?: Lag;
+  diagnosis?: Diagnosis;
+  offset_reset?: { done: boolean; found?: { from?: number; to: number } };
+}
+
+export interface Intent {
+  kind: "pin" | "pause" | "freeze" | "drain" | "cordon" | "cap" | "fence";
+  partition?: Partition;
+  topic: string;
+  member: string;
+  instance_id: string;
+  label?: Label;
+  actor: string;
+  reason: string;
+  ends_in_ms?: number;
+  most: number;
+  yields_to: string;
+}
+
+export interface GroupOverview {
+  summary: GroupSummary;
+  members: MemberInfo[];
+  topics: { topic: string }[];
+  intents: Intent[];
+  revision: number;
+}
+
+export interface Operated {
+  action: string;
+  actor: string;
+  reason: string;
+  subject: string;
+  target: string;
+}
+
+export interface Grant {
+  member: string;
+  epoch: number;
+  granted_unix_ms: number;
+  first_offset?: number;
+  next_offset?: number;
+  end?: { time_unix_ms: number; cause: string; operated?: Operated };
+}
+
+export interface FoundPartition {
+  info: PartitionInfo;
+  grants: Grant[];
+  known_from_unix_ms: number;
+}
+
+export interface PartitionPage {
+  partitions: FoundPartition[];
+  total: number;
+}
+
+export interface Sample {
+  time_unix_ms: number;
+  lag_records?: number;
+  records_per_second?: number;
+  partial: boolean;
+}
+
+export interface StaleWrite {
+  time_unix_ms: number;
+  partition: Partition;
+  topic: string;
+  member: string;
+  epoch: number;
+  current_epoch: number;
+  by_sink: boolean;
+}
+
+export interface GroupActivity {
+  group: string;
+  samples: Sample[];
+  members: { member: string; records_per_second?: number }[];
+  refusals: StaleWrite[];
+}
+
+export interface Activity {
+  groups: GroupActivity[];
+  now_unix_ms: number;
+  since_unix_ms: number;
+}
+
+export interface ClusterNode {
+  node: number;
+  client_address: string;
+  voter: boolean;
+  version?: string;
+  disk: string;
+  unreachable?: boolean;
+  clock_skew_ms?: number;
+  behind_for_ms?: number;
+}
+
+export interface ClusterStatus {
+  cluster: string;
+  node: number;
+  leader: number;
+  no_majority: boolean;
+  nodes: ClusterNode[];
+}
+
+export interface Caller {
+  name: string;
+  role: string;
+}
+
+export interface Change {
+  kind: string;
+  partition?: Partition;
+  topic: string;
+  member: string;
+  cause: string;
+  operated?: Operated;
+}
+
+export interface WatchMessage {
+  revision?: { revision: number; time_unix_ms: number; changes: Change[]; last_of_revision: boolean };
+  compacted?: { list_from: number };
+}
+
+export interface OperatorResponse {
+  moves: { partition: Partition; topic: string; from_member: string; to_member: string }[];
+  yields: string[];
+}
+
+export type OperatorMethod = `Operator/${"ChangeIntent" | "Move" | "Rebalance" | "ResetOffsets"}`;
+
+export interface Responses extends Record<OperatorMethod, OperatorResponse> {
+  "Cluster/Status": ClusterStatus;
+  "Monitoring/Activity": Activity;
+  "Monitoring/DescribeCaller": Caller;
+  "Monitoring/SearchPartitions": PartitionPage;
+  "Ownership/History": { grants: Grant[]; why: string };
+  "Ownership/ListGroups": { groups: GroupSummary[] };
+  "Ownership/QueryGroup": { overview: GroupOverview; partitions: PartitionInfo[]; next?: Partition };
+}

@@ -19,6 +19,8 @@ echo "running $PPID"
 while [ -e job.sh ] && [ ! -e "$TENURE_LOCK.end" ]; do sleep 0.1; done
 "#;
 
+const LOCK: &str = r#"echo "pid $$"; exec "$PROGRAM" lock "$1" --ttl-ms 6000 -- sh job.sh"#;
+
 /// `tenure lock NAME` around [`JOB`].
 struct Holder {
     process: Process,
@@ -36,12 +38,12 @@ enum Launch {
 
 impl Holder {
     fn start(site: &Site, name: &str, launch: Launch) -> Self {
-        let lock = format!("\"$PROGRAM\" lock {name} --ttl-ms 6000 -- sh job.sh");
         let script = match launch {
-            Launch::Plain => format!("echo pid $$; exec {lock}"),
-            Launch::Nohup => format!("echo pid $$; exec nohup {lock}"),
+            Launch::Plain => format!("exec sh lock.sh {name}"),
+            Launch::Nohup => format!("exec nohup sh lock.sh {name}"),
+            // As at a real terminal, a shell leads the session. `script` would stop together with its own child.
             Launch::Terminal => format!(
-                "mkfifo {name}.keys; exec script -qec 'echo pid $$; exec {lock}' /dev/null <>{name}.keys"
+                "mkfifo {name}.keys; exec script -qec 'trap : INT; sh lock.sh {name}; exit $?' /dev/null <>{name}.keys"
             ),
         };
 
@@ -57,6 +59,7 @@ impl Holder {
 fn site() -> Site {
     let site = Site::start_with("[cluster_settings]\nvanished_share_percent = 100\n");
     fs::write(site.folder().join("job.sh"), JOB).unwrap();
+    fs::write(site.folder().join("lock.sh"), LOCK).unwrap();
     site
 }
 
@@ -95,7 +98,7 @@ fn nothing_runs_beside_the_next_owner_however_the_lock_ends() {
             "term" => (3, ""),
             "kill" => return,
             "stop" => {
-                holder.process.resume();
+                kill_process(holder.lock, Signal::CONT).unwrap();
                 (79, "the command was stopped")
             }
             _ => (137, ""),

@@ -49,7 +49,7 @@ impl Site {
         };
         until("a cluster ID", || cluster.status().is_ok_and(is_settled));
 
-        let epoch = acquire(cluster.client(), "job", "ann", LONGEST).unwrap().unwrap();
+        let epoch = hold(cluster.client(), "job", "ann");
         let site = Self { cluster, epoch };
         site.until_replicated();
         site
@@ -62,16 +62,15 @@ impl Site {
             until_serving(&self.client_address(node));
         }
 
-        let take = |holder| acquire(self.client(), "job", holder, LONGEST).unwrap();
-        assert_eq!(take("bob"), None, "a second owner");
-        assert_eq!(take("ann"), Some(self.epoch), "an acknowledged grant was lost");
+        assert_eq!(acquire(self.client(), "job", "bob", LONGEST), Ok(None), "a second owner");
+        assert_eq!(hold(self.client(), "job", "ann"), self.epoch, "an acknowledged grant was lost");
         self.write();
     }
 
     /// Commits a grant, and returns the name of the lock.
     pub(crate) fn write(&self) -> String {
         let name = tenure_harness::servers::unique_name("lock");
-        assert!(acquire(self.client(), &name, &name, LONGEST).unwrap().is_some());
+        hold(self.client(), &name, &name);
         name
     }
 
@@ -168,6 +167,16 @@ impl Extra {
     }
 }
 
+/// Waits until `holder` has the lock, and returns the epoch.
+fn hold(client: &CoordinatorClient, name: &str, holder: &str) -> u64 {
+    let mut epoch = None;
+    until("the grant", || {
+        epoch = acquire(client, name, holder, LONGEST).unwrap();
+        epoch.is_some()
+    });
+    epoch.unwrap()
+}
+
 /// Returns the epoch if `holder` has the lock afterwards.
 pub(crate) fn acquire(
     client: &CoordinatorClient,
@@ -180,6 +189,7 @@ pub(crate) fn acquire(
         resource: name.to_owned(),
         holder: holder.to_owned(),
         ttl_ms: 600_000,
+        wait_ms: 100,
         secret: vec![7; 16],
         ..Default::default()
     };

@@ -15,7 +15,8 @@ use tenure_proto::{CODE_METADATA_KEY, v1};
 use tenure_sdk::session::{Channel, CoordinatorClient, Credentials};
 
 use crate::nodes::{Nodes, TIMEOUT};
-use crate::release::{CURRENT, succeed};
+use crate::release::{CURRENT, LATEST, succeed};
+use crate::upgrade::transfer_leadership;
 
 const SECRET: &[u8] = &[7; 16];
 
@@ -111,6 +112,25 @@ fn access_control_requires_a_secret_even_of_an_existing_member() {
     assert_eq!(code(block_on(leases.acquire(acquire("other", &[])))), "INVALID_ARGUMENT");
     assert_eq!(code(block_on(leases.renew(renew(&lease, &[])))), "INVALID_ARGUMENT");
     assert_eq!(code(block_on(leases.release_lease(release(&lease, &[])))), "INVALID_ARGUMENT");
+}
+
+#[test]
+#[ignore = "full tier"]
+fn join_without_a_secret_is_deferred_until_all_nodes_are_upgraded() {
+    let mut nodes = Nodes::start(LATEST, 2, "");
+
+    for (node, expected) in [(1, Err("OVERLOADED".to_owned())), (2, Ok(()))] {
+        nodes.stop(node);
+        nodes.run(node, CURRENT, "existing");
+        let mut leases = LeasesClient::new(connect(&nodes, None));
+
+        nodes.wait_for(&format!("{expected:?}"), || {
+            transfer_leadership(&nodes, 1);
+            let result = block_on(leases.acquire(acquire("old", &[]))).map(drop);
+            assert!(node == 2 || result.is_err(), "joined at feature level 1");
+            result.map_err(|status| code(Err::<(), _>(status))) == expected
+        });
+    }
 }
 
 fn enable_access_control(nodes: &mut Nodes) -> Channel {

@@ -75,7 +75,7 @@ fn public_api_is_a_minor_release_of_the_latest() {
     succeed(Command::new("compat/semver-checks").arg(LATEST.0));
 }
 
-fn transfer_leadership(nodes: &Nodes, node: u64) {
+pub(crate) fn transfer_leadership(nodes: &Nodes, node: u64) {
     let mut transfer = nodes.tenure(CURRENT, &format!("cluster transfer --to {node} -r test"));
     nodes.wait_for("the transfer of leadership", || {
         transfer.output().unwrap();

@@ -12,7 +12,7 @@ use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Limits, Owned};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, sql};
-use tenure_sink_postgres_sqlx::{SqlxSink, sqlx};
+use tenure_sink_postgres_sqlx::{SqlxSink, classify, sqlx};
 use tokio::runtime::Runtime;
 
 use super::postgres::{new_database, shared};
@@ -251,4 +251,43 @@ fn fence_changes_nothing_unless_it_reaches_the_database_of_the_group() {
 
     let confirmed = fence(&url(&staging), "--allow-empty-sink");
     assert!(confirmed.status.success(), "{confirmed:?}");
+}
+
+/// Ignores an outage on the driver's own connection, and takes the next batch.
+async fn copy_carelessly(owned: Owned<SqlxSink>) -> Result<(), BoxError> {
+    let part = owned.grant().partition.index.get().cast_signed();
+    let (mut input, mut writer) = owned.split();
+    while let Some(batch) = input.next_batch(&Limits { records: 1, ..Limits::DEFAULT }).await {
+        let ids: Vec<i64> = batch.iter().map(|record| record.offset.signed()).collect();
+        let mut tx = writer.begin().await?;
+        let insert = sqlx::query(INSERT).bind(part).bind(ids);
+        if insert.execute(tx.connection()).await.map_err(classify).is_ok() {
+            tx.commit(batch.next()).await?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn batch_is_not_lost_when_the_handler_ignores_a_classified_driver_error() {
+    let Some(server) = shared() else { return };
+    let database = new_database(server);
+    server.sql(
+        &database,
+        "CREATE SEQUENCE inserts;
+         CREATE FUNCTION fail_once() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
+             IF nextval('inserts') = 1 THEN RAISE lock_not_available; END IF; RETURN NULL; END $$;
+         CREATE TRIGGER fail_once BEFORE INSERT ON bill EXECUTE FUNCTION fail_once()",
+    );
+    let deployment = Deployment::start();
+    deployment.produce();
+    deployment.produce();
+
+    let url = server.secured_url(&database, server.port());
+    let sink =
+        deployment.runtime.block_on(SqlxSink::connect_url(&url, PostgresSettings::default()));
+    deployment.consume("billing", sink.unwrap(), copy_carelessly);
+
+    let rows = || server.sql(&database, "SELECT count(*) FROM bill");
+    assert!(has_copied(server, &database, 2, TIMEOUT), "{} rows", rows());
 }

@@ -612,7 +612,6 @@ impl PartitionState {
             self.failed_acquires = None;
         }
         let Some(failed) = &mut self.failed_acquires else { return };
-        failed.members.clear();
 
         let previous = self.past.as_ref().and_then(|past| past.grants.back());
         if previous.is_some_and(|grant| grant.records.next > grant.records.first) {

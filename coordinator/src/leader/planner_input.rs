@@ -13,8 +13,8 @@ use tenure_planner::{Evenness, Input, Loads, Member, Owners, Topic};
 use super::health::Concerns;
 use super::{avoidance, explanation};
 
-/// Consecutive failures of a handler after which its partition is retried on the same member.
-const HANDLER_FAILURES_MOVED: u32 = 4;
+/// From this many consecutive failures of a handler on, only one in so many moves its partition.
+const FAILURES_PER_MOVE: u32 = 4;
 
 /// What the partitions of a group do, as far as it matters to a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,8 +100,10 @@ pub fn input(id: &GroupId, group: &Group, mut measured: Measured, now: Timestamp
         .filter_map(|(partition, state)| state.epoch.map(|epoch| (*partition, epoch.get())));
     let avoid = group.partitions.iter().filter_map(|(partition, state)| {
         let failed_acquires = state.failed_acquires.as_ref()?;
-        // A handler that keeps failing fails anywhere, and each move would displace a healthy partition.
-        let stays = state.has_failing_handler() && failed_acquires.count >= HANDLER_FAILURES_MOVED;
+        // A handler that keeps failing probably fails anywhere, and each move displaces a healthy partition.
+        let count = failed_acquires.count;
+        let is_due = count < FAILURES_PER_MOVE || count.is_multiple_of(FAILURES_PER_MOVE);
+        let stays = state.has_failing_handler() && (state.runs() || !is_due);
         (!stays).then(|| (*partition, failed_acquires.members.clone()))
     });
     // Who is away finds what is kept for it, and is given nothing more.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tenure_kafka::{GroupError, KafkaGroup, KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, NextOffset, TopicName};
 use tenure_proto::v1;
-use tenure_sdk::source::{RecordSource, TopicInfo};
+use tenure_sdk::source::{RecordSource, SourceError, TopicInfo};
 
 use crate::client::{Cluster, QueryArgs};
 use crate::error::Failure;
@@ -83,7 +83,12 @@ async fn describe_topics(
     names: &[TopicName],
 ) -> Result<Vec<TopicInfo>, Failure> {
     let source = KafkaSource::new(settings.clone()).map_err(Failure::usage)?;
-    let found = source.topics(names).await.map_err(Failure::failed)?;
+    let found = match source.topics(names).await {
+        // The first TLS and SASL handshakes with a busy broker can outlast one look-up.
+        Err(SourceError::Transient(_)) => source.topics(names).await,
+        result => result,
+    };
+    let found = found.map_err(Failure::failed)?;
 
     if let Some(missing) = names.iter().find(|name| found.iter().all(|info| info.topic != **name)) {
         source.check_access(missing).await.map_err(Failure::failed)?;

@@ -123,6 +123,11 @@ impl Context {
         self.lock().as_ref().map(|(fault, _)| fault.clone())
     }
 
+    /// Whether waiting for a response is pointless.
+    pub fn has_permanent_fault(&self) -> bool {
+        self.fault().is_some_and(|fault| fault.is_permanent)
+    }
+
     /// Forgets the fault, after a request has succeeded.
     pub fn clear_fault(&self) {
         *self.lock() = None;

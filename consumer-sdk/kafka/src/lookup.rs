@@ -337,10 +337,20 @@ impl Lookup {
         if let Some(id) = self.cluster_id.get() {
             return Ok(id);
         }
-        let Some(id) = self.client.client().fetch_cluster_id(LOOKUP_TIMEOUT) else {
-            return Err(SourceError::Transient("no broker answered in time".into()));
-        };
-        Ok(self.cluster_id.get_or_init(|| id))
+
+        // In steps, so that rejected credentials are reported before the timeout.
+        const STEPS: u32 = 10;
+        for _ in 0..STEPS {
+            if let Some(id) = self.client.client().fetch_cluster_id(LOOKUP_TIMEOUT / STEPS) {
+                return Ok(self.cluster_id.get_or_init(|| id));
+            }
+            if self.client.context().has_permanent_fault() {
+                break;
+            }
+        }
+        Err(SourceError::Transient(
+            "no Kafka broker responded in time: check the address and the network".into(),
+        ))
     }
 
     /// Topics of a broker that cannot describe them, so without ids.

@@ -93,13 +93,9 @@ impl Copier {
 
     /// The copied values, in ascending order.
     pub(super) fn values(&self) -> Vec<u32> {
-        let read = self.sink.with_connection(|connection| {
-            connection
-                .prepare("SELECT value FROM copy ORDER BY value")?
-                .query_map([], |row| row.get(0))?
-                .collect()
-        });
-        self.runtime.block_on(read).unwrap()
+        let connection = rusqlite::Connection::open(self.directory.path().join("copy.db")).unwrap();
+        let mut query = connection.prepare("SELECT value FROM copy ORDER BY value").unwrap();
+        query.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect()
     }
 
     /// Waits until `tenure why` prints `text`, and returns its output.

@@ -28,7 +28,9 @@ pub(super) fn commit(kafka: &Kafka, group: &str, topic: &str, offsets: &[(i32, i
     for (index, offset) in offsets {
         list.add_partition_offset(topic, *index, Offset::Offset(*offset)).unwrap();
     }
-    client(kafka, group).commit(&list, CommitMode::Sync).unwrap();
+    // The group coordinator of a new broker may still be loading.
+    let client = client(kafka, group);
+    assert!(wait_until(LONGEST, || client.commit(&list, CommitMode::Sync).is_ok()));
 }
 
 /// Offset and metadata of each partition that has one.

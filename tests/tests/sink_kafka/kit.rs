@@ -1,6 +1,7 @@
 //! The conformance kit.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use rdkafka::producer::BaseRecord;
@@ -8,7 +9,9 @@ use tenure_harness::figures::tell;
 use tenure_harness::tier;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::conformance::{self, Check, Options, Pauses, Row, Rows, Subject, Verdict};
+use tenure_sdk::sink::conformance::{
+    self, Check, FailingSubject, Options, Outage, Pauses, Row, Rows, Subject, Verdict,
+};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
 
@@ -18,6 +21,32 @@ use crate::sink_kafka::scene::Scene;
 struct Topic {
     scene: Scene,
     settings: KafkaSinkSettings,
+    /// Where rows are sent. Only partition 0 exists.
+    partition: AtomicI32,
+}
+
+impl Topic {
+    fn new(scene: Scene, settings: KafkaSinkSettings) -> Self {
+        Self { scene, settings, partition: AtomicI32::new(0) }
+    }
+
+    fn record<'a>(&'a self, payload: &'a str) -> BaseRecord<'a, str, str> {
+        BaseRecord::to(&self.scene.topic)
+            .key("")
+            .payload(payload)
+            .partition(self.partition.load(Ordering::SeqCst))
+    }
+
+    /// Commits even if `record` is not accepted.
+    async fn write_one(
+        writer: &mut KafkaWriter,
+        record: BaseRecord<'_, str, str>,
+        next: NextOffset,
+    ) -> Result<(), SinkError> {
+        let mut tx = writer.begin().await?;
+        drop(tx.send(record).await);
+        tx.commit(next).await
+    }
 }
 
 impl Subject for Topic {
@@ -36,8 +65,7 @@ impl Subject for Topic {
         let mut tx = writer.begin().await?;
         for offset in rows.offsets() {
             let payload = format!("{} {offset} {}", rows.partition, rows.epoch.get());
-            let record = BaseRecord::to(&self.scene.topic).key("").payload(&payload).partition(0);
-            tx.send(record).await?;
+            tx.send(self.record(&payload)).await?;
             pauses.here().await;
         }
         tx.commit(rows.next).await
@@ -63,6 +91,41 @@ impl Subject for Topic {
     }
 }
 
+impl FailingSubject for Topic {
+    async fn set_outage(&self, outage: Outage, is_active: bool) -> Result<bool, BoxError> {
+        // Other tests share the broker, so it stays available.
+        let is_supported = outage == Outage::Misconfigured;
+        self.partition.store(i32::from(is_supported && is_active), Ordering::SeqCst);
+        Ok(is_supported)
+    }
+
+    async fn write_invalid(
+        &self,
+        writer: &mut KafkaWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        let far_in_the_future = self.record("invalid").timestamp(1 << 50);
+        Some(Self::write_one(writer, far_in_the_future, rows.next).await)
+    }
+
+    async fn write_ignoring_errors(
+        &self,
+        writer: &mut KafkaWriter,
+        rows: Rows,
+    ) -> Option<Result<(), SinkError>> {
+        Some(Self::write_one(writer, self.record("unwritten"), rows.next).await)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_conforms_under_failures() {
+    let Some(scene) = Scene::new("failures") else { return };
+    let settings = scene.settings();
+    let report = conformance::run_failures(&Topic::new(scene, settings)).await;
+    tell(&report);
+    assert!(report.failed().is_empty(), "{report}");
+}
+
 fn options() -> Options {
     // Each hand-over makes a producer: fewer than a tenth of them where not all are asked for.
     let handovers = match tier::Tier::current() {
@@ -82,7 +145,7 @@ fn options() -> Options {
 async fn kafka_conforms() {
     let Some(scene) = Scene::new("conforms") else { return };
     let settings = scene.settings();
-    let report = conformance::run(&Arc::new(Topic { scene, settings }), options()).await;
+    let report = conformance::run(&Arc::new(Topic::new(scene, settings)), options()).await;
     tell(&report);
     assert_eq!(report.failed(), Vec::new());
 }
@@ -92,7 +155,7 @@ async fn kit_catches_kafka_without_a_look_after_the_initialisation() {
     for check in [Check::StaleWrite, Check::LateRegistration, Check::Retire, Check::Restart] {
         let Some(scene) = Scene::new("unfenced") else { return };
         let settings = KafkaSinkSettings { dangerously_without_fencing: true, ..scene.settings() };
-        let subject = Arc::new(Topic { scene, settings });
+        let subject = Arc::new(Topic::new(scene, settings));
         let outcome = conformance::run_one(&subject, options(), check).await;
         tell(&outcome);
         assert!(matches!(outcome.verdict, Verdict::Failed(_)), "{outcome}");

@@ -6,11 +6,11 @@ use std::time::SystemTime;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::{Access, SecuredKafka, require, wait_until};
+use tenure_harness::servers::{Access, SecuredKafka, wait_until};
 use tenure_kafka::{KafkaGroup, KafkaSettings};
 use tenure_model::{NextOffset, TopicName};
 
-use super::{Node, TIMEOUT, jwt, password_lines, readable_topic, text_of};
+use super::{Node, TIMEOUT, jwt, password_lines, readable_topic, responsive_broker, text_of};
 
 fn file_with(text: &str) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
@@ -30,7 +30,7 @@ fn consumed_topic(kafka: &SecuredKafka, user: &str) -> TopicName {
 
 #[test]
 fn group_commands_work_with_a_java_properties_file_and_cause_no_denials() {
-    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let Some((kafka, _turn)) = responsive_broker() else { return };
     let (node, topic, file) =
         (Node::start(), consumed_topic(kafka, SecuredKafka::USER), kafka.properties_file());
     let (name, config) = (topic.as_str(), ["--kafka-config", file.to_str().unwrap()]);
@@ -79,11 +79,10 @@ fn group_commands_work_with_a_java_properties_file_and_cause_no_denials() {
 
 #[test]
 fn sink_check_works_with_a_token_file_and_the_system_ca_certificates() {
-    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let Some((kafka, _turn)) = responsive_broker() else { return };
     let url = format!("kafka://{}/{}", kafka.bootstrap(), readable_topic(kafka, "checker"));
     kafka.allow("checker", Access::ReadGroups("tenure-check/"));
     kafka.allow("checker", Access::WriteTransactions("tenure-check/"));
-    kafka.admin().warm_up_transactions();
     let token = file_with(&jwt("checker", SystemTime::now() + TIMEOUT * 10));
     let config = file_with(&format!(
         "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://{}",
@@ -106,7 +105,7 @@ fn sink_check_works_with_a_token_file_and_the_system_ca_certificates() {
 
 #[test]
 fn import_names_a_missing_group_acl() {
-    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let Some((kafka, _turn)) = responsive_broker() else { return };
     let (node, topic) = (Node::start(), consumed_topic(kafka, SecuredKafka::DENIED_USER));
     let login = password_lines("PLAIN", SecuredKafka::DENIED_USER);
     let config = file_with(&format!(

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rdkafka::producer::BaseRecord;
 use tempfile::NamedTempFile;
 use tenure_harness::figures::tell;
-use tenure_harness::servers::{Access, SecuredKafka, require, wait_until};
+use tenure_harness::servers::{Access, SecuredKafka, wait_until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, TopicName};
 use tenure_sdk::consumer::{ConsumerBuilder, Probe};
@@ -18,7 +18,9 @@ use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::{Consumer, Limits, Owned, Stopper};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings};
 
-use super::{Node, TIMEOUT, password_lines, readable_topic, sasl_settings, text_of};
+use super::{
+    Node, TIMEOUT, password_lines, readable_topic, responsive_broker, sasl_settings, text_of,
+};
 
 const USER: &str = SecuredKafka::DENIED_USER;
 const NAMED_WITHIN: Duration = Duration::from_secs(15);
@@ -75,10 +77,14 @@ impl<'a> Service<'a> {
             assert!(!format!("{log}{why}").contains(SecuredKafka::PASSWORD));
             assert!(!why.contains("offsets skip"), "{why}");
 
+            assert!(
+                elapsed < NAMED_WITHIN,
+                "{}: no {cause:?} in time in\n{why}\nor in\n{log}",
+                self.group
+            );
             if log.contains(cause) && why.contains(cause) {
                 return tell(format_args!("{}: named after {elapsed:.1?}", self.group));
             }
-            assert!(elapsed < NAMED_WITHIN, "{}: no {cause:?} in\n{why}\nor in\n{log}", self.group);
             std::thread::sleep(Duration::from_millis(500));
         }
     }
@@ -129,7 +135,7 @@ async fn forward(owned: Owned<KafkaSink>, output: String) -> Result<(), BoxError
 
 #[test]
 fn connection_faults_and_a_misspelled_topic_are_named() {
-    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let Some((kafka, _turn)) = responsive_broker() else { return };
     let node = Node::start();
     kafka.allow(USER, Access::ReadTopic("odrers"));
     let with = |lines: &str| sasl_settings(kafka, &(password_lines("PLAIN", USER) + lines));
@@ -166,12 +172,9 @@ fn connection_faults_and_a_misspelled_topic_are_named() {
         ("plaintext", KafkaSettings::new(kafka.bootstrap()), "security.protocol"),
         ("topic", valid_settings(kafka), "odrers does not exist"),
     ];
-    let services = cases.map(|(group, settings, cause)| {
+    for (group, settings, cause) in cases {
         let builder = builder(&node, group, settings, &["odrers"]);
-        (Service::start(&node, group, builder, |owned| count(owned, Arc::default())), cause)
-    });
-
-    for (service, cause) in services {
+        let service = Service::start(&node, group, builder, |owned| count(owned, Arc::default()));
         service.assert_named(cause);
         assert_eq!(service.ready_status(), 503, "{}", service.group);
     }
@@ -179,7 +182,7 @@ fn connection_faults_and_a_misspelled_topic_are_named() {
 
 #[test]
 fn denied_topic_is_named_blocks_no_other_and_is_read_once_allowed() {
-    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let Some((kafka, _turn)) = responsive_broker() else { return };
     let (node, allowed) = (Node::start(), readable_topic(kafka, USER));
 
     for (group, may_describe) in [("no-acl", false), ("describe-only", true)] {
@@ -211,10 +214,9 @@ fn denied_topic_is_named_blocks_no_other_and_is_read_once_allowed() {
 
 #[test]
 fn faults_of_the_kafka_sink_are_named() {
-    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let Some((kafka, _turn)) = responsive_broker() else { return };
     let (node, input, output) =
         (Node::start(), readable_topic(kafka, USER), kafka.admin().new_topic("bills", 1));
-    kafka.admin().warm_up_transactions();
     kafka.allow(USER, Access::WriteTransactions("tenure/sink-group/"));
     kafka.allow(USER, Access::WriteTransactions("tenure/sink-output/"));
     kafka.allow(USER, Access::ReadGroups("tenure/sink-output/"));
@@ -231,14 +233,16 @@ fn faults_of_the_kafka_sink_are_named() {
         )
     };
 
-    for (service, cause) in [
-        (start("sink-password", "wrong"), "check the user name and password"),
+    for (group, password, cause) in [
+        ("sink-password", "wrong", "check the user name and password"),
         (
-            start("sink-transaction", SecuredKafka::PASSWORD),
+            "sink-transaction",
+            SecuredKafka::PASSWORD,
             "denies access to transactional ID tenure/sink-transaction/",
         ),
-        (start("sink-group", SecuredKafka::PASSWORD), "denies access to group tenure/sink-group/"),
+        ("sink-group", SecuredKafka::PASSWORD, "denies access to group tenure/sink-group/"),
     ] {
+        let service = start(group, password);
         service.assert_named(cause);
         assert_eq!(service.ready_status(), 503, "{}", service.group);
     }

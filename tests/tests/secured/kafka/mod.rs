@@ -7,16 +7,33 @@ mod faults;
 mod mechanisms;
 
 use std::process::{Command, Output};
+use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::{Access, SecuredKafka};
-use tenure_kafka::KafkaSettings;
+use tenure_harness::servers::{Access, SecuredKafka, require, wait_until};
+use tenure_kafka::{KafkaGroup, KafkaSettings};
 use tenure_model::TopicName;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The broker, warmed up, for one test with deadlines at a time. Rejected clients reconnect several times per second, and
+/// their TLS handshakes would delay the others.
+fn responsive_broker() -> Option<(&'static SecuredKafka, MutexGuard<'static, ()>)> {
+    static WARM_UP: Once = Once::new();
+    static TURN: Mutex<()> = Mutex::new(());
+
+    let kafka = require(SecuredKafka::shared())?;
+    WARM_UP.call_once(|| {
+        kafka.admin().warm_up_transactions();
+        kafka.allow(SecuredKafka::USER, Access::ReadGroup("warm-up"));
+        let group = KafkaGroup::new(&kafka.settings(), "warm-up").unwrap();
+        assert!(wait_until(TIMEOUT, || group.check_is_empty().is_ok()));
+    });
+    Some((kafka, TURN.lock().unwrap_or_else(PoisonError::into_inner)))
+}
 
 /// Creates a topic with three records that `user` may read.
 fn readable_topic(kafka: &SecuredKafka, user: &str) -> TopicName {

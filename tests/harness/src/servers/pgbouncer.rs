@@ -6,7 +6,8 @@ use std::time::Duration;
 use std::{env, fs};
 
 use super::guarded::{Guarded, User};
-use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, refuse_in_fast_tier, wait_until};
+use super::postgres::SCRAM_SECRET;
+use super::{Certificates, Missing, SERVICE, free_port, refuse_in_fast_tier, wait_until};
 
 const PART: &str = "PgBouncer";
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -89,7 +90,7 @@ server_tls_sslmode = verify-ca
 server_tls_ca_file = ca.pem
 "
     );
-    let users = format!("\"{SERVICE}\" \"{PASSWORD}\"\n");
+    let users = format!("\"{SERVICE}\" \"{SCRAM_SECRET}\"\n");
 
     Certificates::shared().write_to(directory);
     for (name, text) in [("pgbouncer.ini", settings), ("users", users)] {

@@ -22,6 +22,9 @@ const START_ATTEMPTS: usize = 3;
 /// What a primary and a standby log when they have started.
 const READY: &str = "database system is ready to accept";
 
+/// [`PASSWORD`] with 16 SCRAM iterations. The default of 4096 dominates the CPU time of an unoptimized client.
+pub(super) const SCRAM_SECRET: &str = "SCRAM-SHA-256$16:dGVudXJlLXRlc3Qtc2FsdA==$Tz1fBqoHYwnig+kB7+k0TPhf2sijSun2gSvLAgRo0x0=:QsOMT6Zv/pQh5IxolzHCtrLyjWl/CMkfmPXFC045jCw=";
+
 /// A PostgreSQL server on a loopback port, with 200 connections and a superuser `tenure` without a
 /// password. Its commits are durable as in production. Dropping it stops it and removes its data.
 #[derive(Debug)]
@@ -54,8 +57,7 @@ impl Postgres {
     pub fn start_secured() -> Result<Self, Missing> {
         let server = Self::start_from(&init_secured)?;
         let roles = format!(
-            "SET password_encryption = 'scram-sha-256'; \
-             CREATE ROLE {SERVICE} LOGIN PASSWORD '{PASSWORD}'; CREATE ROLE {} LOGIN",
+            "CREATE ROLE {SERVICE} LOGIN PASSWORD '{SCRAM_SECRET}'; CREATE ROLE {} LOGIN",
             Certificates::CLIENT
         );
         server.sql("postgres", &roles);

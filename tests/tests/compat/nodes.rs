@@ -95,7 +95,7 @@ impl Nodes {
     /// Repeats a command until it succeeds.
     pub(crate) fn retry(&self, release: Release, arguments: &str) {
         let (mut command, mut last) = (self.tenure(release, arguments), None);
-        let done = wait_until(TIMEOUT, || last.insert(command.output().unwrap()).status.success());
+        let done = poll(|| last.insert(command.output().unwrap()).status.success());
         assert!(done, "{arguments}: {last:?}\n{}", self.logs());
     }
 
@@ -106,7 +106,7 @@ impl Nodes {
     }
 
     pub(crate) fn wait_for(&self, what: &str, condition: impl FnMut() -> bool) {
-        assert!(wait_until(TIMEOUT, condition), "timed out: {what}\n{}", self.logs());
+        assert!(poll(condition), "timed out: {what}\n{}", self.logs());
     }
 
     /// The committed offsets of the group `offsets`, in partition order.
@@ -175,4 +175,15 @@ where
 {
     let client = CoordinatorClient::new(addresses);
     block_on(client.call(Repeat::Safe, TIMEOUT, send)).unwrap().into_inner()
+}
+
+/// Waits for a condition that is costly to check: a tight loop would take the CPU from the nodes.
+fn poll(mut condition: impl FnMut() -> bool) -> bool {
+    wait_until(TIMEOUT, || {
+        let holds = condition();
+        if !holds {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        holds
+    })
 }

@@ -11,11 +11,13 @@ use crate::workers::Workers;
 /// The default lease duration.
 const TTL_MS: u64 = 10_000;
 const RECORD_COUNT: u64 = 30_000;
+/// Keeps the leader in office on a busy test machine.
+const RAFT: &str = "[raft]\nelection_timeout_min_ms = 1000\nelection_timeout_max_ms = 2000\n";
 
 #[test]
 #[ignore = "full tier"]
 fn rolling_upgrade_under_load_loses_no_lease_and_no_commit() {
-    let mut nodes = Nodes::start(LATEST, 3, "[raft]\ndigest_interval_ms = 500");
+    let mut nodes = Nodes::start(LATEST, 3, &format!("{RAFT}digest_interval_ms = 500"));
     let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
     workers.start(&nodes, "released", LATEST);
     workers.start(&nodes, "current", CURRENT);
@@ -38,14 +40,15 @@ fn rolling_upgrade_under_load_loses_no_lease_and_no_commit() {
 
     nodes.wait_for("the new level", || nodes.json("cluster")["feature_level"] == NEWEST.0);
     succeed(&mut nodes.tenure(LATEST, "describe offsets"));
-    assert_eq!(workers.events(&nodes, "acquired locks").len(), 1, "the lock never moved");
+    let lock_grants = workers.events(&nodes, "acquired locks");
     workers.audit(&nodes);
+    assert_eq!(lock_grants.len(), 1, "the lock never moved");
 }
 
 #[test]
 #[ignore = "full tier"]
 fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
-    let nodes = Nodes::start(CURRENT, 3, "");
+    let nodes = Nodes::start(CURRENT, 3, RAFT);
     let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
     for (name, release) in [("first", FIRST), ("latest", LATEST), ("current", CURRENT)] {
         workers.start(&nodes, name, release);

@@ -94,7 +94,7 @@ impl Workers {
 
     /// Stops all workers, and checks that no lease, commit or row was lost and nothing was repeated.
     pub(crate) fn audit(mut self, nodes: &Nodes) {
-        assert_eq!(self.events(nodes, "lost "), [""; 0]);
+        assert_eq!(self.events(nodes, "lost "), [""; 0], "{}", nodes.logs());
         while let Some(name) = self.running.keys().next().copied() {
             self.stop(nodes, name);
         }

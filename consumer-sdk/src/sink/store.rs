@@ -439,7 +439,7 @@ impl<S: FenceStore> FenceTransaction<'_, S> {
     pub async fn commit(self, next: NextOffset) -> Result<(), SinkError> {
         let Self { writer, transaction, row } = self;
         let target = writer.recorder.record(writer.standing.target(&row, next))?;
-        writer.grant.lease.check()?;
+        writer.recorder.record(writer.grant.lease.check().map_err(SinkError::from))?;
         writer.recorder.admit(next)?;
 
         let committed = writer.finish(transaction, row, target).await;

@@ -138,6 +138,22 @@ async fn refused_write_ends_the_grant_and_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lease_that_ends_inside_a_transaction_is_no_handler_failure() {
+    let bench = Bench::new(1);
+    let handler = |owned: Owned<Table>| async move {
+        let lease = owned.grant().lease.clone();
+        let (_input, mut writer) = owned.split();
+        let transaction = writer.begin().await?;
+        lease.stop();
+        transaction.commit(offset(0)).await.map_err(|error| BoxError::from(error.to_string()))
+    };
+    let counters = bench.own(bench.builder().home(Table::default()), handler).await;
+
+    bench.coordinator.logged("release 0 e1 LeaseLost").await;
+    assert_eq!(counters.handler_failures(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn prefetched_batch_is_not_committed_over_one_that_failed() {
     let (bench, table) = (Bench::new(1), Table::default());
     let recovering = table.clone();

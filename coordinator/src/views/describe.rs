@@ -393,7 +393,7 @@ fn cause(found: &PartitionState, held: Option<&Held>) -> String {
     match &found.ownership {
         Ownership::Free => match (&found.failed_acquires, freed) {
             (Some(failed), Some(freed)) if failed.backing_off => {
-                format!("{freed}; backs off after {} failed acquires", failed.count)
+                format!("{freed}; backs off after failure {}", failed.count)
             }
             (_, Some(freed)) => freed.to_owned(),
             (_, None) => "never owned".to_owned(),

@@ -105,13 +105,14 @@ impl State {
 
     /// The failure to store for a release. Members of earlier releases report only a reason.
     pub(super) fn failure_of(&self, group: &GroupId, release: &Release) -> Failure {
-        // Locks have no records that could show progress.
-        let is_classified =
-            self.stores_faults() && self.resource_name(group, release.partition).is_none();
-        let implied = (release.reason == ReleaseReason::HandlerFailed)
-            .then_some(Fault::Handler { record: None });
+        let unnamed = Fault::Handler { record: None };
+        let implied = (release.reason == ReleaseReason::HandlerFailed).then_some(unnamed);
 
-        let fault = release.failure.fault.or(implied).filter(|_| is_classified);
+        // A lock has no records that could show progress. A topic with one partition and no ID looks like a lock.
+        let may_be_lock = self.resource_name(group, release.partition).is_some();
+        let is_stored = |fault: &Fault| self.stores_faults() && !(may_be_lock && *fault == unnamed);
+
+        let fault = release.failure.fault.or(implied).filter(is_stored);
         Failure { fault, ..release.failure.clone() }
     }
 

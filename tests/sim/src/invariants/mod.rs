@@ -118,7 +118,7 @@ pub fn all() -> Vec<Box<dyn Property>> {
     vec![
         Box::new(one_owner::OneOwner::default()),
         Box::new(epochs_rise::EpochsRise::default()),
-        Box::new(no_early_end::NoEarlyEnd),
+        Box::new(no_early_end::NoEarlyEnd::default()),
         Box::new(member_stops_first::MemberStopsFirst),
         Box::new(heartbeat_of_the_living::HeartbeatOfTheLiving::default()),
         Box::new(sink_fenced::SinkFenced::default()),

@@ -12,7 +12,7 @@ use super::home::AnyWriter;
 use super::input::Input;
 use super::prepare::Loaded;
 use crate::grant::Grant;
-use crate::sink::{BoxError, FencedSink};
+use crate::sink::{BoxError, FencedSink, Recorder, Role};
 
 /// One owned partition: registered at every sink, verified, and at its resume point.
 pub struct Owned<S: FencedSink> {
@@ -80,5 +80,8 @@ where
     F: Fn(Owned<S>) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
 {
-    Arc::new(move |parts| Box::pin(handler(Owned::of(parts))))
+    Arc::new(move |parts: OwnedParts| {
+        let recorder = Recorder::new(&parts.grant, Role::Also);
+        Box::pin(recorder.scope(handler(Owned::of(parts))))
+    })
 }

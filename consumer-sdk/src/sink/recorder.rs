@@ -11,6 +11,11 @@ use crate::failure::Failure;
 use crate::grant::Grant;
 use crate::journal::Journal;
 
+tokio::task_local! {
+    /// The journal of the handler that the current task runs.
+    static CURRENT: Arc<Journal>;
+}
+
 /// Reports errors and commits to the consumer, whatever the handler does with them. Cheap to clone.
 ///
 /// [`FenceWriter`](super::FenceWriter) has one built in. A sink needs its own for the data methods of its transaction,
@@ -41,6 +46,24 @@ impl Recorder {
             journal.add_home_writer();
         }
         Self { journal, is_home }
+    }
+
+    /// Records an outage for the handler that the current task runs, if any, and returns `error`.
+    ///
+    /// For a sink's function that classifies errors of the driver, and has no grant at hand.
+    #[must_use]
+    pub fn record_in_handler(error: SinkError) -> SinkError {
+        if error.class().is_outage()
+            && let Ok(journal) = CURRENT.try_with(Arc::clone)
+        {
+            journal.failed(Failure::of(&error), None);
+        }
+        error
+    }
+
+    /// Runs a handler so that [`Recorder::record_in_handler`] records here.
+    pub(crate) fn scope<F: Future>(self, handler: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self.journal, handler)
     }
 
     /// Records the error of a call that moves no offset, and returns `result`.

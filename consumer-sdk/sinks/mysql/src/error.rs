@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use sqlx::Error;
 use sqlx::error::DatabaseError;
 use sqlx::mysql::MySqlDatabaseError;
-use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::sink::{ErrorClass, Recorder, SinkError};
 
 /// Numbers of what may pass.
 const PASSING: [u16; 28] = [
@@ -31,11 +31,11 @@ const OF_SCHEMA: [u16; 2] = [167, 1052];
 /// | everything else: 1146 (no such table), 1054, 1064, 1044, 1045, 1142, 1305, 1364 (a column without a default), 167, 1052 | `Misconfigured` |
 #[must_use]
 pub fn classify(error: Error) -> SinkError {
-    match meaning_of(&error) {
+    Recorder::record_in_handler(match meaning_of(&error) {
         Meaning::Transient => SinkError::transient(error),
         Meaning::Rejected => SinkError::Rejected(Box::new(error)),
         Meaning::Misconfigured => SinkError::Misconfigured(describe(&error)),
-    }
+    })
 }
 
 /// The class of one link of a handler's error chain, if it comes from the driver.

@@ -7,7 +7,7 @@ use sqlx::Error;
 use sqlx::error::DatabaseError;
 use sqlx::postgres::PgDatabaseError;
 use tenure_model::Epoch;
-use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::sink::{ErrorClass, Recorder, SinkError};
 use tenure_sink_postgres::statements::{TLS_FIX, refused_login};
 use tenure_sink_postgres::{Meaning, is_stale_session, refusal};
 
@@ -15,14 +15,14 @@ use tenure_sink_postgres::{Meaning, is_stale_session, refusal};
 /// without one, a connection that broke or was not to be had is `Transient`, and a value that does not fit is `Rejected`.
 #[must_use]
 pub fn classify(error: Error) -> SinkError {
-    match (meaning(&error), server_error(&error)) {
+    Recorder::record_in_handler(match (meaning(&error), server_error(&error)) {
         (Meaning::Transient, _) => SinkError::transient(error),
         (Meaning::Rejected, _) => SinkError::Rejected(Box::new(error)),
         (Meaning::Misconfigured, Some(cause)) => {
             SinkError::Misconfigured(format!("{} ({})", cause.message(), cause.code()))
         }
         (Meaning::Misconfigured, None) => SinkError::Misconfigured(error.to_string()),
-    }
+    })
 }
 
 /// The class of one link of a handler's error chain, if it comes from the driver.

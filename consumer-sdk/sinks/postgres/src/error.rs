@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 
 use deadpool_postgres::{HookError, PoolError, TimeoutType};
 use tenure_model::Epoch;
-use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::sink::{ErrorClass, Recorder, SinkError};
 use tokio_postgres::Error;
 use tokio_postgres::error::DbError;
 use tokio_postgres::types::WrongType;
@@ -26,11 +26,11 @@ const OF_DATA: [&str; 4] = [
 /// broke is `Transient`, and a Rust type that does not match its column is `Misconfigured`.
 #[must_use]
 pub fn classify(error: Error) -> SinkError {
-    match meaning(&error) {
+    Recorder::record_in_handler(match meaning(&error) {
         Meaning::Transient => SinkError::transient(error),
         Meaning::Rejected => SinkError::Rejected(Box::new(error)),
         Meaning::Misconfigured => SinkError::Misconfigured(describe(&error)),
-    }
+    })
 }
 
 /// The class of one link of a handler's error chain, if it comes from the driver.

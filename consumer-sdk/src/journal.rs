@@ -76,6 +76,10 @@ impl Journal {
             let end = if is_one_batch { load(&self.batch_end) } else { written };
             state.commit_max = Some(next.unwrap_or(end));
         }
+        // The sink may have recorded the same error before its offset was known.
+        if failure.class.is_outage() && next.is_some() {
+            state.commit_max = state.commit_max.min(next);
+        }
 
         if state.failure.as_ref().is_none_or(|known| known.severity() < failure.severity()) {
             state.failure = Some(failure);

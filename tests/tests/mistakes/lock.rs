@@ -97,6 +97,8 @@ fn nothing_runs_beside_the_next_owner_however_the_lock_ends() {
             "exit" => (0, ""),
             "term" => (3, ""),
             "kill" => return,
+            // Without job control the stopped process group is orphaned, so the kernel hangs it up and resumes it.
+            "stop" if matches!(launch, Launch::Terminal) => return,
             "stop" => {
                 kill_process(holder.lock, Signal::CONT).unwrap();
                 (79, "the command was stopped")

@@ -135,7 +135,7 @@ fn undo_intents_of_the_cli(Rig { browser, dev, .. }: &Rig) {
     let cases = [
         ("freeze billing orders", "Unfreeze"),
         ("cordon billing --label rack=r1", "Uncordon"),
-        ("fence billing", "Unfence"),
+        ("fence billing --wait", "Unfence"),
     ];
     for (command, verb) in cases {
         let arguments: Vec<&str> = command.split(' ').chain(["--reason", "test"]).collect();

@@ -28,7 +28,7 @@ fn load(cluster: &Cluster) -> Load {
 fn assert_says_why(cluster: &mut Cluster, node: u64, because: &str) {
     let (code, output) = cluster.wait_for_end(node);
     assert_eq!(code, Some(1), "{output}");
-    for wanted in ["the node stopped: ", because, "docs/operations.md"] {
+    for wanted in ["the node stopped: ", because, "docs/operate/troubleshooting.md"] {
         assert!(output.contains(wanted), "lacks {wanted:?}: {output}");
     }
 }
@@ -68,6 +68,9 @@ fn full_disk_of_one_node_stops_nobody_and_room_mends_it() {
     let victim = *cluster.running().iter().find(|node| **node != leader).unwrap();
     cluster.terminate(victim);
     let disk = disk.mount(&cluster.folder_of(victim));
+    let config = cluster.file(victim).display().to_string();
+    let confirmed = cluster.tenure(&["cluster", "confirm-move", "--config", &config]);
+    assert!(confirmed.status.success(), "{confirmed:?}");
     cluster.run(victim);
     cluster.wait_until_level();
     cluster.change(&["transfer", "--to", &victim.to_string()]);

@@ -23,7 +23,7 @@ pub(crate) enum ContextCommand {
     },
     /// Create or replace a context. The first one becomes the current context.
     #[command(
-        after_help = "Examples:\n  tenure context set prod -c n1:7400,n2:7400 --authority authority.pem"
+        after_help = "Examples:\n  tenure context set prod --coordinators n1:7400,n2:7400 --authority authority.pem"
     )]
     Set(SetContextArgs),
     /// Select the context for commands that name no cluster.

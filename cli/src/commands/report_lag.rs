@@ -290,8 +290,11 @@ mod tests {
     ) -> BTreeMap<Partition, Look> {
         let topic = TopicName::new("orders").unwrap();
         let partition = partition_to_wire(source.create_topic(&topic, 1)[0]);
-        let topics = ["orders", "a-lock"]
-            .map(|name| v1::TopicInfo { topic: name.to_owned(), ..v1::TopicInfo::default() });
+        let topics = ["orders", "a-lock"].map(|name| v1::TopicInfo {
+            topic: name.to_owned(),
+            topic_id: TopicId::of_name(&TopicName::new(name).unwrap()).to_string(),
+            ..v1::TopicInfo::default()
+        });
         let other_life = v1::Partition { topic_id: TopicId::from_bits(7).to_string(), index: 0 };
         let others = v1::PartitionInfo { partition: Some(other_life), ..info.clone() };
         let group = v1::DescribeGroupResponse {

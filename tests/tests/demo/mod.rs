@@ -50,5 +50,5 @@ fn demo_keeps_its_files_where_it_is_told_and_refuses_a_folder_that_is_in_use() {
         Command::new(tenure_bin()).args(["demo", "--keep"]).arg(folder.path()).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("give --keep a new or an empty folder"), "{error}");
+    assert!(error.contains("give --keep a new or an empty directory"), "{error}");
 }

@@ -14,7 +14,7 @@ use crate::operate::scene::Scene;
 const ENDLESS: [&str; 5] = ["serve", "demo", "playground", "report-lag", "watch"];
 
 /// Commands that this scene gives a reason to refuse.
-const REFUSED: [&str; 11] = [
+const REFUSED: [&str; 12] = [
     "cluster migrate",    // there is no export
     "cluster recover",    // the node runs
     "cluster remove",     // it is the only voter
@@ -22,6 +22,7 @@ const REFUSED: [&str; 11] = [
     "cluster restore",    // the folder has data
     "delete group",       // it has members
     "delete topic",       // it is read
+    "export-kafka-group", // it has members
     "import-kafka-group", // no Kafka answers
     "offsets skip",       // the partition does not stand still
     "replay",             // no member had the label
@@ -196,6 +197,10 @@ fn call(command: &Described, nodes: &str, examples: &BTreeMap<&str, String>) -> 
     if command.help.contains("--timeout-ms") {
         // On a busy machine.
         call.extend(["--timeout-ms".to_owned(), "60000".to_owned()]);
+    }
+    if command.name.ends_with("-kafka-group") {
+        // The usage omits it, because --kafka-config can name the brokers instead.
+        call.extend(["--kafka".to_owned(), examples["KAFKA"].clone()]);
     }
     for part in demanded(command) {
         call.extend(filled(&part, &command.name, examples));

@@ -121,8 +121,18 @@ fn offsets_move_by_file_and_by_shift() {
 }
 
 #[test]
-fn huge_file_is_refused_within_a_second_under_a_memory_limit() {
-    let scene = Scene::new("huge-files", 1);
+fn huge_file_is_refused_within_a_cpu_second_under_a_memory_limit() {
+    refuses_huge_file("huge-files", LONGEST);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn huge_file_is_refused_within_a_second_of_wall_time() {
+    refuses_huge_file("huge-files-timed", Duration::from_secs(1));
+}
+
+fn refuses_huge_file(name: &'static str, limit: Duration) {
+    let scene = Scene::new(name, 1);
     scene.expect("dd if=/dev/null of=huge bs=1 seek=3000000000 && tenure certs authority", 0, &[]);
 
     for (command, exit) in [
@@ -141,8 +151,12 @@ fn huge_file_is_refused_within_a_second_under_a_memory_limit() {
         // Other tests can delay a single attempt.
         let is_quick = (0..10).any(|_| {
             let started = Instant::now();
-            scene.expect(&format!("ulimit -v 1500000; tenure {command}"), exit, &["huge", cause]);
-            started.elapsed() < Duration::from_secs(1)
+            scene.expect(
+                &format!("ulimit -v 1500000; ulimit -t 1; tenure {command}"),
+                exit,
+                &["huge", cause],
+            );
+            started.elapsed() < limit
         });
         assert!(is_quick, "{command}");
     }

@@ -68,7 +68,8 @@ impl Scene {
                     .replace("--to MEMBER", "--to ann")
                     .replace("--reason", "--dry-run --reason"),
             );
-            (!output.status.success())
+            // `tenure cluster` reports an unhealthy node with exit code 4.
+            (!matches!(output.status.code(), Some(0 | 4)))
                 .then(|| format!("{command}: {}", String::from_utf8_lossy(&output.stderr)))
         })
     }

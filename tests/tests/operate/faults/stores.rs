@@ -143,7 +143,7 @@ fn records_gone() {
 
 #[test]
 fn offset_missing() {
-    let scene = Scene::new("offset-missing", 1);
+    let scene = Scene::new("offset-missing", 2);
     scene.append(1);
     scene.run(scene.consumer("ann").reset_policy(ResetPolicy::Fail), read_on);
     scene.says(&["orders/0"]);

@@ -26,6 +26,19 @@ pub(crate) struct Survey {
 
 impl Survey {
     pub(crate) async fn take(cluster: &Cluster) -> Result<Self, Failure> {
+        let survey = Self::query_all(cluster).await?;
+        let down = survey.down();
+        let is_explained = |id: u64| down.contains(&id) || survey.own_status(id).is_some();
+        if survey.status.nodes.iter().all(|node| is_explained(node.node)) {
+            return Ok(survey);
+        }
+
+        // Until the leader misses it too, a node that has just stopped looks like a wrong advertised address.
+        tokio::time::sleep(Duration::from_millis(DOWN_AFTER_MS)).await;
+        Self::query_all(cluster).await
+    }
+
+    async fn query_all(cluster: &Cluster) -> Result<Self, Failure> {
         let status = cluster.read(Nodes::status, LOCAL).await?;
         let mut survey = Self { status, responses: BTreeMap::new() };
 

@@ -77,6 +77,7 @@ async fn certificates_of_others_open_nothing() {
     ask_as_node(raft, node(), "test", 2).await.expect("a node may speak in its own name");
 
     // Another authority: neither side believes the other.
+    std::fs::remove_file(rig.file("authority.key")).unwrap();
     rig.certs(&["authority", "--cluster", "other", "--renew"]);
     rig.certs(&["client", "billing"]);
     tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;

@@ -247,7 +247,11 @@ async fn entries_without_changes_move_progress_and_not_the_stream() {
     let mut client = client(rig.node(leader).client_address()).await;
     let mut stream = watching(&client, request).await;
     let first = stream.message().await.unwrap().unwrap().message;
-    assert_eq!(first, Some(Message::Progress(v1::Progress { revision: idle.0, incarnation: 1 })));
+    let Some(Message::Progress(progress)) = first else { panic!("no progress: {first:?}") };
+    // The leader writes entries of its own at any time, such as the feature level and the cluster ID.
+    let applied = rig.node(leader).raft().with_machine(|machine| machine.state().applied);
+    assert!((idle.0..=applied.0).contains(&progress.revision), "{progress:?}, {idle} to {applied}");
+    assert_eq!(progress.incarnation, 1);
     let far = At::Revision(idle.0 + 1_000_000);
     let request = v1::HistoryRequest {
         group: driver.group(0).to_string(),

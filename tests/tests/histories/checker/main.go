@@ -95,7 +95,8 @@ func after(before resource, asked call) []resource {
 		}
 		return nil
 	case "verify":
-		if isOwner {
+		// A read without a response claims nothing.
+		if isOwner || asked.Outcome == "unknown" {
 			return same
 		}
 		return nil

@@ -49,7 +49,7 @@ fn refused_write_of_a_suspended_worker_is_marked_and_counted() {
     let before = COUNTERS.map(total);
 
     kill_process(worker, Signal::TSTP).unwrap();
-    browser.has(2, "#members tbody tr");
+    browser.has(0, "#members .owner[title^=w1]");
     browser.shows("#title .badge", "Healthy");
     kill_process(worker, Signal::CONT).unwrap();
 

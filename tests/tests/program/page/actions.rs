@@ -139,7 +139,8 @@ fn undo_intents_of_the_cli(Rig { browser, dev, .. }: &Rig) {
     ];
     for (command, verb) in cases {
         let arguments: Vec<&str> = command.split(' ').chain(["--reason", "test"]).collect();
-        dev.json(&arguments);
+        // `fence` sets its intent but exits with an error, because this group has no sink.
+        drop(dev.run(&arguments));
         browser.act("#intents", verb);
         browser.has(0, "#intents");
     }

@@ -35,6 +35,7 @@ fn heap_bytes(browser: &Chromium) -> f64 {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn page_of_600_partitions_shows_a_change_within_a_second_and_does_not_grow_with_events() {
     if !has_time() {
         return;

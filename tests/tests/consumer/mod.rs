@@ -487,7 +487,7 @@ async fn sink_that_remembers_a_lost_cluster_refuses_the_new_one_until_the_epoch_
     let highest = 40_000 + u64::from(PARTITIONS);
     let steps = |seen: u64| {
         let told = format!("epoch above the counter: a sink has seen e{seen}, ");
-        (told, format!("`tenure raise-epoch-floor {seen}`"))
+        (told, format!("`tenure raise-epoch-floor {seen} --reason TEXT`"))
     };
     for seen in 40_001..=highest {
         let (told, step) = steps(seen);

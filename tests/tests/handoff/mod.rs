@@ -260,15 +260,16 @@ fn raft_leader_killed_before_the_acquire_leaves_one_owner_and_every_acknowledged
 /// A group without what only the raft leader of the moment knows, and without the log's length.
 fn lasting(cluster: &Cluster, group: &str) -> v1::DescribeGroupResponse {
     let mut described = cluster.describe(group).unwrap();
-    described.revision = 0;
+    (described.revision, described.diagnosis) = (0, None);
     if let Some(summary) = &mut described.summary {
-        summary.not_advancing = None;
+        (summary.not_advancing, summary.diagnosis) = (None, None);
     }
     for member in &mut described.members {
         (member.lease_remaining_ms, member.awaited_by, member.labels) = (None, None, None);
+        member.diagnosis = None;
     }
     for partition in &mut described.partitions {
-        partition.position = None;
+        (partition.position, partition.diagnosis) = (None, None);
         (partition.error, partition.not_advancing) = (None, None);
     }
     described

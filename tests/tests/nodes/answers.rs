@@ -47,15 +47,20 @@ fn fill(other: &mut v1::DescribeGroupResponse, leader: &v1::DescribeGroupRespons
             *other = leader.cloned();
         }
     }
-    known(&mut other.diagnosis, leader.diagnosis.as_ref());
+    fn diagnosed(other: &mut Option<v1::Diagnosis>, leader: Option<&v1::Diagnosis>) {
+        other.take_if(|diagnosis| diagnosis.problem == "not-reported");
+        known(other, leader);
+    }
+
+    diagnosed(&mut other.diagnosis, leader.diagnosis.as_ref());
     if let (Some(other), Some(leader)) = (&mut other.summary, &leader.summary) {
         known(&mut other.not_advancing, leader.not_advancing.as_ref());
-        known(&mut other.diagnosis, leader.diagnosis.as_ref());
+        diagnosed(&mut other.diagnosis, leader.diagnosis.as_ref());
     }
     for (other, leader) in other.members.iter_mut().zip(&leader.members) {
         known(&mut other.lease_remaining_ms, leader.lease_remaining_ms.as_ref());
         known(&mut other.awaited_by, leader.awaited_by.as_ref());
-        known(&mut other.diagnosis, leader.diagnosis.as_ref());
+        diagnosed(&mut other.diagnosis, leader.diagnosis.as_ref());
     }
     for (other, leader) in other.partitions.iter_mut().zip(&leader.partitions) {
         known(&mut other.position, leader.position.as_ref());
@@ -63,7 +68,7 @@ fn fill(other: &mut v1::DescribeGroupResponse, leader: &v1::DescribeGroupRespons
         known(&mut other.still_ms, leader.still_ms.as_ref());
         known(&mut other.not_advancing, leader.not_advancing.as_ref());
         known(&mut other.end_offset, leader.end_offset.as_ref());
-        known(&mut other.diagnosis, leader.diagnosis.as_ref());
+        diagnosed(&mut other.diagnosis, leader.diagnosis.as_ref());
     }
 }
 

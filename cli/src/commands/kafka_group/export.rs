@@ -48,7 +48,7 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<(), Failure> {
     let kafka_group = args.kafka_group.as_deref().unwrap_or(&args.group);
 
     let Some(existing) = describe_idle_group(&args.query, &group).await? else {
-        return Err(Failure::failed(format!("group {group} does not exist"))
+        return Err(Failure::failed(format!("UNKNOWN_GROUP: group {group} does not exist"))
             .next("`tenure groups` lists the groups"));
     };
     let known: Vec<&String> = existing.topics.iter().map(|info| &info.topic).collect();

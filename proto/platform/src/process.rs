@@ -1,11 +1,16 @@
 //! Keeping track of everything that a child process starts.
 
-#[cfg_attr(target_os = "linux", path = "process/linux.rs")]
-#[cfg_attr(target_os = "macos", path = "process/macos.rs")]
-mod system;
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
 
 use std::io;
 
+#[cfg(target_os = "linux")]
+use linux as system;
+#[cfg(target_os = "macos")]
+use macos as system;
 use rustix::process::{Pid, getpid};
 pub use system::{adopt_orphans, ignores_hangup, may_be_from_terminal, own_executable};
 

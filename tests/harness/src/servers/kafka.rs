@@ -143,6 +143,8 @@ impl Kafka {
     pub fn restart(&mut self) {
         let server = self.server.as_mut().expect("this test runs the broker");
         server.restart();
+        let is_listening = || std::net::TcpStream::connect(&self.bootstrap).is_ok();
+        wait_until(START_TIMEOUT, || is_listening() || !server.is_running());
         assert!(answers(&self.bootstrap), "Kafka did not come back: {}", server.log_tail());
     }
 

@@ -109,7 +109,8 @@ pub(crate) fn build(manager: Manager, statements: &Arc<Statements>) -> Result<Po
 async fn inspect(client: &ClientWrapper, statements: Arc<Statements>) -> Result<(), HookError> {
     let inspection = async {
         // The open transaction keeps a pooler on the same server connection.
-        let response = client.simple_query(&format!("BEGIN; {INSPECT}")).await;
+        let response =
+            client.simple_query(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {INSPECT}")).await;
         if statements.inspected(&last_row(&response.map_err(HookError::Backend)?)).is_ok() {
             return client.batch_execute("ROLLBACK").await.map_err(HookError::Backend);
         }

@@ -22,7 +22,10 @@ pub const VERSION: u32 = 2;
 pub const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";
 
 /// Ends the session at the server, so that neither a client's pool nor a pooler reuses it. Always returns an error.
-pub const END_SESSION: &str = "ROLLBACK; SELECT pg_terminate_backend(pg_backend_pid())";
+///
+/// It names the isolation level, because a standby refuses every query under a default of `serializable`.
+pub const END_SESSION: &str =
+    "ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_terminate_backend(pg_backend_pid())";
 
 /// Removes the prepared statements of tokio-postgres and sqlx, whose names collide in a session that a pooler shares.
 ///

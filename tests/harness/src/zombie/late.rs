@@ -140,7 +140,9 @@ impl<'a> Late<'a> {
         let mut fresh;
         let writer = if self.worker.args.without_fencing {
             // Without the epoch a writer still minds its own commit in doubt; such code would begin anew.
-            fresh = self.worker.sink.writer(self.grant);
+            // The original grant remembers the failed batch, and the SDK would refuse the write for that reason.
+            let grant = Grant::external(self.grant.resource.clone(), self.grant.epoch);
+            fresh = self.worker.sink.writer(&grant);
             &mut fresh
         } else {
             writer

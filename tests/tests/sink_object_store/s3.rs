@@ -26,7 +26,7 @@ pub(crate) const BUCKET: &str = "bucket";
 /// Whether the server compares and writes in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Puts {
-    /// One PUT at a time.
+    /// One request at a time: `s3s-fs` writes an object and its ETag separately, and a read must not see half.
     Atomic,
     /// As `s3s-fs` comes: it compares, then writes.
     TwoSteps,
@@ -159,7 +159,7 @@ impl State {
             self.faults.release.notified().await;
         }
         let one =
-            if is_put && self.puts == Puts::Atomic { Some(self.one.lock().await) } else { None };
+            if self.puts == Puts::Atomic { Some(self.one.lock().await) } else { None };
         let answer = self.service.call(request).await;
         drop(one);
         if held {

@@ -9,7 +9,7 @@ use tenure_harness::proxy::Direction;
 use tenure_harness::servers::wait_until;
 use tenure_harness::tier;
 
-use super::{PATIENCE, assert_undisturbed, beside_others, cluster, settings};
+use super::{PATIENCE, alone, assert_undisturbed, beside_others, cluster, settings};
 
 /// Longest time without a commit once the raft leader stands still: the others' wait of 1 s and an election of at most
 /// another, one short wait at the silent node, and a second for a machine that is busy.
@@ -20,7 +20,7 @@ fn raft_leader_that_stood_still_for_three_ttls_revokes_nothing_when_it_wakes_l03
     if !tier::has_time() {
         return;
     }
-    let _machine = beside_others();
+    let _machine = alone();
     const TTL_MS: u64 = 7_000;
     let cluster = cluster(3);
     let load = Load::start(cluster.addresses(), Shape { ttl_ms: TTL_MS, ..Shape::default() });

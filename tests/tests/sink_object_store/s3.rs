@@ -158,8 +158,7 @@ impl State {
         if held {
             self.faults.release.notified().await;
         }
-        let one =
-            if self.puts == Puts::Atomic { Some(self.one.lock().await) } else { None };
+        let one = if self.puts == Puts::Atomic { Some(self.one.lock().await) } else { None };
         let answer = self.service.call(request).await;
         drop(one);
         if held {

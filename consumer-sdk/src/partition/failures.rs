@@ -170,7 +170,10 @@ impl Failures {
         let error = failure.error.clone();
         if self.in_a_row <= self.policy.retries {
             (self.open, self.is_retry) = (None, true);
-            let error = format!("retry {} of {}: {error}", self.in_a_row, self.policy.retries);
+            let error = match self.policy.retries {
+                u32::MAX => format!("retry {}: {error}", self.in_a_row),
+                retries => format!("retry {} of {retries}: {error}", self.in_a_row),
+            };
             return Decision::Wait { pause: self.pauses.pause(), error };
         }
         if self.needs_split(failure, resume) {

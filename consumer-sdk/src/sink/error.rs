@@ -74,6 +74,24 @@ impl SinkError {
         Self::Transient { retry_after: None, source: source.into() }
     }
 
+    /// Wraps the error of a handler whose transaction is rolled back: `Transient` if an outage caused it, else `Rejected`.
+    ///
+    /// `classify` is as [`FencedSink::classify`](super::FencedSink::classify).
+    #[must_use]
+    pub fn from_handler(
+        error: BoxError,
+        classify: impl Fn(&(dyn std::error::Error + 'static)) -> Option<ErrorClass>,
+    ) -> Self {
+        let first: &(dyn std::error::Error + 'static) = &*error;
+        let Failure { mut class, is_from_sink, .. } = Failure::of(first);
+        if !is_from_sink {
+            let links = std::iter::successors(Some(first), |link| (*link).source());
+            class = links.filter_map(classify).fold(class, Ord::max);
+        }
+
+        if class.is_outage() { Self::transient(error) } else { Self::Rejected(error) }
+    }
+
     /// The same error about something that may have happened: what would be `Transient` is `Unknown`.
     #[must_use]
     pub fn in_doubt(self) -> Self {

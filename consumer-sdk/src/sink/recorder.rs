@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tenure_model::NextOffset;
 
 use super::{Role, SinkError};
-use crate::failure::Failure;
+use crate::failure::{ErrorClass, Failure};
 use crate::grant::Grant;
 use crate::journal::Journal;
 
@@ -73,6 +73,12 @@ impl Recorder {
     /// That of `result`.
     pub fn record<T>(&self, result: Result<T, SinkError>) -> Result<T, SinkError> {
         result.inspect_err(|error| self.journal.failed(Failure::of(error), None))
+    }
+
+    /// Whether a call has failed since the last commit for a reason other than its data.
+    #[must_use]
+    pub fn has_sink_failure(&self) -> bool {
+        self.journal.failure().is_some_and(|failure| failure.class != ErrorClass::Data)
     }
 
     /// Runs `write`, which moves the offset to `next`, and records its outcome.

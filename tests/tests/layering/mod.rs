@@ -88,8 +88,8 @@ const LAYERS: &[Layer] = &[
         package: "tenure-sink-postgres",
         ours: &["tenure-model", "tenure-sdk", "tenure-text"],
         others: &[
-            "deadpool-postgres", "percent-encoding", "rustls", "rustls-native-certs", "thiserror", "tokio",
-            "tokio-postgres", "tokio-postgres-rustls", "tracing",
+            "deadpool-postgres", "futures", "parking_lot", "percent-encoding", "rustls", "rustls-native-certs",
+            "thiserror", "tokio", "tokio-postgres", "tokio-postgres-rustls", "tracing",
         ],
     },
     Layer {
@@ -129,6 +129,17 @@ const LAYERS: &[Layer] = &[
             "tracing",
         ],
     },
+    Layer {
+        package: "tenure",
+        ours: &[
+            "tenure-identity", "tenure-kafka", "tenure-sdk", "tenure-sink-mysql", "tenure-sink-postgres",
+            "tenure-sink-postgres-sqlx", "tenure-sink-sqlite",
+        ],
+        others: &[
+            "anyhow", "axum", "bytes", "futures", "hex", "humantime", "metrics", "metrics-exporter-prometheus",
+            "parking_lot", "serde", "serde_json", "thiserror", "tokio", "tracing", "tracing-subscriber",
+        ],
+    },
 ];
 
 /// Top of the house: the program and the tests may use every crate.
@@ -139,6 +150,7 @@ const TOP: &[&str] = &[
     "tenure-harness",
     "tenure-bench",
     "tenure-manual",
+    "tenure-service-tests",
     "tenure-sim",
     "tenure-upgrade",
 ];

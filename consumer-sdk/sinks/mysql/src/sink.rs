@@ -105,6 +105,18 @@ impl MysqlSink {
         }
     }
 
+    /// The sink's settings.
+    #[must_use]
+    pub fn settings(&self) -> &MysqlSettings {
+        &self.settings
+    }
+
+    /// The sink's pool. Statements on it are not fenced, and `autocommit` is off.
+    #[must_use]
+    pub const fn pool(&self) -> &MySqlPool {
+        &self.pool
+    }
+
     /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> MysqlWriter {

@@ -36,6 +36,6 @@ mod url;
 pub use error::classify;
 pub use sink::{SqlxSink, SqlxTx, SqlxWriter};
 pub use sqlx;
-pub use tenure_sink_postgres::{PostgresSettings, sql};
+pub use tenure_sink_postgres::{Combiner, CombinerSettings, Part, PostgresSettings, sql};
 pub use transaction::SqlxTransaction;
 pub use url::connect_options;

@@ -10,8 +10,8 @@ use tenure_sdk::sink::{
     ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
     SinkError, StoredLeaderEpoch, Takeover, answer_within,
 };
-use tenure_sink_postgres::statements::{Columns, INSPECT, Statements, fence_row};
-use tenure_sink_postgres::{PostgresSettings, PostgresUrl, sql};
+use tenure_sink_postgres::statements::{Columns, INSPECT, Rows, Statements, fence_row};
+use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, sql};
 
 use crate::error::{class_of, is_stale, of_call, of_connect};
 use crate::transaction::{SqlxTransaction, decode};
@@ -99,29 +99,27 @@ impl SqlxSink {
         &self,
         grant: &Grant,
         text: String,
-    ) -> Result<(SqlxTransaction, Columns), SinkError> {
+    ) -> Result<(SqlxTransaction, Rows), SinkError> {
         // READ WRITE comes later: after a failed BEGIN, sqlx returns a connection to a standby to the pool.
         let begin = self.pool.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
         let transaction = answer_within(self.settings().connect_timeout, begin, of_connect).await?;
         let limit = self.settings().answer_timeout(&grant.lease);
         let mut open = SqlxTransaction::new(transaction, limit, Recorder::new(grant, Role::Also));
 
-        let row = open.call(format!("SET TRANSACTION READ WRITE; {text}"), grant.epoch).await;
-        if row.as_ref().is_err_and(is_stale) {
+        let rows = open.call(format!("SET TRANSACTION READ WRITE; {text}"), grant.epoch).await;
+        if rows.as_ref().is_err_and(is_stale) {
             drop(open.call(sql::END_SESSION.to_owned(), grant.epoch).await);
             // The idle connections probably lead to the same server.
             while let Some(idle) = self.pool.try_acquire() {
                 drop(idle.detach());
             }
         }
-        Ok((open, row?))
+        Ok((open, rows?))
     }
 
     /// Runs calls in a transaction of their own.
     async fn alone(&self, grant: &Grant, text: String) -> Result<Columns, SinkError> {
-        let (open, row) = self.open(grant, text).await?;
-        open.commit().await?;
-        Ok(row)
+        Ok(self.run(grant, &text).await?.pop().unwrap_or_default())
     }
 
     fn settings(&self) -> &PostgresSettings {
@@ -166,25 +164,60 @@ impl FenceStore for SqlxSink {
     }
 
     async fn begin(&self, grant: &Grant) -> Result<(SqlxTransaction, Option<FenceRow>), SinkError> {
-        let (mut transaction, row) = self.open(grant, self.statements.begin(grant)).await?;
+        let (mut transaction, mut rows) = self.open(grant, self.statements.begin(grant)).await?;
         if self.statements.is_pooled() {
             transaction.forget_statements().await?;
         }
-        Ok((transaction, fence_row(&row)?))
+        Ok((transaction, fence_row(&rows.pop().unwrap_or_default())?))
     }
 
     async fn commit(
         &self,
         grant: &Grant,
-        mut transaction: SqlxTransaction,
+        transaction: SqlxTransaction,
         row: &FenceRow,
         next: NextOffset,
+    ) -> Result<(), SinkError> {
+        self.commit_with(grant, transaction, &self.statements.end(grant, row, next)).await
+    }
+}
+
+impl Driver for SqlxSink {
+    type Transaction = SqlxTransaction;
+
+    fn statements(&self) -> &Statements {
+        &self.statements
+    }
+
+    async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
+        let (open, rows) = self.open(grant, text.to_owned()).await?;
+        open.commit().await?;
+        Ok(rows)
+    }
+
+    async fn begin_with(&self, grant: &Grant, text: &str) -> Result<SqlxTransaction, SinkError> {
+        let (mut transaction, _) = self.open(grant, text.to_owned()).await?;
+        if self.statements.is_pooled() {
+            transaction.forget_statements().await?;
+        }
+        Ok(transaction)
+    }
+
+    async fn commit_with(
+        &self,
+        grant: &Grant,
+        mut transaction: SqlxTransaction,
+        text: &str,
     ) -> Result<(), SinkError> {
         if self.statements.is_pooled() {
             transaction.forget_statements().await?;
         }
 
-        transaction.call(self.statements.end(grant, row, next), grant.epoch).await?;
+        transaction.call(text.to_owned(), grant.epoch).await?;
         transaction.commit().await.map_err(SinkError::in_doubt)
+    }
+
+    fn class_of(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
+        class_of(error)
     }
 }

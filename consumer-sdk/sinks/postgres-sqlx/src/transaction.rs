@@ -7,7 +7,7 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgTransaction, Postgres, Row};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{Recorder, SinkError, answer_within};
-use tenure_sink_postgres::statements::Columns;
+use tenure_sink_postgres::statements::{Columns, Rows};
 
 use crate::error::{classify, of_call};
 
@@ -65,13 +65,13 @@ impl SqlxTransaction {
         self.transaction.as_mut().expect("taken only by commit and drop")
     }
 
-    /// Runs calls over the fence for a writer of the epoch `ours`; answers the last row.
-    pub(crate) async fn call(&mut self, text: String, ours: Epoch) -> Result<Columns, SinkError> {
+    /// Runs calls over the fence for a writer of the epoch `ours`; returns all rows.
+    pub(crate) async fn call(&mut self, text: String, ours: Epoch) -> Result<Rows, SinkError> {
         let limit = self.limit;
         // Texts of the sink, over a table whose name the settings have let through.
         let call = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(self.connection());
         let rows = answer_within(limit, call, |error| of_call(error, ours)).await?;
-        rows.last().map_or(Ok(Vec::new()), decode)
+        rows.iter().map(decode).collect()
     }
 
     /// Drops the connection's cache of prepared statements.

@@ -155,3 +155,39 @@ BEGIN
         current_setting('tenure.resource', true), nullif(current_setting('tenure.epoch', true), '')::bigint);
     RETURN NULL;
 END $$;
+
+-- First in a write for several resources: locks their fences in the order of their names, and compares each epoch and
+-- sequence.
+CREATE OR REPLACE FUNCTION tenure_fence_begin_many(resource_names text[], given_epochs bigint[], expected_sequences bigint[])
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    fence tenure_fence;
+    i int;
+BEGIN
+    FOR i IN SELECT n FROM unnest(resource_names) WITH ORDINALITY AS given (name, n) ORDER BY name COLLATE "C" LOOP
+        fence := tenure_fence_begin(resource_names[i], given_epochs[i]);
+        IF fence.sequence IS DISTINCT FROM expected_sequences[i] THEN
+            RAISE EXCEPTION 'the fence of % has changed: it is at offset % after % writes',
+                fence.resource, fence.next_offset, fence.sequence USING ERRCODE = 'TN003';
+        END IF;
+    END LOOP;
+END $$;
+
+-- Last in that write: sets the offsets, and stores the leader epochs unless that array is NULL.
+CREATE OR REPLACE FUNCTION tenure_fence_end_many(
+    resource_names text[], given_epochs bigint[], next_offsets bigint[], leader_epochs int[] DEFAULT NULL
+) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    FOR i IN 1 .. cardinality(resource_names) LOOP
+        UPDATE tenure_fence f SET next_offset = next_offsets[i], sequence = f.sequence + 1
+        WHERE resource = resource_names[i] AND epoch = given_epochs[i];
+        IF NOT FOUND THEN
+            PERFORM tenure_fence_begin(resource_names[i], given_epochs[i]);
+            RAISE EXCEPTION 'the offset of % was not updated', resource_names[i] USING ERRCODE = 'TN003';
+        END IF;
+
+        CONTINUE WHEN leader_epochs IS NULL;
+        INSERT INTO tenure_fence_leader_epoch VALUES (resource_names[i], next_offsets[i], leader_epochs[i])
+        ON CONFLICT (resource) DO UPDATE SET next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch;
+    END LOOP;
+END $$;

@@ -28,6 +28,10 @@
 
 #![warn(missing_docs)]
 
+#[cfg(feature = "sdk")]
+mod combiner;
+#[cfg(feature = "sdk")]
+mod driver;
 #[cfg(feature = "driver")]
 mod error;
 #[cfg(feature = "driver")]
@@ -48,8 +52,12 @@ mod transaction;
 #[cfg(feature = "sdk")]
 mod url;
 
+#[cfg(feature = "sdk")]
+pub use combiner::{Combiner, CombinerSettings, Part};
 #[cfg(feature = "driver")]
 pub use deadpool_postgres;
+#[cfg(feature = "sdk")]
+pub use driver::Driver;
 #[cfg(feature = "driver")]
 pub use error::classify;
 #[cfg(feature = "sdk")]

@@ -12,9 +12,10 @@ use tenure_sdk::sink::{
 use tokio_postgres::Config;
 use tokio_postgres::types::ToSql;
 
+use crate::driver::Driver;
 use crate::error::{class_of, no_connection, of_call};
 use crate::settings::PostgresSettings;
-use crate::statements::{Columns, STANDBY, Statements, fence_row};
+use crate::statements::{Columns, Rows, STANDBY, Statements, fence_row};
 use crate::transaction::{Boxed, PgTransaction};
 use crate::url::PostgresUrl;
 use crate::{pool, sql};
@@ -241,12 +242,7 @@ impl FenceStore for PostgresSink {
         row: &FenceRow,
         next: NextOffset,
     ) -> Result<(), SinkError> {
-        if self.statements.is_pooled() {
-            transaction.forget_statements();
-        }
-
-        let committed = transaction.commit_after(&self.statements.end(grant, row, next)).await;
-        committed.map(drop).map_err(SinkError::in_doubt)
+        self.commit_with(grant, transaction, &self.statements.end(grant, row, next)).await
     }
 
     /// A write in one trip holds no lock before it arrives, so the row's sequence must shut it out.
@@ -258,6 +254,48 @@ impl FenceStore for PostgresSink {
 
         let end = self.settings().fence().end(at.next_offset);
         fence_row(&transaction.commit_after(&format!("{end}; {end}")).await?)
+    }
+}
+
+impl Driver for PostgresSink {
+    type Transaction = PgTransaction;
+
+    fn statements(&self) -> &Statements {
+        &self.statements
+    }
+
+    async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
+        let connection = self.connection(grant).await?;
+        let rows = connection.rows(&format!("{}; {text}; COMMIT", sql::BEGIN)).await?;
+        connection.keep();
+        Ok(rows)
+    }
+
+    async fn begin_with(&self, grant: &Grant, text: &str) -> Result<PgTransaction, SinkError> {
+        let transaction = self.connection(grant).await?;
+        transaction.call(&format!("{}; {text}", sql::BEGIN)).await?;
+
+        if self.statements.is_pooled() {
+            transaction.forget_statements();
+        }
+        Ok(transaction)
+    }
+
+    async fn commit_with(
+        &self,
+        _grant: &Grant,
+        transaction: PgTransaction,
+        text: &str,
+    ) -> Result<(), SinkError> {
+        if self.statements.is_pooled() {
+            transaction.forget_statements();
+        }
+
+        transaction.commit_after(text).await.map(drop).map_err(SinkError::in_doubt)
+    }
+
+    fn class_of(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
+        class_of(error)
     }
 }
 

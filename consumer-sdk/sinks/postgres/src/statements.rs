@@ -1,5 +1,7 @@
 //! What the sinks on both drivers send, and how they read the responses. Not part of the public API.
 
+mod many;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 
@@ -7,6 +9,7 @@ use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{ErrorClass, FenceRow, SinkError, StoredLeaderEpoch};
 
+pub(crate) use self::many::Move;
 use crate::settings::PostgresSettings;
 use crate::sql::{self, identifier, quoted};
 use crate::sqlstate::Meaning;
@@ -14,6 +17,9 @@ use crate::url::PostgresUrl;
 
 /// The columns of the last row of a response, as text; empty without a row.
 pub type Columns = Vec<Option<String>>;
+
+/// The rows of all statements in a response.
+pub type Rows = Vec<Columns>;
 
 /// Returns whether the server is a standby, and whether a pooler opened the session.
 ///

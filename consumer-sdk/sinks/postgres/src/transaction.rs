@@ -15,10 +15,13 @@ use crate::error::{classify, no_connection, of_call};
 use crate::settings::PostgresSettings;
 use crate::sql;
 use crate::sqlstate::is_stale_session;
-use crate::statements::Columns;
+use crate::statements::{Columns, Rows};
 
 /// Longest wait for a rollback; after it the connection is closed, which the server takes as one.
 const ROLLBACK_MAX: Duration = Duration::from_secs(2);
+
+/// Prepared statements per connection. A handler that generates SQL would add them without end.
+const PREPARED_MAX: usize = 1000;
 
 /// What calls the driver is boxed where it is written: an `async fn` is compiled by whoever awaits it, that is again with
 /// each service.
@@ -66,12 +69,17 @@ impl PgTransaction {
     }
 
     /// Runs calls over the fence and returns the last row.
-    pub(crate) fn call<'a>(&'a self, text: &'a str) -> Boxed<'a, Result<Columns, SinkError>> {
+    pub(crate) async fn call(&self, text: &str) -> Result<Columns, SinkError> {
+        Ok(self.rows(text).await?.pop().unwrap_or_default())
+    }
+
+    /// As [`PgTransaction::call`], with all rows.
+    pub(crate) fn rows<'a>(&'a self, text: &'a str) -> Boxed<'a, Result<Rows, SinkError>> {
         Box::pin(async move {
             let meaning = |error| self.failed(error, |error| of_call(error, self.epoch));
-            Ok(last_row(
-                &answer_within(self.limit, self.client().simple_query(text), meaning).await?,
-            ))
+            let response =
+                answer_within(self.limit, self.client().simple_query(text), meaning).await?;
+            Ok(response.iter().filter_map(columns).collect())
         })
     }
 
@@ -160,6 +168,9 @@ impl PgTransaction {
     ///
     /// As [`PgTransaction::execute`].
     pub async fn prepare(&self, statement: &str) -> Result<tokio_postgres::Statement, SinkError> {
+        if self.pooled().statement_cache.size() >= PREPARED_MAX {
+            self.forget_statements();
+        }
         self.run(self.pooled().prepare_cached(statement)).await
     }
 
@@ -233,12 +244,12 @@ impl Drop for PgTransaction {
 }
 
 pub(crate) fn last_row(response: &[SimpleQueryMessage]) -> Columns {
-    for message in response.iter().rev() {
-        if let SimpleQueryMessage::Row(row) = message {
-            return (0..row.len()).map(|at| row.get(at).map(str::to_owned)).collect();
-        }
-    }
-    Vec::new()
+    response.iter().rev().find_map(columns).unwrap_or_default()
+}
+
+fn columns(message: &SimpleQueryMessage) -> Option<Columns> {
+    let SimpleQueryMessage::Row(row) = message else { return None };
+    Some((0..row.len()).map(|at| row.get(at).map(str::to_owned)).collect())
 }
 
 /// Connection that is closed unless it is taken out, so that none goes back to the pool inside a transaction.

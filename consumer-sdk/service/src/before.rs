@@ -1,0 +1,114 @@
+//! Runs `before` steps concurrently, and in order for each key.
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::future::{BoxFuture, Shared, join_all};
+use tenure_sdk::HandlerError;
+use tenure_sdk::sink::BoxError;
+use tokio::sync::Semaphore;
+
+use crate::rejection;
+use crate::route::{Entry, Item, Route, Value};
+
+/// After this long no further step starts, so that the finished ones are committed.
+const ROUND_MAX: Duration = Duration::from_secs(1);
+
+/// Completes when the partition is revoked or lost.
+pub(crate) type Ending<'a> = Shared<BoxFuture<'a, ()>>;
+
+/// The records of one key, each with its index in the batch.
+type Chain<'a> = Vec<(usize, &'a Entry)>;
+
+/// Runs steps for a limited time and stores their results in `items`.
+///
+/// Returns how many leading items are finished, and the error of the first step that failed.
+pub(crate) async fn run_round<X: 'static>(
+    route: &dyn Route<X>,
+    permits: &Semaphore,
+    items: &mut [Item],
+    ending: &Ending<'_>,
+) -> (usize, Option<BoxError>) {
+    let failed_at = AtomicUsize::new(usize::MAX);
+    let round = Round { route, permits, ending, started: OnceLock::new(), failed_at };
+    let runs: Vec<_> = chains(items).into_iter().map(|chain| round.run(chain)).collect();
+    let results = join_all(runs).await;
+
+    let mut failure = None;
+    for (at, result) in results.into_iter().flatten() {
+        match (result, &mut items[at]) {
+            (Ok(result), Item::Accepted(entry)) => entry.before = Some(result),
+            (Err(error), item) if at == round.failed_at.load(Ordering::Relaxed) => {
+                failure = Some(HandlerError::failed_at(item.record(), error).into());
+            }
+            (Err(error), item) => {
+                if let Some(reason) = rejection::reason(&error) {
+                    item.reject(reason);
+                }
+            }
+            (Ok(_), Item::Rejected { .. }) => {}
+        }
+    }
+    (items.iter().take_while(|item| unfinished(item).is_none()).count(), failure)
+}
+
+fn unfinished(item: &Item) -> Option<&Entry> {
+    match item {
+        Item::Accepted(entry) if entry.before.is_none() => Some(entry),
+        Item::Accepted(_) | Item::Rejected { .. } => None,
+    }
+}
+
+/// Records without a key are independent of each other.
+fn chains(items: &[Item]) -> Vec<Chain<'_>> {
+    let mut chains: Vec<Chain<'_>> = Vec::new();
+    let mut by_key = HashMap::new();
+
+    for (at, item) in items.iter().enumerate() {
+        let Some(entry) = unfinished(item) else { continue };
+        let new = chains.len();
+        let chain =
+            entry.record.key.as_deref().map_or(new, |key| *by_key.entry(key).or_insert(new));
+        if chain == new {
+            chains.push(Vec::new());
+        }
+        chains[chain].push((at, entry));
+    }
+    chains
+}
+
+struct Round<'a, 'e, X> {
+    route: &'a dyn Route<X>,
+    permits: &'a Semaphore,
+    ending: &'a Ending<'e>,
+    /// When the first step got its permit.
+    started: OnceLock<Instant>,
+    /// Index of the first record whose step failed.
+    failed_at: AtomicUsize,
+}
+
+impl<X: 'static> Round<'_, '_, X> {
+    async fn run(&self, chain: Chain<'_>) -> Vec<(usize, Result<Value, BoxError>)> {
+        let mut results = Vec::new();
+        for (at, entry) in chain {
+            let _permit = tokio::select! {
+                biased;
+                () = self.ending.clone() => break,
+                permit = self.permits.acquire() => permit,
+            };
+            let is_over = self.started.get_or_init(Instant::now).elapsed() > ROUND_MAX;
+            if is_over || at > self.failed_at.load(Ordering::Relaxed) {
+                break;
+            }
+
+            let result = self.route.before(entry).await;
+            if result.as_ref().is_err_and(|error| rejection::reason(error).is_none()) {
+                self.failed_at.fetch_min(at, Ordering::Relaxed);
+            }
+            results.push((at, result));
+        }
+        results
+    }
+}

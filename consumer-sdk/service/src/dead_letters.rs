@@ -1,0 +1,116 @@
+//! Lists dead letters and retries them through the handler.
+
+use std::fmt;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow};
+use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
+
+use crate::home::{Claim, Database, Home, Transaction, Work, claim};
+use crate::letter_table::{DeadLetter, LetterTable, decode};
+use crate::rejection::describe;
+use crate::route::Entry;
+use crate::worker::Worker;
+
+/// The dead letters of a service. Needs only the database, and works while the service runs elsewhere.
+pub struct DeadLetters<X: Transaction> {
+    pub(crate) worker: Worker<X>,
+}
+
+/// The result of [`DeadLetters::retry_all`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetryReport {
+    /// Number of letters that were handled and deleted.
+    pub handled: usize,
+    /// The ID and the error of each letter that remains.
+    pub failed: Vec<(String, String)>,
+}
+
+impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + Database + FenceStore> DeadLetters<X> {
+    /// Returns up to `limit` letters, ordered by topic, partition and offset.
+    ///
+    /// # Errors
+    ///
+    /// If the table cannot be read.
+    pub async fn list(&self, limit: u32) -> Result<Vec<DeadLetter>> {
+        let rows = self.worker.home.query(&self.table().select_first(limit)).await?;
+        rows.iter().map(decode).collect()
+    }
+
+    /// Runs one letter through the decoder, the `before` step and the handler, and deletes it in the same transaction.
+    ///
+    /// Later records of its key may have been handled already. Of two concurrent retries, the later fences the earlier.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such letter, or it fails again. It then remains in the table.
+    pub async fn retry(&self, id: &str) -> Result<()> {
+        let handled = self.retry_as(&mut self.claim().await?, id).await?;
+        handled.map_err(|error| anyhow!("dead letter {id} failed again: {}", describe(&*error)))
+    }
+
+    /// Retries every letter once, as [`DeadLetters::retry`] does.
+    ///
+    /// # Errors
+    ///
+    /// If the database fails or another retry takes over. It is safe to call again.
+    pub async fn retry_all(&self) -> Result<RetryReport> {
+        let mut claim = self.claim().await?;
+        let mut report = RetryReport::default();
+
+        for mut row in self.worker.home.query(&self.table().select_ids()).await? {
+            let id = row.pop().flatten().unwrap_or_default();
+            match self.retry_as(&mut claim, &id).await? {
+                Ok(()) => report.handled += 1,
+                Err(error) => report.failed.push((id, describe(&*error))),
+            }
+        }
+        Ok(report)
+    }
+
+    /// A letter that is read after this cannot be handled by an earlier retry anymore.
+    async fn claim(&self) -> Result<Claim<H>> {
+        claim(&self.worker.home, &format!("dead-letters/{}", self.worker.group)).await
+    }
+
+    /// The inner error concerns only this letter.
+    async fn retry_as(&self, claim: &mut Claim<H>, id: &str) -> Result<Result<(), BoxError>> {
+        let home = &self.worker.home;
+        let rows = home.query(&self.table().select_one(id)).await?;
+        let letter =
+            decode(rows.first().with_context(|| format!("there is no dead letter {id}"))?)?;
+
+        let work = match self.prepare(letter).await {
+            Ok(work) => work,
+            Err(error) => return Ok(Err(error)),
+        };
+        match home.write(&mut claim.writer, work, claim.resume).await {
+            Err(SinkError::Rejected(error)) => Ok(Err(error)),
+            written => Ok(Ok(written?)),
+        }
+    }
+
+    async fn prepare(&self, letter: DeadLetter) -> Result<Work<X>, BoxError> {
+        let route = Arc::clone(&self.worker.topic(&letter.record.topic)?.route);
+        let record = Arc::new(letter.record);
+
+        let mut entry = Entry { value: route.decode(&record).await?, record, before: None };
+        if route.concurrency().is_some() {
+            entry.before = Some(route.before(&entry).await?);
+        }
+
+        let statements = vec![self.table().delete(&letter.id)];
+        Ok(Work { route, entries: vec![entry], statements, is_urgent: true })
+    }
+
+    fn table(&self) -> LetterTable {
+        LetterTable::new(self.worker.home.dialect(), &self.worker.group)
+    }
+}
+
+impl<X: Transaction> fmt::Debug for DeadLetters<X> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DeadLetters").field("group", &self.worker.group).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,99 @@
+//! Typed handlers.
+
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, FutureExt, TryFutureExt};
+use tenure_sdk::sink::BoxError;
+use tenure_sdk::source::Record;
+use tracing::Instrument;
+
+use crate::message::Message;
+use crate::route::{Entry, Route, Value};
+use crate::topic::Topic;
+
+type Handled<'a> = BoxFuture<'a, Result<(), BoxError>>;
+
+/// An `async fn(input, &mut Tx)` or `async fn(input, &mut Tx, state)` that returns `Result<(), E>`.
+///
+/// A handler runs again after a rollback, so it must have no effects outside its transaction. `Arity` only distinguishes the
+/// two forms.
+#[diagnostic::on_unimplemented(
+    note = "a handler is `async fn(Message<T>, &mut Tx) -> Result<()>`, with `Vec<Message<T>>` for `on_batch`",
+    note = "a third argument receives the state, which `with_state` must set before `on`"
+)]
+pub trait Handler<'a, I, X: 'a, S, Arity>: Send + Sync + 'static {
+    /// Calls the function.
+    fn call(&self, input: I, transaction: &'a mut X, state: &S) -> Handled<'a>;
+}
+
+impl<'a, I, X: 'a, S, F, Fut, E> Handler<'a, I, X, S, ()> for F
+where
+    F: Fn(I, &'a mut X) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<(), E>> + Send + 'a,
+    E: Into<BoxError>,
+{
+    fn call(&self, input: I, transaction: &'a mut X, _state: &S) -> Handled<'a> {
+        self(input, transaction).err_into().boxed()
+    }
+}
+
+impl<'a, I, X: 'a, S: Clone, F, Fut, E> Handler<'a, I, X, S, (S,)> for F
+where
+    F: Fn(I, &'a mut X, S) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<(), E>> + Send + 'a,
+    E: Into<BoxError>,
+{
+    fn call(&self, input: I, transaction: &'a mut X, state: &S) -> Handled<'a> {
+        self(input, transaction, state.clone()).err_into().boxed()
+    }
+}
+
+type Bound<I, X> = Box<dyn for<'a> Fn(I, &'a mut X) -> Handled<'a> + Send + Sync>;
+
+/// A handler with its state.
+pub(crate) enum Call<M, X> {
+    PerMessage(Bound<M, X>),
+    PerBatch(Bound<Vec<M>, X>),
+}
+
+pub(crate) struct TypedRoute<T, B, X> {
+    pub(crate) topic: Topic<T, B>,
+    pub(crate) call: Call<Message<T, B>, X>,
+}
+
+impl<T, B, X> Route<X> for TypedRoute<T, B, X>
+where
+    T: Send + Sync + 'static,
+    B: Send + Sync + 'static,
+    X: Send + 'static,
+{
+    fn decode(&self, record: &Arc<Record>) -> BoxFuture<'_, Result<Value, BoxError>> {
+        self.topic.run_decoder(record)
+    }
+
+    fn concurrency(&self) -> Option<usize> {
+        self.topic.concurrency
+    }
+
+    fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
+        self.topic.run_before(entry)
+    }
+
+    fn takes_batches(&self) -> bool {
+        matches!(self.call, Call::PerBatch(_))
+    }
+
+    fn handle<'a>(&'a self, transaction: &'a mut X, entries: Vec<Entry>) -> Handled<'a> {
+        let messages: Vec<_> = entries.into_iter().map(|entry| self.topic.message(entry)).collect();
+        match &self.call {
+            Call::PerBatch(call) => call(messages, transaction),
+            Call::PerMessage(call) => Box::pin(async move {
+                for message in messages {
+                    let span = message.span();
+                    call(message, transaction).instrument(span).await?;
+                }
+                Ok(())
+            }),
+        }
+    }
+}

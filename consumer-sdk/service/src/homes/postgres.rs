@@ -1,0 +1,103 @@
+//! PostgreSQL through tokio-postgres.
+
+use std::error::Error;
+
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sink_postgres::statements::{Rows, Statements};
+pub use tenure_sink_postgres::{
+    Combiner, CombinerSettings, Part, PostgresSettings, PostgresSink, tokio_postgres,
+};
+use tenure_sink_postgres::{Driver, PgTransaction};
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, Row};
+
+use super::combined::{Combined, combined, postgres_settings};
+use crate::home::{Pending, Transaction};
+use crate::settings::Settings;
+
+/// A fenced transaction, which may carry the records of several partitions. Statements are prepared once per connection.
+#[derive(Debug)]
+pub struct Tx(PgTransaction);
+
+impl Tx {
+    /// Runs a statement and returns the number of changed rows.
+    ///
+    /// # Errors
+    ///
+    /// The database's error. The transaction is aborted, so the handler must return it.
+    pub async fn execute(
+        &self,
+        statement: &str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<u64, SinkError> {
+        self.0.execute(&self.0.prepare(statement).await?, parameters).await
+    }
+
+    /// Runs a query and returns its rows.
+    ///
+    /// # Errors
+    ///
+    /// As [`Tx::execute`].
+    pub async fn query(
+        &self,
+        query: &str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>, SinkError> {
+        self.0.query(&self.0.prepare(query).await?, parameters).await
+    }
+
+    /// The driver's client, for example for `COPY`. The handler must not commit or roll back through it.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        self.0.client()
+    }
+}
+
+impl Transaction for Tx {
+    type Sink = PostgresSink;
+    type Home = Combined<TxDriver>;
+
+    fn connect(settings: &Settings) -> Pending<'_, PostgresSink> {
+        Box::pin(async {
+            let url = settings.require_database("postgres://USER@HOST/DATABASE")?;
+            PostgresSink::connect_url(url, postgres_settings(settings)).await
+        })
+    }
+
+    fn home(sink: PostgresSink, settings: &Settings) -> Result<Self::Home, SinkError> {
+        combined(TxDriver(sink), settings)
+    }
+
+    fn execute_text<'a>(&'a mut self, statement: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move { self.0.execute(statement, &[]).await.map(drop) })
+    }
+}
+
+/// The sink, with [`Tx`] as its transaction.
+#[doc(hidden)]
+pub struct TxDriver(PostgresSink);
+
+impl Driver for TxDriver {
+    type Transaction = Tx;
+
+    fn statements(&self) -> &Statements {
+        self.0.statements()
+    }
+
+    async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
+        self.0.run(grant, text).await
+    }
+
+    async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
+        self.0.begin_with(grant, text).await.map(Tx)
+    }
+
+    async fn commit_with(&self, grant: &Grant, tx: Tx, text: &str) -> Result<(), SinkError> {
+        self.0.commit_with(grant, tx.0, text).await
+    }
+
+    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        self.0.class_of(error)
+    }
+}

@@ -1,0 +1,204 @@
+//! The dead-letter table. Values are hexadecimal literals, which every driver can send and no content can escape.
+
+use anyhow::{Context, Result};
+use tenure_sdk::model::{GroupId, NextOffset, Partition, PartitionIndex, TopicId};
+use tenure_sdk::source::{Payload, Record};
+use tenure_sink_postgres::statements::Columns;
+
+pub(crate) const TABLE: &str = "tenure_dead_letter";
+
+/// Longer reasons are truncated.
+const REASON_CHARS_MAX: usize = 4000;
+
+/// A record that was rejected or could not be decoded.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DeadLetter {
+    /// The record's idempotency key.
+    pub id: String,
+    /// The record.
+    pub record: Record,
+    /// Why it was rejected.
+    pub reason: String,
+}
+
+/// A database's variant of SQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// PostgreSQL.
+    Postgres,
+    /// MySQL and MariaDB.
+    Mysql,
+    /// SQLite.
+    Sqlite,
+}
+
+impl Dialect {
+    fn bytes(self, bytes: Option<&[u8]>) -> String {
+        match (self, bytes.map(hex::encode)) {
+            (_, None) => "NULL".into(),
+            (Self::Postgres, Some(digits)) => format!("decode('{digits}', 'hex')"),
+            (Self::Mysql | Self::Sqlite, Some(digits)) => format!("X'{digits}'"),
+        }
+    }
+
+    fn text(self, text: &str) -> String {
+        let bytes = self.bytes(Some(text.replace('\0', "\\0").as_bytes()));
+        match self {
+            Self::Postgres => format!("convert_from({bytes}, 'UTF8')"),
+            Self::Mysql => format!("CONVERT({bytes} USING utf8mb4)"),
+            Self::Sqlite => format!("CAST({bytes} AS TEXT)"),
+        }
+    }
+
+    fn hex(self, column: &str) -> String {
+        match self {
+            Self::Postgres => format!("encode({column}, 'hex')"),
+            Self::Mysql | Self::Sqlite => {
+                format!("CASE WHEN {column} IS NOT NULL THEN hex({column}) END")
+            }
+        }
+    }
+}
+
+/// Statements over the dead letters of one group.
+#[derive(Clone)]
+pub(crate) struct LetterTable {
+    dialect: Dialect,
+    /// As a literal.
+    group: String,
+}
+
+impl LetterTable {
+    pub(crate) fn new(dialect: Dialect, group: &GroupId) -> Self {
+        Self { dialect, group: dialect.text(group.as_str()) }
+    }
+
+    pub(crate) fn create(&self) -> String {
+        let (name, text, bytes, time, options) = match self.dialect {
+            Dialect::Postgres => ("text", "text", "bytea", "timestamptz", ""),
+            Dialect::Sqlite => ("text", "text", "blob", "text", ""),
+            Dialect::Mysql => (
+                "varbinary(255)",
+                "longtext",
+                "longblob",
+                "datetime",
+                " ENGINE = InnoDB CHARACTER SET utf8mb4",
+            ),
+        };
+        format!(
+            "CREATE TABLE IF NOT EXISTS {TABLE} (
+    group_name      {name} NOT NULL,
+    id              {name} NOT NULL,
+    topic           {text} NOT NULL,
+    partition_index bigint NOT NULL,
+    record_offset   bigint NOT NULL,
+    timestamp_ms    bigint,
+    record_key      {bytes},
+    record_value    {bytes},
+    headers         {text} NOT NULL,
+    reason          {text} NOT NULL,
+    rejected_at     {time} NOT NULL DEFAULT CURRENT_TIMESTAMP,
+    PRIMARY KEY (group_name, id)
+){options}"
+        )
+    }
+
+    /// Fails without the table or a privilege on it. Changes nothing.
+    pub(crate) fn check_access() -> String {
+        format!(
+            "INSERT INTO {TABLE} SELECT * FROM {TABLE} WHERE 1 = 0; DELETE FROM {TABLE} WHERE 1 = 0"
+        )
+    }
+
+    /// Stores a letter. After an offset reset it replaces the earlier one.
+    pub(crate) fn put(&self, record: &Record, reason: &str) -> [String; 2] {
+        let Self { dialect, group } = self;
+        let id = record.idempotency_key();
+        let headers = record.headers.iter();
+        let headers: Vec<_> =
+            headers.map(|(name, value)| (name, value.as_ref().map(hex::encode))).collect();
+
+        let values = [
+            dialect.text(&id),
+            dialect.text(record.topic.as_str()),
+            record.partition.index.to_string(),
+            record.offset.to_string(),
+            record.timestamp_ms.map_or("NULL".into(), |time| time.to_string()),
+            dialect.bytes(record.key.as_deref()),
+            dialect.bytes(record.value.as_deref()),
+            dialect.text(&serde_json::json!(headers).to_string()),
+            dialect.text(&reason.chars().take(REASON_CHARS_MAX).collect::<String>()),
+        ];
+        let insert = format!(
+            "INSERT INTO {TABLE} (group_name, id, topic, partition_index, record_offset, timestamp_ms, \
+             record_key, record_value, headers, reason) VALUES ({group}, {})",
+            values.join(", ")
+        );
+        [self.delete(&id), insert]
+    }
+
+    pub(crate) fn delete(&self, id: &str) -> String {
+        format!("DELETE {}", self.one(id))
+    }
+
+    pub(crate) fn select_ids(&self) -> String {
+        format!("SELECT id {}", self.all())
+    }
+
+    pub(crate) fn select_first(&self, limit: u32) -> String {
+        format!("{} {} LIMIT {limit}", self.select(), self.all())
+    }
+
+    pub(crate) fn select_one(&self, id: &str) -> String {
+        format!("{} {}", self.select(), self.one(id))
+    }
+
+    fn select(&self) -> String {
+        let (key, value) = (self.dialect.hex("record_key"), self.dialect.hex("record_value"));
+        format!(
+            "SELECT id, topic, partition_index, record_offset, timestamp_ms, {key}, {value}, headers, reason"
+        )
+    }
+
+    fn all(&self) -> String {
+        let group = &self.group;
+        format!(
+            "FROM {TABLE} WHERE group_name = {group} ORDER BY topic, partition_index, record_offset"
+        )
+    }
+
+    fn one(&self, id: &str) -> String {
+        format!("FROM {TABLE} WHERE group_name = {} AND id = {}", self.group, self.dialect.text(id))
+    }
+}
+
+/// Decodes a row of [`LetterTable::select`].
+pub(crate) fn decode(row: &Columns) -> Result<DeadLetter> {
+    let optional = |at: usize| row.get(at).and_then(Option::as_deref);
+    let required = |at: usize| optional(at).context("a dead letter lacks a required column");
+    let bytes = |digits: Option<&str>| digits.map(hex::decode).transpose();
+
+    let id = required(0)?;
+    let partition = Partition {
+        topic_id: TopicId::parse(id.split('/').next().unwrap_or_default())?,
+        index: PartitionIndex::new(required(2)?.parse()?).context("invalid partition index")?,
+    };
+
+    let mut headers = Vec::new();
+    for (name, value) in serde_json::from_str::<Vec<(String, Option<String>)>>(required(7)?)? {
+        headers.push((name, bytes(value.as_deref())?.map(Into::into)));
+    }
+
+    let record = Record {
+        partition,
+        topic: required(1)?.parse()?,
+        offset: NextOffset::new(required(3)?.parse()?)?,
+        timestamp_ms: optional(4).map(str::parse).transpose()?,
+        key: bytes(optional(5))?.map(Payload::from),
+        value: bytes(optional(6))?.map(Payload::from),
+        headers,
+    };
+    Ok(DeadLetter { id: id.to_owned(), record, reason: required(8)?.to_owned() })
+}

@@ -1,0 +1,71 @@
+//! Kafka consumer services whose database writes are fenced and applied exactly once.
+//!
+//! A [`Service`] calls a handler with each [`Message`] and an open transaction, which also stores the offset and checks the
+//! owner's epoch. The type of that transaction selects the database:
+//!
+//! | Handler argument | Cargo feature |
+//! |---|---|
+//! | `&mut postgres::Tx` | `postgres` |
+//! | `&mut postgres_sqlx::Tx` | `postgres-sqlx` |
+//! | `&mut mysql::Tx` | `mysql` |
+//! | `&mut sqlite::Tx` | `sqlite` |
+//! | [`&mut NoTx`](NoTx): offsets at the coordinator, at least once | none |
+//!
+//! See `docs/tutorial.md` and `docs/develop/services.md` in the repository.
+
+#![warn(missing_docs)]
+
+mod before;
+mod dead_letters;
+mod handler;
+mod home;
+mod homes;
+mod letter_table;
+mod message;
+mod probes;
+mod rejection;
+mod route;
+mod service;
+mod settings;
+mod startup;
+pub mod testing;
+mod topic;
+mod worker;
+
+pub use anyhow::{Error, Result};
+pub use dead_letters::{DeadLetters, RetryReport};
+pub use handler::Handler;
+pub use home::Transaction;
+pub use homes::coordinator::NoTx;
+#[cfg(feature = "mysql")]
+pub use homes::mysql;
+#[cfg(feature = "postgres")]
+pub use homes::postgres;
+#[cfg(feature = "postgres-sqlx")]
+pub use homes::postgres_sqlx;
+#[cfg(feature = "sqlite")]
+pub use homes::sqlite;
+pub use letter_table::DeadLetter;
+pub use message::Message;
+pub use rejection::reject;
+pub use service::Service;
+pub use settings::Settings;
+pub use tenure_kafka as kafka;
+pub use tenure_sdk as sdk;
+pub use topic::Topic;
+
+/// What most services import. It includes `tokio`, so `#[tokio::main]` needs no further dependency.
+pub mod prelude {
+    pub use tokio;
+
+    pub use crate::{Message, Result, Service, Settings, Topic, reject};
+}
+
+/// What a language binding implements. Not part of the public API.
+#[doc(hidden)]
+pub mod backend {
+    pub use crate::home::{Database, Home, Work, write_separately};
+    pub use crate::homes::combined::{Combined, combined, postgres_settings};
+    pub use crate::letter_table::Dialect;
+    pub use crate::route::{Entry, Route, Value};
+}

@@ -1,0 +1,98 @@
+//! A record with its decoded value.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use tenure_sdk::source::Record;
+use tracing::Span;
+
+/// A record whose value is decoded as `T`, with the result `B` of its [`before`](crate::Topic::before) step.
+///
+/// Dereferences to the value. Cheap to clone.
+#[derive(Debug)]
+pub struct Message<T = (), B = ()> {
+    pub(crate) record: Arc<Record>,
+    pub(crate) value: Arc<T>,
+    pub(crate) before: Arc<B>,
+}
+
+impl<T, B> Message<T, B> {
+    /// The decoded value.
+    #[must_use]
+    pub fn value(&self) -> &T {
+        &self.value
+    }
+
+    /// The result of the `before` step.
+    #[must_use]
+    pub fn before(&self) -> &B {
+        &self.before
+    }
+
+    /// The key.
+    #[must_use]
+    pub fn key(&self) -> Option<&[u8]> {
+        self.record.key.as_deref()
+    }
+
+    /// The undecoded value; `None` for a tombstone.
+    #[must_use]
+    pub fn payload(&self) -> Option<&[u8]> {
+        self.record.value.as_deref()
+    }
+
+    /// The value of the last header called `name`.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&[u8]> {
+        self.record.headers.iter().rfind(|(found, _)| found == name)?.1.as_deref()
+    }
+
+    /// The W3C `traceparent` header, for outgoing requests.
+    #[must_use]
+    pub fn traceparent(&self) -> Option<&str> {
+        str::from_utf8(self.header("traceparent")?).ok()
+    }
+
+    /// Identifies the record in every attempt and under every owner: `topic ID/partition/offset`.
+    #[must_use]
+    pub fn idempotency_key(&self) -> String {
+        self.record.idempotency_key()
+    }
+
+    /// The record, with topic, partition, offset, timestamp and all headers.
+    #[must_use]
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// Creates a span with the record's position and `traceparent`. Only a batch handler needs to call this; other
+    /// handlers and `before` steps already run in one.
+    #[must_use]
+    pub fn span(&self) -> Span {
+        tracing::info_span!(
+            "message",
+            topic = %self.record.topic,
+            partition = self.record.partition.index.get(),
+            offset = self.record.offset.get(),
+            traceparent = self.traceparent(),
+        )
+    }
+}
+
+impl<T, B> Deref for Message<T, B> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+impl<T, B> Clone for Message<T, B> {
+    fn clone(&self) -> Self {
+        Self {
+            record: Arc::clone(&self.record),
+            value: Arc::clone(&self.value),
+            before: Arc::clone(&self.before),
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Describes a service.
+
+mod run;
+
+use std::fmt;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use tenure_sdk::ConsumerBuilder;
+use tenure_sdk::offsets::CoordinatorOffsets;
+use tenure_sdk::source::RecordSource;
+
+use crate::dead_letters::DeadLetters;
+use crate::handler::{Call, Handler, TypedRoute};
+use crate::home::Transaction;
+use crate::message::Message;
+use crate::probes::{self, SharedReadiness};
+use crate::route::Route;
+use crate::settings::Settings;
+use crate::startup;
+use crate::topic::Topic;
+use crate::worker::{Routes, Worker};
+
+type Builder = ConsumerBuilder<CoordinatorOffsets>;
+
+/// A group member that runs handlers in fenced transactions of type `X`, with shared state `S`.
+#[must_use = "a service does nothing until it is run"]
+pub struct Service<X: Transaction, S = ()> {
+    pub(crate) plan: Plan<X>,
+    state: S,
+}
+
+/// A service without its state, which the handlers hold.
+pub(crate) struct Plan<X: Transaction> {
+    pub(crate) settings: Settings,
+    pub(crate) routes: Vec<(String, Arc<dyn Route<X>>)>,
+    schema: Vec<String>,
+    sink: Option<X::Sink>,
+    source: Option<Arc<dyn RecordSource>>,
+    configure: Vec<Box<dyn FnOnce(Builder) -> Builder + Send>>,
+    readiness: SharedReadiness,
+}
+
+impl<X: Transaction> Service<X> {
+    /// Creates a member of `group` with [`Settings::from_env`].
+    ///
+    /// # Errors
+    ///
+    /// Lists every invalid variable.
+    pub fn from_env(group: &str) -> Result<Self> {
+        Settings::from_env(group).map(Self::new)
+    }
+
+    /// Creates a service with the given settings.
+    pub fn new(settings: Settings) -> Self {
+        let plan = Plan {
+            settings,
+            routes: Vec::new(),
+            schema: Vec::new(),
+            sink: None,
+            source: None,
+            configure: Vec::new(),
+            readiness: Arc::default(),
+        };
+        Self { plan, state: () }
+    }
+}
+
+impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
+    /// Sets the third argument of the handlers that are added afterwards. It is cloned for each call.
+    pub fn with_state<N>(self, state: N) -> Service<X, N> {
+        Service { plan: self.plan, state }
+    }
+
+    /// Calls `handler` for each message of `topic`, in order within a partition.
+    pub fn on<T, B, A>(
+        self,
+        topic: impl Into<Topic<T, B>>,
+        handler: impl for<'a> Handler<'a, Message<T, B>, X, S, A>,
+    ) -> Self
+    where
+        T: Send + Sync + 'static,
+        B: Send + Sync + 'static,
+    {
+        let (topic, state) = (topic.into(), self.state.clone());
+        let call = Call::PerMessage(Box::new(move |input, tx| handler.call(input, tx, &state)));
+        self.route(topic.name.clone(), TypedRoute { topic, call })
+    }
+
+    /// Calls `handler` for each batch. A batch is never empty, and may hold messages of several partitions.
+    pub fn on_batch<T, B, A>(
+        self,
+        topic: impl Into<Topic<T, B>>,
+        handler: impl for<'a> Handler<'a, Vec<Message<T, B>>, X, S, A>,
+    ) -> Self
+    where
+        T: Send + Sync + 'static,
+        B: Send + Sync + 'static,
+    {
+        let (topic, state) = (topic.into(), self.state.clone());
+        let call = Call::PerBatch(Box::new(move |input, tx| handler.call(input, tx, &state)));
+        self.route(topic.name.clone(), TypedRoute { topic, call })
+    }
+
+    /// Adds the handler of a language binding.
+    #[doc(hidden)]
+    pub fn route(mut self, topic: String, route: impl Route<X>) -> Self {
+        self.plan.routes.push((topic, Arc::new(route)));
+        self
+    }
+
+    /// Runs SQL at every start, such as `CREATE TABLE IF NOT EXISTS`.
+    pub fn schema(mut self, script: impl Into<String>) -> Self {
+        self.plan.schema.push(script.into());
+        self
+    }
+
+    /// Uses a sink that is already connected instead of `DATABASE_URL`, for example one over your own pool.
+    pub fn sink(mut self, sink: X::Sink) -> Self {
+        self.plan.sink = Some(sink);
+        self
+    }
+
+    /// Reads from `source`, for example a `KafkaSource` with an OAuth token provider.
+    pub fn source(mut self, source: impl RecordSource) -> Self {
+        self.plan.source = Some(Arc::new(source));
+        self
+    }
+
+    /// Changes settings of the underlying consumer, such as its weight or labels.
+    pub fn configure(mut self, change: impl FnOnce(Builder) -> Builder + Send + 'static) -> Self {
+        self.plan.configure.push(Box::new(change));
+        self
+    }
+
+    /// Returns `/ready`, `/live` and `/metrics` for an existing axum server.
+    ///
+    /// Installs a recorder for the `metrics` crate. If the application already has one, that receives the metrics and
+    /// `/metrics` is omitted.
+    pub fn router<R>(&self) -> axum::Router<R> {
+        probes::router(Arc::clone(&self.plan.readiness))
+    }
+
+    /// Runs until SIGTERM or SIGINT. Unless a `tracing` subscriber is set, logs to standard error as `TENURE_LOG` or
+    /// `RUST_LOG` selects.
+    ///
+    /// # Errors
+    ///
+    /// As [`Service::run_until`].
+    pub async fn run(self) -> Result<()> {
+        run::start_log()?;
+        self.run_until(run::termination()?).await
+    }
+
+    /// Runs until `shutdown` completes, then commits what is in progress and leaves the group.
+    ///
+    /// # Errors
+    ///
+    /// A startup check failed, or the coordinator ended the membership. Handler errors and later outages are retried.
+    pub async fn run_until(self, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
+        self.plan.run(Box::pin(shutdown)).await
+    }
+
+    /// Connects to the database to list or retry dead letters, instead of running the service.
+    ///
+    /// # Errors
+    ///
+    /// If the database is not usable.
+    pub async fn dead_letters(self) -> Result<DeadLetters<X>> {
+        Ok(DeadLetters { worker: self.plan.into_worker().await? })
+    }
+}
+
+impl<X: Transaction> Plan<X> {
+    /// Connects to the database only.
+    pub(crate) async fn into_worker(self) -> Result<Worker<X>> {
+        let routes = self.validate_routes()?;
+        let home = startup::open_home::<X>(self.sink, &self.schema, &self.settings).await?;
+        Ok(Worker::new(home, routes, &self.settings))
+    }
+
+    fn validate_routes(&self) -> Result<Routes<X>> {
+        ensure!(!self.routes.is_empty(), "the service has no handler: add one with `on`");
+
+        let mut routes = Routes::new();
+        for (name, route) in &self.routes {
+            let topic = name.parse().with_context(|| format!("invalid topic name {name:?}"))?;
+            ensure!(
+                route.concurrency() != Some(0),
+                "topic {name}: the concurrency must be at least 1"
+            );
+            let is_new = routes.insert(topic, Arc::clone(route)).is_none();
+            ensure!(is_new, "topic {name} has two handlers: call both from one");
+        }
+        Ok(routes)
+    }
+}
+
+impl<X: Transaction, S> fmt::Debug for Service<X, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Service").field("settings", &self.plan.settings).finish_non_exhaustive()
+    }
+}

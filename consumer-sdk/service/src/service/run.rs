@@ -1,0 +1,157 @@
+//! Starts and stops a service.
+
+use std::io::{IsTerminal, stderr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::BoxFuture;
+use tenure_kafka::{KafkaGroup, KafkaMirror, KafkaPredecessor, KafkaSource};
+use tenure_sdk::model::TopicName;
+use tenure_sdk::source::RecordSource;
+use tenure_sdk::{Backoff, Consumer, ErrorPolicy};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
+use tracing_subscriber::EnvFilter;
+
+use super::{Builder, Plan};
+use crate::home::{Home, Transaction};
+use crate::settings::Settings;
+use crate::worker::Worker;
+use crate::{probes, startup};
+
+/// Pauses between the retries of a failing handler.
+const RETRIES: Backoff =
+    Backoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
+
+impl<X: Transaction> Plan<X> {
+    pub(super) fn run(self, mut shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let shutdown_timeout = self.settings.shutdown_timeout;
+            let _server = serve_probes(&self.settings, &self.readiness).await?;
+
+            let (consumer, worker) = tokio::select! {
+                started = self.start() => started?,
+                () = &mut shutdown => return Ok(()),
+            };
+
+            let stopper = consumer.stopper();
+            let mut running = pin!(consumer.run(move |owned| Arc::clone(&worker).serve(owned)));
+            tokio::select! {
+                ended = &mut running => return Ok(ended.map(drop)?),
+                () = shutdown => stopper.stop(shutdown_timeout),
+            }
+
+            let stopped = running.await?;
+            if !stopped.clean {
+                tracing::warn!(
+                    stopped.handlers_aborted,
+                    "shutdown timed out; uncommitted records will be retried"
+                );
+            }
+            Ok(())
+        })
+    }
+
+    async fn start(self) -> Result<(Consumer<<X::Home as Home>::Sink>, Arc<Worker<X>>)> {
+        let routes = self.validate_routes()?;
+        let Self { settings, schema, sink, source, configure, readiness, .. } = self;
+        let topics: Vec<_> = routes.keys().cloned().collect();
+        let source = source.map_or_else(|| kafka_source(&settings), Ok)?;
+        ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
+
+        let (home, (), ()) = tokio::try_join!(
+            Box::pin(startup::open_home::<X>(sink, &schema, &settings)),
+            Box::pin(startup::check_source(&*source, &topics, &settings)),
+            Box::pin(startup::check_coordinator(&settings)),
+        )?;
+        tracing::info!(group = %settings.group, "startup checks passed");
+
+        let builder = builder(&settings, topics, source)?;
+        let builder = configure.into_iter().fold(builder, |builder, change| change(builder));
+        let consumer = home.attach(builder).build()?;
+        readiness.get_or_init(|| consumer.readiness());
+        Ok((consumer, Arc::new(Worker::new(home, routes, &settings))))
+    }
+}
+
+fn kafka_source(settings: &Settings) -> Result<Arc<dyn RecordSource>> {
+    ensure!(
+        !settings.kafka.bootstrap.is_empty(),
+        "no Kafka brokers are set: set KAFKA_BOOTSTRAP, or KAFKA_CONFIG to a file with bootstrap.servers"
+    );
+    Ok(Arc::new(KafkaSource::new(settings.kafka.clone())?))
+}
+
+fn builder(
+    settings: &Settings,
+    topics: Vec<TopicName>,
+    source: Arc<dyn RecordSource>,
+) -> Result<Builder> {
+    let mut builder =
+        Consumer::builder(settings.group.clone(), topics, source, settings.coordinators.clone())
+            .credentials(settings.credentials.clone())
+            .lease(settings.lease)
+            .lease_check(settings.lease_check)
+            .reset_policy(settings.reset_policy)
+            .on_error(ErrorPolicy::retry(u32::MAX, RETRIES));
+
+    if let Some(instance) = &settings.instance_id {
+        builder = builder.instance_id(instance.clone());
+    }
+    if let Some(group) = &settings.succeeds {
+        let predecessor = KafkaPredecessor::new(KafkaGroup::new(&settings.kafka, group)?);
+        builder = builder.succeeds(Arc::new(predecessor.settling_period(settings.settling_period)));
+    }
+    if let Some(group) = &settings.mirror {
+        builder = builder.mirror(Arc::new(KafkaMirror::new(&settings.kafka, group)?));
+    }
+    Ok(builder)
+}
+
+/// Serves the probes, if an address is set, until the result is dropped.
+async fn serve_probes(
+    settings: &Settings,
+    readiness: &probes::SharedReadiness,
+) -> Result<JoinSet<std::io::Result<()>>> {
+    let mut server = JoinSet::new();
+    if let Some(address) = settings.http_listen {
+        let bound = TcpListener::bind(address).await;
+        let listener =
+            bound.with_context(|| format!("cannot listen on {address} (TENURE_HTTP_LISTEN)"))?;
+
+        tracing::info!(address = %listener.local_addr()?, "serving probes and metrics");
+        server.spawn(axum::serve(listener, probes::router(Arc::clone(readiness))).into_future());
+    }
+    Ok(server)
+}
+
+pub(super) fn start_log() -> Result<()> {
+    if tracing::dispatcher::has_been_set() {
+        return Ok(());
+    }
+
+    let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
+    let given = variable("TENURE_LOG").or_else(|| variable("RUST_LOG"));
+    let filter = EnvFilter::try_new(given.as_deref().unwrap_or("info"));
+    let filter = filter.context("invalid filter in TENURE_LOG or RUST_LOG")?;
+
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(stderr);
+    // Fails only if the application has just set a logger.
+    drop(log.with_ansi(stderr().is_terminal()).try_init());
+    Ok(())
+}
+
+pub(super) fn termination() -> Result<impl Future<Output = ()>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        tracing::info!("shutting down");
+    })
+}

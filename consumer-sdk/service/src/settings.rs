@@ -1,0 +1,144 @@
+//! Settings of a service.
+
+mod variables;
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use tenure_kafka::KafkaSettings;
+use tenure_sdk::Limits;
+use tenure_sdk::lease::LeaseCheck;
+use tenure_sdk::model::{GroupId, InstanceId, LeaseSettings};
+use tenure_sdk::session::Credentials;
+use tenure_sdk::sink::SinkError;
+use tenure_sdk::source::ResetPolicy;
+
+/// Settings of a [`Service`](crate::Service). Each field names its environment variable.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The group, whose members share the partitions.
+    pub group: GroupId,
+    /// `DATABASE_URL`.
+    pub database_url: Option<String>,
+    /// The properties file `KAFKA_CONFIG`, and `KAFKA_BOOTSTRAP`, which overrides its brokers.
+    pub kafka: KafkaSettings,
+    /// `TENURE_COORDINATORS`. Default `127.0.0.1:7400`.
+    pub coordinators: Vec<String>,
+    /// `TENURE_AUTHORITY`, with `TENURE_CERTIFICATE` and `TENURE_KEY` or with `TENURE_TOKEN_FILE`. Default: no TLS.
+    pub credentials: Option<Credentials>,
+    /// `TENURE_INSTANCE_ID`: makes the member static.
+    pub instance_id: Option<InstanceId>,
+    /// `TENURE_HTTP_LISTEN`: serves `/ready`, `/live` and `/metrics`. Default: no listener.
+    pub http_listen: Option<SocketAddr>,
+    /// `TENURE_LEASE_TTL`. Default 10 s.
+    pub lease: LeaseSettings,
+    /// `TENURE_LEASE_CHECK`: with `off`, late writes are sent and the database refuses them. Default `on`.
+    pub lease_check: LeaseCheck,
+    /// `TENURE_RESET_POLICY`: where a partition without an offset starts. Default `earliest`.
+    pub reset_policy: ResetPolicy,
+    /// `TENURE_SUCCEEDS`: the Kafka consumer group that this service takes over.
+    pub succeeds: Option<String>,
+    /// `TENURE_SETTLING_PERIOD`: how long that group must have been empty. Default 30 s.
+    pub settling_period: Duration,
+    /// `TENURE_MIRROR`: the Kafka consumer group that receives a copy of the offsets.
+    pub mirror: Option<String>,
+    /// `TENURE_BATCH_RECORDS` and `TENURE_BATCH_WAIT`. Default 500 records and 10 ms.
+    pub batch: Limits,
+    /// `TENURE_SHARED_TRANSACTIONS`: whether partitions share PostgreSQL transactions. Default `on`.
+    pub shared_transactions: bool,
+    /// `TENURE_CONNECTIONS_MAX`: size of the database pool, at least 2. Default 16.
+    pub connections_max: u16,
+    /// `TENURE_IDLE_IN_TRANSACTION_TIMEOUT`: longest pause between a handler's statements. Default 3 s.
+    pub idle_in_transaction_timeout: Duration,
+    /// `TENURE_DEAD_LETTERS_IN_A_ROW`: one more stops the partition; 0 disables the table. Default 10.
+    pub dead_letters_in_a_row: u32,
+    /// `TENURE_STARTUP_TIMEOUT`: how long the startup checks wait for an unreachable server. Default 30 s.
+    pub startup_timeout: Duration,
+    /// `TENURE_SHUTDOWN_TIMEOUT`. Default 20 s.
+    pub shutdown_timeout: Duration,
+}
+
+impl Settings {
+    /// The defaults, without Kafka brokers or a database.
+    ///
+    /// # Errors
+    ///
+    /// If `group` is not a valid name.
+    pub fn new(group: &str) -> Result<Self> {
+        Ok(Self {
+            group: group.parse().context("invalid group name")?,
+            database_url: None,
+            kafka: KafkaSettings::new(""),
+            coordinators: vec!["127.0.0.1:7400".into()],
+            credentials: None,
+            instance_id: None,
+            http_listen: None,
+            lease: LeaseSettings::default(),
+            lease_check: LeaseCheck::On,
+            reset_policy: ResetPolicy::Earliest,
+            succeeds: None,
+            settling_period: Duration::from_secs(30),
+            mirror: None,
+            batch: Limits::DEFAULT,
+            shared_transactions: true,
+            connections_max: 16,
+            idle_in_transaction_timeout: Duration::from_secs(3),
+            dead_letters_in_a_row: 10,
+            startup_timeout: Duration::from_secs(30),
+            shutdown_timeout: Duration::from_secs(20),
+        })
+    }
+
+    /// Reads the environment. An empty variable counts as unset.
+    ///
+    /// # Errors
+    ///
+    /// Lists every invalid variable.
+    pub fn from_env(group: &str) -> Result<Self> {
+        Self::from_variables(group, |name| Some(std::env::var_os(name)?.to_string_lossy().into()))
+    }
+
+    /// As [`Settings::from_env`], with the variables that `lookup` returns.
+    ///
+    /// # Errors
+    ///
+    /// Lists every invalid variable.
+    pub fn from_variables(group: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
+        variables::read(Self::new(group)?, &lookup)
+    }
+
+    /// The database's URL; `form` shows what it looks like.
+    #[doc(hidden)]
+    pub fn require_database(&self, form: &str) -> Result<&str, SinkError> {
+        let missing = || SinkError::Misconfigured(format!("set DATABASE_URL to {form}"));
+        self.database_url.as_deref().ok_or_else(missing)
+    }
+
+    /// The file that a `sqlite:` URL names.
+    #[doc(hidden)]
+    pub fn sqlite_path(&self) -> Result<&str, SinkError> {
+        let path =
+            self.require_database("sqlite:PATH")?.strip_prefix("sqlite:").unwrap_or_default();
+        let path = path.strip_prefix("//").unwrap_or(path);
+        if path.is_empty() || path.contains('?') {
+            let problem =
+                "the handler uses SQLite: set DATABASE_URL to sqlite:PATH, without options";
+            return Err(SinkError::Misconfigured(problem.into()));
+        }
+        Ok(path)
+    }
+}
+
+/// Omits the database's URL, which may contain a password.
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Settings")
+            .field("group", &self.group)
+            .field("kafka", &self.kafka)
+            .field("coordinators", &self.coordinators)
+            .finish_non_exhaustive()
+    }
+}

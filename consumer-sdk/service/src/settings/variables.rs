@@ -1,0 +1,148 @@
+//! Parses the environment variables.
+
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use tenure_identity::{Credentials, read_authorities, read_key_pair};
+use tenure_kafka::KafkaSettings;
+use tenure_sdk::lease::LeaseCheck;
+use tenure_sdk::model::LeaseSettings;
+use tenure_sdk::source::ResetPolicy;
+
+use super::Settings;
+
+/// Also refuses `1M`, which means a month.
+const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+type Setter = fn(&mut Settings, &str) -> Result<()>;
+
+/// Builds the table from rows of the form `NAME => field = value`.
+macro_rules! variables {
+    (|$text:ident| $($name:literal => $($field:ident).+ = $value:expr,)*) => {
+        &[$(($name, |settings, $text| {
+            settings.$($field).+ = $value;
+            Ok(())
+        }),)*]
+    };
+}
+
+const VARIABLES: &[(&str, Setter)] = variables! { |text|
+    "DATABASE_URL" => database_url = Some(text.into()),
+    "KAFKA_CONFIG" => kafka = KafkaSettings::from_file(text)?,
+    "KAFKA_BOOTSTRAP" => kafka.bootstrap = text.into(),
+    "TENURE_COORDINATORS" => coordinators = text.split(',').map(coordinator).collect::<Result<_>>()?,
+    "TENURE_INSTANCE_ID" => instance_id = Some(text.parse()?),
+    "TENURE_HTTP_LISTEN" => http_listen = Some(listen_address(text)?),
+    "TENURE_LEASE_TTL" => lease = LeaseSettings::for_ttl(duration(text)?.as_millis().try_into()?).validate()?,
+    "TENURE_LEASE_CHECK" => lease_check = if switch(text)? { LeaseCheck::On } else { LeaseCheck::Off },
+    "TENURE_RESET_POLICY" => reset_policy = reset_policy(text)?,
+    "TENURE_SUCCEEDS" => succeeds = Some(text.into()),
+    "TENURE_SETTLING_PERIOD" => settling_period = duration(text)?,
+    "TENURE_MIRROR" => mirror = Some(text.into()),
+    "TENURE_BATCH_RECORDS" => batch.records = number(text, 1..=1_000_000)?.try_into()?,
+    "TENURE_BATCH_WAIT" => batch.wait = duration(text)?,
+    "TENURE_SHARED_TRANSACTIONS" => shared_transactions = switch(text)?,
+    "TENURE_CONNECTIONS_MAX" => connections_max = number(text, 2..=1000)?.try_into()?,
+    "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?,
+    "TENURE_DEAD_LETTERS_IN_A_ROW" => dead_letters_in_a_row = number(text, 0..=u32::MAX)?,
+    "TENURE_STARTUP_TIMEOUT" => startup_timeout = duration(text)?,
+    "TENURE_SHUTDOWN_TIMEOUT" => shutdown_timeout = duration(text)?,
+};
+
+pub(super) fn read(
+    mut settings: Settings,
+    lookup: &dyn Fn(&str) -> Option<String>,
+) -> Result<Settings> {
+    let get = |name: &str| Some(lookup(name)?.trim().to_owned()).filter(|text| !text.is_empty());
+    let mut problems = Vec::new();
+
+    for (name, set) in VARIABLES {
+        if let Some(Err(error)) = get(name).map(|text| set(&mut settings, &text)) {
+            problems.push(format!("{name}: {error}"));
+        }
+    }
+
+    match credentials(&get) {
+        Ok(credentials) => settings.credentials = credentials,
+        Err(error) => problems.push(format!("{error:#}")),
+    }
+
+    ensure!(problems.is_empty(), "invalid settings:\n  {}", problems.join("\n  "));
+    Ok(settings)
+}
+
+fn credentials(get: &dyn Fn(&str) -> Option<String>) -> Result<Option<Credentials>> {
+    let [authority, certificate, key, token] =
+        ["TENURE_AUTHORITY", "TENURE_CERTIFICATE", "TENURE_KEY", "TENURE_TOKEN_FILE"].map(get);
+    let Some(authority) = authority else {
+        let has_identity = certificate.or(key).or(token).is_some();
+        ensure!(
+            !has_identity,
+            "a certificate or token requires TLS: set TENURE_AUTHORITY to the CA file"
+        );
+        return Ok(None);
+    };
+
+    read_authorities(Path::new(&authority)).context("TENURE_AUTHORITY")?;
+    let mut credentials = Credentials::new(authority);
+
+    ensure!(certificate.is_some() == key.is_some(), "set both TENURE_CERTIFICATE and TENURE_KEY");
+    if let Some((certificate, key)) = certificate.zip(key) {
+        read_key_pair(Path::new(&certificate), Path::new(&key)).context("TENURE_CERTIFICATE")?;
+        credentials = credentials.certificate(certificate, key);
+    }
+
+    if let Some(token) = token {
+        credentials = credentials.token(token);
+        credentials.authorization().context("TENURE_TOKEN_FILE")?;
+    }
+    Ok(Some(credentials))
+}
+
+fn coordinator(text: &str) -> Result<String> {
+    let (host, port) = text.trim().rsplit_once(':').unwrap_or_default();
+    let is_host = !host.is_empty() && (!host.contains(':') || host.ends_with(']'));
+    ensure!(
+        is_host && port.parse::<u16>().is_ok(),
+        "{text:?} is not HOST:PORT; separate several by commas"
+    );
+    Ok(text.trim().to_owned())
+}
+
+fn listen_address(text: &str) -> Result<SocketAddr> {
+    text.parse().with_context(|| format!("{text:?} is not IP:PORT, such as 0.0.0.0:8080"))
+}
+
+fn duration(text: &str) -> Result<Duration> {
+    let parsed = humantime::parse_duration(text).ok().filter(|parsed| *parsed <= DURATION_MAX);
+    parsed.with_context(|| {
+        format!("{text:?} is not a duration of up to 24h, such as 500ms, 30s or 2m")
+    })
+}
+
+fn number(text: &str, range: RangeInclusive<u32>) -> Result<u32> {
+    let parsed = text.parse().ok().filter(|parsed| range.contains(parsed));
+    parsed.with_context(|| {
+        format!("{text:?} is not a number from {} to {}", range.start(), range.end())
+    })
+}
+
+fn switch(text: &str) -> Result<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "on" | "true" | "yes" | "1" => Ok(true),
+        "off" | "false" | "no" | "0" => Ok(false),
+        _ => bail!("{text:?} is neither on nor off"),
+    }
+}
+
+fn reset_policy(text: &str) -> Result<ResetPolicy> {
+    match text.to_ascii_lowercase().as_str() {
+        "earliest" => Ok(ResetPolicy::Earliest),
+        "latest" => Ok(ResetPolicy::Latest),
+        "none" => Ok(ResetPolicy::Fail),
+        _ => bail!("{text:?} is not earliest, latest or none"),
+    }
+}

@@ -1,0 +1,202 @@
+//! Checks the source, the database and the coordinator before a service joins its group.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use tenure_sdk::model::{ErrorCode, TopicName};
+use tenure_sdk::session::{CallError, CoordinatorClient};
+use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::source::{RecordSource, SourceError};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::home::{Database, Home, Transaction, placeholder};
+use crate::letter_table::{self, Dialect, LetterTable};
+use crate::rejection::describe;
+use crate::settings::Settings;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const ATTEMPT_MAX: Duration = Duration::from_secs(30);
+const COORDINATOR_CALL_MAX: Duration = Duration::from_secs(3);
+
+enum Problem {
+    /// Someone must change a setting, a privilege or a schema.
+    Permanent(String),
+    Transient(String),
+}
+
+impl From<SinkError> for Problem {
+    fn from(error: SinkError) -> Self {
+        match error {
+            SinkError::Misconfigured(problem) => Self::Permanent(problem),
+            SinkError::Transient { source, .. } | SinkError::Unknown(source) => {
+                Self::Transient(describe(&*source))
+            }
+            SinkError::Rejected(_)
+            | SinkError::Fenced { .. }
+            | SinkError::LeaseEnded(_)
+            | SinkError::OffsetConflict { .. }
+            | SinkError::FenceRegressed { .. } => Self::Permanent(describe(&error)),
+        }
+    }
+}
+
+/// Repeats `check` until it passes, fails permanently or exceeds the startup timeout.
+async fn retry<T, F: Future<Output = Result<T, Problem>>>(
+    subject: &str,
+    settings: &Settings,
+    check: impl Fn() -> F,
+) -> Result<T> {
+    let started = Instant::now();
+    let mut logged = String::new();
+    loop {
+        let cause = match timeout(ATTEMPT_MAX, check()).await {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(Problem::Permanent(cause))) => bail!("cannot use {subject}: {cause}"),
+            Ok(Err(Problem::Transient(cause))) => cause,
+            Err(_) => format!("no response within {ATTEMPT_MAX:?}"),
+        };
+
+        let limit = settings.startup_timeout;
+        if started.elapsed() >= limit {
+            bail!("cannot reach {subject} within {limit:?} (TENURE_STARTUP_TIMEOUT): {cause}");
+        }
+        if cause != logged {
+            tracing::warn!(cause, "waiting for {subject}");
+            logged = cause;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+pub(crate) async fn check_source(
+    source: &dyn RecordSource,
+    topics: &[TopicName],
+    settings: &Settings,
+) -> Result<()> {
+    for topic in topics {
+        retry("Kafka", settings, || check_topic(source, topic)).await?;
+    }
+    Ok(())
+}
+
+async fn check_topic(source: &dyn RecordSource, topic: &TopicName) -> Result<(), Problem> {
+    let found = match source.check_access(topic).await {
+        Ok(()) => source.topics(std::slice::from_ref(topic)).await,
+        Err(error) => Err(error),
+    };
+
+    match found {
+        Ok(found) if !found.is_empty() => Ok(()),
+        Ok(_) | Err(SourceError::UnknownPartition { .. }) => Err(Problem::Permanent(format!(
+            "topic {topic} does not exist: check the name, or create it"
+        ))),
+        Err(SourceError::Transient(cause)) => Err(Problem::Transient(describe(&*cause))),
+        Err(SourceError::Fatal(cause)) => Err(Problem::Permanent(describe(&*cause))),
+        Err(error) => Err(Problem::Permanent(describe(&error))),
+    }
+}
+
+pub(crate) async fn check_coordinator(settings: &Settings) -> Result<()> {
+    let (addresses, credentials) = (settings.coordinators.clone(), settings.credentials.clone());
+    let client = CoordinatorClient::identified(addresses, credentials);
+    retry("the coordinator", settings, || call_coordinator(&client, settings)).await
+}
+
+async fn call_coordinator(client: &CoordinatorClient, settings: &Settings) -> Result<(), Problem> {
+    let unreachable = |cause: &str| {
+        Problem::Transient(format!(
+            "{cause}; check TENURE_COORDINATORS, and TENURE_AUTHORITY for TLS"
+        ))
+    };
+    // Without a partition, the call would return the whole group.
+    let partitions = [placeholder().partition];
+
+    let refused = match client.fetch(&settings.group, &partitions, COORDINATOR_CALL_MAX).await {
+        Ok(_) => return Ok(()),
+        Err(CallError::Unknown { last, .. }) => return Err(unreachable(&last)),
+        Err(CallError::Refused(refused)) => refused,
+    };
+
+    if [ErrorCode::Unauthenticated, ErrorCode::PermissionDenied].contains(&refused.code) {
+        let fix = "check TENURE_AUTHORITY, the certificate or token, and the access file";
+        return Err(Problem::Permanent(format!("{}; {fix}", refused.message)));
+    }
+    // Any other definite response, such as an unknown group, comes from a working cluster.
+    if refused.code.is_retryable() { Err(unreachable(&refused.message)) } else { Ok(()) }
+}
+
+/// Connects, and installs the fence, the dead-letter table and the user's schema.
+pub(crate) async fn open_home<X: Transaction>(
+    sink: Option<X::Sink>,
+    schema: &[String],
+    settings: &Settings,
+) -> Result<X::Home> {
+    let sink = match sink {
+        Some(sink) => sink,
+        None => {
+            retry("the database", settings, || async { Ok(X::connect(settings).await?) }).await?
+        }
+    };
+    let home = X::home(sink, settings)?;
+
+    let Some(database) = home.database() else {
+        anyhow::ensure!(schema.is_empty(), "a schema is set, but the handlers use no database");
+        return Ok(home);
+    };
+    retry("the database", settings, || install(database, settings)).await?;
+    for script in schema {
+        retry("the schema", settings, || async { Ok(database.execute(script).await?) }).await?;
+    }
+    Ok(home)
+}
+
+async fn install(database: &dyn Database, settings: &Settings) -> Result<(), Problem> {
+    let letters = LetterTable::new(database.dialect(), &settings.group);
+    let mut installed = database.install_fence(&placeholder()).await;
+    if installed.is_ok() && settings.dead_letters_in_a_row > 0 {
+        installed = install_letters(database, &letters).await;
+    }
+
+    let Err(SinkError::Misconfigured(cause)) = installed else { return Ok(installed?) };
+    let Some(script) = setup_script(database, &letters).await else {
+        return Err(Problem::Permanent(cause));
+    };
+    // The sink's own advice does not cover the dead-letter table.
+    let cause = cause.split("; ").next().unwrap_or_default();
+    Err(Problem::Permanent(format!("{cause}\nHave an administrator run this SQL:\n\n{script}")))
+}
+
+async fn install_letters(database: &dyn Database, letters: &LetterTable) -> Result<(), SinkError> {
+    // `IF NOT EXISTS` requires the privilege to create tables even if the table exists.
+    match database.execute(&LetterTable::check_access()).await {
+        Err(error) if error.class() == ErrorClass::Misconfigured => {
+            database.execute(&letters.create()).await?;
+            database.execute(&LetterTable::check_access()).await
+        }
+        checked => checked,
+    }
+}
+
+/// Everything that the current role needs; `None` where privileges are not the problem.
+async fn setup_script(database: &dyn Database, letters: &LetterTable) -> Option<String> {
+    let role = match database.dialect() {
+        Dialect::Sqlite => return None,
+        Dialect::Postgres => "SELECT quote_ident(current_user)",
+        Dialect::Mysql => {
+            "SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', \
+             QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1)))"
+        }
+    };
+    let role = database.query(role).await.ok()?.pop()?.pop()??;
+
+    let (fence, create_fence) = database.fence_sql();
+    Some(format!(
+        "{create_fence}\n{};\n\n\
+         GRANT SELECT, INSERT, UPDATE ON {fence} TO {role};\n\
+         GRANT SELECT, INSERT, UPDATE ON {fence}_leader_epoch TO {role};\n\
+         GRANT SELECT, INSERT, DELETE ON {} TO {role};\n\
+         -- The service cannot start until an administrator has run the SQL above.",
+        letters.create(),
+        letter_table::TABLE
+    ))
+}

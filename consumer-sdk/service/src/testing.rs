@@ -1,0 +1,129 @@
+//! Tests a service's handlers on a database, without Kafka or a coordinator.
+
+mod faults;
+mod report;
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use tenure_sdk::model::{NextOffset, TopicId};
+use tenure_sdk::sink::FenceStore;
+use tenure_sdk::source::{Payload, Record};
+
+use self::faults::{Observed, Observer, Stage};
+pub use self::report::Report;
+use crate::home::{Database, Home, Transaction, placeholder};
+use crate::service::Service;
+
+/// Passes each record through a killed, a stale and a revoked owner, and then checks the database.
+///
+/// Only the revoked owner commits. A handler that keeps state or writes outside its transaction therefore produces a wrong
+/// result, which [`Drill::expect`] detects. The drill leaves its rows in the database.
+#[derive(Clone)]
+#[must_use = "a drill does nothing until it is run"]
+pub struct Drill {
+    database_url: String,
+    inputs: Vec<Input>,
+    expectations: Vec<(String, String)>,
+}
+
+#[derive(Clone)]
+struct Input {
+    topic: String,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    headers: Vec<(String, Option<bytes::Bytes>)>,
+}
+
+impl Drill {
+    /// Creates a drill whose URL, such as `sqlite::memory:`, replaces `DATABASE_URL`. It does not replace a
+    /// [`Service::sink`].
+    pub fn new(database_url: impl Into<String>) -> Self {
+        Self { database_url: database_url.into(), inputs: Vec::new(), expectations: Vec::new() }
+    }
+
+    /// Adds a record.
+    pub fn send(self, topic: &str, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+        self.send_raw(topic, Some(key.as_ref()), Some(value.as_ref()))
+    }
+
+    /// Adds a record that may lack a key, or be a tombstone.
+    pub fn send_raw(mut self, topic: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Self {
+        let (key, value) = (key.map(Vec::from), value.map(Vec::from));
+        self.inputs.push(Input { topic: topic.to_owned(), key, value, headers: Vec::new() });
+        self
+    }
+
+    /// Adds a header to the last record.
+    ///
+    /// # Panics
+    ///
+    /// If there is no record yet.
+    pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        let input = self.inputs.last_mut().expect("call `send` before `header`");
+        input.headers.push((name.to_owned(), Some(value.as_ref().to_vec().into())));
+        self
+    }
+
+    /// Requires that `query` returns `rows` in the end: one line per row, with `|` between columns.
+    pub fn expect(mut self, query: impl Into<String>, rows: impl Into<String>) -> Self {
+        self.expectations.push((query.into(), rows.into()));
+        self
+    }
+
+    /// Runs the drill.
+    ///
+    /// # Errors
+    ///
+    /// The [`Report`], if a handler failed or an expectation was not met. Another error if the drill could not run.
+    pub async fn run<X, H, S>(self, service: Service<X, S>) -> Result<Report>
+    where
+        X: Transaction<Home = H>,
+        H: Home<Tx = X, Sink = H> + Database + FenceStore,
+    {
+        anyhow::ensure!(!self.inputs.is_empty(), "the drill has no record: add one with `send`");
+        let (mut plan, observer) = (service.plan, Arc::new(Observer::default()));
+        plan.settings.database_url = Some(self.database_url);
+        for (_, route) in &mut plan.routes {
+            *route =
+                Arc::new(Observed { route: Arc::clone(route), observer: Arc::clone(&observer) });
+        }
+
+        let worker = Box::pin(plan.into_worker()).await?;
+        let mut stage = Stage::open(&worker, &observer).await?;
+        for (offset, input) in (0..).zip(self.inputs) {
+            if !Box::pin(stage.play(&input.into_record(offset)?)).await {
+                break;
+            }
+        }
+
+        let mut report = stage.into_report();
+        for (query, expected) in &self.expectations {
+            report.compare(query, expected, &worker.home.query(query).await?);
+        }
+        if report.problems.is_empty() { Ok(report) } else { Err(report.into()) }
+    }
+}
+
+impl std::fmt::Debug for Drill {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Drill").field("record_count", &self.inputs.len()).finish_non_exhaustive()
+    }
+}
+
+impl Input {
+    fn into_record(self, offset: u64) -> Result<Record> {
+        let mut partition = placeholder().partition;
+        partition.topic_id = TopicId::of_text(&format!("drill/{}", self.topic));
+
+        Ok(Record {
+            partition,
+            topic: self.topic.parse()?,
+            offset: NextOffset::new(offset)?,
+            timestamp_ms: None,
+            key: self.key.map(Payload::from),
+            value: self.value.map(Payload::from),
+            headers: self.headers,
+        })
+    }
+}

@@ -1,0 +1,196 @@
+//! The faults of a drill.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::future::{BoxFuture, FutureExt};
+use tenure_sdk::model::NextOffset;
+use tenure_sdk::sink::{BoxError, FenceStore, FencedWriter, SinkError};
+use tenure_sdk::source::Record;
+use tokio::sync::Notify;
+
+use super::Report;
+use crate::home::{Claim, Database, Home, Transaction, claim};
+use crate::letter_table::{self, LetterTable};
+use crate::rejection::describe;
+use crate::route::{Entry, Route, Value};
+use crate::worker::{Owner, Worker};
+
+/// A handler that takes longer is reported as stalled.
+const RECORD_MAX: Duration = Duration::from_secs(30);
+
+/// Counts the calls of the user's code, and can stop an owner before its commit.
+#[derive(Default)]
+pub(super) struct Observer {
+    before_calls: AtomicUsize,
+    handler_calls: AtomicUsize,
+    entered: Notify,
+    stops_before_commit: AtomicBool,
+    stopped: Notify,
+}
+
+pub(super) struct Observed<X> {
+    pub(super) route: Arc<dyn Route<X>>,
+    pub(super) observer: Arc<Observer>,
+}
+
+impl<X: Transaction> Route<X> for Observed<X> {
+    fn decode(&self, record: &Arc<Record>) -> BoxFuture<'_, Result<Value, BoxError>> {
+        self.route.decode(record)
+    }
+
+    fn concurrency(&self) -> Option<usize> {
+        self.route.concurrency()
+    }
+
+    fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
+        self.observer.before_calls.fetch_add(1, Ordering::Relaxed);
+        self.observer.entered.notify_waiters();
+        self.route.before(entry)
+    }
+
+    fn takes_batches(&self) -> bool {
+        self.route.takes_batches()
+    }
+
+    fn handle<'a>(
+        &'a self,
+        tx: &'a mut X,
+        entries: Vec<Entry>,
+    ) -> BoxFuture<'a, Result<(), BoxError>> {
+        Box::pin(async move {
+            self.observer.handler_calls.fetch_add(1, Ordering::Relaxed);
+            self.observer.entered.notify_waiters();
+            self.route.handle(tx, entries).await?;
+
+            if self.observer.stops_before_commit.load(Ordering::Relaxed) {
+                self.observer.stopped.notify_one();
+                pending::<()>().await;
+            }
+            Ok(())
+        })
+    }
+}
+
+/// A partition whose owner changes with each fault.
+pub(super) struct Stage<'a, X: Transaction> {
+    worker: &'a Worker<X>,
+    observer: &'a Observer,
+    report: Report,
+}
+
+impl<'a, X, H> Stage<'a, X>
+where
+    X: Transaction<Home = H>,
+    H: Home<Tx = X, Sink = H> + Database + FenceStore,
+{
+    pub(super) async fn open(worker: &'a Worker<X>, observer: &'a Observer) -> Result<Self> {
+        let stage = Self { worker, observer, report: Report::default() };
+        stage.new_owner().await?.writer.reset(NextOffset::ZERO).await?;
+        Ok(stage)
+    }
+
+    /// Returns whether the record was committed.
+    pub(super) async fn play(&mut self, record: &Record) -> bool {
+        let failure = match tokio::time::timeout(RECORD_MAX, self.run_faults(record)).await {
+            Ok(Ok(())) => {
+                self.report.committed += 1;
+                return true;
+            }
+            Ok(Err(error)) => describe(&*error),
+            Err(_) => format!("stalled for {RECORD_MAX:?}"),
+        };
+
+        self.report
+            .problems
+            .push(format!("record {} of {}: {failure}", record.offset, record.topic));
+        false
+    }
+
+    pub(super) fn into_report(self) -> Report {
+        Report {
+            before_calls: self.observer.before_calls.load(Ordering::Relaxed),
+            handler_calls: self.observer.handler_calls.load(Ordering::Relaxed),
+            ..self.report
+        }
+    }
+
+    async fn run_faults(&mut self, record: &Record) -> Result<(), BoxError> {
+        let mut stale = self.new_owner().await?;
+
+        if self.kill(record).await? {
+            self.revoke(record).await?;
+        } else {
+            self.note_dead_letter(record).await?;
+        }
+
+        match self.process(&mut stale, record, pending().boxed()).await {
+            Ok(()) => return Err("the database accepted the write of a stale owner".into()),
+            Err(error) if matches!(error.downcast_ref(), Some(SinkError::Fenced { .. })) => {}
+            Err(error) => return Err(error),
+        }
+        self.report.refused_writes += 1;
+        Ok(())
+    }
+
+    /// Returns false for a rejected record, which is committed without a successful handler.
+    async fn kill(&mut self, record: &Record) -> Result<bool, BoxError> {
+        let mut owner = self.new_owner().await?;
+        self.observer.stops_before_commit.store(true, Ordering::Relaxed);
+        let is_killed = tokio::select! {
+            processed = self.process(&mut owner, record, pending().boxed()) => processed.map(|()| false)?,
+            () = self.observer.stopped.notified() => true,
+        };
+
+        self.observer.stops_before_commit.store(false, Ordering::Relaxed);
+        self.report.kills += usize::from(is_killed);
+        Ok(is_killed)
+    }
+
+    async fn revoke(&mut self, record: &Record) -> Result<(), BoxError> {
+        let mut owner = self.new_owner().await?;
+        if owner.resume != record.offset {
+            return Err("the offset moved although the owner was killed".into());
+        }
+
+        self.process(&mut owner, record, self.observer.entered.notified().boxed()).await?;
+        if self.new_owner().await?.resume != record.next() {
+            return Err("the revoked owner did not commit".into());
+        }
+        self.report.revocations += 1;
+        Ok(())
+    }
+
+    async fn note_dead_letter(&mut self, record: &Record) -> Result<()> {
+        let home = &self.worker.home;
+        let table = LetterTable::new(home.dialect(), &self.worker.group);
+        for row in home.query(&table.select_one(&record.idempotency_key())).await? {
+            self.report.dead_letters.push(letter_table::decode(&row)?);
+        }
+        Ok(())
+    }
+
+    async fn new_owner(&self) -> Result<Claim<H>> {
+        Box::pin(claim(&self.worker.home, &format!("drill/{}", self.worker.group))).await
+    }
+
+    async fn process(
+        &self,
+        claim: &mut Claim<H>,
+        record: &Record,
+        ending: BoxFuture<'_, ()>,
+    ) -> Result<(), BoxError> {
+        let mut owner = Owner {
+            worker: self.worker,
+            topic: self.worker.topic(&record.topic)?,
+            grant: &claim.grant,
+            writer: &mut claim.writer,
+            committed: claim.resume,
+            is_urgent: true,
+        };
+        owner.process(vec![record.clone()], record.next(), &ending.shared()).await
+    }
+}

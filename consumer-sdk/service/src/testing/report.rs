@@ -1,0 +1,68 @@
+//! The result of a drill.
+
+use std::fmt;
+
+use tenure_sink_postgres::statements::{Columns, Rows};
+
+use crate::letter_table::DeadLetter;
+
+/// What a [`Drill`](super::Drill) observed. `Display` formats it for people.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Report {
+    /// Records that were committed, including dead letters.
+    pub committed: usize,
+    /// Owners that were killed between the handler and the commit.
+    pub kills: usize,
+    /// Writes of stale owners that the database refused.
+    pub refused_writes: usize,
+    /// Owners that were revoked during a record and still committed it.
+    pub revocations: usize,
+    /// Calls of `before` steps.
+    pub before_calls: usize,
+    /// Calls of handlers.
+    pub handler_calls: usize,
+    /// Records that were rejected.
+    pub dead_letters: Vec<DeadLetter>,
+    /// Failed handlers and unmet expectations.
+    pub problems: Vec<String>,
+}
+
+impl Report {
+    pub(super) fn compare(&mut self, query: &str, expected: &str, rows: &Rows) {
+        let found = rows.iter().map(line).collect::<Vec<_>>().join("\n");
+        if found != expected {
+            self.problems.push(format!(
+                "{query}\n    expected {expected:?}\n    returned {found:?}\n    \
+                 if the handler is correct without faults, look for state or writes outside its transaction"
+            ));
+        }
+    }
+}
+
+fn line(row: &Columns) -> String {
+    row.iter().map(|value| value.as_deref().unwrap_or("NULL")).collect::<Vec<_>>().join("|")
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.problems.is_empty() { "drill passed" } else { "drill failed" })?;
+        for (name, count) in [
+            ("records committed", self.committed),
+            ("owners killed before the commit", self.kills),
+            ("late writes refused", self.refused_writes),
+            ("owners revoked", self.revocations),
+            ("before calls", self.before_calls),
+            ("handler calls", self.handler_calls),
+        ] {
+            write!(f, "\n  {name}: {count}")?;
+        }
+
+        for DeadLetter { record, reason, .. } in &self.dead_letters {
+            write!(f, "\n  dead letter: record {} of {}: {reason}", record.offset, record.topic)?;
+        }
+        self.problems.iter().try_for_each(|problem| write!(f, "\n  problem: {problem}"))
+    }
+}
+
+impl std::error::Error for Report {}

@@ -1,0 +1,142 @@
+//! How a topic's records become messages.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, FutureExt};
+use serde::de::DeserializeOwned;
+use tenure_sdk::sink::BoxError;
+use tenure_sdk::source::Record;
+use tracing::Instrument;
+
+use crate::message::Message;
+use crate::rejection::reject;
+use crate::route::{Entry, Value};
+
+type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxError>> + Send + Sync>;
+
+/// A topic with its decoder and an optional `before` step. A `&str` converts to [`Topic::json`].
+pub struct Topic<T, B = ()> {
+    pub(crate) name: String,
+    pub(crate) concurrency: Option<usize>,
+    decode: Step<()>,
+    before: Step<T>,
+    /// Shared by all messages, to save an allocation for each.
+    unit: Arc<()>,
+    result: PhantomData<fn() -> B>,
+}
+
+impl Topic<()> {
+    /// Does not decode. The handler reads [`Message::payload`].
+    pub fn raw(name: impl Into<String>) -> Self {
+        Self::decoded(name, nothing)
+    }
+}
+
+impl<T: Send + Sync + 'static> Topic<T> {
+    /// Decodes JSON and rejects what does not fit `T`. A tombstone is `null`, so an `Option` accepts it.
+    pub fn json(name: impl Into<String>) -> Self
+    where
+        T: DeserializeOwned,
+    {
+        Self::decoded(name, |message: Message| std::future::ready(from_json(message.payload())))
+    }
+
+    /// Decodes with a function. It returns [`reject`] for an invalid record; any other error, such as an unreachable
+    /// schema registry, pauses the partition and is retried.
+    pub fn decoded<F, Fut>(name: impl Into<String>, decode: F) -> Self
+    where
+        F: Fn(Message) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = anyhow::Result<T>> + Send + 'static,
+    {
+        Self {
+            name: name.into(),
+            concurrency: None,
+            decode: erase(decode),
+            before: erase(nothing),
+            unit: Arc::new(()),
+            result: PhantomData,
+        }
+    }
+
+    /// Adds a step that runs outside the transaction. The handler gets its result from [`Message::before`].
+    ///
+    /// Up to `concurrency` steps run at once in this process, those of one key in order. The step is not fenced and may
+    /// repeat, always with the same [`Message::idempotency_key`].
+    pub fn before<B, F, Fut>(self, concurrency: usize, step: F) -> Topic<T, B>
+    where
+        B: Send + Sync + 'static,
+        F: Fn(Message<T>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = anyhow::Result<B>> + Send + 'static,
+    {
+        let Self { name, decode, unit, .. } = self;
+        let concurrency = Some(concurrency);
+        Topic { name, concurrency, decode, before: erase(step), unit, result: PhantomData }
+    }
+}
+
+impl<T: Send + Sync + 'static, B> Topic<T, B> {
+    pub(crate) fn run_decoder(
+        &self,
+        record: &Arc<Record>,
+    ) -> BoxFuture<'_, Result<Value, BoxError>> {
+        let (value, before) = (Arc::clone(&self.unit), Arc::clone(&self.unit));
+        (self.decode)(Message { record: Arc::clone(record), value, before })
+    }
+
+    pub(crate) fn run_before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
+        let message = self.message(entry.clone());
+        let span = message.span();
+        (self.before)(message).instrument(span).boxed()
+    }
+
+    /// `R` is `()` until the `before` step has run.
+    pub(crate) fn message<R: Send + Sync + 'static>(&self, entry: Entry) -> Message<T, R> {
+        let before = entry.before.unwrap_or_else(|| self.unit.clone());
+        Message {
+            record: entry.record,
+            value: entry.value.downcast().expect("this topic's decoder produced the value"),
+            before: before.downcast().expect("this topic's before step produced the result"),
+        }
+    }
+}
+
+impl<T: DeserializeOwned + Send + Sync + 'static> From<&str> for Topic<T> {
+    fn from(name: &str) -> Self {
+        Self::json(name)
+    }
+}
+
+impl<T: DeserializeOwned + Send + Sync + 'static> From<String> for Topic<T> {
+    fn from(name: String) -> Self {
+        Self::json(name)
+    }
+}
+
+impl<T, B> fmt::Debug for Topic<T, B> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Topic").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+fn erase<T, R, Fut>(step: impl Fn(Message<T>) -> Fut + Send + Sync + 'static) -> Step<T>
+where
+    R: Send + Sync + 'static,
+    Fut: Future<Output = anyhow::Result<R>> + Send + 'static,
+{
+    Box::new(move |message| step(message).map(|result| Ok(Arc::new(result?) as Value)).boxed())
+}
+
+async fn nothing<T>(_message: Message<T>) -> anyhow::Result<()> {
+    Ok(())
+}
+
+fn from_json<T: DeserializeOwned>(payload: Option<&[u8]>) -> anyhow::Result<T> {
+    match payload {
+        Some(bytes) => serde_json::from_slice(bytes)
+            .map_err(|error| reject(format!("cannot decode JSON: {error}"))),
+        None => serde_json::from_str("null")
+            .map_err(|_| reject("the record is a tombstone: accept it with Message<Option<T>>")),
+    }
+}

@@ -1,0 +1,227 @@
+//! Combines the writes and registrations of many partitions into shared transactions.
+//!
+//! A shared transaction reports no error to anyone. If it fails, each partition repeats its request separately, in its own
+//! task, and only the result of that attempt counts.
+
+mod calls;
+mod queue;
+mod writes;
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tenure_model::NextOffset;
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::{
+    BoxError, ErrorClass, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover, WriteAtOnce,
+};
+
+use self::calls::Calls;
+use self::writes::Writes;
+use crate::driver::Driver;
+use crate::statements::{Move, Statements, fence_row};
+
+/// Settings of a [`Combiner`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CombinerSettings {
+    /// Maximum number of partitions in one transaction; 1 disables sharing. Default 64, PostgreSQL's
+    /// `max_locks_per_transaction`.
+    pub partitions_max: usize,
+    /// Maximum number of records in a shared transaction. Default 500.
+    pub records_max: usize,
+    /// How long a write waits for those of other partitions. Default 10 ms.
+    pub wait: Duration,
+    /// Number of transactions that run in parallel under a backlog. Default 8.
+    pub parallel_max: u16,
+}
+
+impl Default for CombinerSettings {
+    fn default() -> Self {
+        Self {
+            partitions_max: 64,
+            records_max: 500,
+            wait: Duration::from_millis(10),
+            parallel_max: 8,
+        }
+    }
+}
+
+/// One partition's share of a transaction.
+#[derive(Debug)]
+pub struct Part<T> {
+    data: T,
+    record_count: usize,
+    is_urgent: bool,
+}
+
+impl<T> Part<T> {
+    /// Wraps the `data` that the handler receives for `record_count` records.
+    pub const fn new(data: T, record_count: usize) -> Self {
+        Self { data, record_count, is_urgent: false }
+    }
+
+    /// Sets whether the write skips [`CombinerSettings::wait`], for example because more records are waiting.
+    #[must_use]
+    pub fn urgent(self, is_urgent: bool) -> Self {
+        Self { is_urgent, ..self }
+    }
+}
+
+type Handler<X, T> =
+    dyn for<'a> Fn(&'a mut X, &'a [&'a T]) -> BoxFuture<'a, Result<(), BoxError>> + Send + Sync;
+
+/// A PostgreSQL home whose partitions share transactions. Cheap to clone.
+///
+/// Pass it to `ConsumerBuilder::home`, and call `writer.write(Part::new(data, count), next)` for each batch. Members with
+/// and without a combiner can share a group.
+pub struct Combiner<D: Driver, T> {
+    driver: Arc<D>,
+    calls: Arc<Calls<D>>,
+    writes: Arc<Writes<D, T>>,
+}
+
+impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
+    /// Creates a combiner whose `handler` writes the data of one or more partitions. After a rollback the handler is
+    /// called again with the same data.
+    ///
+    /// # Errors
+    ///
+    /// [`SinkError::Misconfigured`] if a limit is 0 or the sink's fencing is off.
+    ///
+    /// # Panics
+    ///
+    /// Outside of a tokio runtime.
+    pub fn new<F>(driver: D, settings: CombinerSettings, handler: F) -> Result<Self, SinkError>
+    where
+        F: for<'a> Fn(&'a mut D::Transaction, &'a [&'a T]) -> BoxFuture<'a, Result<(), BoxError>>
+            + Send
+            + Sync
+            + 'static,
+    {
+        if settings.partitions_max == 0 || settings.records_max == 0 || settings.parallel_max == 0 {
+            let problem = "partitions_max, records_max and parallel_max must be at least 1";
+            return Err(SinkError::Misconfigured(problem.into()));
+        }
+        if driver.statements().settings().dangerously_without_fencing {
+            let problem = "a combiner always checks epochs: unset dangerously_without_fencing";
+            return Err(SinkError::Misconfigured(problem.into()));
+        }
+
+        let driver = Arc::new(driver);
+        Ok(Self {
+            calls: Arc::new(Calls::start(Arc::clone(&driver), &settings)),
+            writes: Arc::new(Writes::start(Arc::clone(&driver), settings, Box::new(handler))),
+            driver,
+        })
+    }
+
+    /// The underlying sink.
+    #[must_use]
+    pub fn driver(&self) -> &D {
+        &self.driver
+    }
+
+    fn statements(&self) -> &Statements {
+        self.driver.statements()
+    }
+}
+
+impl<D: Driver, T> Clone for Combiner<D, T> {
+    fn clone(&self) -> Self {
+        Self {
+            driver: Arc::clone(&self.driver),
+            calls: Arc::clone(&self.calls),
+            writes: Arc::clone(&self.writes),
+        }
+    }
+}
+
+impl<D: Driver, T> fmt::Debug for Combiner<D, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Combiner").finish_non_exhaustive()
+    }
+}
+
+/// `begin` and `commit` only move the offset. Data goes through [`WriteAtOnce`].
+impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
+    type Transaction = ();
+
+    fn name(&self) -> &str {
+        &self.statements().settings().name
+    }
+
+    fn takeover(&self) -> Takeover {
+        self.statements().settings().takeover()
+    }
+
+    fn classify(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        self.driver.class_of(error)
+    }
+
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        let statements = self.statements();
+        let text = format!("{}; {}", statements.check_access(grant), statements.move_only(&[]));
+        self.driver.run(grant, &text).await.map(drop)
+    }
+
+    async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
+        self.statements().stored_leader_epoch(grant, |query| self.calls.call(grant, query)).await
+    }
+
+    async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
+        let settings = self.statements().settings();
+        let (resource, holder) = (grant.resource.as_str(), grant.member.as_str());
+        let query =
+            settings.fence().register(resource, Some(grant.epoch), holder, settings.patience);
+
+        let row = fence_row(&self.calls.call(grant, query).await?)?;
+        row.ok_or_else(|| SinkError::Misconfigured("the registration returned no row".into()))
+    }
+
+    async fn read(&self, grant: &Grant) -> Result<Option<FenceRow>, SinkError> {
+        let query = self.statements().settings().fence().read(grant.resource.as_str());
+        fence_row(&self.calls.call(grant, query).await?)
+    }
+
+    async fn begin(&self, grant: &Grant) -> Result<((), Option<FenceRow>), SinkError> {
+        Ok(((), self.read(grant).await?))
+    }
+
+    async fn commit(
+        &self,
+        grant: &Grant,
+        (): (),
+        row: &FenceRow,
+        next: NextOffset,
+    ) -> Result<(), SinkError> {
+        let query = self.statements().move_only(&[Move { grant, sequence: row.sequence, next }]);
+        // Even a refusal is in doubt: the shared attempt before it may have been applied.
+        match self.calls.call(grant, query).await {
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.in_doubt()),
+        }
+    }
+
+    async fn settle(&self, grant: &Grant, sequence: u64) -> Result<Option<FenceRow>, SinkError> {
+        let mut rows = self.driver.run(grant, &self.statements().settle(grant, sequence)).await?;
+        fence_row(&rows.pop().unwrap_or_default())
+    }
+}
+
+impl<D: Driver, T: Send + Sync + 'static> WriteAtOnce for Combiner<D, T> {
+    type Data<'d> = Part<T>;
+
+    async fn write(
+        &self,
+        grant: &Grant,
+        row: &FenceRow,
+        part: Self::Data<'_>,
+        next: NextOffset,
+    ) -> Result<(), SinkError> {
+        self.writes.write(Move { grant, sequence: row.sequence, next }, part).await
+    }
+}

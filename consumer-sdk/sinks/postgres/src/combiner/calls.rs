@@ -1,0 +1,71 @@
+//! Batches the queries of an acquire: registration, reads and the first offset.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::SinkError;
+
+use super::CombinerSettings;
+use super::queue::{Capacity, Job, Outcome, Queue, Slot, shared_grant};
+use crate::driver::Driver;
+use crate::statements::{Columns, Rows};
+
+/// One batch can wait for a paused owner while the other continues.
+const PARALLEL_MAX: u16 = 2;
+
+pub(super) struct Calls<D> {
+    driver: Arc<D>,
+    queue: Queue<String, Columns>,
+}
+
+impl<D: Driver> Calls<D> {
+    pub(super) fn start(driver: Arc<D>, settings: &CombinerSettings) -> Self {
+        let capacity = Capacity::new(settings.partitions_max, usize::MAX, PARALLEL_MAX);
+        let shared = Arc::clone(&driver);
+        let queue = Queue::start(capacity, move |jobs| run_shared(Arc::clone(&shared), jobs));
+        Self { driver, queue }
+    }
+
+    /// Runs a `SELECT` that returns at most one row and is safe to repeat.
+    pub(super) async fn call(&self, grant: &Grant, query: String) -> Result<Columns, SinkError> {
+        let slot = match self.queue.submit(grant, query.clone(), 1, Duration::ZERO).await {
+            Outcome::Done(columns) => return Ok(columns),
+            Outcome::Separate(slot) => slot,
+            Outcome::Unknown(_) => Slot::default(),
+        };
+
+        let mut rows = slot.run(Box::pin(run(&*self.driver, grant, &query))).await?;
+        Ok(rows.pop().unwrap_or_default())
+    }
+}
+
+async fn run_shared<D: Driver>(driver: Arc<D>, jobs: Vec<Job<String, Columns>>) {
+    let numbered = jobs.iter().enumerate();
+    let text: String = numbered
+        .map(|(at, job)| format!("SELECT *, {at} FROM ({}) AS call; ", job.request))
+        .collect();
+
+    let rows = match run(&*driver, &shared_grant(&jobs), &text).await {
+        Ok(rows) => rows,
+        Err(error) => {
+            tracing::debug!(%error, "batched calls failed; retrying separately");
+            return jobs
+                .into_iter()
+                .for_each(|job| job.finish(Outcome::Unknown(error.to_string())));
+        }
+    };
+
+    let mut rows = rows.into_iter().peekable();
+    for (at, job) in jobs.into_iter().enumerate() {
+        let number = Some(at.to_string());
+        let mut row = rows.next_if(|row| row.last() == Some(&number)).unwrap_or_default();
+        row.pop();
+        job.finish(Outcome::Done(row));
+    }
+}
+
+async fn run<D: Driver>(driver: &D, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
+    let bounds = driver.statements().settings().bounds(&grant.lease);
+    driver.run(grant, &format!("{bounds}; {text}")).await
+}

@@ -1,0 +1,230 @@
+//! Groups the requests of many partitions and limits how many groups run at once.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_sdk::grant::Grant;
+use tenure_sdk::lease::{Lease, LeaseCheck};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// Longest time for which one partition can delay others. Above PostgreSQL's `deadlock_timeout` of 1 s, so that a deadlock
+/// is reported as one.
+pub(super) const SHARED_MAX: Duration = Duration::from_secs(2);
+
+/// How long transactions run one at a time after a deadlock. Partitions that share keys would deadlock again.
+const SERIAL_FOR: Duration = Duration::from_secs(30);
+
+/// A request of type `Q` that waits for a response of type `R`.
+pub(super) struct Job<Q, R> {
+    pub(super) grant: Grant,
+    pub(super) request: Q,
+    record_count: usize,
+    due: Instant,
+    outcome: oneshot::Sender<Outcome<R>>,
+}
+
+impl<Q, R> Job<Q, R> {
+    /// Whether the partition still waits and its lease is live.
+    pub(super) fn is_wanted(&self) -> bool {
+        !self.outcome.is_closed() && self.grant.lease.check().is_ok()
+    }
+
+    pub(super) fn finish(self, outcome: Outcome<R>) {
+        drop(self.outcome.send(outcome));
+    }
+}
+
+pub(super) enum Outcome<R> {
+    /// The shared transaction has committed.
+    Done(R),
+    /// Nothing was applied: the partition runs its request itself.
+    Separate(Slot),
+    /// The shared transaction may have committed.
+    Unknown(String),
+}
+
+/// Permission to run a transaction. The default takes no capacity from other partitions.
+#[derive(Default)]
+pub(super) struct Slot(Option<OwnedSemaphorePermit>);
+
+impl Slot {
+    /// Runs `work`, and frees the slot early if that is slow.
+    pub(super) async fn run<F: Future>(self, work: F) -> F::Output {
+        let mut work = pin!(work);
+        if let Ok(output) = timeout(SHARED_MAX, &mut work).await {
+            return output;
+        }
+
+        drop(self.0);
+        work.await
+    }
+}
+
+/// The size and number of groups, which adapt to the handler.
+pub(super) struct Capacity {
+    partitions_max: usize,
+    records_max: usize,
+    /// Current limit of a group; below `records_max` after a timeout.
+    records: AtomicUsize,
+    slot_count: u16,
+    slots: Arc<Semaphore>,
+    serial_until: Mutex<Instant>,
+}
+
+impl Capacity {
+    pub(super) fn new(partitions_max: usize, records_max: usize, slot_count: u16) -> Arc<Self> {
+        Arc::new(Self {
+            partitions_max,
+            records_max,
+            records: AtomicUsize::new(records_max),
+            slot_count,
+            slots: Arc::new(Semaphore::new(slot_count.into())),
+            serial_until: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// A separate attempt waits for others only after a deadlock.
+    pub(super) async fn separate(&self, given: Slot) -> Slot {
+        if given.0.is_none() && self.is_serial() { self.slot().await } else { given }
+    }
+
+    pub(super) fn deadlocked(&self) {
+        if !self.is_serial() {
+            tracing::info!(duration = ?SERIAL_FOR, "deadlock detected; running one transaction at a time");
+        }
+        *self.serial_until.lock() = Instant::now() + SERIAL_FOR;
+    }
+
+    pub(super) fn timed_out(&self, record_count: usize) {
+        self.records.fetch_min(record_count.div_ceil(2).max(1), Ordering::Relaxed);
+    }
+
+    pub(super) fn handled(&self, record_count: usize, duration: Duration) {
+        if duration < SHARED_MAX / 4 {
+            let doubled = record_count.saturating_mul(2).min(self.records_max);
+            self.records.fetch_max(doubled, Ordering::Relaxed);
+        }
+    }
+
+    fn is_serial(&self) -> bool {
+        Instant::now() < *self.serial_until.lock()
+    }
+
+    async fn slot(&self) -> Slot {
+        let count = if self.is_serial() { self.slot_count } else { 1 };
+        Slot(Arc::clone(&self.slots).acquire_many_owned(count.into()).await.ok())
+    }
+}
+
+/// Bounded by the number of partitions, each of which waits for its outcome.
+pub(super) struct Queue<Q, R>(mpsc::UnboundedSender<Job<Q, R>>);
+
+impl<Q: Send + 'static, R: Send + 'static> Queue<Q, R> {
+    /// Calls `run_shared` with each group of two or more jobs, sorted by resource, until the queue is dropped.
+    pub(super) fn start<F: Future<Output = ()> + Send + 'static>(
+        capacity: Arc<Capacity>,
+        run_shared: impl Fn(Vec<Job<Q, R>>) -> F + Send + 'static,
+    ) -> Self {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let mut groups = Groups { receiver, capacity, jobs: Vec::new(), overflow: None };
+
+        tokio::spawn(async move {
+            while let Some((jobs, slot)) = groups.next().await {
+                match <[_; 1]>::try_from(jobs) {
+                    Ok([only]) => only.finish(Outcome::Separate(slot)),
+                    Err(jobs) if jobs.is_empty() => {}
+                    Err(jobs) => drop(tokio::spawn(slot.run(run_shared(jobs)))),
+                }
+            }
+        });
+        Self(sender)
+    }
+
+    pub(super) async fn submit(
+        &self,
+        grant: &Grant,
+        request: Q,
+        record_count: usize,
+        wait: Duration,
+    ) -> Outcome<R> {
+        let (outcome, received) = oneshot::channel();
+        let due = Instant::now() + wait;
+        drop(self.0.send(Job { grant: grant.clone(), request, record_count, due, outcome }));
+
+        received.await.unwrap_or_else(|_| Outcome::Unknown("the transaction was cancelled".into()))
+    }
+}
+
+struct Groups<Q, R> {
+    receiver: mpsc::UnboundedReceiver<Job<Q, R>>,
+    capacity: Arc<Capacity>,
+    jobs: Vec<Job<Q, R>>,
+    /// The job that did not fit, and starts the next group.
+    overflow: Option<Job<Q, R>>,
+}
+
+impl<Q, R> Groups<Q, R> {
+    async fn next(&mut self) -> Option<(Vec<Job<Q, R>>, Slot)> {
+        let first = match self.overflow.take() {
+            Some(job) => job,
+            None => self.receiver.recv().await?,
+        };
+        let mut due = first.due;
+        self.jobs.push(first);
+
+        while self.room() > 0
+            && Instant::now() < due
+            && let Ok(Some(job)) = timeout_at(due, self.receiver.recv()).await
+        {
+            due = due.min(job.due);
+            self.add(job);
+        }
+
+        let slot = self.capacity.slot().await;
+        while self.room() > 0
+            && let Ok(job) = self.receiver.try_recv()
+        {
+            self.add(job);
+        }
+
+        for job in self.jobs.extract_if(.., |job| !job.is_wanted()) {
+            job.finish(Outcome::Separate(Slot::default()));
+        }
+        self.jobs.sort_by(|one, other| one.grant.resource.cmp(&other.grant.resource));
+        Some((std::mem::take(&mut self.jobs), slot))
+    }
+
+    /// Number of records that the group can still take.
+    fn room(&self) -> usize {
+        if self.overflow.is_some() || self.jobs.len() >= self.capacity.partitions_max {
+            return 0;
+        }
+
+        let taken = self.jobs.iter().map(|job| job.record_count).sum();
+        self.capacity.records.load(Ordering::Relaxed).saturating_sub(taken)
+    }
+
+    fn add(&mut self, job: Job<Q, R>) {
+        // Two writes of one resource would both pass the comparison of its sequence.
+        let is_repeated = self.jobs.iter().any(|other| other.grant.resource == job.grant.resource);
+        if is_repeated || job.record_count > self.room() {
+            self.overflow = Some(job);
+        } else {
+            self.jobs.push(job);
+        }
+    }
+}
+
+/// Stands for a group in calls to the driver. It ends with the shortest lease, and its errors count against no partition.
+pub(super) fn shared_grant<Q, R>(jobs: &[Job<Q, R>]) -> Grant {
+    let duration = jobs.iter().fold(SHARED_MAX, |shortest, job| job.grant.lease.within(shortest));
+    let grant = jobs[0].grant.clone();
+
+    let clock = Arc::clone(grant.lease.clock());
+    let ends_at = clock.now().after(duration);
+    Grant { lease: Lease::new(clock, ends_at, LeaseCheck::On), ..grant }
+}

@@ -1,0 +1,49 @@
+//! What the combiner needs from a PostgreSQL client library.
+
+use std::error::Error;
+
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::{ErrorClass, SinkError};
+
+use crate::statements::{Rows, Statements};
+
+/// A client library that a [`Combiner`](crate::Combiner) runs on. Implemented by Tenure's sinks and language bindings.
+///
+/// Each `text` consists of several statements for the simple query protocol. Transactions are `READ COMMITTED` and
+/// `READ WRITE`. The grant supplies the timeout of a response and the epoch that an error names.
+pub trait Driver: Send + Sync + 'static {
+    /// An open transaction, which rolls back when dropped.
+    type Transaction: Send + 'static;
+
+    #[doc(hidden)]
+    fn statements(&self) -> &Statements;
+
+    /// Runs `text` in a transaction of its own and returns the rows of all its statements.
+    #[doc(hidden)]
+    fn run(
+        &self,
+        grant: &Grant,
+        text: &str,
+    ) -> impl Future<Output = Result<Rows, SinkError>> + Send;
+
+    /// Opens a transaction for a handler and runs `text` in it.
+    #[doc(hidden)]
+    fn begin_with(
+        &self,
+        grant: &Grant,
+        text: &str,
+    ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send;
+
+    /// Runs `text` and commits. Returns [`SinkError::Unknown`] if the commit may have been applied.
+    #[doc(hidden)]
+    fn commit_with(
+        &self,
+        grant: &Grant,
+        transaction: Self::Transaction,
+        text: &str,
+    ) -> impl Future<Output = Result<(), SinkError>> + Send;
+
+    /// Classifies one link of a handler's error chain, if it comes from this library.
+    #[doc(hidden)]
+    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass>;
+}

@@ -1,0 +1,78 @@
+//! Statements over several fences at once.
+
+use std::fmt::Display;
+
+use tenure_model::NextOffset;
+use tenure_sdk::grant::Grant;
+
+use super::{ALLOW_COMMIT, FORBID_COMMIT, Statements};
+use crate::sql::{self, identifier, quoted};
+
+/// Moves the offset of a grant to `next`, if its fence still has `sequence`.
+#[derive(Clone, Copy)]
+pub(crate) struct Move<'a> {
+    pub(crate) grant: &'a Grant,
+    pub(crate) sequence: u64,
+    pub(crate) next: NextOffset,
+}
+
+impl Statements {
+    /// Starts a handler's transaction, bounded by the lease of `grant`.
+    pub(crate) fn begin_many(&self, grant: &Grant, moves: &[Move<'_>]) -> String {
+        let (bounds, lock) = (self.settings.bounds(&grant.lease), self.lock_call(moves));
+        format!("{bounds}; SELECT {lock}; {FORBID_COMMIT}; {}", self.deallocate())
+    }
+
+    /// Ends that transaction, up to the `COMMIT`.
+    pub(crate) fn end_many(&self, moves: &[Move<'_>]) -> String {
+        format!("{ALLOW_COMMIT}; SELECT {}; {}", self.move_call(moves), self.deallocate())
+    }
+
+    /// A whole write without data, as one query.
+    pub(crate) fn move_only(&self, moves: &[Move<'_>]) -> String {
+        format!("SELECT {} FROM {}", self.move_call(moves), self.lock_call(moves))
+    }
+
+    /// Waits for the write that follows `sequence`, or shuts it out. The last row is the fence.
+    pub(crate) fn settle(&self, grant: &Grant, sequence: u64) -> String {
+        let resource = grant.resource.as_str();
+        format!(
+            "{}; UPDATE {} SET sequence = sequence + 2 WHERE resource = {} AND sequence = {sequence}; {}",
+            self.settings.begin(grant),
+            identifier(&self.settings.table),
+            quoted(resource),
+            self.settings.fence().read(resource)
+        )
+    }
+
+    fn lock_call(&self, moves: &[Move<'_>]) -> String {
+        let sequences = array(moves, |to| to.sequence);
+        format!("{}_begin_many({}, {sequences})", self.settings.table, fences(moves))
+    }
+
+    fn move_call(&self, moves: &[Move<'_>]) -> String {
+        let offsets = array(moves, |to| to.next);
+        let leader_epochs =
+            if self.stores_leader_epochs() { array(moves, leader_epoch) } else { "NULL".into() };
+        format!("{}_end_many({}, {offsets}, {leader_epochs})", self.settings.table, fences(moves))
+    }
+
+    fn deallocate(&self) -> &'static str {
+        if self.is_pooled() { sql::DEALLOCATE } else { "" }
+    }
+}
+
+/// The arrays of resources and epochs. A resource contains no quote or backslash.
+fn fences(moves: &[Move<'_>]) -> String {
+    let resources = array(moves, |to| format!("\"{}\"", to.grant.resource));
+    format!("{resources}, {}", array(moves, |to| to.grant.epoch.get()))
+}
+
+fn leader_epoch(to: &Move<'_>) -> String {
+    to.grant.leader_epoch(to.next).map_or("NULL".into(), |epoch| epoch.to_string())
+}
+
+fn array<E: Display>(moves: &[Move<'_>], element: impl Fn(&Move<'_>) -> E) -> String {
+    let elements: Vec<String> = moves.iter().map(|to| element(to).to_string()).collect();
+    quoted(&format!("{{{}}}", elements.join(",")))
+}

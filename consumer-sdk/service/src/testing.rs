@@ -99,7 +99,10 @@ impl Drill {
 
         let mut report = stage.into_report();
         for (query, expected) in &self.expectations {
-            report.compare(query, expected, &worker.home.query(query).await?);
+            match worker.home.query(query).await {
+                Ok(rows) => report.compare(query, expected, &rows),
+                Err(error) => report.problems.push(format!("{query}: {error}")),
+            }
         }
         if report.problems.is_empty() { Ok(report) } else { Err(report.into()) }
     }

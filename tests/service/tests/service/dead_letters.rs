@@ -1,0 +1,106 @@
+//! Which records become dead letters, and how they return.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tenure::postgres::Tx;
+use tenure::prelude::*;
+use tenure_harness::servers::free_port;
+
+use crate::world::{BILLS, RUNTIME, TRACEPARENT, World, bill, eventually, get, start};
+
+const LETTERS: &str = "SELECT record_offset FROM tenure_dead_letter ORDER BY 1";
+
+async fn refund(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+    anyhow::ensure!(cents.traceparent() == Some(TRACEPARENT) && cents.key() == Some(b"key"));
+    tx.execute("INSERT INTO bills VALUES ($1)", &[cents.value()]).await?;
+    Ok(())
+}
+
+#[test]
+fn rejected_and_undecodable_records_are_listed_and_retried_once() {
+    let Some(world) = World::new(2) else { return };
+    let hostile = "'); DROP TABLE bills; --\\\0ü";
+    world.produce(0, &["1", "-2", "3", hostile, "5", "-6"]);
+    let running = start(world.service(&[]).on(&*world.name, bill));
+    world.db.reaches(BILLS, "1 3 5");
+    world.db.reaches(LETTERS, "1 3 5");
+
+    let with_offset =
+        "SELECT record_offset FROM tenure_dead_letter l, tenure_fence f WHERE l.xmin = f.xmin";
+    assert!(world.db.sql(with_offset).contains('5'));
+    world.db.sql(&tenure_sink_postgres::sql::guard("tenure_fence", "bills"));
+
+    RUNTIME.block_on(async {
+        let letters = world.service(&[]).on(&*world.name, refund).dead_letters().await.unwrap();
+        let listed = letters.list(10).await.unwrap();
+        assert_eq!(listed[0].reason, "negative amount");
+        assert_eq!(listed[0].id, listed[0].record.idempotency_key());
+        assert_eq!(listed[1].record.value.as_deref(), Some(hostile.as_bytes()));
+
+        let (one, other) = tokio::join!(letters.retry(&listed[0].id), letters.retry(&listed[0].id));
+        assert_ne!(one.is_ok(), other.is_ok(), "{one:?} {other:?}");
+        let report = letters.retry_all().await.unwrap();
+        assert_eq!((report.handled, &report.failed[0].0), (1, &listed[1].id));
+    });
+    assert_eq!((world.db.sql(BILLS), world.db.sql(LETTERS)), ("-6 -2 1 3 5".into(), "3".into()));
+    running.stop();
+}
+
+#[test]
+fn too_many_dead_letters_stop_one_partition_and_the_process_stays_ready() {
+    let Some(world) = World::new(2) else { return };
+    world.produce(0, &["x", "-1", "1", "x", "-1", "x", "2"]);
+    let address = format!("127.0.0.1:{}", free_port());
+    let variables = [("TENURE_DEAD_LETTERS_IN_A_ROW", "2"), ("TENURE_HTTP_LISTEN", &address)];
+    let _running = start(world.service(&variables).on(&*world.name, bill));
+
+    assert!(world.why_shows("--at 5").contains("2 dead letters in a row"));
+    world.produce(1, &["9"]);
+    world.db.reaches(BILLS, "1 9");
+    assert_eq!(world.db.sql(LETTERS), "0 1 3 4");
+
+    assert!(get(&address, "/ready").contains(" 200 "));
+    let series = format!("tenure_consumer_dead_letters_total{{group=\"{}\"}} 4", world.name);
+    eventually(|| get(&address, "/metrics"), |page| page.contains(&series));
+
+    world.operate("offsets skip @ @/0 --at 5 --timeout-ms 60000");
+    world.db.reaches(BILLS, "1 2 9");
+}
+
+#[test]
+fn errors_and_panics_are_retried_and_make_no_dead_letter() {
+    async fn flaky(cents: Message<i64>, tx: &mut Tx, calls: Arc<AtomicUsize>) -> Result<()> {
+        bill(cents, tx).await?;
+        match calls.fetch_add(1, Ordering::SeqCst) {
+            1 | 5 => panic!("a bug"),
+            2 | 3 => anyhow::bail!("not yet"),
+            _ => Ok(()),
+        }
+    }
+
+    let Some(world) = World::new(2) else { return };
+    world.produce(0, &["1", "2"]);
+    world.produce(1, &["3", "4"]);
+    let _running = start(world.service(&[]).with_state(Arc::default()).on(&*world.name, flaky));
+
+    world.db.reaches(BILLS, "1 2 3 4");
+    assert_eq!(world.db.sql(LETTERS), "");
+}
+
+#[test]
+fn outage_makes_no_dead_letter_even_if_the_handler_rejects_every_error() {
+    async fn careless(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+        bill(cents, tx).await.map_err(|error| reject(error.to_string()))
+    }
+
+    let Some(world) = World::new(2) else { return };
+    world.db.sql("ALTER TABLE bills RENAME TO renamed");
+    world.produce(0, &["1", "2"]);
+    let _running = start(world.service(&[]).on(&*world.name, careless));
+
+    assert!(!world.why_shows("42P01").contains("offsets skip"));
+    world.db.sql("ALTER TABLE renamed RENAME TO bills");
+    world.db.reaches(BILLS, "1 2");
+    assert_eq!(world.db.sql(LETTERS), "");
+}

@@ -1,0 +1,96 @@
+//! The test helper, on every database.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex};
+
+use tenure::mysql::sqlx;
+use tenure::prelude::*;
+use tenure::testing::{Drill, Report};
+use tenure::{Transaction, mysql, postgres_sqlx, sqlite};
+use tenure_harness::servers::{MariaDb, require};
+
+use crate::world::{BILLS, Database, RUNTIME, SCHEMA, bill};
+
+const HOSTILE: &[u8] = b"'); DROP TABLE bills; --\\\0\xff";
+
+fn service<X: Transaction>() -> Service<X> {
+    Service::new(Settings::new("billing").unwrap()).schema(SCHEMA)
+}
+
+fn drill(url: &str) -> Drill {
+    Drill::new(url)
+        .send("orders", "a", "1")
+        .send("orders", "", HOSTILE)
+        .header("it's 🙂", HOSTILE)
+        .send_raw("orders", None, None)
+        .send("orders", "b", "2")
+        .expect(BILLS, "1\n2")
+}
+
+fn check(report: Result<Report>) {
+    let report = report.unwrap();
+    assert_eq!((report.committed, report.refused_writes), (4, 4), "{report}");
+    assert_eq!((report.kills, report.revocations, report.handler_calls), (2, 2, 4), "{report}");
+
+    let [hostile, tombstone] = [0, 1].map(|at| &report.dead_letters[at].record);
+    assert_eq!((hostile.key.as_deref(), hostile.value.as_deref()), (Some(&b""[..]), Some(HOSTILE)));
+    assert_eq!(hostile.headers, [("it's 🙂".to_owned(), Some(HOSTILE.into()))]);
+    assert_eq!((&tombstone.key, &tombstone.value), (&None, &None));
+}
+
+async fn bill_in_sqlite(cents: Message<i64>, tx: &mut sqlite::Tx) -> Result<()> {
+    tx.execute("INSERT INTO bills VALUES (?1)", [*cents]).await?;
+    Ok(())
+}
+
+pub(crate) async fn bill_in_mysql(cents: Message<i64>, tx: &mut mysql::Tx) -> Result<()> {
+    tx.execute(sqlx::query("INSERT INTO bills VALUES (?)").bind(*cents)).await?;
+    Ok(())
+}
+
+pub(crate) async fn bill_with_sqlx(cents: Message<i64>, tx: &mut postgres_sqlx::Tx) -> Result<()> {
+    sqlx::query("INSERT INTO bills VALUES ($1)").bind(*cents).execute(tx.connection()).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn correct_handler_passes_on_sqlite() {
+    let topic = Topic::json("orders").before(1, async |_| Ok(()));
+    check(drill("sqlite::memory:").run(service().on(topic, bill_in_sqlite)).await);
+}
+
+#[test]
+fn correct_handler_passes_on_both_postgres_drivers_in_one_database() {
+    let Some(db) = Database::new() else { return };
+    check(RUNTIME.block_on(drill(&db.url).run(service().on("orders", bill))));
+
+    db.sql("TRUNCATE bills");
+    check(RUNTIME.block_on(drill(&db.url).run(service().on("orders", bill_with_sqlx))));
+}
+
+#[test]
+fn correct_handler_passes_on_mariadb() {
+    let Some(server) = require(MariaDb::shared()) else { return };
+    let url = format!("mysql://root@127.0.0.1:{}/{}", server.port(), server.new_database());
+    check(RUNTIME.block_on(drill(&url).run(service().on("orders", bill_in_mysql))));
+}
+
+#[tokio::test]
+async fn handler_that_deduplicates_in_memory_fails() {
+    type Seen = Arc<Mutex<HashSet<String>>>;
+    async fn once(cents: Message<i64>, tx: &mut sqlite::Tx, seen: Seen) -> Result<()> {
+        let is_new = seen.lock().unwrap().insert(cents.idempotency_key());
+        if is_new { bill_in_sqlite(cents, tx).await } else { Ok(()) }
+    }
+
+    let service = service().with_state(Seen::default()).on("orders", once);
+    let report = drill("sqlite::memory:").run(service).await.unwrap_err().to_string();
+    assert!(report.contains("expected \"1\\n2\"\n    returned \"\""), "{report}");
+}
+
+#[tokio::test]
+async fn handler_error_names_the_record() {
+    let service = Service::new(Settings::new("billing").unwrap()).on("orders", bill_in_sqlite);
+    let report = drill("sqlite::memory:").run(service).await.unwrap_err().to_string();
+    assert!(report.contains("record 0 of orders") && report.contains("no such table"), "{report}");
+}

@@ -1,0 +1,138 @@
+//! Three processes keep exact balances through suspensions, kills, moves and a reset.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use tenure_harness::process::Process;
+use tenure_harness::tier::Tier;
+
+use crate::world::{TIMEOUT, World, eventually};
+
+const PARTITIONS: u16 = 24;
+const CUSTOMERS: i32 = 480;
+const PHASES: i32 = 5;
+
+struct Ledger {
+    world: World,
+    produced: i32,
+    /// The cents and the number of valid orders of each customer.
+    balances: BTreeMap<String, (i32, i32)>,
+    invalid: usize,
+}
+
+impl Ledger {
+    fn start_instance(&self) -> Process {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ledger-service"));
+        command.envs(self.world.variables()).env("TOPIC", &self.world.name);
+        // Only the database stands between a stale owner and the balances.
+        command.env("TENURE_LEASE_CHECK", "off").env("TENURE_LEASE_TTL", "4s");
+        Process::spawn("ledger", command.env("TENURE_LOG", "warn"))
+    }
+
+    fn produce(&mut self) {
+        let total = if Tier::current() == Tier::Full { 300_000 } else { 50_000 };
+        for _ in 0..total / PHASES {
+            let index = self.produced % CUSTOMERS;
+            let customer = format!("c{index:03}");
+            let value = self.next_order(&customer);
+            self.world.send(index % i32::from(PARTITIONS), &customer, Some(&value));
+        }
+        self.world.flush();
+    }
+
+    fn next_order(&mut self, customer: &str) -> String {
+        self.produced += 1;
+        let (balance, number) = self.balances.entry(customer.to_owned()).or_default();
+        let cents = self.produced % 1999 - 1;
+        if cents > 0 {
+            (*balance, *number) = (*balance + cents, *number + 1);
+        } else {
+            self.invalid += 1;
+        }
+
+        let order = serde_json::json!({ "customer": customer, "cents": cents, "number": number });
+        if cents == 0 { "not JSON".to_owned() } else { order.to_string() }
+    }
+
+    fn wait_for_three_owners(&self) {
+        self.world.db.reaches("SELECT count(DISTINCT holder) FROM tenure_fence", "3");
+    }
+
+    #[track_caller]
+    fn audit(&self) {
+        let db = &self.world.db;
+        db.reaches("SELECT sum(next_offset) FROM tenure_fence", &self.produced.to_string());
+
+        let row =
+            |(customer, (cents, last)): (_, &(i32, i32))| format!("{customer}|{cents}|{last}|0");
+        let expected = Vec::from_iter(self.balances.iter().map(row)).join(" ");
+        assert_eq!(db.sql("SELECT * FROM balances ORDER BY 1"), expected);
+        assert_eq!(db.sql("SELECT count(*) FROM tenure_dead_letter"), self.invalid.to_string());
+    }
+
+    /// Suspends `instance` while it holds records, until others have committed them.
+    fn suspend(&mut self, instance: &Process) {
+        self.world.db.sql("BEGIN; LOCK balances");
+        self.produce();
+        let waiting = "SELECT count(*) >= 3 FROM pg_locks WHERE relation = 'balances'::regclass AND NOT granted";
+        self.world.db.reaches(waiting, "t");
+        instance.pause();
+        self.world.db.sql("COMMIT");
+
+        self.audit();
+        instance.resume();
+    }
+
+    fn move_partitions(&self) {
+        for index in 0..3 {
+            let owner = format!("SELECT holder FROM tenure_fence WHERE resource LIKE '%/{index}'");
+            let other = format!("SELECT min(holder) FROM tenure_fence WHERE holder <> ({owner})");
+            self.world.operate(&format!("move @ @/{index} --to {}", self.world.db.sql(&other)));
+        }
+    }
+}
+
+#[test]
+fn balances_stay_exact_and_ordered_through_a_reset_moves_suspensions_and_kills() {
+    let Some(world) = World::new(PARTITIONS) else { return };
+    world.db.sql(
+        "CREATE TABLE balances (customer text PRIMARY KEY, cents int8, last int8, misordered int)",
+    );
+    let mut ledger = Ledger { world, produced: 0, balances: BTreeMap::new(), invalid: 0 };
+    let mut instances = [(); 3].map(|()| ledger.start_instance());
+    ledger.world.db.reaches("SELECT to_regclass('tenure_dead_letter')", "tenure_dead_letter");
+    ledger.wait_for_three_owners();
+
+    ledger.produce();
+    ledger.move_partitions();
+    ledger.audit();
+
+    ledger.produce();
+    ledger.world.operate("fence @ --wait");
+    ledger.world.db.sql("TRUNCATE balances");
+    ledger.world.operate("offsets reset @ --to earliest --timeout-ms 60000");
+    ledger.world.operate("unfence @");
+    ledger.audit();
+
+    ledger.wait_for_three_owners();
+    ledger.suspend(&instances[0]);
+
+    for instance in &mut instances[1..] {
+        ledger.produce();
+        instance.kill();
+        *instance = ledger.start_instance();
+    }
+    ledger.audit();
+
+    let members = || ledger.world.cluster.describe(&ledger.world.name).unwrap().members.len();
+    eventually(members, |count| *count == 3);
+    for instance in &mut instances {
+        instance.terminate();
+        assert!(
+            instance.wait(TIMEOUT).is_some_and(|status| status.success()),
+            "{}",
+            instance.tail()
+        );
+    }
+    ledger.audit();
+}

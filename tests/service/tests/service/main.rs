@@ -1,0 +1,12 @@
+//! `Service` and shared transactions on real servers.
+
+#![allow(clippy::unwrap_used, reason = "the lint knows test functions, not their helpers")]
+
+mod before;
+mod combiner;
+mod dead_letters;
+mod drill;
+mod faults;
+mod messages;
+mod startup;
+mod world;

@@ -1,0 +1,110 @@
+//! Settings and startup checks.
+
+use tenure::prelude::*;
+use tenure_harness::servers::{MariaDb, free_port, require, unique_name};
+
+use crate::drill::{bill_in_mysql, bill_with_sqlx};
+use crate::world::{BILLS, RUNTIME, SCHEMA, World, bill, eventually, get, start};
+
+fn printed_sql(error: &str) -> &str {
+    error.split_once("run this SQL:").unwrap_or_else(|| panic!("{error}")).1
+}
+
+#[test]
+fn all_invalid_variables_are_listed_at_once() {
+    let given = [
+        ("KAFKA_CONFIG", "missing.properties"),
+        ("TENURE_COORDINATORS", "127.0.0.1:7400,127.0.0.1"),
+        ("TENURE_HTTP_LISTEN", "8080"),
+        ("TENURE_LEASE_TTL", "10"),
+        ("TENURE_SHUTDOWN_TIMEOUT", "1M"),
+        ("TENURE_BATCH_RECORDS", "0"),
+        ("TENURE_SHARED_TRANSACTIONS", "maybe"),
+        ("TENURE_AUTHORITY", "missing.pem"),
+    ];
+    let lookup = |name: &str| Some(given.iter().find(|(found, _)| *found == name)?.1.to_owned());
+
+    let error = Settings::from_variables("billing", lookup).unwrap_err().to_string();
+    assert!(given.iter().all(|(name, _)| error.contains(&format!("\n  {name}: "))), "{error}");
+    Settings::from_variables("billing", |_| Some(" ".into())).unwrap();
+}
+
+#[test]
+fn permanent_fault_ends_the_service_with_its_fix_before_it_joins() {
+    let Some(world) = World::new(2) else { return };
+    let misspelled = format!("{}x", world.db.url);
+    for (variable, fix) in [
+        (("DATABASE_URL", ""), "set DATABASE_URL"),
+        (("DATABASE_URL", &*misspelled), "check the database name"),
+        (("DATABASE_URL", "sqlite:bills.db"), "postgres://"),
+        (("KAFKA_BOOTSTRAP", ""), "set KAFKA_BOOTSTRAP"),
+    ] {
+        let error = start(world.service(&[variable]).on(&*world.name, bill)).error();
+        assert!(error.contains(fix), "{error}");
+    }
+
+    for (service, fix) in [
+        (world.service(&[]).on("ordres", bill), "topic ordres does not exist"),
+        (world.service(&[]).on("a", bill).on("a", bill), "two handlers"),
+        (world.service(&[]).on(&*world.name, bill).schema("CREATE TABEL"), "syntax error"),
+        (world.service(&[]), "no handler"),
+    ] {
+        let error = start(service).error();
+        assert!(error.contains(fix), "{error}");
+    }
+    assert!(world.cluster.describe(&world.name).is_err());
+}
+
+#[test]
+fn service_without_a_coordinator_is_live_but_not_ready_and_gives_up() {
+    let Some(world) = World::new(2) else { return };
+    let closed = format!("127.0.0.1:{}", free_port());
+    let variables = [("TENURE_COORDINATORS", &*closed), ("TENURE_STARTUP_TIMEOUT", "2s")];
+    let service = world.service(&variables).on(&*world.name, bill);
+
+    let listener = RUNTIME.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let router = axum::Router::new().nest("/tenure", service.router());
+    RUNTIME.spawn(axum::serve(listener, router).into_future());
+
+    let running = start(service);
+    assert!(get(&address, "/tenure/live").contains(" 200 "));
+    assert!(get(&address, "/tenure/ready").contains(" 503 "));
+    let error = running.error();
+    assert!(error.contains(&closed) && error.contains("TENURE_COORDINATORS"), "{error}");
+}
+
+#[test]
+fn postgres_role_without_privileges_works_after_the_printed_sql() {
+    let Some(world) = World::new(2) else { return };
+    let role = unique_name("Billing");
+    world.db.sql(&format!("CREATE ROLE \"{role}\" LOGIN; GRANT INSERT ON bills TO \"{role}\""));
+    world.db.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC");
+    let url = world.db.url.replace("tenure@", &format!("{role}@"));
+    let service = || world.service(&[("DATABASE_URL", &url)]).on(&*world.name, bill_with_sqlx);
+
+    world.db.sql(printed_sql(&start(service()).error()));
+
+    world.produce(0, &["1", "x", "2"]);
+    world.produce(1, &["3"]);
+    let _running = start(service());
+    world.db.reaches(BILLS, "1 2 3");
+    let stored = "SELECT next_offset, leader_epoch FROM tenure_fence_leader_epoch ORDER BY 1";
+    assert_eq!(world.db.sql(stored), "1|0 3|0");
+}
+
+#[test]
+fn mariadb_user_without_privileges_works_after_the_printed_sql() {
+    let (Some(world), Some(server)) = (World::new(2), require(MariaDb::shared())) else { return };
+    let (database, user) = (server.new_database(), "billing@'127.0.0.1'");
+    server
+        .sql(&database, &format!("{SCHEMA}; CREATE USER {user}; GRANT INSERT ON bills TO {user}"));
+    let url = format!("mysql://billing@127.0.0.1:{}/{database}", server.port());
+    let service = || world.service(&[("DATABASE_URL", &url)]).on(&*world.name, bill_in_mysql);
+
+    server.sql(&database, printed_sql(&start(service()).error()));
+
+    world.produce(0, &["1", "x", "2"]);
+    let _running = start(service());
+    eventually(|| server.sql(&database, BILLS), |bills| bills == "1\n2");
+}

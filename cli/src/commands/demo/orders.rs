@@ -68,10 +68,7 @@ impl Orders {
                     .flat_map(|partition| {
                         let next = counts.entry(u64::from(partition.get())).or_insert(0_u64);
                         let first = std::mem::replace(next, *next + PER_ROUND);
-                        (first..first + PER_ROUND).map(move |number| {
-                            let key = format!("order-{}-{number}", partition.get());
-                            NewRecord::new(partition, &key, &format!("{{\"order\":{number}}}"))
-                        })
+                        (first..first + PER_ROUND).map(move |number| order(partition, number))
                     })
                     .collect();
                 producer.produce(&topic, records).map_err(|error| error.to_string())?;
@@ -92,6 +89,13 @@ impl Production {
             .map_err(|error| error.to_string())?
             .map_err(|_| "the producer's thread ended badly".to_owned())?
     }
+}
+
+/// Each partition holds the orders of one customer, numbered from 0.
+fn order(partition: PartitionIndex, number: u64) -> NewRecord {
+    let (index, cents) = (partition.get(), 250 * (1 + number % 8));
+    let value = format!(r#"{{"order": {number}, "customer": "c{index}", "cents": {cents}}}"#);
+    NewRecord::new(partition, &format!("order-{index}-{number}"), &value)
 }
 
 async fn create_topic(bootstrap: &str, name: &str, partitions: u16) -> Result<(), String> {

@@ -176,7 +176,7 @@ fn bad_record_costs_none_of_its_neighbours() {
     pipeline.produce(kafka, 9);
     pipeline.start_workers();
 
-    for policy in [Policy::Fail, Policy::Park] {
+    for policy in [Policy::Fail, Policy::Park, Policy::Service] {
         for partition in 0..PARTITIONS {
             let group = policy.group(&pipeline.workers.topic);
             let skip =

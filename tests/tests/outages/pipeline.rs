@@ -63,7 +63,8 @@ impl Pipeline {
     pub(crate) fn start_workers(&mut self) {
         let per_group = if Tier::current() == Tier::Full { 2 } else { 1 };
         for policy in Policy::ALL.repeat(per_group) {
-            self.counters.push((policy, self.runtime.block_on(self.workers.start(policy))));
+            let counters = self.runtime.block_on(self.workers.start(policy));
+            self.counters.extend(counters.map(|counters| (policy, counters)));
         }
     }
 
@@ -124,10 +125,12 @@ impl Pipeline {
             .sum()
     }
 
-    /// Waits until the fault has ended a run of a handler in every group.
+    /// Waits until the fault has ended a run of a handler in every group that has counters.
     pub(crate) fn is_hit(&self) {
         let is_hit = |policy| self.total(policy, Counters::sink_outages) > 0;
-        self.wait("an outage in every group", WAIT_MAX, || Policy::ALL.into_iter().all(is_hit));
+        self.wait("an outage in every group", WAIT_MAX, || {
+            self.counters.iter().all(|(policy, _)| is_hit(*policy))
+        });
     }
 
     pub(crate) fn why(&self, policy: Policy) -> String {

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use tenure::postgres::Tx;
+use tenure::{Message, Service, Settings, Topic};
 use tenure_harness::tier::Tier;
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_sdk::consumer::{Counters, Then};
-use tenure_sdk::sink::{BoxError, SinkError};
+use tenure_sdk::sink::{BoxError, FencedSink, SinkError};
 use tenure_sdk::{Backoff, Batch, Consumer, ConsumerBuilder, ErrorPolicy, Limits, Owned};
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter};
 use tokio_postgres::types::ToSql;
@@ -30,11 +32,13 @@ pub(crate) enum Policy {
     DeadLetter,
     /// Wraps errors in `anyhow`.
     DeadLetterAtHome,
+    /// A `Service` with its defaults, which shares transactions.
+    Service,
 }
 
 impl Policy {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Fail, Self::Park, Self::DeadLetter, Self::DeadLetterAtHome];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Fail, Self::Park, Self::DeadLetter, Self::DeadLetterAtHome, Self::Service];
 
     pub(crate) fn group(self, topic: &str) -> String {
         format!("{topic}-{self:?}")
@@ -43,7 +47,7 @@ impl Policy {
     fn apply(self, builder: ConsumerBuilder<PostgresSink>) -> ConsumerBuilder<PostgresSink> {
         let retry = ErrorPolicy::retry(1, Backoff::default());
         match self {
-            Self::Fail => builder,
+            Self::Fail | Self::Service => builder,
             Self::Park => builder.on_error(retry.then(Then::Park)),
             Self::DeadLetter => {
                 builder.on_error(retry.then(Then::dead_letter(|_letter| async { Ok(()) })))
@@ -69,26 +73,58 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    /// Starts one worker, which ends with the runtime.
-    pub(crate) async fn start(&self, policy: Policy) -> Arc<Counters> {
+    /// Starts one worker, which ends with the runtime. A `Service` has no counters.
+    pub(crate) async fn start(&self, policy: Policy) -> Option<Arc<Counters>> {
         let sink = PostgresSink::connect(self.database_url.parse().unwrap(), sink_settings())
             .await
             .unwrap();
+        if policy == Policy::Service {
+            drop(tokio::spawn(self.service(sink).run_until(std::future::pending())));
+            return None;
+        }
+
         sink.migrate().await.unwrap();
         let source = Arc::new(KafkaSource::new(KafkaSettings::new(&self.bootstrap)).unwrap());
 
         let (group, topic) =
             (policy.group(&self.topic).parse().unwrap(), self.topic.parse().unwrap());
-        let mut builder = Consumer::builder(group, vec![topic], source, self.coordinators.clone());
-        if Tier::current() != Tier::Full {
-            builder = builder.acquire_deadline(Duration::from_secs(5));
-        }
+        let builder =
+            configure(Consumer::builder(group, vec![topic], source, self.coordinators.clone()));
 
         let consumer = policy.apply(builder.home(sink)).build().unwrap();
         let (counters, work) = (consumer.counters(), self.work);
         drop(tokio::spawn(consumer.run(move |owned| copy(owned, policy, work))));
-        counters
+        Some(counters)
     }
+
+    fn service(&self, sink: PostgresSink) -> Service<Tx, Duration> {
+        let mut settings = Settings::new(&Policy::Service.group(&self.topic)).unwrap();
+        settings.kafka = KafkaSettings::new(&self.bootstrap);
+        settings.coordinators = self.coordinators.clone();
+
+        let service = Service::new(settings).sink(sink).configure(configure).with_state(self.work);
+        service.on_batch(Topic::raw(&self.topic), copy_batch)
+    }
+}
+
+fn configure<S: FencedSink>(builder: ConsumerBuilder<S>) -> ConsumerBuilder<S> {
+    if Tier::current() == Tier::Full {
+        builder
+    } else {
+        builder.acquire_deadline(Duration::from_secs(5))
+    }
+}
+
+async fn copy_batch(batch: Vec<Message>, tx: &mut Tx, work: Duration) -> anyhow::Result<()> {
+    tokio::time::sleep(work * u32::try_from(batch.len())?).await;
+
+    for message in batch {
+        let partition = i64::from(message.record().partition.index.get());
+        let offsets = [message.record().offset.signed()];
+        let values = [std::str::from_utf8(message.payload().unwrap())?];
+        tx.execute(INSERT, &[&"Service", &partition, &&offsets[..], &&values[..]]).await?;
+    }
+    Ok(())
 }
 
 pub(crate) fn sink_settings() -> PostgresSettings {
@@ -110,7 +146,7 @@ async fn copy(owned: Owned<PostgresSink>, policy: Policy, work: Duration) -> Res
         let Err(error) = write(&mut writer, &batch, policy, work).await else { continue };
         match policy {
             Policy::Park if error.class().is_outage() => {}
-            Policy::Fail | Policy::Park => return Err(error.into()),
+            Policy::Fail | Policy::Park | Policy::Service => return Err(error.into()),
             Policy::DeadLetter => return Err(error.to_string().into()),
             Policy::DeadLetterAtHome => return Err(anyhow::Error::from(error).into()),
         }

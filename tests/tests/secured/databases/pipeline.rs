@@ -1,5 +1,7 @@
 //! Three consumers copy a topic through faults, with every connection secured.
 
+mod service;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;

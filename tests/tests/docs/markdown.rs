@@ -18,12 +18,12 @@ pub(crate) struct Page {
     pub(crate) links: Vec<String>,
     /// Inline code.
     pub(crate) spans: Vec<String>,
-    blocks: Vec<Block>,
+    pub(crate) blocks: Vec<Block>,
 }
 
 /// A fenced code block.
 pub(crate) struct Block {
-    language: String,
+    pub(crate) language: String,
     /// Line of the opening fence, from 1.
     pub(crate) line: usize,
     pub(crate) text: String,

@@ -62,3 +62,17 @@ fn every_metric_of_consumers_is_in_the_table_with_its_kind_and_no_row_lacks_a_me
         .collect();
     assert_eq!(rows, metrics);
 }
+
+#[test]
+fn every_variable_of_a_service_is_in_the_table_and_no_row_lacks_a_variable() {
+    let is_variable = |word: &&str| {
+        word.contains('_') && word.chars().all(|c| c.is_ascii_uppercase() || c == '_')
+    };
+
+    let source = page("consumer-sdk/service/src/settings/variables.rs");
+    let read: BTreeSet<&str> = source.split('"').filter(is_variable).collect();
+
+    let page = page("docs/reference/service.md");
+    let names = page.lines().filter_map(|line| line.split('|').nth(1));
+    assert_eq!(read, names.flat_map(|cell| cell.split('`')).filter(is_variable).collect());
+}

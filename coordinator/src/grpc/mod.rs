@@ -129,16 +129,6 @@ impl Services {
         let room = self.0.raft.space().changes();
         tokio::spawn(health::report_disk(health.clone(), room));
         tokio::spawn(health::report(health, self.0.raft.has_majority(), self.0.closing.clone()));
-        let reflection = tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(tenure_proto::DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
-        // Not that of the raft port.
-        let reflection = health::SERVICES
-            .iter()
-            .filter(|service| !service.is_empty())
-            .fold(reflection, |reflection, service| reflection.with_service_name(*service))
-            .with_service_name(tonic_health::pb::health_server::SERVICE_NAME)
-            .build_v1()?;
         let membership =
             MembershipServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let offsets = OffsetsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
@@ -152,7 +142,8 @@ impl Services {
             MonitoringServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let metrics = &self.0.metrics;
         let routes = Routes::new(health_service)
-            .add_service(reflection)
+            .add_service(reflection().build_v1()?)
+            .add_service(reflection().build_v1alpha()?)
             .add_service(StatusLayer::new(membership, metrics))
             .add_service(StatusLayer::new(offsets, metrics))
             .add_service(StatusLayer::new(ownership, metrics))
@@ -215,4 +206,17 @@ impl Services {
         let limit = Duration::from_millis(self.0.settings.raft.propose_timeout_ms);
         Ok(self.0.raft.linearize(limit).await?)
     }
+}
+
+/// Describes the services of the client port.
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    let builder = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(tenure_proto::DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
+
+    health::SERVICES
+        .iter()
+        .filter(|service| !service.is_empty())
+        .fold(builder, |builder, service| builder.with_service_name(*service))
+        .with_service_name(tonic_health::pb::health_server::SERVICE_NAME)
 }

@@ -389,7 +389,38 @@ async fn floor_lifts_the_next_epoch_and_a_repetition_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_and_reflection_answer() {
+async fn reflection_lists_the_services_in_v1_and_v1alpha() {
+    let Rig { node, _folder, .. } = rig().await;
+    let channel = channel(node.client_address()).await;
+
+    macro_rules! check {
+        ($version:ident) => {{
+            use pb::server_reflection_client::ServerReflectionClient;
+            use pb::server_reflection_request::MessageRequest;
+            use pb::server_reflection_response::MessageResponse;
+            use tonic_reflection::pb::$version as pb;
+
+            let message_request = Some(MessageRequest::ListServices(String::new()));
+            let request = pb::ServerReflectionRequest { host: String::new(), message_request };
+            let mut client = ServerReflectionClient::new(channel.clone());
+            let stream = client.server_reflection_info(tokio_stream::once(request)).await;
+            let response = stream.unwrap().into_inner().message().await.unwrap().unwrap();
+
+            let Some(MessageResponse::ListServicesResponse(list)) = response.message_response
+            else {
+                panic!("{response:?}");
+            };
+            assert!(list.service.iter().any(|service| service.name == "tenure.v1.Membership"));
+        }};
+    }
+
+    check!(v1);
+    check!(v1alpha);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_reports_each_service() {
     let Rig { node, _folder, .. } = rig().await;
     let channel = channel(node.client_address()).await;
     let mut health = tonic_health::pb::health_client::HealthClient::new(channel.clone());

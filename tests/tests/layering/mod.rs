@@ -149,6 +149,7 @@ const TOP: &[&str] = &[
     "tenure-tests",
     "tenure-harness",
     "tenure-bench",
+    "tenure-language-tests",
     "tenure-manual",
     "tenure-service-tests",
     "tenure-sim",

@@ -3,18 +3,22 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures::future::{BoxFuture, Shared, join_all};
+use futures::future::{BoxFuture, OptionFuture, Shared, join_all};
 use tenure_sdk::HandlerError;
 use tenure_sdk::sink::BoxError;
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::rejection;
 use crate::route::{Entry, Item, Route, Value};
 
 /// After this long no further step starts, so that the finished ones are committed.
 const ROUND_MAX: Duration = Duration::from_secs(1);
+
+/// A step is repeated after these pauses before its error restarts the partition, which discards later results.
+const QUICK_RETRIES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(400)];
 
 /// Completes when the partition is revoked or lost.
 pub(crate) type Ending<'a> = Shared<BoxFuture<'a, ()>>;
@@ -93,22 +97,44 @@ impl<X: 'static> Round<'_, '_, X> {
     async fn run(&self, chain: Chain<'_>) -> Vec<(usize, Result<Value, BoxError>)> {
         let mut results = Vec::new();
         for (at, entry) in chain {
+            let deadline = self.started.get().map(|started| *started + ROUND_MAX);
             let _permit = tokio::select! {
                 biased;
                 () = self.ending.clone() => break,
                 permit = self.permits.acquire() => permit,
+                Some(()) = OptionFuture::from(deadline.map(sleep_until)) => break,
             };
             let is_over = self.started.get_or_init(Instant::now).elapsed() > ROUND_MAX;
             if is_over || at > self.failed_at.load(Ordering::Relaxed) {
                 break;
             }
 
-            let result = self.route.before(entry).await;
-            if result.as_ref().is_err_and(|error| rejection::reason(error).is_none()) {
+            let result = self.step(entry).await;
+            if has_failed(&result) {
                 self.failed_at.fetch_min(at, Ordering::Relaxed);
             }
             results.push((at, result));
         }
         results
     }
+
+    async fn step(&self, entry: &Entry) -> Result<Value, BoxError> {
+        for pause in QUICK_RETRIES {
+            let result = self.route.before(entry).await;
+            if !has_failed(&result) {
+                return result;
+            }
+
+            tokio::select! {
+                biased;
+                () = self.ending.clone() => return result,
+                () = sleep(pause) => {}
+            }
+        }
+        self.route.before(entry).await
+    }
+}
+
+fn has_failed(result: &Result<Value, BoxError>) -> bool {
+    result.as_ref().is_err_and(|error| rejection::reason(error).is_none())
 }

@@ -4,9 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
+use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
+use tenure_sdk::source::Record;
 
-use crate::home::{Claim, Database, Home, Transaction, Work, claim};
+use crate::home::{Claim, Database, Home, Transaction, Work, claim, placeholder};
 use crate::letter_table::{DeadLetter, LetterTable, decode};
 use crate::rejection::describe;
 use crate::route::Entry;
@@ -47,7 +49,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + Database + FenceStore
     /// If there is no such letter, or it fails again. It then remains in the table.
     pub async fn retry(&self, id: &str) -> Result<()> {
         let handled = self.retry_as(&mut self.claim().await?, id).await?;
-        handled.map_err(|error| anyhow!("dead letter {id} failed again: {}", describe(&*error)))
+        handled.map_err(|error| anyhow!("cannot retry dead letter {id}: {}", describe(&*error)))
     }
 
     /// Retries every letter once, as [`DeadLetters::retry`] does.
@@ -76,22 +78,33 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + Database + FenceStore
 
     /// The inner error concerns only this letter.
     async fn retry_as(&self, claim: &mut Claim<H>, id: &str) -> Result<Result<(), BoxError>> {
-        let home = &self.worker.home;
-        let rows = home.query(&self.table().select_one(id)).await?;
-        let letter =
-            decode(rows.first().with_context(|| format!("there is no dead letter {id}"))?)?;
-
-        let work = match self.prepare(letter).await {
+        let work = match self.prepare(id).await {
             Ok(work) => work,
             Err(error) => return Ok(Err(error)),
         };
-        match home.write(&mut claim.writer, work, claim.resume).await {
-            Err(SinkError::Rejected(error)) => Ok(Err(error)),
+        match self.worker.home.write(&mut claim.writer, work, claim.resume).await {
+            Err(SinkError::Rejected(error) | SinkError::Transient { source: error, .. }) => {
+                Ok(Err(error))
+            }
             written => Ok(Ok(written?)),
         }
     }
 
-    async fn prepare(&self, letter: DeadLetter) -> Result<Work<X>, BoxError> {
+    async fn get(&self, id: &str) -> Result<DeadLetter> {
+        let rows = self.worker.home.query(&self.table().select_one(id)).await?;
+        decode(rows.first().context("it is not in the table")?)
+    }
+
+    async fn prepare(&self, id: &str) -> Result<Work<X>, BoxError> {
+        let Record { partition, offset, .. } = self.get(id).await?.record;
+        let resource = Resource::of_partition(&self.worker.group, partition);
+        let fence = self.worker.home.read(&Grant { resource, ..placeholder() }).await?;
+        if fence.and_then(|fence| fence.next_offset) <= Some(offset) {
+            return Err("the group's offset is before it, so the service will read it again".into());
+        }
+
+        // A replay may have handled the letter just before the offset was read.
+        let letter = self.get(id).await?;
         let route = Arc::clone(&self.worker.topic(&letter.record.topic)?.route);
         let record = Arc::new(letter.record);
 
@@ -100,7 +113,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + Database + FenceStore
             entry.before = Some(route.before(&entry).await?);
         }
 
-        let statements = vec![self.table().delete(&letter.id)];
+        let statements = vec![self.table().delete(&[letter.id])];
         Ok(Work { route, entries: vec![entry], statements, is_urgent: true })
     }
 

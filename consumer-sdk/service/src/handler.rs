@@ -15,8 +15,8 @@ type Handled<'a> = BoxFuture<'a, Result<(), BoxError>>;
 
 /// An `async fn(input, &mut Tx)` or `async fn(input, &mut Tx, state)` that returns `Result<(), E>`.
 ///
-/// A handler runs again after a rollback, so it must have no effects outside its transaction. `Arity` only distinguishes the
-/// two forms.
+/// A handler can be cancelled at any await, and runs again after a rollback, so it must have no effects outside its
+/// transaction. `Arity` only distinguishes the two forms.
 #[diagnostic::on_unimplemented(
     note = "a handler is `async fn(Message<T>, &mut Tx) -> Result<()>`, with `Vec<Message<T>>` for `on_batch`",
     note = "a third argument receives the state, which `with_state` must set before `on`"

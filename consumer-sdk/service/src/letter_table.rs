@@ -91,7 +91,7 @@ impl LetterTable {
             "CREATE TABLE IF NOT EXISTS {TABLE} (
     group_name      {name} NOT NULL,
     id              {name} NOT NULL,
-    topic           {text} NOT NULL,
+    topic           {name} NOT NULL,
     partition_index bigint NOT NULL,
     record_offset   bigint NOT NULL,
     timestamp_ms    bigint,
@@ -136,11 +136,18 @@ impl LetterTable {
              record_key, record_value, headers, reason) VALUES ({group}, {})",
             values.join(", ")
         );
-        [self.delete(&id), insert]
+        [self.delete(&[id]), insert]
     }
 
-    pub(crate) fn delete(&self, id: &str) -> String {
-        format!("DELETE {}", self.one(id))
+    pub(crate) fn delete(&self, ids: &[String]) -> String {
+        format!("DELETE {}", self.with_ids(ids))
+    }
+
+    pub(crate) fn select_last(&self) -> String {
+        format!(
+            "SELECT topic, partition_index, max(record_offset) FROM {TABLE} WHERE group_name = {} GROUP BY 1, 2",
+            self.group
+        )
     }
 
     pub(crate) fn select_ids(&self) -> String {
@@ -152,7 +159,7 @@ impl LetterTable {
     }
 
     pub(crate) fn select_one(&self, id: &str) -> String {
-        format!("{} {}", self.select(), self.one(id))
+        format!("{} {}", self.select(), self.with_ids(&[id.to_owned()]))
     }
 
     fn select(&self) -> String {
@@ -169,8 +176,9 @@ impl LetterTable {
         )
     }
 
-    fn one(&self, id: &str) -> String {
-        format!("FROM {TABLE} WHERE group_name = {} AND id = {}", self.group, self.dialect.text(id))
+    fn with_ids(&self, ids: &[String]) -> String {
+        let ids: Vec<_> = ids.iter().map(|id| self.dialect.text(id)).collect();
+        format!("FROM {TABLE} WHERE group_name = {} AND id IN ({})", self.group, ids.join(", "))
     }
 }
 

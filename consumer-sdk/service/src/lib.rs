@@ -68,4 +68,5 @@ pub mod backend {
     pub use crate::homes::combined::{Combined, combined, postgres_settings};
     pub use crate::letter_table::Dialect;
     pub use crate::route::{Entry, Route, Value};
+    pub use crate::startup::check_coordinator;
 }

@@ -28,6 +28,9 @@ pub(crate) fn router<S>(readiness: SharedReadiness) -> Router<S> {
 }
 
 async fn ready(State(readiness): State<SharedReadiness>) -> (StatusCode, &'static str) {
+    // Histograms buffer their samples until then, and `/metrics` may never be requested.
+    RECORDER.iter().for_each(PrometheusHandle::run_upkeep);
+
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     match readiness.get().map(Readiness::is_ready) {
         Some(true) => (StatusCode::OK, "ready\n"),

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use tenure_sdk::sink::BoxError;
+use tenure_sdk::sink::{BoxError, SinkError};
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -12,6 +12,8 @@ struct Rejection(#[source] BoxError);
 ///
 /// The record goes to the dead-letter table, and the handler's writes for it are rolled back. If a batch handler returns
 /// it, the batch is split until the record is found. Every other error is retried.
+///
+/// Pass a database error itself, not its text: an outage is then recognized and retried.
 pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
     // Boxing an `anyhow::Error` hides the type of its outermost error, but not of its sources.
     anyhow::Error::new(Rejection(reason.into())).context("rejected")
@@ -19,6 +21,11 @@ pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
 
 /// The reason, if `error` was caused by [`reject`].
 pub(crate) fn reason(error: &BoxError) -> Option<String> {
+    let mut of_sinks = chain(&**error).filter_map(|link| link.downcast_ref::<SinkError>());
+    if of_sinks.any(|cause| cause.class().is_outage()) {
+        return None;
+    }
+
     chain(&**error).find(|link| link.is::<Rejection>()).map(describe)
 }
 

@@ -96,7 +96,8 @@ async fn check_topic(source: &dyn RecordSource, topic: &TopicName) -> Result<(),
     }
 }
 
-pub(crate) async fn check_coordinator(settings: &Settings) -> Result<()> {
+/// Waits until a coordinator responds, and fails if it refuses the credentials.
+pub async fn check_coordinator(settings: &Settings) -> Result<()> {
     let (addresses, credentials) = (settings.coordinators.clone(), settings.credentials.clone());
     let client = CoordinatorClient::identified(addresses, credentials);
     retry("the coordinator", settings, || call_coordinator(&client, settings)).await

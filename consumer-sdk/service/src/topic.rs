@@ -63,7 +63,7 @@ impl<T: Send + Sync + 'static> Topic<T> {
     /// Adds a step that runs outside the transaction. The handler gets its result from [`Message::before`].
     ///
     /// Up to `concurrency` steps run at once in this process, those of one key in order. The step is not fenced and may
-    /// repeat, always with the same [`Message::idempotency_key`].
+    /// repeat, always with the same [`Message::idempotency_key`]. It has no timeout: set one on its requests.
     pub fn before<B, F, Fut>(self, concurrency: usize, step: F) -> Topic<T, B>
     where
         B: Send + Sync + 'static,

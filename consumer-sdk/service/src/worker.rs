@@ -1,6 +1,7 @@
 //! Takes a partition's records through the decoder, the `before` step and the handler.
 
 mod commit;
+mod replays;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,11 +11,12 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
-use tenure_sdk::sink::BoxError;
+use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sdk::source::Record;
 use tenure_sdk::{HandlerError, Limits, Owned};
 use tokio::sync::Semaphore;
 
+use self::replays::LastLetters;
 use crate::before::{self, Ending};
 use crate::home::{Home, Transaction, Writer};
 use crate::letter_table::{Dialect, LetterTable};
@@ -42,6 +44,9 @@ pub(crate) struct Worker<X: Transaction> {
     dead_letters_in_a_row: u32,
     /// The number of consecutive dead letters that end at an offset. Outlives a restart of the handler.
     streaks: Mutex<HashMap<Partition, (NextOffset, u32)>>,
+    last_letters: LastLetters,
+    /// Each partition holds a reference while it has a batch.
+    busy: Arc<()>,
 }
 
 pub(crate) struct Subscription<X> {
@@ -57,6 +62,8 @@ pub(crate) struct Owner<'a, X: Transaction> {
     pub(crate) grant: &'a Grant,
     pub(crate) writer: &'a mut Writer<X>,
     pub(crate) committed: NextOffset,
+    /// Records up to this offset may have a dead letter from an earlier pass.
+    pub(crate) last_letter: Option<NextOffset>,
     /// Whether the next write skips the wait for other partitions.
     pub(crate) is_urgent: bool,
 }
@@ -79,6 +86,8 @@ impl<X: Transaction> Worker<X> {
             shares_transactions: settings.shared_transactions && dialect == Some(Dialect::Postgres),
             dead_letters_in_a_row: dialect.map_or(0, |_| settings.dead_letters_in_a_row),
             streaks: Mutex::default(),
+            last_letters: LastLetters::default(),
+            busy: Arc::default(),
         }
     }
 
@@ -99,10 +108,13 @@ impl<X: Transaction> Worker<X> {
             grant: &grant,
             writer: &mut writer,
             committed,
+            last_letter: self.last_letter(&grant).await?,
             is_urgent: true,
         };
 
-        while let Some(batch) = input.next_batch(&self.limits()).await {
+        let mut limits = self.limits(Arc::strong_count(&self));
+        while let Some(batch) = input.next_batch(&limits).await {
+            let _busy = Arc::clone(&self.busy);
             owner.is_urgent |= input.lag().is_some_and(|lag| lag > 0);
             let (next, ending) = (batch.next(), input.ended().map(drop).boxed().shared());
             owner.process(batch.into_iter().collect(), next, &ending).await?;
@@ -110,18 +122,31 @@ impl<X: Transaction> Worker<X> {
             if ending.peek().is_some() {
                 break;
             }
+
+            // A partition that waits for records may get them together with all others, each of which holds `self`.
+            let has_more = input.lag().is_some_and(|lag| lag > 0);
+            limits = self.limits(if has_more {
+                Arc::strong_count(&self.busy)
+            } else {
+                Arc::strong_count(&self)
+            });
             owner.is_urgent = false;
         }
         Ok(())
     }
 
-    fn limits(self: &Arc<Self>) -> Limits {
+    async fn last_letter(&self, grant: &Grant) -> Result<Option<NextOffset>, SinkError> {
+        let table = self.letters.as_ref().filter(|_| self.dead_letters_in_a_row > 0);
+        let Some((database, table)) = self.home.database().zip(table) else { return Ok(None) };
+        self.last_letters.of(grant, database, table).await
+    }
+
+    fn limits(&self, competitor_count: usize) -> Limits {
         if !self.shares_transactions {
             return self.limits;
         }
 
-        // Each running partition holds one reference.
-        let divisor = Arc::strong_count(self).div_ceil(BATCHES_IN_FLIGHT).min(BATCHES_IN_FLIGHT);
+        let divisor = competitor_count.div_ceil(BATCHES_IN_FLIGHT).min(BATCHES_IN_FLIGHT);
         let Limits { records, bytes, .. } = self.limits;
         // The combiner does the waiting.
         Limits { records: records / divisor, bytes: bytes.div_ceil(divisor), wait: Duration::ZERO }
@@ -136,7 +161,11 @@ impl<X: Transaction> Owner<'_, X> {
         next: NextOffset,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
-        let (mut items, undecoded) = self.decode(records).await;
+        let (mut items, undecoded) = tokio::select! {
+            biased;
+            decoded = self.decode(records) => decoded,
+            () = ending.clone() => return Ok(()),
+        };
         let mut rest = items.as_mut_slice();
 
         while !rest.is_empty() && ending.peek().is_none() {
@@ -148,7 +177,7 @@ impl<X: Transaction> Owner<'_, X> {
             let finished;
             (finished, rest) = rest.split_at_mut(finished_count);
             let batch_end = (rest.is_empty() && undecoded.is_none()).then_some(next);
-            self.commit(finished, batch_end).await?;
+            self.commit(finished, batch_end, ending).await?;
             failure.map_or(Ok(()), Err)?;
         }
         undecoded.map_or(Ok(()), Err)
@@ -168,8 +197,12 @@ impl<X: Transaction> Owner<'_, X> {
             };
 
             let Some(reason) = rejection::reason(&error) else {
-                let cause = format!("the decoder failed: {}", rejection::describe(&*error));
-                tracing::warn!(topic = %record.topic, offset = %record.offset, "{cause}");
+                let cause = format!(
+                    "the decoder failed at offset {}: {}",
+                    record.offset,
+                    rejection::describe(&*error)
+                );
+                tracing::warn!(topic = %record.topic, partition = %record.partition.index, "{cause}");
                 return (items, Some(HandlerError::pause_for(DECODER_PAUSE, cause).into()));
             };
             items.push(Item::Rejected { record, reason });

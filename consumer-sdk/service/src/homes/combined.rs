@@ -63,7 +63,8 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         work: Work<X>,
         next: NextOffset,
     ) -> Pending<'a, ()> {
-        let (record_count, is_urgent) = (work.entries.len(), work.is_urgent);
+        let (record_count, is_urgent) =
+            (work.entries.len() + work.statements.len(), work.is_urgent);
         writer.write(Part::new(work, record_count).urgent(is_urgent), next)
     }
 }

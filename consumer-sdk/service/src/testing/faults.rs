@@ -189,6 +189,7 @@ where
             grant: &claim.grant,
             writer: &mut claim.writer,
             committed: claim.resume,
+            last_letter: None,
             is_urgent: true,
         };
         owner.process(vec![record.clone()], record.next(), &ending.shared()).await

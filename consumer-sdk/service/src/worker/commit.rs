@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
 
 use super::Owner;
+use crate::before::Ending;
 use crate::home::{Home, Transaction, Work};
 use crate::rejection;
 use crate::route::Item;
@@ -19,6 +21,7 @@ impl<X: Transaction> Owner<'_, X> {
         &mut self,
         mut items: &mut [Item],
         batch_end: Option<NextOffset>,
+        ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
         // Without a rollback, a failure would repeat the effects of the messages before it.
         let is_singly = self.worker.letters.is_none() && !self.topic.route.takes_batches();
@@ -42,9 +45,10 @@ impl<X: Transaction> Owner<'_, X> {
                 }
             }
 
-            if is_singly {
-                self.grant.lease.check().map_err(SinkError::from)?;
+            if items.is_empty() || ending.clone().now_or_never().is_some() {
+                break;
             }
+            self.grant.lease.check().map_err(SinkError::from)?;
         }
         Ok(())
     }
@@ -102,6 +106,13 @@ impl<X: Transaction> Owner<'_, X> {
                     statements.extend(table.put(record, reason));
                 }
             }
+        }
+
+        let replayed =
+            entries.iter().take_while(|entry| Some(entry.record.offset) <= self.last_letter);
+        let ids: Vec<_> = replayed.map(|entry| entry.record.idempotency_key()).collect();
+        if let Some(table) = self.worker.letters.as_ref().filter(|_| !ids.is_empty()) {
+            statements.push(table.delete(&ids));
         }
 
         Work {

@@ -18,7 +18,7 @@ struct Calls {
     has_overlapped_in_a_key: bool,
 }
 
-/// Doubles an amount slowly. Rejects a negative one, and fails once for 1000.
+/// Doubles an amount slowly. Rejects a negative one, and fails three times for 1000.
 async fn charge(cents: Message<i64>, calls: Arc<Mutex<Calls>>) -> Result<i64> {
     let (key, call) = (cents.key().unwrap().to_vec(), (*cents, cents.idempotency_key()));
     let is_repeated = {
@@ -27,7 +27,7 @@ async fn charge(cents: Message<i64>, calls: Arc<Mutex<Calls>>) -> Result<i64> {
         calls.running_keys.push(key.clone());
         calls.running_max = calls.running_max.max(calls.running_keys.len());
 
-        let is_repeated = calls.started.contains(&call);
+        let is_repeated = calls.started.iter().filter(|known| **known == call).count() >= 3;
         calls.started.push(call);
         is_repeated
     };
@@ -79,7 +79,7 @@ fn failed_step_repeats_with_its_idempotency_key_before_its_successors_start() {
     world.db.reaches(BILLS, "2 6 2000");
     assert_eq!(world.db.sql("SELECT reason FROM tenure_dead_letter"), "declined");
     let (values, keys): (Vec<_>, BTreeSet<_>) = calls.lock().unwrap().started.drain(..).unzip();
-    assert_eq!((values, keys.len()), (vec![1, -2, 1000, 1000, 3], 4));
+    assert_eq!((values, keys.len()), (vec![1, -2, 1000, 1000, 1000, 1000, 3], 4));
 }
 
 #[test]

@@ -104,3 +104,22 @@ fn outage_makes_no_dead_letter_even_if_the_handler_rejects_every_error() {
     world.db.reaches(BILLS, "1 2");
     assert_eq!(world.db.sql(LETTERS), "");
 }
+
+#[test]
+fn dead_letter_that_a_replay_handles_cannot_be_retried_as_well() {
+    let Some(world) = World::new(2) else { return };
+    world.produce(0, &["-1", "x"]);
+    let first = start(world.service(&[]).on(&*world.name, bill));
+    world.db.reaches("SELECT to_regclass('tenure_dead_letter')", "tenure_dead_letter");
+    world.db.reaches(LETTERS, "0 1");
+
+    first.stop();
+    world.db.sql("UPDATE tenure_fence SET next_offset = 0");
+    let fixed = || world.service(&[]).on(&*world.name, refund);
+    let letters = RUNTIME.block_on(fixed().dead_letters()).unwrap();
+    assert_eq!(RUNTIME.block_on(letters.retry_all()).unwrap().handled, 0);
+
+    let _second = start(fixed());
+    world.db.reaches(BILLS, "-1");
+    assert_eq!(world.db.sql(LETTERS), "1");
+}

@@ -1,7 +1,8 @@
 //! Decoders and the forms of handlers.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tenure::NoTx;
 use tenure::postgres::Tx;
@@ -79,4 +80,24 @@ fn without_a_database_offsets_survive_a_restart_and_a_rejection_stops_the_partit
     let _second = start(service());
     world.why_shows("keeps no dead letters");
     assert_eq!(*seen.lock().unwrap(), [1, 2, 3]);
+}
+
+#[test]
+fn without_a_database_a_shutdown_stops_between_two_messages() {
+    /// Even between calls.
+    static STEPS: AtomicUsize = AtomicUsize::new(0);
+    async fn slow(_: Message<i64>, _: &mut NoTx) -> Result<()> {
+        STEPS.fetch_add(1, Ordering::SeqCst);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        STEPS.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    }
+
+    let Some(world) = World::new(2) else { return };
+    world.produce(0, &["1"; 400]);
+    let running = start(world.service(&[]).on(&*world.name, slow));
+    eventually(|| STEPS.load(Ordering::SeqCst), |steps| *steps > 4);
+
+    running.stop();
+    assert_eq!(STEPS.load(Ordering::SeqCst) % 2, 0);
 }

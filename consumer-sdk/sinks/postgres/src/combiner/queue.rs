@@ -72,6 +72,8 @@ pub(super) struct Capacity {
     records: AtomicUsize,
     slot_count: u16,
     slots: Arc<Semaphore>,
+    /// Keeps retries from exhausting the pool, which registrations need too.
+    separate_slots: Arc<Semaphore>,
     serial_until: Mutex<Instant>,
 }
 
@@ -83,13 +85,19 @@ impl Capacity {
             records: AtomicUsize::new(records_max),
             slot_count,
             slots: Arc::new(Semaphore::new(slot_count.into())),
+            separate_slots: Arc::new(Semaphore::new((usize::from(slot_count) * 3 / 4).max(1))),
             serial_until: Mutex::new(Instant::now()),
         })
     }
 
-    /// A separate attempt waits for others only after a deadlock.
+    /// A separate attempt waits for shared ones only after a deadlock.
     pub(super) async fn separate(&self, given: Slot) -> Slot {
-        if given.0.is_none() && self.is_serial() { self.slot().await } else { given }
+        if given.0.is_some() {
+            return given;
+        }
+
+        let permit = Arc::clone(&self.separate_slots).acquire_owned().await;
+        if self.is_serial() { self.slot().await } else { Slot(permit.ok()) }
     }
 
     pub(super) fn deadlocked(&self) {

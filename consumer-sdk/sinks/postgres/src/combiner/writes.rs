@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -43,7 +44,12 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
     ) -> Self {
         let CombinerSettings { partitions_max, records_max, wait, parallel_max } = settings;
         let capacity = Capacity::new(partitions_max, records_max, parallel_max);
-        let runner = Arc::new(Runner { driver, handler, capacity: Arc::clone(&capacity) });
+        let runner = Arc::new(Runner {
+            driver,
+            handler,
+            capacity: Arc::clone(&capacity),
+            failure_count: AtomicU64::new(0),
+        });
 
         let shared = Arc::clone(&runner);
         let queue =
@@ -52,15 +58,18 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
     }
 
     pub(super) async fn write(&self, to: Move<'_>, part: Part<T>) -> Result<(), SinkError> {
+        let (resource, position) = (&to.grant.resource, (to.grant.epoch, to.next));
         let part = Arc::new(part);
         let slot = match self.share(to, &part).await {
             Outcome::Done(()) => return Ok(()),
-            Outcome::Unknown(cause) => return Err(SinkError::Unknown(cause.into())),
+            Outcome::Unknown(cause) => {
+                self.isolate(resource, position);
+                return Err(SinkError::Unknown(cause.into()));
+            }
             Outcome::Separate(slot) => self.runner.capacity.separate(slot).await,
         };
 
         // Set in advance, because a handler that panics or is aborted does not return here.
-        let (resource, position) = (&to.grant.resource, (to.grant.epoch, to.next));
         let until = self.isolate(resource, position);
 
         let duration = slot.run(self.runner.run_separate(to, &part).boxed()).await?;
@@ -92,6 +101,7 @@ struct Runner<D: Driver, T> {
     driver: Arc<D>,
     handler: Box<Handler<D::Transaction, T>>,
     capacity: Arc<Capacity>,
+    failure_count: AtomicU64,
 }
 
 impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
@@ -109,7 +119,11 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
     async fn run_shared(self: Arc<Self>, jobs: Vec<Job<Request<T>, ()>>) {
         let result = self.try_shared(&jobs).await;
         if let Err(error) = &result {
-            tracing::debug!(%error, partition_count = jobs.len(), "shared transaction failed");
+            let total = self.failure_count.fetch_add(1, Ordering::Relaxed) + 1;
+            // Logged with decreasing frequency.
+            if total.is_power_of_two() {
+                tracing::info!(%error, total, "shared transaction failed; its partitions retry separately");
+            }
         }
 
         for job in jobs {
@@ -143,6 +157,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             }
         };
 
+        grant.lease.check()?;
         if !jobs.iter().all(Job::is_wanted) {
             return Err(SinkError::transient("a partition was lost during the transaction"));
         }

@@ -289,7 +289,7 @@ impl ClusterMonitor {
                 tracing::error!(
                     %index,
                     ?digests,
-                    "the states of the nodes differ, and no majority says which is right: see docs/operations.md"
+                    "the states of the nodes differ, and none has a majority: see docs/operate/troubleshooting.md"
                 );
                 true
             }

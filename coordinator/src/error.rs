@@ -113,6 +113,6 @@ impl From<Malformed> for CallError {
 
 /// A bug in this node: the state answered another question.
 pub(crate) fn unexpected(what: &'static str) -> CallError {
-    tracing::error!(what, "the state answered another question");
-    CallError::new(ErrorCode::Internal, format!("the node mixed up the answer to a {what}"))
+    tracing::error!(what, "the state returned an unexpected result");
+    CallError::new(ErrorCode::Internal, format!("the node got an unexpected result for a {what}"))
 }

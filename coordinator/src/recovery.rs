@@ -47,7 +47,7 @@ pub enum RecoveryError {
     },
     /// The cluster can still work, and would go on beside the new one.
     #[error(
-        "nodes {answering:?} of the cluster answer, a majority of its voters {voters:?}: it works, or does so once all of \
+        "nodes {answering:?} of the cluster respond, a majority of its voters {voters:?}: it works, or does so once all of \
          them run; stop them for good before another cluster takes its place"
     )]
     MajorityAnswers {

@@ -299,7 +299,7 @@ impl NodeSettings {
             return Err(range(
                 "data_dir",
                 "empty",
-                "name a folder that belongs to this node alone",
+                "name a directory that belongs to this node alone",
             ));
         }
         Ok(())
@@ -338,7 +338,7 @@ impl NodeSettings {
             let is_listed = self.peers.iter().any(|peer| peer.node == self.node);
             if listen.ip().is_unspecified() && advertised.is_none() && !is_listed {
                 return Err(NodeSettingsError::Contradiction(format!(
-                    "{port}_listen is {listen}, to which nobody can connect: set {port}_advertised to host:port"
+                    "{port}_listen is {listen}, which is not a reachable address: set {port}_advertised to host:port"
                 )));
             }
         }

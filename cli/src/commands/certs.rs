@@ -189,7 +189,7 @@ fn authority(cluster: &str, renew: bool, common: &CertsArgs) -> Result<(), Failu
     let earlier = match tenure_text::read(&certificate) {
         Ok(earlier) if renew => earlier,
         Ok(_) => {
-            let problem = "there is an authority already: --renew makes the next one beside it";
+            let problem = "a CA already exists: pass --renew to add the next one";
             return Err(failed(&certificate, problem));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),

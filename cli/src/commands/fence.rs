@@ -212,7 +212,7 @@ fn verdict(
         (false, unfenced) => unfenced,
     };
     let message = format!(
-        "nobody owns a partition of {name} any more, but {refuses_nobody} refuses no consumer that wakes up late\n\
+        "no partition of {name} has an owner, but {refuses_nobody} refuses no consumer that wakes up late\n\
          next: see that the processes of {name} have ended; the fence keeps new ones from writing"
     );
     Err(Failure::failed(message))

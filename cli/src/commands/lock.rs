@@ -244,7 +244,7 @@ impl Held {
                 biased;
                 () = run.exited() => return None,
                 end = leading.ended() => match end {
-                    End::Shutdown { .. } | End::Revoked { .. } => break "it is asked for",
+                    End::Shutdown { .. } | End::Revoked { .. } => break "it was revoked",
                     End::Lost { .. } => return Some("it is lost"),
                 },
                 Ok(signal) = signals.recv() => run.signal(signal),

@@ -66,7 +66,7 @@ pub(super) async fn check(
     let mut takes_orders = true;
     match brokers.ids.first() {
         Some(broker) => takes_orders = settings(report, &brokers.admin, *broker).await,
-        None => report.skip("settings", "no broker to ask"),
+        None => report.skip("settings", "no broker is available"),
     }
 
     if report.has_failed() {

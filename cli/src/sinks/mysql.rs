@@ -121,8 +121,8 @@ async fn idle_transaction(
     server: &Server,
 ) {
     const CHECK: &str = "idle transaction";
-    const NEXT: &str = "a paused owner would keep the next one out: let the user set the bound, and name the server in \
-                        the sink's setting `flavour` if a proxy answers for another one";
+    const NEXT: &str = "a suspended owner would block the next: allow the user to set the timeout, and set the sink's \
+                        `flavour` if a proxy reports another server";
     let bound = server.idle_bound();
     let wait = async {
         let mut idle = MySqlConnection::connect_with(options).await?;

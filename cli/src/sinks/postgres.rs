@@ -108,7 +108,7 @@ SELECT set_config('statement_timeout', $1, true) = current_setting('statement_ti
 /// Sees an idle transaction ended by the server: this is what bounds a paused owner.
 async fn idle_transaction(report: &mut Report, url: &PostgresUrl) {
     const NEXT: &str =
-        "a paused owner would keep the next one out: have the server end its transactions";
+        "a suspended owner would block the next: have the server end its transactions";
     let wait = async {
         let client = url.connect().await?;
         let text =

@@ -91,7 +91,7 @@ pub(super) async fn check(report: &mut Report, url: &str) -> Result<(), Failure>
     }
     conditional_put(report, &store, swing, trials.as_ref()).await;
     if report.has_failed() {
-        report.skip("trial", "not before the above is mended");
+        report.skip("trial", "fix the failures above first");
     } else {
         try_out(report, &store, swing, &prefix).await;
     }

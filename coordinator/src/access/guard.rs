@@ -59,7 +59,7 @@ impl Call {
     /// `INTERNAL` where nobody has checked who calls: a fault of this node.
     pub(crate) fn of<Q>(request: &tonic::Request<Q>) -> Result<&Self, CallError> {
         request.extensions().get().ok_or_else(|| {
-            let problem = "nobody has checked who calls";
+            let problem = "the caller was not authenticated";
             CallError::new(tenure_model::ErrorCode::Internal, problem)
         })
     }
@@ -287,9 +287,7 @@ where
 /// Who calls, if he may make such calls at all and is within his quota. What is no call of a service takes any role.
 pub(crate) fn admit<Q>(request: &Request<Q>) -> Result<Call, Refusal> {
     let Some(Peer { caller, .. }) = request.extensions().get::<Peer>() else {
-        return Err(Refusal::Unidentified(
-            "the connection says nothing of its other end".to_owned(),
-        ));
+        return Err(Refusal::Unidentified("the connection has no peer information".to_owned()));
     };
     let rpc = Rpc::from_path(request.uri().path());
     let name = rpc.map_or("other", Rpc::name);

@@ -161,14 +161,14 @@ impl Caller {
         match &self.0.proof {
             Proof::PlainText if access.0.trusts_network => Ok(Identity::anybody()),
             Proof::PlainText => Err(Refusal::Unidentified(
-                "this port speaks TLS: name the authority's certificate, --authority FILE, and who you are".to_owned(),
+                "this port speaks TLS: pass the CA with --authority FILE, and a client certificate or token".to_owned(),
             )),
             Proof::Certificate { identity, .. } => Ok(Arc::clone(identity)),
             Proof::Refused(refusal) => Err(refusal.clone()),
             Proof::Encrypted => {
                 let authorization = authorization.ok_or_else(|| {
                     Refusal::Unidentified(
-                        "it is not known who asks: give a client certificate or a token".to_owned(),
+                        "authentication is required: give a client certificate or a token".to_owned(),
                     )
                 })?;
                 self.by_token(access, authorization)

@@ -238,7 +238,7 @@ impl Access {
                 "the certificate is for {name}, this cluster is {cluster}"
             ))),
             None => Err(Refusal::Unidentified(format!(
-                "the certificate names nobody: it needs the URI tenure://{cluster}/client/NAME"
+                "the certificate has no identity: it needs the URI tenure://{cluster}/client/NAME"
             ))),
         }
     }

@@ -184,7 +184,7 @@ fn addresses(
     wire: &v1::AddLearnerRequest,
 ) -> Result<NodeAddresses, tenure_proto::convert::Malformed> {
     if wire.raft_address == wire.client_address {
-        let problem = "is also the client_address: nodes and members are heard on two ports";
+        let problem = "is also the client_address: nodes and members need two ports";
         return Err(tenure_proto::convert::Malformed::new("raft_address", problem));
     }
     Ok(NodeAddresses {

@@ -287,8 +287,8 @@ impl Services {
         Err(CallError::new(
             ErrorCode::InvalidArgument,
             format!(
-                "revision {asked} is ahead of the cluster, which stands at {stands_at}: list the groups and go on \
-                 after the revision of the list; a cluster that was founded anew counts from the start"
+                "revision {asked} is ahead of the cluster, which is at {stands_at}: list the groups and resume \
+                 after the revision of the list; a newly bootstrapped cluster counts from the start"
             ),
         ))
     }

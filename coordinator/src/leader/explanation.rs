@@ -14,11 +14,11 @@ pub fn text(input: &Input, line: &Explanation) -> String {
     }
     let decided = match line.reason {
         Reason::Paused => "it is paused".to_owned(),
-        Reason::NotWanted => "nobody who may have it wants its topic".to_owned(),
+        Reason::NotWanted => "no eligible member subscribes to its topic".to_owned(),
         Reason::NoRoom => "all who want its topic are full or cordoned".to_owned(),
         Reason::Pinned => "it is pinned there".to_owned(),
         Reason::Frozen => "it is frozen there".to_owned(),
-        Reason::OnlyCandidate => "nobody else may have it and has room".to_owned(),
+        Reason::OnlyCandidate => "no other eligible member has capacity".to_owned(),
         Reason::Avoided => format!("{next} failed to acquire it"),
         Reason::Load => {
             let topic = if cost.topic > 0 { "its topic and " } else { "" };

@@ -175,7 +175,7 @@ impl MemberStatus {
                 still_ms = held.map_or(0, |held| held.still_ms),
                 position = held.map_or(0, |held| held.position),
                 error = held.map_or("", |held| held.error.as_str()),
-                "partition has stalled: its owner lives, its handler does not go on"
+                "partition has stalled: its owner is alive, but its handler makes no progress"
             );
         }
         for (partition, epoch) in before.difference(&self.stalled) {

@@ -442,7 +442,7 @@ impl Leader {
                 member_count,
                 "too many members vanished at once, expiry pauses"
             ),
-            Some(Notice::ExpiryResumed) => tracing::warn!("expiry goes on after the pause"),
+            Some(Notice::ExpiryResumed) => tracing::warn!("expiry resumes after the pause"),
         }
         let due = Due {
             leases: &self.leases,

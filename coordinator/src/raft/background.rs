@@ -213,7 +213,7 @@ pub(crate) async fn step_down<M: Machine>(library: Library<M>, patience: Duratio
         if acked_ago.unwrap_or(unheard) < patience || unheard < patience {
             continue;
         }
-        tracing::warn!(term, ?acked_ago, to = ?next, "no majority answers, leadership is given up");
+        tracing::warn!(term, ?acked_ago, to = ?next, "no majority responds, leadership is given up");
         leads_since = None;
         attempts += 1;
         // From then on it sends no heartbeats: the other may take over, and so may everybody else in time.

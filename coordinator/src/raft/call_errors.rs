@@ -30,14 +30,14 @@ impl From<ProposeError> for CallError {
             ),
             ProposeError::DiskFull => Self::new(
                 ErrorCode::DiskFull,
-                "the disk is nearly full, `tenure cluster` says of which node: give it space, the cluster goes on by itself",
+                "the disk is nearly full on a node that `tenure cluster` shows: free some space, and the cluster resumes automatically",
             ),
             ProposeError::TooLarge { .. } => {
                 Self::new(ErrorCode::TooLarge, format!("{error}: send it in parts"))
             }
             ProposeError::Unknown => Self::new(
                 ErrorCode::Unknown,
-                "no quorum answered in time, it may or may not have happened: read back before repeating it",
+                "no quorum responded in time, it may or may not have happened: read back before repeating it",
             ),
             ProposeError::Stopped => Self::stopped(),
         }
@@ -98,7 +98,7 @@ impl From<TransferError> for CallError {
             }
             TransferError::Another(_) => Self::new(
                 ErrorCode::NoLeader,
-                format!("{error}: `tenure cluster` shows whether that one answers"),
+                format!("{error}: `tenure cluster` shows whether that one responds"),
             ),
             TransferError::Stopped => Self::stopped(),
         }

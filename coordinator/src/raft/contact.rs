@@ -65,7 +65,7 @@ pub(crate) async fn observe_majority<M: Machine>(
             if changed && now {
                 tracing::info!("a majority of the nodes is there again");
             } else if changed {
-                tracing::warn!(?ago, "no majority of the nodes is heard, clients are sent away");
+                tracing::warn!(?ago, "no majority of the nodes is reachable; refusing clients");
             }
             *before = now;
             changed

@@ -37,7 +37,7 @@ const REMINDER: Duration = Duration::from_secs(5);
 pub enum StartRefused {
     /// The settings do not say what to do with an empty folder.
     #[error(
-        "node {node} has an empty folder: check data_dir and that its volume is mounted; a new cluster needs start = \"bootstrap\"; if the data is lost, remove it as voter, rejoin under a new id"
+        "node {node} has an empty directory: check data_dir and that its volume is mounted; a new cluster needs start = \"bootstrap\"; if the data is lost, remove it as voter, rejoin under a new id"
     )]
     EmptyFolder {
         /// This node.
@@ -45,7 +45,7 @@ pub enum StartRefused {
     },
     /// The cluster exists already, and this folder was not there when it was founded.
     #[error(
-        "node {node} has an empty folder but node {peer} is in a cluster already: check data_dir and that its volume is mounted; if the data is lost, remove it as voter, rejoin under a new id"
+        "node {node} has an empty directory but node {peer} is in a cluster already: check data_dir and that its volume is mounted; if the data is lost, remove it as voter, rejoin under a new id"
     )]
     ClusterExists {
         /// This node.
@@ -55,7 +55,7 @@ pub enum StartRefused {
     },
     /// The cluster knows this id as a voter.
     #[error(
-        "node {node} has an empty folder but node {peer} knows it as a voter: check data_dir and that its volume is mounted; if the data is lost, remove it as voter, rejoin under a new id"
+        "node {node} has an empty directory but node {peer} knows it as a voter: check data_dir and that its volume is mounted; if the data is lost, remove it as voter, rejoin under a new id"
     )]
     KnownVoter {
         /// This node.
@@ -99,7 +99,7 @@ pub enum StartRefused {
     },
     /// The folder had a log, and it is gone.
     #[error(
-        "node {node} had a log and has none now: restore its folder, or remove it as voter, rejoin under a new id"
+        "node {node} had a log and has none now: restore its directory, or remove it as voter, rejoin under a new id"
     )]
     LogLost {
         /// This node.

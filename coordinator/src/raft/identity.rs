@@ -50,7 +50,7 @@ pub(crate) struct Identity {
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The folder belongs to another cluster.
-    #[error("{} belongs to cluster {found:?}, not {wanted:?}: use another folder", file.display())]
+    #[error("{} belongs to cluster {found:?}, not {wanted:?}: use another directory", file.display())]
     OtherCluster {
         /// The identity file.
         file: PathBuf,
@@ -60,7 +60,7 @@ pub enum IdentityError {
         wanted: String,
     },
     /// The folder belongs to another node.
-    #[error("{} belongs to node {found}, not {wanted}: use another folder", file.display())]
+    #[error("{} belongs to node {found}, not {wanted}: use another directory", file.display())]
     OtherNode {
         /// The identity file.
         file: PathBuf,

@@ -85,7 +85,7 @@ pub enum ChangeError {
         node: NodeId,
     },
     /// Too few of the voters that would remain answer: the cluster would stand still. Nothing happened.
-    #[error("only {answering} of the {voters} voters after the change answer now, no majority")]
+    #[error("only {answering} of the {voters} voters after the change are reachable, no majority")]
     NoQuorumAfter {
         /// How many answer.
         answering: usize,
@@ -220,7 +220,7 @@ impl<M: Machine> RaftNode<M> {
         let founders = self.0.service.founders();
         let known = founders.get(&node.to_string());
         if said.stage == Stage::Forming || known.is_some_and(|known| *known != said.incarnation) {
-            return Err(wrong("the node there has another data folder".to_owned()));
+            return Err(wrong("the node there has another data directory".to_owned()));
         }
         if let Some(objection) = self.0.network.incarnation().get().relation(&ancestry).objection()
         {

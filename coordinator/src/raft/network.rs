@@ -141,7 +141,7 @@ impl Network {
         let call = self.send(Method::Identify, Lane::Liveness, address, packet);
         let timeout = self.tuning.connect_timeout * 2;
         let answer = tokio::time::timeout(timeout, call).await;
-        let answer = answer.map_err(|_elapsed| Status::deadline_exceeded("no answer"))??;
+        let answer = answer.map_err(|_elapsed| Status::deadline_exceeded("no response"))??;
         Ok((self.unpack(node, &answer)?, Ancestry::of(&answer)))
     }
 
@@ -227,7 +227,7 @@ impl Network {
 }
 
 fn wrong_node(from: NodeId, node: NodeId) -> Status {
-    Status::failed_precondition(format!("node {from} answered for node {node}"))
+    Status::failed_precondition(format!("node {from} responded for node {node}"))
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -359,7 +359,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let answer = self.append_all(stream::iter([rpc]))?.next().await;
-        let answer = answer.ok_or_else(|| Unreachable::from_string("no answer"))??;
+        let answer = answer.ok_or_else(|| Unreachable::from_string("no response"))??;
         Ok(answer.into())
     }
 

@@ -50,7 +50,7 @@ impl Digests {
         let life = {
             let mut known = self.lock();
             if known.is_taking {
-                tracing::warn!(%index, "the digest before is still being taken, this one is left out");
+                tracing::warn!(%index, "the previous digest is still being computed; skipping this one");
                 return;
             }
             known.is_taking = true;
@@ -67,7 +67,7 @@ impl Digests {
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(%index, %error, "no thread to take a digest, it is left out");
+            tracing::warn!(%index, %error, "no thread to take a digest, it is skipped");
             self.lock().is_taking = false;
         }
     }

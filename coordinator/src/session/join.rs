@@ -150,7 +150,7 @@ fn waits(instance: &InstanceId, member: &MemberId, remaining_ms: Option<u64>) ->
     CallError::new(
         ErrorCode::InstanceWaits,
         format!(
-            "instance id {instance} is that of member {member}, which is not heard: join again until its lease has ended{end}"
+            "instance id {instance} is that of member {member}, which sends no heartbeats: join again until its lease has ended{end}"
         ),
     )
 }

@@ -150,7 +150,7 @@ fn request(method: &MethodDescriptor, headers: &HeaderMap, message: &Bytes) -> R
 
 async fn whole(kind: MessageDescriptor, body: Body) -> Response<Body> {
     let Ok(collected) = body.collect().await else {
-        return refuse_as(&Status::unknown("the answer broke off: ask again"));
+        return refuse_as(&Status::unknown("the response is incomplete: retry"));
     };
     let status = collected.trailers().and_then(Status::from_header_map);
     if let Some(status) = status.filter(|status| status.code() != Code::Ok) {
@@ -159,7 +159,7 @@ async fn whole(kind: MessageDescriptor, body: Body) -> Response<Body> {
     let answer = collected.to_bytes();
     match answer.get(PREFIX_BYTES..).map(|message| to_json(&kind, message)) {
         Some(Ok(value)) => axum::Json(value).into_response(),
-        Some(Err(_)) | None => refuse_as(&Status::internal("the answer cannot be read")),
+        Some(Err(_)) | None => refuse_as(&Status::internal("the response cannot be read")),
     }
 }
 

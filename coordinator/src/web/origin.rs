@@ -38,7 +38,7 @@ fn foreign(
 ) -> Option<&'static str> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let Some(address) = address.or_else(|| text(header::HOST.as_str())) else {
-        return Some("it does not say which host it is for");
+        return Some("it has no Host header");
     };
     let host = host_of(address);
     // A foreign name that leads to this machine: the browser takes both for one site.

@@ -342,7 +342,7 @@ async fn node_that_moved_is_found_at_its_new_address() {
     let elsewhere = v1::AddLearnerRequest { raft_address, ..request.clone() };
     let refused = error_of_status(&nodes.add_learner(elsewhere).await.unwrap_err());
     assert_eq!(refused.code, "INVALID_ARGUMENT");
-    assert!(refused.message.contains("another data folder"), "{}", refused.message);
+    assert!(refused.message.contains("another data directory"), "{}", refused.message);
     stranger.stop().await;
     let first = nodes.add_learner(request.clone()).await.unwrap().into_inner();
     let again = nodes.add_learner(request.clone()).await.unwrap().into_inner();

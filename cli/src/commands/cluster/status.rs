@@ -133,7 +133,7 @@ fn status_table(response: &v1::ClusterStatusResponse, down: &BTreeSet<u64>) {
     };
     let changing = if response.changing { "  (a change of voters is under way)" } else { "" };
     line(format_args!(
-        "cluster {}  {leader}  term {}  majority heard {} ms ago{changing}",
+        "cluster {}  {leader}  term {}  majority reached {} ms ago{changing}",
         response.cluster, response.term, response.majority_heard_ago_ms,
     ));
     line(format_args!(

@@ -313,7 +313,7 @@ impl Story {
             self.watch(Duration::from_millis(20)).await;
         }
         let lost = match self.ledger.moves - moves {
-            0 => "nobody lost a partition".to_owned(),
+            0 => "no worker lost a partition".to_owned(),
             moves => format!("{moves} partitions moved"),
         };
         self.say(format_args!(
@@ -338,7 +338,7 @@ impl Story {
             .members
             .iter()
             .find(|member| member.member != info.member)
-            .ok_or("there is nobody to move to")?;
+            .ok_or("there is no worker to move to")?;
         let (from, to) = (info.member.clone(), to.member.clone());
         let before = self.ledger.owner(index).map_or(0, |(_, epoch)| *epoch);
         let asked = Instant::now();
@@ -369,7 +369,7 @@ impl Story {
         self.all_owned(&[WORKERS[0], WORKERS[1]]).await?;
         let clean = self.ledger.stopped.get(name).copied().unwrap_or(false);
         self.say(format_args!(
-            "{name} stopped {} and its partitions moved, {} ms after it was asked to",
+            "{name} stopped {} and its partitions moved, {} ms after the request",
             if clean { "cleanly" } else { "but not cleanly" },
             asked.elapsed().as_millis()
         ));
@@ -422,7 +422,7 @@ impl Story {
         ));
         let unowned = [0.5, 0.99, 1.0].map(|quantile| ledger.unowned_ms(quantile));
         self.say(format_args!(
-            "{} moves; nobody could work on a moving partition for {:.1} ms (median), {:.0} ms (99 %), {:.0} ms (most: \
+            "{} moves; a moving partition was idle for {:.1} ms (median), {:.0} ms (99 %), {:.0} ms (most: \
              the lease of a suspended owner must expire)",
             ledger.moves, unowned[0], unowned[1], unowned[2]
         ));

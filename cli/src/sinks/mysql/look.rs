@@ -68,7 +68,7 @@ impl Server {
         let found = if by_statement {
             "binlog_format is STATEMENT, which refuses writes under read committed".into()
         } else {
-            format!("default {default}; the sink asks for read committed itself")
+            format!("default {default}; the sink sets read committed itself")
         };
         report.hold("isolation", !by_statement, found, "set binlog_format to ROW or MIXED");
     }

@@ -32,13 +32,12 @@ pub(super) async fn server(
         "connect to the primary",
     );
     if read_only {
-        let next =
-            "the sink's transactions ask for READ WRITE all the same; find out who set it, and why";
+        let next = "the sink's transactions request READ WRITE regardless; check why it was set";
         report.warn("writable", "default_transaction_read_only is on", next);
     } else {
         report.ok("writable", "yes");
     }
-    report.ok("isolation", format!("default {isolation}; the sink asks for read committed itself"));
+    report.ok("isolation", format!("default {isolation}; the sink sets read committed itself"));
     if fsync {
         report.ok("durable", durable(&synchronous_commit));
     } else {

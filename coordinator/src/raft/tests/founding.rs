@@ -35,7 +35,7 @@ async fn a_voter_whose_folder_was_wiped_does_not_start() {
     fs::remove_dir_all(&cluster.plan.settings[wiped].folder).unwrap();
     cluster.plan.settings[wiped].start = Start::Existing;
     let error = refused(cluster.plan.open(wiped).await);
-    assert!(error.starts_with(&format!("node {node} has an empty folder")), "{error}");
+    assert!(error.starts_with(&format!("node {node} has an empty directory")), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-"""Runs SQL by psycopg for a test: a line of JSON in, a line of JSON out. One process is one connection."""
+"""Runs SQL on one psycopg connection for a test: a line of JSON in, a line of JSON out."""
 
 import json
 import sys
@@ -17,5 +17,9 @@ for line in sys.stdin:
                 cursor.execute(sql)
             answer = {"row": cursor.fetchone() if cursor.description else None}
     except psycopg.Error as error:
-        answer = {"code": error.sqlstate, "message": str(error), "detail": error.diag.message_detail}
+        answer = {
+            "code": error.sqlstate,
+            "message": str(error),
+            "detail": error.diag.message_detail,
+        }
     print(json.dumps(answer), flush=True)

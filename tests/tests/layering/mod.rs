@@ -140,6 +140,12 @@ const LAYERS: &[Layer] = &[
             "parking_lot", "serde", "serde_json", "thiserror", "tokio", "tracing", "tracing-subscriber",
         ],
     },
+    Layer {
+        package: "tenure-host",
+        ours: &["tenure", "tenure-sink-postgres", "tenure-sink-sqlite"],
+        others: &["anyhow", "futures", "parking_lot", "thiserror", "tokio", "tracing", "tracing-subscriber"],
+    },
+    Layer { package: "tenure-python", ours: &["tenure", "tenure-host"], others: &["pyo3"] },
 ];
 
 /// Top of the house: the program and the tests may use every crate.
@@ -151,6 +157,7 @@ const TOP: &[&str] = &[
     "tenure-bench",
     "tenure-language-tests",
     "tenure-manual",
+    "tenure-python-tests",
     "tenure-service-tests",
     "tenure-sim",
     "tenure-upgrade",

@@ -26,11 +26,13 @@ CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
 ) WITHOUT ROWID";
 
 /// Parameters: resource, offset, leader epoch.
-pub(crate) const STORE_LEADER_EPOCH: &str =
+#[doc(hidden)]
+pub const STORE_LEADER_EPOCH: &str =
     "INSERT OR REPLACE INTO tenure_fence_leader_epoch VALUES (?1, ?2, ?3)";
 
 /// Parameter: resource.
-pub(crate) const READ_LEADER_EPOCH: &str = "\
+#[doc(hidden)]
+pub const READ_LEADER_EPOCH: &str = "\
 SELECT next_offset, leader_epoch FROM tenure_fence_leader_epoch WHERE resource = ?1 AND leader_epoch IS NOT NULL";
 
 /// Makes a fence, or raises a lower one: resource, epoch, holder. Whether it is ours then, [`READ`] tells.

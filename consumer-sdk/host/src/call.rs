@@ -1,0 +1,74 @@
+//! What crosses between Rust and the other language.
+
+use tenure::backend::{Entry, Value};
+use tenure_sink_postgres::statements::Rows;
+use tokio::sync::oneshot;
+
+/// What a lane does. Exhaustive, because a binding must implement all of it. SQL may consist of several statements.
+pub enum Command {
+    /// Runs SQL, commits, and returns the rows of all statements.
+    Run(String),
+    /// Opens a transaction that a handler cannot end, and runs SQL as `Execute` does.
+    Begin(String),
+    /// Runs SQL in the open transaction. Only SQLite must return the rows.
+    Execute(String),
+    /// Decodes records of one topic and calls its handler.
+    Handle(Vec<Entry>),
+    /// Decodes a record, calls its `before` step and returns the result.
+    Before(Entry),
+    /// Runs SQL in the open transaction and commits.
+    Commit(String),
+    /// Rolls back the open transaction, if any.
+    RollBack,
+    /// Interrupts the running command, closes the connection and ends the lane. No other command reaches a busy lane.
+    Close,
+}
+
+/// A command that waits for its response.
+pub struct Call {
+    /// The first call with a new number creates the lane.
+    pub lane: u64,
+    /// What to do.
+    pub command: Command,
+    pub(crate) response: oneshot::Sender<Result<Reply, Failure>>,
+}
+
+impl Call {
+    /// Sends the response.
+    pub fn respond(self, response: Result<Reply, Failure>) {
+        drop(self.response.send(response));
+    }
+}
+
+/// The result of a command.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Reply {
+    /// Values in the database's text format.
+    pub rows: Rows,
+    /// The result of a `before` step.
+    pub value: Option<Value>,
+}
+
+/// An exception, with the fields of the database error that caused it.
+#[derive(Debug, Default, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct Failure {
+    /// One line, for operators.
+    pub message: String,
+    /// Whether the user's code declared the record invalid.
+    pub is_rejection: bool,
+    /// The SQLSTATE, or the name of SQLite's result code.
+    pub code: Option<String>,
+    /// PostgreSQL's `DETAIL`.
+    pub detail: Option<String>,
+    /// The PostgreSQL routine that reported the error.
+    pub routine: Option<String>,
+}
+
+impl Failure {
+    pub(crate) fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into(), ..Self::default() }
+    }
+}

@@ -1,0 +1,99 @@
+//! Runs one task on a thread of its own.
+
+use std::os::fd::RawFd;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{io, thread};
+
+use futures::FutureExt;
+use tenure::testing::Report;
+use tenure::{DeadLetter, RetryReport};
+use tokio::sync::watch;
+
+use crate::call::Call;
+use crate::mailbox::Mailbox;
+
+/// How long an ended task waits for Kafka calls that still block.
+const BLOCKING_MAX: Duration = Duration::from_secs(1);
+
+/// How a task ended. Exhaustive, because a binding must convert all of it.
+pub enum Outcome {
+    /// It ended without a result, or was stopped.
+    Done,
+    /// The dead letters.
+    Letters(Vec<DeadLetter>),
+    /// All dead letters were retried.
+    Retried(RetryReport),
+    /// The drill ran; the report may have problems.
+    Drilled(Report),
+    /// The error and its causes.
+    Failed(String),
+}
+
+/// A running task. Dropping it stops the task.
+pub struct Host {
+    mailbox: Arc<Mailbox>,
+    stop: watch::Sender<bool>,
+    outcome: Arc<OnceLock<Outcome>>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub(crate) mailbox: Arc<Mailbox>,
+    stop: watch::Receiver<bool>,
+}
+
+impl Context {
+    pub(crate) async fn stopped(&self) {
+        drop(self.stop.clone().wait_for(|is_stopped| *is_stopped).await);
+    }
+}
+
+impl Host {
+    pub(crate) fn spawn(
+        task: impl AsyncFnOnce(Context) -> anyhow::Result<Outcome> + Send + 'static,
+    ) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (mailbox, outcome) = (Arc::new(Mailbox::new()?), Arc::new(OnceLock::new()));
+        let (stop, stopped) = watch::channel(false);
+        let context = Context { mailbox: Arc::clone(&mailbox), stop: stopped };
+        let host = Self { mailbox, stop, outcome: Arc::clone(&outcome) };
+
+        thread::Builder::new().name("tenure".into()).spawn(move || {
+            let ended = runtime.block_on(AssertUnwindSafe(task(context.clone())).catch_unwind());
+            runtime.shutdown_timeout(BLOCKING_MAX);
+
+            outcome.get_or_init(|| match ended {
+                Ok(Ok(outcome)) => outcome,
+                Ok(Err(error)) => Outcome::Failed(format!("{error:#}")),
+                Err(_) => Outcome::Failed("Tenure panicked; see standard error".into()),
+            });
+            context.mailbox.signal();
+        })?;
+        Ok(host)
+    }
+
+    /// A socket that is readable when there are calls or an outcome. Only [`Host::take`] reads it.
+    #[must_use]
+    pub fn descriptor(&self) -> RawFd {
+        self.mailbox.descriptor()
+    }
+
+    /// Returns the queued calls without blocking.
+    #[must_use]
+    pub fn take(&self) -> Vec<Call> {
+        self.mailbox.take()
+    }
+
+    /// Requests a graceful stop. Calls continue until there is an outcome.
+    pub fn stop(&self) {
+        self.stop.send_replace(true);
+    }
+
+    /// `None` while the task runs. Afterwards the binding closes the remaining lanes.
+    #[must_use]
+    pub fn outcome(&self) -> Option<&Outcome> {
+        self.outcome.get()
+    }
+}

@@ -1,0 +1,22 @@
+//! Runs a Tenure service whose handlers and database driver are in another language.
+//!
+//! Rust never calls that language. It queues each [`Call`] and makes a socket readable. The language takes the call, runs
+//! it on its *lane* and responds. A lane is one thread or task with at most one database connection.
+
+#![warn(missing_docs)]
+
+mod call;
+mod host;
+mod lanes;
+mod lock;
+pub mod log;
+mod mailbox;
+mod postgres;
+mod route;
+mod service;
+mod sqlite;
+
+pub use call::{Call, Command, Failure, Reply};
+pub use host::{Host, Outcome};
+pub use lock::Lock;
+pub use service::{Plan, Store, Task};

@@ -1,0 +1,180 @@
+//! PostgreSQL through the other language's driver.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use tenure::backend::{Combined, Entry, combined, postgres_settings};
+use tenure::sdk::grant::Grant;
+use tenure::sdk::sink::{ErrorClass, SinkError};
+use tenure::{Settings, Transaction};
+use tenure_sink_postgres::statements::{Rows, Statements, refused_login};
+use tenure_sink_postgres::{Driver, Meaning, PostgresUrl, is_stale_session, refusal};
+use tokio::time::timeout;
+
+use crate::call::{Command, Failure, Reply};
+use crate::lanes::{Lane, Lanes};
+use crate::mailbox::Mailbox;
+use crate::route::LaneTransaction;
+
+/// Overrides the defaults of the user's pool. Fails on a standby.
+const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
+
+const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step or raise \
+     TENURE_IDLE_IN_TRANSACTION_TIMEOUT";
+
+pub(crate) struct Postgres {
+    statements: Arc<Statements>,
+    /// Never runs user code, so that epochs are registered while all handlers are stalled.
+    reserved: Arc<Lanes>,
+    handlers: Arc<Lanes>,
+}
+
+impl Postgres {
+    pub(crate) fn new(
+        mailbox: &Arc<Mailbox>,
+        settings: &Settings,
+        is_pool: bool,
+    ) -> Result<Self, SinkError> {
+        // A second lane would connect on demand, when handlers may have emptied the pool.
+        let reserved_count = if is_pool || settings.connections_max <= 8 { 1 } else { 2 };
+        Ok(Self {
+            statements: Statements::new(postgres_settings(settings), &PostgresUrl::default())?,
+            reserved: Lanes::new(mailbox, reserved_count),
+            handlers: Lanes::new(mailbox, settings.connections_max - reserved_count),
+        })
+    }
+
+    async fn open(
+        &self,
+        lanes: &Arc<Lanes>,
+        grant: &Grant,
+        command: Command,
+    ) -> Result<(Tx, Rows), SinkError> {
+        let settings = self.statements.settings();
+        let mut tx = Tx {
+            lane: lanes.acquire_within(settings.connect_timeout).await?,
+            grant: grant.clone(),
+            response_timeout: settings.answer_timeout(&grant.lease),
+            idle_timeout_at: Instant::now() + settings.idle_in_transaction_timeout,
+        };
+
+        let rows = tx.sql(command, settings.connect_timeout + tx.response_timeout).await?;
+        Ok((tx, rows))
+    }
+}
+
+impl Driver for Postgres {
+    type Transaction = Tx;
+
+    fn statements(&self) -> &Statements {
+        &self.statements
+    }
+
+    async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
+        Ok(self.open(&self.reserved, grant, Command::Run(format!("{MODE}; {text}"))).await?.1)
+    }
+
+    async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
+        Ok(self.open(&self.handlers, grant, Command::Begin(format!("{MODE}; {text}"))).await?.0)
+    }
+
+    async fn commit_with(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
+        let committed = tx.sql(Command::Commit(text.into()), tx.response_timeout).await;
+        committed.map(drop).map_err(SinkError::in_doubt)
+    }
+
+    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        meaning(error.downcast_ref()?).map(Into::into)
+    }
+}
+
+pub(crate) struct Tx {
+    lane: Lane,
+    grant: Grant,
+    response_timeout: Duration,
+    /// From then on, the server may have ended the transaction for being idle.
+    idle_timeout_at: Instant,
+}
+
+impl Tx {
+    /// Runs Tenure's own SQL.
+    async fn sql(&mut self, command: Command, limit: Duration) -> Result<Rows, SinkError> {
+        match timeout(limit, self.call(command)).await {
+            Ok(Ok(reply)) => Ok(reply.rows),
+            Ok(Err(failure)) => Err(sink_error(failure, &self.grant)),
+            Err(_) => {
+                self.lane.disconnect();
+                Err(SinkError::transient(format!(
+                    "no response from the database within {limit:.1?}"
+                )))
+            }
+        }
+    }
+
+    async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
+        let follows_handler = matches!(command, Command::Handle(_) | Command::Commit(_));
+        let mut failure = match self.lane.call(command).await {
+            Ok(reply) => return Ok(reply),
+            Err(failure) => failure,
+        };
+
+        let code = failure.code.as_deref().unwrap_or_default();
+        let is_lost = code.starts_with("08") || code.starts_with("57P");
+        if is_lost || is_stale_session(code, failure.routine.as_deref()) {
+            self.lane.disconnect();
+        }
+
+        // A driver may notice the closed socket before it reads the server's error.
+        if code == "25P03" || (is_lost && follows_handler && Instant::now() > self.idle_timeout_at)
+        {
+            failure.message.push_str(IDLE_FIX);
+        }
+        Err(failure)
+    }
+}
+
+impl Transaction for Tx {
+    type Sink = Postgres;
+    type Home = Combined<Postgres>;
+
+    fn connect(_settings: &Settings) -> BoxFuture<'_, Result<Postgres, SinkError>> {
+        unreachable!("a plan always sets the sink")
+    }
+
+    fn home(sink: Postgres, settings: &Settings) -> Result<Self::Home, SinkError> {
+        combined(sink, settings)
+    }
+
+    fn execute_text<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move {
+            self.sql(Command::Execute(text.into()), self.response_timeout).await.map(drop)
+        })
+    }
+}
+
+impl LaneTransaction for Tx {
+    async fn handle(&mut self, entries: Vec<Entry>, _lanes: &Arc<Lanes>) -> Result<Reply, Failure> {
+        self.call(Command::Handle(entries)).await
+    }
+}
+
+fn meaning(failure: &Failure) -> Option<Meaning> {
+    Some(Meaning::of_routine(failure.code.as_deref()?, failure.routine.as_deref()))
+}
+
+fn sink_error(failure: Failure, grant: &Grant) -> SinkError {
+    let code = failure.code.as_deref().unwrap_or_default();
+    let message = failure.message.trim_end_matches(&format!(" ({code})"));
+    let refused = refusal(grant.epoch, code, message, failure.detail.as_deref());
+    if let Some(error) = refused.or_else(|| refused_login(code, message)) {
+        return error;
+    }
+
+    match meaning(&failure) {
+        Some(Meaning::Transient) | None => SinkError::transient(failure),
+        Some(Meaning::Rejected) => SinkError::Rejected(failure.into()),
+        Some(Meaning::Misconfigured) => SinkError::Misconfigured(failure.message),
+    }
+}

@@ -1,0 +1,153 @@
+//! Builds a [`Service`] over lanes.
+
+use std::io;
+
+use anyhow::{Result, bail};
+use tenure::backend::{Database, Home};
+use tenure::sdk::sink::FenceStore;
+use tenure::testing::Drill;
+use tenure::{NoTx, Service, Settings};
+
+use crate::host::{Context, Host, Outcome};
+use crate::lanes::Lanes;
+use crate::postgres::{self, Postgres};
+use crate::route::{LaneRoute, LaneTransaction};
+use crate::sqlite::{self, Sqlite};
+
+/// Where the offsets are stored.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub enum Store {
+    /// In the handler's PostgreSQL transaction.
+    Postgres,
+    /// The same, with connections from the user's pool.
+    PostgresPool,
+    /// In the handler's SQLite transaction.
+    Sqlite,
+    /// At the coordinator.
+    Coordinator,
+}
+
+/// What to do with a service.
+#[non_exhaustive]
+pub enum Task {
+    /// Consume until stopped.
+    Run,
+    /// List up to this many dead letters.
+    ListLetters(u32),
+    /// Retry the dead letter with this ID.
+    RetryLetter(String),
+    /// Retry all dead letters.
+    RetryLetters,
+    /// Run a drill.
+    Drill(Drill),
+}
+
+/// Describes a service.
+#[derive(Clone)]
+pub struct Plan {
+    settings: Settings,
+    store: Store,
+    schema: Vec<String>,
+    topics: Vec<Topic>,
+}
+
+#[derive(Clone)]
+struct Topic {
+    name: String,
+    takes_batches: bool,
+    concurrency: Option<u16>,
+}
+
+impl Plan {
+    /// Creates a plan without topics. The `schema` scripts run at startup.
+    #[must_use]
+    pub const fn new(settings: Settings, store: Store, schema: Vec<String>) -> Self {
+        Self { settings, store, schema, topics: Vec::new() }
+    }
+
+    /// Adds a topic. `concurrency` is that of its `before` step, if it has one.
+    pub fn add_topic(&mut self, name: String, takes_batches: bool, concurrency: Option<u16>) {
+        self.topics.push(Topic { name, takes_batches, concurrency });
+    }
+
+    /// Starts a task.
+    ///
+    /// # Errors
+    ///
+    /// If the process is out of threads or file descriptors.
+    pub fn start(self, task: Task) -> io::Result<Host> {
+        Host::spawn(async move |context| Box::pin(self.perform(task, &context)).await)
+    }
+
+    async fn perform(self, task: Task, context: &Context) -> Result<Outcome> {
+        match (self.store, task) {
+            (Store::Postgres | Store::PostgresPool, task) => {
+                let is_pool = matches!(self.store, Store::PostgresPool);
+                let sink = Postgres::new(&context.mailbox, &self.settings, is_pool)?;
+                Box::pin(on_database(self.service::<postgres::Tx>(sink, context), task, context))
+                    .await
+            }
+            (Store::Sqlite, task) => {
+                let sink = Sqlite::new(&context.mailbox);
+                Box::pin(on_database(self.service::<sqlite::Tx>(sink, context), task, context))
+                    .await
+            }
+            (Store::Coordinator, Task::Run) => {
+                run(self.service::<NoTx>((), context), context).await
+            }
+            (Store::Coordinator, _) => {
+                bail!("dead letters and drills need handlers that take a transaction")
+            }
+        }
+    }
+
+    fn service<X: LaneTransaction>(self, sink: X::Sink, context: &Context) -> Service<X> {
+        let lane_count = self.settings.connections_max;
+        let mut service = Service::new(self.settings).sink(sink);
+
+        for Topic { name, takes_batches, concurrency } in self.topics {
+            let before_lanes = Lanes::new(&context.mailbox, concurrency.unwrap_or(0));
+            let handler_lanes = Lanes::new(&context.mailbox, lane_count);
+            service = service
+                .route(name, LaneRoute { takes_batches, concurrency, before_lanes, handler_lanes });
+        }
+        self.schema.into_iter().fold(service, Service::schema)
+    }
+}
+
+async fn run<X: LaneTransaction>(service: Service<X>, context: &Context) -> Result<Outcome> {
+    service.run_until(context.stopped()).await?;
+    Ok(Outcome::Done)
+}
+
+async fn on_database<X, H>(service: Service<X>, task: Task, context: &Context) -> Result<Outcome>
+where
+    X: LaneTransaction<Home = H>,
+    H: Home<Tx = X, Sink = H> + Database + FenceStore,
+{
+    let stops_gracefully = matches!(task, Task::Run);
+    let work = async {
+        Ok(match task {
+            Task::Run => run(service, context).await?,
+            Task::ListLetters(limit) => {
+                Outcome::Letters(service.dead_letters().await?.list(limit).await?)
+            }
+            Task::RetryLetter(id) => {
+                service.dead_letters().await?.retry(&id).await?;
+                Outcome::Done
+            }
+            Task::RetryLetters => {
+                Outcome::Retried(service.dead_letters().await?.retry_all().await?)
+            }
+            Task::Drill(drill) => {
+                Outcome::Drilled(drill.run(service).await.or_else(anyhow::Error::downcast)?)
+            }
+        })
+    };
+
+    tokio::select! {
+        outcome = Box::pin(work) => outcome,
+        () = context.stopped(), if !stops_gracefully => Ok(Outcome::Done),
+    }
+}

@@ -1,0 +1,80 @@
+//! A running task and its result.
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use tenure::DeadLetter;
+use tenure_host::Outcome;
+
+use crate::call::Call;
+use crate::error::error;
+use crate::message::{Message, Topic, bytes};
+
+#[pyclass(frozen)]
+pub(crate) struct Host {
+    host: tenure_host::Host,
+    process: u32,
+}
+
+impl Host {
+    pub(crate) fn new(host: tenure_host::Host) -> Self {
+        Self { host, process: std::process::id() }
+    }
+
+    /// A forked child has the sockets of the task, but not its threads.
+    fn own(&self) -> PyResult<&tenure_host::Host> {
+        if self.is_inherited() {
+            return Err(error(
+                "a running service or lock cannot be used after fork(): start it in the child",
+            ));
+        }
+        Ok(&self.host)
+    }
+}
+
+#[pymethods]
+impl Host {
+    fn fileno(&self) -> i32 {
+        self.host.descriptor()
+    }
+
+    fn is_inherited(&self) -> bool {
+        self.process != std::process::id()
+    }
+
+    fn take(&self) -> PyResult<Vec<Call>> {
+        Ok(self.own()?.take().into_iter().map(Call::new).collect())
+    }
+
+    fn stop(&self) -> PyResult<()> {
+        self.own().map(tenure_host::Host::stop)
+    }
+
+    fn is_running(&self) -> PyResult<bool> {
+        Ok(self.own()?.outcome().is_none())
+    }
+
+    fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        match self.own()?.outcome() {
+            None | Some(Outcome::Done) => Ok(py.None()),
+            Some(Outcome::Failed(cause)) => Err(error(cause)),
+            Some(Outcome::Letters(found)) => letters(py, found).into_py_any(py),
+            Some(Outcome::Retried(report)) => (report.handled, &report.failed).into_py_any(py),
+            Some(Outcome::Drilled(report)) => {
+                let rejected = letters(py, &report.dead_letters);
+                (report.problems.is_empty(), report.to_string(), report.committed, rejected)
+                    .into_py_any(py)
+            }
+        }
+    }
+}
+
+/// The fields of `tenure.DeadLetter`.
+fn letters<'a>(py: Python<'_>, letters: &'a [DeadLetter]) -> Vec<(&'a str, &'a str, Message)> {
+    let mut fields = Vec::new();
+    for DeadLetter { id, reason, record, .. } in letters {
+        let payload = bytes(py, record.value.as_deref());
+        let message = Topic::of(py, record).message(record, payload, py.None(), None);
+        fields.push((id.as_str(), reason.as_str(), message));
+    }
+    fields
+}

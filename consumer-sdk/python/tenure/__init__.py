@@ -1,0 +1,19 @@
+"""Kafka consumer services whose database writes are fenced and applied exactly once."""
+
+from ._errors import LockLost, Reject
+from ._letters import DeadLetter, RetryReport
+from ._lock import Lease, lock
+from ._native import Error, Message
+from ._service import Service
+
+__all__ = [
+    "DeadLetter",
+    "Error",
+    "Lease",
+    "LockLost",
+    "Message",
+    "Reject",
+    "RetryReport",
+    "Service",
+    "lock",
+]

@@ -1,0 +1,60 @@
+"""Selects the driver from the type of a handler's transaction, and imports only that one."""
+
+import sqlite3
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from .._native import Settings
+from .._route import Route
+from .base import Connection
+from .sqlite import Sqlite
+
+
+class Driver(NamedTuple):
+    store: str
+    connect: Callable[[], Connection] | None
+
+
+def validate(route: Route) -> None:
+    """Raises TypeError for an unsupported handler."""
+    kind, name = route.transaction_type, route.handler.name
+    if kind is None:
+        return
+
+    class_name = getattr(kind, "__name__", "")
+    is_known = class_name.removeprefix("Async") in ("Connection", "Session")
+    if not is_known or _package(kind) not in ("sqlite3", "psycopg", "sqlalchemy"):
+        raise TypeError(
+            f"annotate the second parameter of {name} as sqlite3.Connection, psycopg.Connection, "
+            "SQLAlchemy's Session or Connection, or one of their Async variants"
+        )
+
+    if class_name.startswith("Async") != route.handler.is_async:
+        keyword = "def" if route.handler.is_async else "async def"
+        raise TypeError(f"{name} takes a {_package(kind)} {class_name}: define it with `{keyword}`")
+
+
+def select(route: Route, database: object, settings: Settings) -> Driver:
+    kind, is_async = route.transaction_type, route.handler.is_async
+    if database is not None and kind in (None, sqlite3.Connection):
+        raise TypeError("database= is for handlers that take a psycopg or SQLAlchemy transaction")
+
+    if kind is None:
+        return Driver("coordinator", None)
+    if kind is sqlite3.Connection:
+        return Driver("sqlite", partial(Sqlite, settings.sqlite_path()))
+
+    store = "postgres" if database is None else "postgres-pool"
+    if _package(kind) == "psycopg":
+        from . import psycopg
+
+        return Driver(store, psycopg.connector(is_async, database, settings))
+
+    from . import sqlalchemy
+
+    return Driver(store, sqlalchemy.connector(kind, is_async, database, settings))
+
+
+def _package(kind: type) -> str:
+    return kind.__module__.partition(".")[0]

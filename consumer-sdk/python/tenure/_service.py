@@ -1,0 +1,203 @@
+"""Describes and runs a service."""
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Coroutine
+from typing import Any, Self, TypeVar
+
+from . import _drivers, _settings
+from ._decoders import Decoder
+from ._dispatcher import Dispatcher
+from ._letters import DeadLetter, RetryReport
+from ._log import forward_log, logger
+from ._native import Error, Host, Message, Plan
+from ._route import Route
+from ._settings import Setting
+from ._signals import on_termination
+
+Handler = TypeVar("Handler", bound=Callable[..., object])
+Before = Callable[[Message[Any]], object]
+T = TypeVar("T")
+
+
+class Service:
+    """A member of `group` that runs handlers in fenced transactions.
+
+    A setting is named like its environment variable, in lower case and without `TENURE_`.
+    `database` replaces `database_url` with a psycopg pool, or a SQLAlchemy engine or sessionmaker.
+    """
+
+    def __init__(self, group: str, *, database: object = None, **settings: Setting) -> None:
+        _settings.parse(group, settings)
+        self._group = group
+        self._database = database
+        self._settings = settings
+        self._routes: dict[str, Route] = {}
+        self._schema: list[str] = []
+
+        self._running_in: int | None = None
+        self._host: Host | None = None
+        self._is_stopping = False
+
+    @classmethod
+    def from_env(cls, group: str, *, database: object = None, **settings: Setting) -> Self:
+        """Reads the settings from the environment. Keyword arguments take precedence."""
+        return cls(group, database=database, **(_settings.environment() | settings))
+
+    def schema(self, script: str) -> None:
+        """Adds SQL that runs at every start, such as `CREATE TABLE IF NOT EXISTS`."""
+        self._schema.append(script)
+
+    def on(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: Before | None = None,
+        concurrency: int = 16,
+    ) -> Callable[[Handler], Handler]:
+        """Registers `handler(message, tx)`, which is called in order within a partition.
+
+        `decoder` replaces JSON. `before` runs outside the transaction, for up to `concurrency`
+        messages at once and in order for each key; its result becomes `Message.before`.
+        """
+        return self._register(topic, False, decoder, before, concurrency)
+
+    def on_batch(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: Before | None = None,
+        concurrency: int = 16,
+    ) -> Callable[[Handler], Handler]:
+        """Like `on`, for `handler(messages, tx)`. A batch may span several partitions."""
+        return self._register(topic, True, decoder, before, concurrency)
+
+    def run(self) -> None:
+        """Runs until SIGTERM, SIGINT or `stop`. Logs to standard error unless logging is set up.
+
+        Raises `Error` if a startup check fails. Handler errors and later outages are retried.
+        """
+        self._require_stopped()
+        if not logger.hasHandlers():
+            logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+            logger.setLevel(logger.level or logging.INFO)
+
+        with on_termination(self.stop):
+            block_on(self.run_async())
+
+    async def run_async(self) -> None:
+        """Runs in the current event loop until it is cancelled or stopped. Handles no signals."""
+        self._require_stopped()
+        self._running_in = os.getpid()
+        try:
+            await self._perform(self._start)
+        finally:
+            self._running_in, self._host, self._is_stopping = None, None, False
+
+    def stop(self) -> None:
+        """Requests that the service commit what is in progress and leave. Thread-safe."""
+        self._is_stopping = True
+        if host := self._host:
+            host.stop()
+
+    def dead_letters(self, limit: int = 100) -> list[DeadLetter]:
+        """Returns dead letters by topic, partition and offset. Needs only the database."""
+        return block_on(self.dead_letters_async(limit))
+
+    def retry_dead_letter(self, id: str) -> None:
+        """Handles a dead letter and deletes it in the same transaction, or raises `Error`."""
+        block_on(self.retry_dead_letter_async(id))
+
+    def retry_dead_letters(self) -> RetryReport:
+        """Retries every dead letter once."""
+        return block_on(self.retry_dead_letters_async())
+
+    async def dead_letters_async(self, limit: int = 100) -> list[DeadLetter]:
+        """Like `dead_letters`, in the current event loop."""
+        letters = await self._perform(lambda plan: plan.list_letters(limit))
+        return [DeadLetter(*fields) for fields in letters]
+
+    async def retry_dead_letter_async(self, id: str) -> None:
+        """Like `retry_dead_letter`, in the current event loop."""
+        await self._perform(lambda plan: plan.retry_letter(id))
+
+    async def retry_dead_letters_async(self) -> RetryReport:
+        """Like `retry_dead_letters`, in the current event loop."""
+        handled, failed = await self._perform(Plan.retry_letters)
+        return RetryReport(handled, dict(failed))
+
+    def _register(
+        self,
+        topic: object,
+        takes_batches: bool,
+        decoder: Decoder | None,
+        before: Before | None,
+        concurrency: int,
+    ) -> Callable[[Handler], Handler]:
+        if not isinstance(topic, str):
+            raise TypeError('name one topic, as in @service.on("orders")')
+
+        def register(handler: Handler) -> Handler:
+            self._add(topic, Route(handler, takes_batches, decoder, before, concurrency))
+            return handler
+
+        return register
+
+    def _add(self, topic: str, route: Route) -> None:
+        self._require_stopped()
+        _drivers.validate(route)
+        if topic in self._routes:
+            raise ValueError(f"topic {topic} has two handlers: call both from one")
+
+        for other in self._routes.values():
+            if other.transaction_type is not route.transaction_type:
+                names = f"{other.handler.name} and {route.handler.name}"
+                raise TypeError(f"{names} must take the same type of transaction")
+        self._routes[topic] = route
+
+    def _require_stopped(self) -> None:
+        if self._running_in == os.getpid():
+            raise Error("the service is already running")
+        if self._running_in is not None:
+            raise Error("a running service cannot be used after fork(): fork before it starts")
+
+    def _start(self, plan: Plan) -> Host:
+        self._host = plan.run()
+        if self._is_stopping:
+            self._host.stop()
+        return self._host
+
+    async def _perform(self, start: Callable[[Plan], Host], database: object = None) -> Any:
+        """Runs a task. `database` is a URL or a pool that replaces the service's own."""
+        if not self._routes:
+            raise Error("the service has no handler: add one with `on`")
+
+        keywords, pool = self._settings, self._database if database is None else database
+        if isinstance(pool, str):
+            keywords, pool = keywords | {"database_url": pool}, None
+        settings = _settings.parse(self._group, keywords)
+        driver = _drivers.select(next(iter(self._routes.values())), pool, settings)
+
+        plan = Plan(settings, driver.store, self._schema)
+        for topic, route in self._routes.items():
+            plan.add_topic(topic, route.takes_batches, route.concurrency)
+
+        with forward_log():
+            return await Dispatcher(start(plan), self._routes, driver).run()
+
+
+def block_on(work: Coroutine[Any, Any, T]) -> T:
+    if _has_running_loop():
+        work.close()
+        raise Error("an event loop is running: await the method that ends in `_async` instead")
+    return asyncio.run(work)
+
+
+def _has_running_loop() -> bool:
+    try:
+        return asyncio.get_running_loop().is_running()
+    except RuntimeError:
+        return False

@@ -1,0 +1,149 @@
+"""Python and Rust members keep exact balances in one group."""
+
+import os
+import signal
+import time
+from pathlib import Path
+
+from world import IS_FULL_TIER, TIMEOUT, Topic, request
+
+PARTITIONS = 12
+CUSTOMERS = 48
+ROUNDS, ORDERS_PER_STEP = (3, 720) if IS_FULL_TIER else (1, 240)
+STYLES = "psycopg", "sqlalchemy", "asyncio", "rust"
+
+
+class Ledger:
+    def __init__(self, db, spawn):
+        self.db, self.spawn, self.topic = db, spawn, Topic(PARTITIONS)
+        self.produced, self.rejected, self.balances = 0, 0, {}
+
+        db.sql(
+            "CREATE TABLE balances (customer text UNIQUE, cents int8, last int8, misordered int)"
+        )
+        db.sql("CREATE TABLE plain (value bytea)")
+        self.members = {style: self.start(style) for style in STYLES}
+
+    def start(self, style, **variables):
+        program = [os.environ["TEST_RUST_MEMBER"]] if style == "rust" else ["ledger.py", style]
+        # Only the database stands between a stale owner and the balances.
+        lease = {"TENURE_LEASE_CHECK": "off", "TENURE_LEASE_TTL": "4s"}
+        return self.spawn(*program, **self.topic.variables(self.db) | lease | variables)
+
+    def produce(self):
+        self.topic.produce(self.next_order() for _ in range(ORDERS_PER_STEP))
+
+    def next_order(self):
+        customer = f"c{self.produced % CUSTOMERS:02}"
+        cents, number = self.balances.get(customer, (0, 0))
+        self.produced += 1
+
+        if self.produced % 499 == 0:
+            self.rejected += 1
+            return {"customer": customer, "cents": -self.produced, "number": number}
+        self.balances[customer] = cents + self.produced, number + 1
+        return {"customer": customer, "cents": self.produced, "number": number + 1}
+
+    def audit(self):
+        self.db.has_committed(self.produced)
+        expected = [(customer, *balance, 0) for customer, balance in sorted(self.balances.items())]
+        assert self.db.sql("SELECT * FROM balances ORDER BY 1") == expected
+        assert self.db.value("SELECT count(*) FROM tenure_dead_letter") == self.rejected
+
+    def wait_for_owners(self):
+        self.db.reaches("SELECT count(DISTINCT holder) FROM tenure_fence", len(STYLES))
+
+    def suspend(self, process):
+        """Returns when the process has stopped itself with records in hand."""
+        flag = Path(f"suspend-{process.pid}")
+        flag.touch()
+        for tick in range(TIMEOUT * 20):
+            if not flag.exists():
+                break
+            if tick % 40 == 0:
+                self.produce()
+            time.sleep(0.05)
+
+        assert not flag.exists()
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+
+
+def duplicate_in_a_plain_group(ledger):
+    first = ledger.start("plain")
+    ledger.suspend(first)
+    second = ledger.start("plain")
+    ledger.db.reaches("SELECT count(DISTINCT value) FROM plain", ledger.produced)
+
+    first.send_signal(signal.SIGCONT)
+    ledger.db.reaches("SELECT count(*) > count(DISTINCT value) FROM plain", True)
+    first.kill()
+    second.kill()
+
+
+def reset_offsets(ledger):
+    ledger.produce()
+    ledger.topic.operate("fence @ --wait")
+    ledger.db.sql("TRUNCATE balances")
+    ledger.topic.operate("offsets reset @ --to earliest --timeout-ms 60000")
+
+    assert ledger.db.sql("SELECT * FROM balances") == []
+    ledger.topic.operate("unfence @")
+
+
+def suspend_python_members(ledger):
+    members = [member for style, member in ledger.members.items() if style != "rust"]
+    for member in members:
+        ledger.suspend(member)
+    ledger.audit()
+
+    for member in members:
+        member.send_signal(signal.SIGCONT)
+
+
+def restart_database(ledger):
+    ledger.produce()
+    request("restart-database")
+    ledger.db.connect()
+
+
+def kill_members(ledger):
+    for style in "psycopg", "rust":
+        ledger.produce()
+        ledger.members[style].kill()
+        ledger.members[style] = ledger.start(style)
+
+
+def lose_commit_response(ledger):
+    ledger.members["psycopg"].stop()
+    member = ledger.members["psycopg"] = ledger.start("psycopg", DATABASE_URL=ledger.db.proxy_url)
+    member.prints("startup checks passed")
+    ledger.wait_for_owners()
+
+    ledger.suspend(member)
+    # With its terminator, so that READ COMMITTED does not match.
+    request("hold-response-to COMMIT\0")
+    member.send_signal(signal.SIGCONT)
+    assert request("lose-response")
+
+
+def test_no_record_is_lost_or_duplicated(db, spawn):
+    ledger = Ledger(db, spawn)
+    faults = [
+        reset_offsets,
+        suspend_python_members,
+        lose_commit_response,
+        restart_database,
+        kill_members,
+    ]
+
+    for fault in [duplicate_in_a_plain_group, *faults * ROUNDS]:
+        print(fault.__name__, "after", ledger.produced, "records")
+        ledger.wait_for_owners()
+        fault(ledger)
+        ledger.produce()
+        ledger.audit()
+
+    for member in ledger.members.values():
+        member.prints("startup checks passed")
+        member.stop()
+    ledger.audit()

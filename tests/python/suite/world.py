@@ -1,0 +1,122 @@
+"""The harness's servers, and processes that use them."""
+
+import json
+import os
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import psycopg
+from confluent_kafka import Producer
+
+SUITE = Path(__file__).parent
+ROOT = SUITE.parents[2]
+TIMEOUT = 120
+IS_FULL_TIER = os.environ.get("TENURE_TEST_TIER") == "full"
+
+
+def request(line):
+    """Calls tests/python/servers.rs."""
+    with socket.create_connection(("127.0.0.1", int(os.environ["TEST_SERVERS"]))) as connection:
+        connection.sendall(f"{line}\n".encode())
+        return json.load(connection.makefile())
+
+
+def eventually(read, holds=bool, pause=0.1):
+    deadline = time.monotonic() + TIMEOUT
+    while not holds(found := read()):
+        assert time.monotonic() < deadline, f"still {found!r}"
+        time.sleep(pause)
+    return found
+
+
+def free_address():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return f"127.0.0.1:{server.getsockname()[1]}"
+
+
+def cli(command, check=True):
+    arguments = [os.environ["TENURE_BIN"], *command.split(), "-c", request("coordinator")]
+    ended = subprocess.run(arguments, capture_output=True, text=True, timeout=2 * TIMEOUT)
+    assert ended.returncode == 0 or not check, ended
+    return ended.stdout
+
+
+class Database:
+    """`url` needs TLS and SCRAM, and names a role that can only create tables."""
+
+    def __init__(self):
+        vars(self).update(request("database"))
+        self.connect()
+
+    def connect(self):
+        self.connection = psycopg.connect(self.url, autocommit=True)
+
+    def sql(self, text):
+        cursor = self.connection.execute(text, prepare=False)
+        return cursor.fetchall() if cursor.description else None
+
+    def value(self, query):
+        try:
+            return self.sql(query)[0][0]
+        except psycopg.errors.UndefinedTable:
+            return None
+
+    def reaches(self, query, expected):
+        eventually(lambda: self.value(query), lambda found: found == expected)
+
+    def has_committed(self, count):
+        self.reaches("SELECT sum(next_offset) FROM tenure_fence", count)
+
+
+class Topic:
+    """A topic on the secured broker, for a group of the same name."""
+
+    def __init__(self, partition_count=1):
+        vars(self).update(request(f"topic {partition_count}"))
+        self.partition_count = partition_count
+        self.producer = Producer({"bootstrap.servers": self.admin, "enable.idempotence": True})
+
+    def produce(self, values):
+        """Sends to one partition after the other, starting with the first."""
+        for index, value in enumerate(values):
+            key = value["customer"] if isinstance(value, dict) else None
+            self.producer.produce(self.name, json.dumps(value), key, index % self.partition_count)
+        assert self.producer.flush(TIMEOUT) == 0
+
+    def variables(self, database):
+        return {
+            "TOPIC": self.name,
+            "KAFKA_CONFIG": self.config,
+            "PLAIN_CLIENT": json.dumps(self.client),
+            "TENURE_COORDINATORS": request("coordinator"),
+            "DATABASE_URL": database.url,
+        }
+
+    def operate(self, command):
+        cli(f"{command.replace('@', self.name)} --reason test")
+
+    def why_shows(self, text):
+        eventually(lambda: cli(f"why {self.name}", check=False), lambda why: text in why, 0.5)
+
+
+class Process(subprocess.Popen):
+    def __init__(self, log, arguments, variables):
+        self.log = log
+        if str(arguments[0]).endswith(".py"):
+            arguments = [sys.executable, "-u", SUITE / arguments[0], *arguments[1:]]
+        with log.open("w") as file:
+            super().__init__(arguments, env=os.environ | variables, stdout=file, stderr=file)
+
+    def output(self):
+        return self.log.read_text()
+
+    def prints(self, text, count=1):
+        eventually(lambda: self.poll() is not None or self.output().count(text) >= count)
+        assert self.output().count(text) >= count
+
+    def stop(self):
+        self.terminate()
+        assert self.wait(TIMEOUT) == 0

@@ -15,6 +15,7 @@ mod locks;
 mod machine;
 mod nodes;
 mod plan;
+mod python;
 mod recovery;
 mod scale;
 mod sink_postgres;
@@ -60,6 +61,7 @@ pub const SCENARIOS: &[Scenario] = &[
     sink_postgres::SCENARIO,
     drift::SCENARIO,
     plan::SCENARIO,
+    python::SCENARIO,
 ];
 
 /// What the command line says.

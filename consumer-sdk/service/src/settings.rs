@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use tenure_kafka::KafkaSettings;
 use tenure_sdk::Limits;
 use tenure_sdk::lease::LeaseCheck;
-use tenure_sdk::model::{GroupId, InstanceId, LeaseSettings};
+use tenure_sdk::model::{GroupId, InstanceId, LabelName, LeaseSettings};
 use tenure_sdk::session::Credentials;
 use tenure_sdk::sink::SinkError;
 use tenure_sdk::source::ResetPolicy;
@@ -31,6 +31,8 @@ pub struct Settings {
     pub credentials: Option<Credentials>,
     /// `TENURE_INSTANCE_ID`: makes the member static.
     pub instance_id: Option<InstanceId>,
+    /// `TENURE_LABELS`: labels of the member, such as `rack=a,version=1.4.2`.
+    pub labels: Vec<(LabelName, String)>,
     /// `TENURE_HTTP_LISTEN`: serves `/ready`, `/live` and `/metrics`. Default: no listener.
     pub http_listen: Option<SocketAddr>,
     /// `TENURE_LEASE_TTL`. Default 10 s.
@@ -75,6 +77,7 @@ impl Settings {
             coordinators: vec!["127.0.0.1:7400".into()],
             credentials: None,
             instance_id: None,
+            labels: Vec::new(),
             http_listen: None,
             lease: LeaseSettings::default(),
             lease_check: LeaseCheck::On,

@@ -98,6 +98,9 @@ fn builder(
             .reset_policy(settings.reset_policy)
             .on_error(ErrorPolicy::retry(u32::MAX, RETRIES));
 
+    for (name, value) in &settings.labels {
+        builder = builder.label(name.clone(), value);
+    }
     if let Some(instance) = &settings.instance_id {
         builder = builder.instance_id(instance.clone());
     }

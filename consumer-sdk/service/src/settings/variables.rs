@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use tenure_identity::{Credentials, read_authorities, read_key_pair};
 use tenure_kafka::KafkaSettings;
 use tenure_sdk::lease::LeaseCheck;
-use tenure_sdk::model::LeaseSettings;
+use tenure_sdk::model::{LabelName, LeaseSettings};
 use tenure_sdk::source::ResetPolicy;
 
 use super::Settings;
@@ -35,6 +35,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "KAFKA_BOOTSTRAP" => kafka.bootstrap = text.into(),
     "TENURE_COORDINATORS" => coordinators = text.split(',').map(coordinator).collect::<Result<_>>()?,
     "TENURE_INSTANCE_ID" => instance_id = Some(text.parse()?),
+    "TENURE_LABELS" => labels = text.split(',').map(label).collect::<Result<_>>()?,
     "TENURE_HTTP_LISTEN" => http_listen = Some(listen_address(text)?),
     "TENURE_LEASE_TTL" => lease = LeaseSettings::for_ttl(duration(text)?.as_millis().try_into()?).validate()?,
     "TENURE_LEASE_CHECK" => lease_check = if switch(text)? { LeaseCheck::On } else { LeaseCheck::Off },
@@ -110,6 +111,12 @@ fn coordinator(text: &str) -> Result<String> {
         "{text:?} is not HOST:PORT; separate several by commas"
     );
     Ok(text.trim().to_owned())
+}
+
+fn label(text: &str) -> Result<(LabelName, String)> {
+    let (name, value) =
+        text.split_once('=').with_context(|| format!("{text:?} is not NAME=VALUE"))?;
+    Ok((name.trim().parse()?, value.trim().to_owned()))
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr> {

@@ -1,10 +1,12 @@
 //! Settings and startup checks.
 
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::{Offset, TopicPartitionList};
 use tenure::prelude::*;
 use tenure_harness::servers::{MariaDb, free_port, require, unique_name};
 
 use crate::drill::{bill_in_mysql, bill_with_sqlx};
-use crate::world::{BILLS, RUNTIME, SCHEMA, World, bill, eventually, get, start};
+use crate::world::{BILLS, RUNTIME, SCHEMA, TIMEOUT, World, bill, eventually, get, start};
 
 fn printed_sql(error: &str) -> &str {
     error.split_once("run this SQL:").unwrap_or_else(|| panic!("{error}")).1
@@ -107,4 +109,30 @@ fn mariadb_user_without_privileges_works_after_the_printed_sql() {
     world.produce(0, &["1", "x", "2"]);
     let _running = start(service());
     eventually(|| server.sql(&database, BILLS), |bills| bills == "1\n2");
+}
+
+#[test]
+fn variables_take_over_a_kafka_group_mirror_the_offsets_and_label_the_member() {
+    let Some(world) = World::new(2) else { return };
+    world.produce(0, &["1", "2", "3"]);
+    let plain: BaseConsumer =
+        world.kafka.client_config().set("group.id", &world.name).create().unwrap();
+    let mut offsets = TopicPartitionList::new();
+    offsets.add_partition_offset(&world.name, 0, Offset::Offset(2)).unwrap();
+    eventually(|| plain.commit(&offsets, CommitMode::Sync), Result::is_ok);
+
+    let variables = [
+        ("TENURE_SUCCEEDS", &*world.name),
+        ("TENURE_SETTLING_PERIOD", "1s"),
+        ("TENURE_MIRROR", &*world.name),
+        ("TENURE_LABELS", "rack=a, version=1.4.2"),
+    ];
+    let _running = start(world.service(&variables).on(&*world.name, bill));
+
+    world.db.reaches(BILLS, "3");
+    let mirrored = || plain.committed_offsets(offsets.clone(), TIMEOUT).unwrap();
+    eventually(mirrored, |list| list.elements()[0].offset() == Offset::Offset(3));
+
+    let labels = world.cluster.describe(&world.name).unwrap().members.remove(0).labels;
+    assert!(format!("{labels:?}").contains("1.4.2"), "{labels:?}");
 }

@@ -44,7 +44,7 @@ impl Checker {
         match self.0.try_send(topics) {
             Ok(()) | Err(TrySendError::Full(_)) => {}
             Err(TrySendError::Disconnected(_)) => {
-                tracing::warn!("nobody checks the topics any more");
+                tracing::warn!("the topic checker has stopped");
             }
         }
     }
@@ -65,7 +65,7 @@ fn check(
                 tracing::debug!(%error, "topics not checked");
                 failures += 1;
                 if failures >= FAILURES {
-                    lookup.note_trouble(Some(format!("Kafka does not answer: {error}")));
+                    lookup.note_trouble(Some(format!("Kafka does not respond: {error}")));
                 }
                 continue;
             }

@@ -273,7 +273,7 @@ impl Lookup {
         let answer = answer.map_err(failed)?;
         let found = answer.find_partition(topic.as_str(), kafka_index);
         let found =
-            found.ok_or_else(|| SourceError::Transient("no offset in the answer".into()))?;
+            found.ok_or_else(|| SourceError::Transient("no offset in the response".into()))?;
         found.error().map_err(failed)?;
         match found.offset() {
             Offset::Offset(offset) => NextOffset::from_signed(offset)

@@ -202,7 +202,7 @@ impl Owner {
         if let Some(reader) = self.readers.get_mut(&partition).filter(|reader| !reader.has_failed())
         {
             let topic = &reader.topic;
-            tracing::warn!(%topic, partition = %partition.index, %error, "partition cannot go on");
+            tracing::warn!(%topic, partition = %partition.index, %error, "partition cannot continue");
             reader.fail(error);
             self.waiting.insert(partition);
         }
@@ -365,7 +365,7 @@ impl Owner {
             } else if reader.is_stalled(high, now) {
                 tracing::info!(
                     topic = %reader.topic, partition = %partition.index, position = %reader.next,
-                    high_watermark = high, "no progress, assigning anew"
+                    high_watermark = high, "no progress, reassigning"
                 );
                 stalled.push(*partition);
             }

@@ -121,7 +121,9 @@ pub enum BuildError {
     #[error("sink {0:?} is given as home, but holds no offset: give it to also()")]
     NotAHome(String),
     /// The sink given beside the home has no writer there.
-    #[error("sink {0:?} is given beside the home, but writes only as the home: give it to home()")]
+    #[error(
+        "sink {0:?} is set as a secondary sink, but writes only as the home: give it to home()"
+    )]
     OnlyAHome(String),
     /// A mirror would overwrite the offsets that the home keeps in Kafka's own store.
     #[error(

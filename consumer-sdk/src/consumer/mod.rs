@@ -356,7 +356,7 @@ pub enum ConsumerError {
     #[error("the membership has ended: {0}")]
     MembershipEnded(EndCause),
     /// The session's thread has ended without a word.
-    #[error("the session has ended by itself: this is a bug")]
+    #[error("the session has ended unexpectedly: this is a bug")]
     SessionGone,
 }
 

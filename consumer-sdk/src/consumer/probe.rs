@@ -119,7 +119,7 @@ fn answer(mut stream: TcpStream, readiness: &Readiness) -> io::Result<()> {
             ("503 Service Unavailable", "not ready: not in the group, or the lease has ended\n")
         }
         ("GET" | "HEAD", "/live") => ("200 OK", "live\n"),
-        _ => ("404 Not Found", "no such page: ask for /ready or /live\n"),
+        _ => ("404 Not Found", "no such page: use /ready or /live\n"),
     };
     let length = body.len();
     let body = if method == "HEAD" { "" } else { body };

@@ -116,7 +116,7 @@ fn handing_out<S: FencedSink>(works: mpsc::UnboundedSender<Work<S>>) -> Handler<
         let taken = works.send(Work { owned, finished }).is_ok();
         Box::pin(async move {
             if !taken {
-                return Err("nobody takes the partition any more".into());
+                return Err("the ownership stream was dropped".into());
             }
             end.await.unwrap_or_else(|_dropped| Err("the work was dropped unfinished".into()))
         })

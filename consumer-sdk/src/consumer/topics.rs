@@ -69,7 +69,7 @@ impl Subscription {
             if names.len() >= SUBSCRIPTION_TOPICS_MAX {
                 tracing::warn!(
                     %topic, limit = SUBSCRIPTION_TOPICS_MAX,
-                    "the pattern matches more topics than a subscription may have: this one is left out"
+                    "the pattern matches more topics than a subscription may have: this one is skipped"
                 );
                 continue;
             }

@@ -73,7 +73,7 @@ pub(super) async fn send_batches<T, V, C, F>(
 
 fn answer<T, V>(verdicts: Verdicts<V>, queued: Vec<Queued<T, V>>) {
     let unknown =
-        || CallError::Unknown { attempts: 1, last: "the answer has no verdict".to_owned() };
+        || CallError::Unknown { attempts: 1, last: "the response has no verdict".to_owned() };
     let mut verdicts = verdicts.map(Vec::into_iter);
     for Queued { verdict, .. } in queued {
         let result = match &mut verdicts {

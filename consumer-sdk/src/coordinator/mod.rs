@@ -123,7 +123,7 @@ async fn queue<T, V>(
 }
 
 fn no_verdict() -> CallError {
-    CallError::Unknown { attempts: 1, last: "the answer has no verdict".to_owned() }
+    CallError::Unknown { attempts: 1, last: "the response has no verdict".to_owned() }
 }
 
 #[async_trait]

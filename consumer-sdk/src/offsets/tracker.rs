@@ -381,7 +381,7 @@ impl Tracker {
                     }
                 },
                 Ok(Err(CallError::Unknown { last, .. })) => last,
-                Err(_elapsed) => "no answer in time".to_owned(),
+                Err(_elapsed) => "no response in time".to_owned(),
             };
             tracing::debug!(
                 group = %self.grant.group, topic = %self.grant.topic,

@@ -187,7 +187,7 @@ impl Machine {
             }
             State::Doing(step) if step.is_of_acquire() && self.acquire_ends_at <= now => {
                 let within = self.settings.acquire_deadline;
-                let timeout = format!("{}: no answer within {within:?}", self.name_of(&step));
+                let timeout = format!("{}: no response within {within:?}", self.name_of(&step));
                 // The error of an earlier attempt names the cause.
                 let error = self.error.take().unwrap_or(timeout);
                 self.step_failed(&step, &error);
@@ -464,7 +464,7 @@ impl Machine {
     fn freeze(&mut self, error: &str, now: Tick, out: &mut Vec<Output>) {
         let error = format!("frozen: {error}");
         if self.frozen.is_fresh() {
-            tracing::error!(error, "partition stands still");
+            tracing::error!(error, "partition has stopped");
             out.push(Output::Frozen);
         }
         self.step_fault = None;

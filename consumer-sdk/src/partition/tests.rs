@@ -365,7 +365,7 @@ fn failed_step_is_tried_again_until_the_deadline_of_the_acquire() {
         "tick\nwake",
         "
         tick -> Registering; register 0
-        wake -> release AcquireFailed: sink rows: no answer within 30s
+        wake -> release AcquireFailed: sink rows: no response within 30s
         ",
     );
 }

@@ -61,7 +61,7 @@ impl Failure {
 
     /// It was sent, and no answer came in time.
     pub(super) fn silent(address: &str) -> Self {
-        let message = format!("{address} did not answer in time");
+        let message = format!("{address} did not respond in time");
         let silent = Some(address.to_owned());
         let failure = Self::of(ErrorCode::Unknown, message);
         Self { broken: silent.clone(), silent, is_in_doubt: true, ..failure }

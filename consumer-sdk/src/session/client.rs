@@ -143,7 +143,7 @@ pub enum CallError {
     #[error(transparent)]
     Refused(#[from] Refused),
     /// No definite answer within the deadline: it may or may not have happened.
-    #[error("no definite answer after {attempts} attempts, the last one: {last}")]
+    #[error("no definite response after {attempts} attempts, the last one: {last}")]
     Unknown {
         /// How many were made.
         attempts: u32,
@@ -567,7 +567,7 @@ fn same_count(asked: usize, answered: usize) -> Result<(), CallError> {
 }
 
 fn malformed(problem: tenure_proto::convert::Malformed) -> CallError {
-    CallError::Unknown { attempts: 1, last: format!("malformed answer: {problem}") }
+    CallError::Unknown { attempts: 1, last: format!("malformed response: {problem}") }
 }
 
 #[cfg(test)]

@@ -360,7 +360,7 @@ impl Driver {
                 let remaining = ends_at.since(self.config.clock.now());
                 tracing::warn!(
                     group = %self.config.group, ?remaining,
-                    "lease at risk: heartbeats are not answered"
+                    "lease at risk: no response to heartbeats"
                 );
                 self.say(SessionEvent::LeaseAtRisk { ends_at });
             }

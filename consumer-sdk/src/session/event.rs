@@ -95,7 +95,9 @@ impl fmt::Display for EndCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Left => f.write_str("the member has left"),
-            Self::LeaveUnanswered => f.write_str("the member has left, and nobody answered"),
+            Self::LeaveUnanswered => {
+                f.write_str("the member has left, without a response from the coordinator")
+            }
             Self::Refused { code, message } => write!(f, "{code}: {message}"),
             Self::Failed(why) => f.write_str(why),
         }

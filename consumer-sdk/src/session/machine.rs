@@ -431,7 +431,7 @@ impl Machine {
     fn log_broken(&self, error: &str) {
         let (group, member) = (&self.settings.group, &self.member);
         if self.backoff.is_fresh() {
-            tracing::warn!(%group, %member, error, "session broken, connecting anew");
+            tracing::warn!(%group, %member, error, "session broken, reconnecting");
         } else {
             tracing::debug!(%group, %member, error, "session still broken");
         }

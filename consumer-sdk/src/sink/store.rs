@@ -353,7 +353,8 @@ impl<S: WriteAtOnce> FenceWriter<S> {
     ) -> Result<(), SinkError> {
         if self.standing.role() == Role::Also {
             return Err(SinkError::Misconfigured(
-                "beside the home a write may be a replay: begin, and skip what is applied".into(),
+                "in a secondary sink, a write may be a replay: begin, and skip what is applied"
+                    .into(),
             ));
         }
         self.standing.check()?;

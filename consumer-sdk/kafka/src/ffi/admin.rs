@@ -193,7 +193,7 @@ unsafe fn read_described(event: *mut rd::rd_kafka_event_t) -> Response<Vec<Descr
     unsafe {
         let result = rd::rd_kafka_event_DescribeTopics_result(event);
         if result.is_null() {
-            return Err((RDKafkaErrorCode::InvalidType, "the answer is of another kind".into()));
+            return Err((RDKafkaErrorCode::InvalidType, "unexpected response type".into()));
         }
         let mut count = 0;
         let topics = rd::rd_kafka_DescribeTopics_result_topics(result, &raw mut count);

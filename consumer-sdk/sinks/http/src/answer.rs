@@ -15,8 +15,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
 /// Reads the fence as the service tells it. Its holder is not told.
 pub(crate) fn fence(map: &HeaderMap) -> Result<FenceRow, SinkError> {
-    let odd = |error: headers::Malformed| SinkError::Misconfigured(format!("answer: {error}"));
-    let absent = |name| SinkError::Misconfigured(format!("answer: no header {name}"));
+    let odd = |error: headers::Malformed| SinkError::Misconfigured(format!("response: {error}"));
+    let absent = |name| SinkError::Misconfigured(format!("response: no header {name}"));
     let epoch = headers::epoch(map, &headers::CURRENT_EPOCH).map_err(odd)?;
     let sequence = headers::number(map, &headers::SEQUENCE).map_err(odd)?;
     Ok(FenceRow {
@@ -40,7 +40,7 @@ pub fn refusal_to_error(
 ) -> Option<SinkError> {
     let word = map.get(headers::REFUSAL)?.to_str().unwrap_or_default();
     let current = headers::epoch(map, &headers::CURRENT_EPOCH).ok().flatten();
-    let said = || -> BoxError { format!("the service says {word}").into() };
+    let said = || -> BoxError { format!("the service returned {word}").into() };
     Some(match word {
         "stale" => SinkError::Fenced { ours, seen: current },
         "unregistered" => match current {
@@ -64,7 +64,7 @@ pub fn refusal_to_error(
         // The session hands over the next one in time, so this is one request's bad luck or a clock that is wrong.
         "token-ended" => SinkError::Transient {
             retry_after: None,
-            source: "the service says that the grant's token has ended: if it goes on, compare its clock with that of the coordinator".into(),
+            source: "the service reports that the grant's token has expired: if this persists, compare its clock with that of the coordinator".into(),
         },
         "rejected" => SinkError::Rejected(said()),
         "in-doubt" => SinkError::Unknown(said()),
@@ -93,7 +93,7 @@ pub(crate) fn check(
         return match headers::epoch(map, &headers::EPOCH) {
             Ok(Some(compared)) if compared == ours => Ok(answer),
             Ok(_) | Err(_) => Err(SinkError::Misconfigured(
-                "the service answered without comparing the epoch: its effects are not fenced"
+                "the service responded without comparing the epoch: its effects are not fenced"
                     .into(),
             )),
         };

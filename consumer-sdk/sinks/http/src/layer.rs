@@ -223,7 +223,7 @@ fn judge<R: Default>(claim: &Claim, mut response: Response<R>, is_grpc: bool) ->
         tracing::error!(
             resource = claim.resource(),
             epoch = claim.epoch().get(),
-            "a handler answered success without asking the fence: its effects are not fenced"
+            "a handler returned success without checking the fence: its effects are not fenced"
         );
         return Refusal::Unchecked.to_response(is_grpc);
     }

@@ -179,7 +179,7 @@ async fn call(
 }
 
 fn there(row: Option<FenceRow>) -> Result<FenceRow, Refusal> {
-    row.ok_or_else(|| damaged("the fence answered no row"))
+    row.ok_or_else(|| damaged("the fence returned no row"))
 }
 
 #[async_trait]

@@ -217,7 +217,7 @@ impl FencedSink for HttpSink {
         let row = self.shared.about_fence(Method::PUT, grant, more, longest).await?;
         if row.epoch != grant.epoch {
             return Err(SinkError::Misconfigured(format!(
-                "the service says that it registered {} and keeps {}",
+                "the service reports that it registered {} and keeps {}",
                 grant.epoch, row.epoch
             )));
         }

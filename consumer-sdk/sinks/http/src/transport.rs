@@ -19,7 +19,7 @@ pub enum TransportError {
     #[error("not sent: {0}")]
     NotSent(#[source] BoxError),
     /// It may have arrived.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     NoAnswer(#[source] BoxError),
 }
 

@@ -88,7 +88,7 @@ impl HttpWriter {
         self.standing.check()?;
         if !self.is_home() {
             return Err(SinkError::Misconfigured(
-                "beside the home a write has a key and moves no offset".into(),
+                "in a secondary sink, a write has a key and moves no offset".into(),
             ));
         }
         let row = self.standing.admit(self.row.clone())?;

@@ -318,7 +318,7 @@ fn committed(
         .map_err(|error| explain(error, reader.context(), id))?;
     let element = list
         .find_partition(topic, partition)
-        .ok_or_else(|| SinkError::transient("the brokers' answer leaves the partition out"))?;
+        .ok_or_else(|| SinkError::transient("the brokers' response omits the partition"))?;
     element.error().map_err(classify)?;
     match element.offset() {
         Offset::Offset(offset) => stamp::read(offset, element.metadata()).map(Some),

@@ -180,7 +180,7 @@ async fn look(pool: &MySqlPool, flavour: Flavour) -> Result<Flavour, SinkError> 
 SELECT version(), CAST(@@global.read_only AS SIGNED), CAST(@@global.innodb_flush_log_at_trx_commit AS SIGNED)";
 
     let row = ask(pool, LOOK.to_owned()).await?;
-    let row = row.ok_or_else(|| SinkError::transient("the server says nothing of itself"))?;
+    let row = row.ok_or_else(|| SinkError::transient("the server returned no version"))?;
     let column = |index| row.try_get::<i64, usize>(index).map_err(classify);
     let version: String = row.try_get(0).map_err(classify)?;
     if column(1)? != 0 {

@@ -61,7 +61,7 @@ impl ObjectStoreSink {
     ) -> Result<Self, SinkError> {
         let folder = folder.as_ref();
         let unusable = |error: &dyn std::fmt::Display| {
-            SinkError::Misconfigured(format!("folder {}: {error}", folder.display()))
+            SinkError::Misconfigured(format!("directory {}: {error}", folder.display()))
         };
         fs::create_dir_all(folder).map_err(|error| unusable(&error))?;
         let store = LocalFileSystem::new_with_prefix(folder).map_err(|error| unusable(&error))?;

@@ -215,7 +215,7 @@ impl FenceStore for PostgresSink {
 
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
         let row = fence_row(&self.alone(grant, self.settings().register(grant)).await?)?;
-        row.ok_or_else(|| SinkError::Misconfigured("the registration answered no row".into()))
+        row.ok_or_else(|| SinkError::Misconfigured("the registration returned no row".into()))
     }
 
     async fn read(&self, grant: &Grant) -> Result<Option<FenceRow>, SinkError> {

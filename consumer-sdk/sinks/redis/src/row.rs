@@ -46,7 +46,7 @@ impl Stored {
 /// A write stopped half-way: nobody goes on by itself.
 pub(crate) fn damage(text: &str) -> SinkError {
     SinkError::Misconfigured(format!(
-        "a write stopped half-way and the offset has not moved: {text}; mend the data, then HDEL the fence's field \
+        "a write stopped half-way and the offset has not moved: {text}; fix the data, then HDEL the fence's field \
          `damaged`"
     ))
 }

@@ -26,7 +26,7 @@ pub type RedisWriter = FenceWriter<RedisSink>;
 pub type RedisTx<'w> = FenceTransaction<'w, RedisSink>;
 
 /// What the sink does not promise.
-const BEST_EFFORT: &str = "Redis copies to its replicas after it has answered: a fail-over to one that is behind, or a \
+const BEST_EFFORT: &str = "Redis copies to its replicas after it has responded: a fail-over to one that is behind, or a \
                            restart without `appendfsync always`, loses the newest registrations and writes, and an old \
                            owner may write again until the next registration; `replicas_min` narrows that, it does not \
                            close it";

@@ -50,7 +50,7 @@ enum Answer {
 impl Answer {
     fn decode(value: Value) -> Result<Self, SinkError> {
         let differs = |error: &dyn std::fmt::Display| {
-            SinkError::Misconfigured(format!("the script answers something else: {error}"))
+            SinkError::Misconfigured(format!("the script returned an unexpected result: {error}"))
         };
         let parts = Vec::<Value>::from_redis_value(value).map_err(|error| differs(&error))?;
         let mut parts = parts.into_iter();

@@ -195,7 +195,7 @@ impl Machine {
             }
             Connection::Live(live) => {
                 if live.dead_at(&self.lengths).is_some_and(|dead| now >= dead) {
-                    self.log_broken("no answer to heartbeats");
+                    self.log_broken("no response to heartbeats");
                     out.push(Output::Disconnect);
                     self.addresses.give_up();
                     self.pause(now);

@@ -239,6 +239,12 @@ pub trait RecordSource: Send + Sync + 'static {
         None
     }
 
+    /// Whether the source holds back an open partition's records while it serves others. Such a partition is not reported as
+    /// stalled. Must not block. Default `false`.
+    fn is_deferred(&self, _partition: Partition) -> bool {
+        false
+    }
+
     /// What keeps records from coming now, such as a broker that does not answer; shown as the error of running
     /// partitions. Nothing from a source that works, or does not tell, which is the default. Asks nobody.
     fn trouble(&self) -> Option<String> {

@@ -15,7 +15,7 @@ use crate::reader::PartitionReader;
 use crate::settings::KafkaSettings;
 
 /// Messages taken at once: those of one partition fill a batch of the default limits, so that none is taken apart.
-const BATCH_MAX: usize = 500;
+pub(crate) const BATCH_MAX: usize = 500;
 /// Topics that a client gets to know before anything of them is assigned.
 const KNOWN_MAX: usize = 1000;
 /// Events served at once, so that a storm of them leaves time for records.

@@ -4,8 +4,8 @@
 //! thread: once a close is answered, nothing of the partition is in anyone's hands, and the next open starts clean.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use rdkafka::types::RDKafkaErrorCode;
@@ -13,8 +13,9 @@ use tenure_model::{NextOffset, Partition, TopicId, TopicName};
 use tenure_sdk::source::SourceError;
 use tenure_sdk::{Backoff, Pauses};
 
+use self::budget::Budget;
 use crate::checker::{CHECK_INTERVAL, Checker};
-use crate::client::{Client, drop_elsewhere};
+use crate::client::{BATCH_MAX, Client, drop_elsewhere};
 #[cfg(test)]
 use crate::command::Counts;
 use crate::command::{Command, Stopped};
@@ -24,9 +25,11 @@ use crate::ends::Ends;
 use crate::ffi::{Message, Messages, Waker};
 use crate::identity::Identities;
 use crate::reader::{PartitionReader, Step};
-use crate::settings::KafkaSettings;
+use crate::settings::{FETCH_WAIT, KafkaSettings};
 use crate::shared_buffer::Unread;
 
+mod budget;
+mod idle;
 mod opening;
 
 /// Longest wait for records; events are served at least as often.
@@ -43,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) tokens: Tokens,
     pub(crate) ends: Ends,
     pub(crate) identities: Identities,
+    /// Partitions that wait for their turn; updated with `ends`.
+    pub(crate) deferred: RwLock<BTreeSet<Partition>>,
 }
 
 /// State of the thread.
@@ -53,6 +58,11 @@ pub(crate) struct Owner {
     checker: Checker,
     shared: Arc<Shared>,
     unread: Unread,
+    budget: Option<Budget>,
+    /// Whether the user has set [`FETCH_WAIT`].
+    is_fetch_wait_set: bool,
+    /// When the client last delivered anything.
+    active_at: Instant,
     /// Absent between a fatal error and the next attempt.
     client: Option<Client>,
     client_count: u64,
@@ -79,9 +89,13 @@ impl Owner {
         checker: Checker,
         shared: Arc<Shared>,
         client: Client,
+        budget_bytes: Option<usize>,
     ) -> Self {
         let now = Instant::now();
         Self {
+            budget: budget_bytes.map(Budget::new),
+            is_fetch_wait_set: settings.extra.contains_key(FETCH_WAIT),
+            active_at: now,
             settings,
             waker,
             commands,
@@ -128,6 +142,7 @@ impl Owner {
             for partition in self.waiting.clone() {
                 self.flush(partition);
             }
+            self.start_turns();
             self.check_topics();
             let wait = if self.waiting.is_empty() { WAIT_IDLE } else { WAIT_BEHIND };
             let Some(client) = &self.client else {
@@ -141,8 +156,11 @@ impl Owner {
                 continue;
             };
             let messages = client.take(wait);
-            let is_idle = messages.is_empty();
+            let (is_idle, is_drained) = (messages.is_empty(), messages.len() < BATCH_MAX);
             self.dispatch(messages);
+            if is_drained {
+                self.end_turns();
+            }
             self.unread.prune();
             if is_idle || self.events_at.elapsed() >= WAIT_IDLE {
                 self.serve_events();
@@ -159,6 +177,9 @@ impl Owner {
                 let (mut reader, stream) =
                     PartitionReader::new(topic, partition, from, read_ahead, Instant::now());
                 reader.history = history;
+                if self.budget.is_some() {
+                    reader.chunk_limit = reader.chunk_limit.min(budget::CHUNK_MAX);
+                }
                 // Nobody waits any more: what was opened for them must not stay open.
                 if let Err(Ok(_)) = reply.send(self.open(reader).map(|()| stream)) {
                     self.close(partition);
@@ -239,6 +260,11 @@ impl Owner {
                 run.iter().for_each(unrouted);
                 continue;
             };
+            self.active_at = now;
+            // These follow records that were dropped.
+            if self.readers.get(&partition).is_some_and(PartitionReader::is_deferred) {
+                continue;
+            }
             if first.is_error() {
                 for message in run.iter() {
                     self.partition_error(partition, message);
@@ -246,14 +272,29 @@ impl Owner {
                 touched.insert(partition);
                 continue;
             }
-            let Some(reader) = self.readers.get_mut(&partition) else { continue };
-            if !reader.has_failed() {
-                reader.accept(run, self.settings.headers, &mut self.unread, now);
-                touched.insert(partition);
-            }
+            self.accept(partition, run, now);
+            touched.insert(partition);
         }
         for partition in touched {
             self.flush(partition);
+        }
+    }
+
+    fn accept(&mut self, partition: Partition, mut run: Messages, now: Instant) {
+        let Some(reader) = self.readers.get_mut(&partition).filter(|reader| !reader.has_failed())
+        else {
+            return;
+        };
+        let Some(budget) = &mut self.budget else {
+            return reader.accept(run, self.settings.headers, &mut self.unread, now);
+        };
+
+        let is_trimmed = budget.trim(partition, reader.buffered(), &mut run);
+        reader.accept(run, self.settings.headers, &mut self.unread, now);
+        // A message would keep its whole response in memory.
+        self.unread.settle_all();
+        if is_trimmed {
+            self.defer(partition);
         }
     }
 
@@ -354,7 +395,7 @@ impl Owner {
         self.watched_at = now;
         let Some(client) = &self.client else { return };
         let (mut gone, mut stalled) = (Vec::new(), Vec::new());
-        let mut ends = BTreeMap::new();
+        let (mut ends, mut deferred) = (BTreeMap::new(), BTreeSet::new());
         for (partition, reader) in &mut self.readers {
             let high = client.high(reader);
             if let Some(end) = reader.end(high) {
@@ -362,6 +403,8 @@ impl Owner {
             }
             if reader.is_gone() {
                 gone.push(*partition);
+            } else if reader.is_deferred() {
+                deferred.insert(*partition);
             } else if reader.is_stalled(high, now) {
                 tracing::info!(
                     topic = %reader.topic, partition = %partition.index, position = %reader.next,
@@ -371,8 +414,10 @@ impl Owner {
             }
         }
         self.shared.ends.replace(ends);
+        *self.shared.deferred.write().unwrap_or_else(PoisonError::into_inner) = deferred;
         gone.into_iter().for_each(|partition| self.close(partition));
         self.assign_open(&stalled);
+        self.adapt_fetch_wait(now);
     }
 
     /// Lets go of a client that failed for good. Its destructor may hang, so it runs on a thread of its own.

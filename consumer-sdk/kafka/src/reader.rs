@@ -53,6 +53,8 @@ pub(crate) enum Step {
 /// | Paused     | the reader has caught up    | Fetching   |
 /// | Paused     | [`PAUSED_MAX`] has passed   | Unassigned |
 /// | Unassigned | the reader has caught up    | Fetching   |
+/// | any        | the budget is spent         | Deferred   |
+/// | Deferred   | its turn has come           | Fetching   |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flow {
     /// They are taken as they come.
@@ -61,6 +63,8 @@ enum Flow {
     Paused { since: Instant },
     /// Nothing is fetched.
     Unassigned,
+    /// Nothing is fetched until its turn.
+    Deferred,
 }
 
 /// One open partition. It lives from open to close, so a record that finds none, or another one, goes nowhere.
@@ -70,6 +74,7 @@ pub(crate) struct PartitionReader {
     pub(crate) history: History,
     /// The record to fetch next; all before it were put into the stream or are held.
     pub(crate) next: NextOffset,
+    pub(crate) chunk_limit: ChunkLimit,
     flow: Flow,
     sender: Option<BoundedSender>,
     held: VecDeque<Chunk>,
@@ -98,6 +103,7 @@ impl PartitionReader {
             partition,
             history: History::default(),
             next: from,
+            chunk_limit: sender.chunk_limit(),
             flow: Flow::Fetching,
             sender: Some(sender),
             held: VecDeque::new(),
@@ -119,7 +125,7 @@ impl PartitionReader {
 
     /// Whether records are fetched for it.
     pub(crate) fn is_assigned(&self) -> bool {
-        self.flow != Flow::Unassigned && self.failure.is_none()
+        !matches!(self.flow, Flow::Unassigned | Flow::Deferred) && self.failure.is_none()
     }
 
     /// Whether its reader is told, or about to be told, that it cannot go on.
@@ -134,10 +140,34 @@ impl PartitionReader {
 
     /// Whether it needs a visit although nothing was fetched for it.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.flow != Flow::Fetching
+        !matches!(self.flow, Flow::Fetching | Flow::Deferred)
             || !self.held.is_empty()
             || self.passed.is_some()
             || self.failure.is_some()
+    }
+
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.is_at_end && self.is_fetching()
+    }
+
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.flow == Flow::Deferred
+    }
+
+    pub(crate) fn defer(&mut self) {
+        (self.flow, self.is_at_end) = (Flow::Deferred, false);
+    }
+
+    /// What is in the stream or held for it.
+    pub(crate) fn buffered(&mut self) -> Load {
+        let mut load = self.sender.as_mut().map(BoundedSender::load).unwrap_or_default();
+        load.add(self.held_load);
+        load
+    }
+
+    /// How long the stream has not been read, as of the last call of [`PartitionReader::buffered`].
+    pub(crate) fn unread_for(&self, now: Instant) -> Duration {
+        self.sender.as_ref().map_or(Duration::MAX, |sender| now.duration_since(sender.read_at))
     }
 
     /// Takes records, those that are still to come. Offsets may jump: compaction and transactions leave gaps.
@@ -148,7 +178,6 @@ impl PartitionReader {
         unread: &mut Unread,
         now: Instant,
     ) {
-        let Some(limit) = self.sender.as_ref().map(BoundedSender::chunk_limit) else { return };
         let mut next = self.next.signed();
         messages.retain(|message| {
             let is_wanted = message.offset() >= next;
@@ -158,7 +187,7 @@ impl PartitionReader {
             is_wanted
         });
         self.record_epochs(&messages);
-        while let Some((load, last)) = measure(&messages, limit) {
+        while let Some((load, last)) = measure(&messages, self.chunk_limit) {
             let Ok(next) = NextOffset::from_signed(last.saturating_add(1)) else { return };
             let rest = messages.split_off(load.records);
             let origin =
@@ -248,7 +277,9 @@ impl PartitionReader {
                 (Flow::Unassigned, Step::Unassign)
             }
             Flow::Unassigned if has_caught_up => (Flow::Fetching, Step::Assign),
-            same @ (Flow::Fetching | Flow::Paused { .. } | Flow::Unassigned) => (same, Step::None),
+            same @ (Flow::Fetching | Flow::Paused { .. } | Flow::Unassigned | Flow::Deferred) => {
+                (same, Step::None)
+            }
         };
         self.flow = flow;
         step

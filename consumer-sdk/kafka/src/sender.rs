@@ -1,9 +1,10 @@
 //! The writing end of one partition's stream, bounded in records and bytes.
 
 use std::collections::VecDeque;
+use std::time::Instant;
 
 use tenure_model::NextOffset;
-use tenure_sdk::source::{Fetched, ReadAhead, RecordStream, SourceError};
+use tenure_sdk::source::{Fetched, ReadAhead, Record, RecordStream, SourceError};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
@@ -17,6 +18,11 @@ pub(crate) struct Load {
 }
 
 impl Load {
+    /// Approximate memory of the records, once they are copied.
+    pub(crate) const fn memory_bytes(self) -> usize {
+        self.bytes + self.records * size_of::<Record>()
+    }
+
     pub(crate) fn add(&mut self, other: Self) {
         self.records += other.records;
         self.bytes += other.bytes;
@@ -44,6 +50,12 @@ pub(crate) struct ChunkLimit {
     pub(crate) bytes: usize,
 }
 
+impl ChunkLimit {
+    pub(crate) fn min(self, other: Self) -> Self {
+        Self { records: self.records.min(other.records), bytes: self.bytes.min(other.bytes) }
+    }
+}
+
 /// The reader is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gone;
@@ -57,6 +69,8 @@ pub(crate) struct BoundedSender {
     limit: ReadAhead,
     chunks: VecDeque<Load>,
     load: Load,
+    /// When the stream was last seen to be read, or to be empty before a chunk.
+    pub(crate) read_at: Instant,
 }
 
 impl BoundedSender {
@@ -65,7 +79,8 @@ impl BoundedSender {
         let limit = ReadAhead { records: limit.records.max(1), bytes: limit.bytes.max(1) };
         let slots = limit.records.saturating_add(1).min(tokio::sync::Semaphore::MAX_PERMITS);
         let (sender, stream) = mpsc::channel(slots);
-        (Self { sender, limit, chunks: VecDeque::new(), load: Load::default() }, stream)
+        let (load, read_at) = (Load::default(), Instant::now());
+        (Self { sender, limit, chunks: VecDeque::new(), load, read_at }, stream)
     }
 
     pub(crate) fn limit(&self) -> ReadAhead {
@@ -82,6 +97,7 @@ impl BoundedSender {
         while self.chunks.len() > inside {
             if let Some(taken) = self.chunks.pop_front() {
                 self.load.subtract(taken);
+                self.read_at = Instant::now();
             }
         }
         self.load
@@ -115,6 +131,9 @@ impl BoundedSender {
                         "each chunk has a record, and there is a slot for each record of the limit"
                     )
                 }
+            }
+            if load.records == 0 {
+                self.read_at = Instant::now();
             }
             self.chunks.push_back(size);
             self.load.add(size);

@@ -75,6 +75,13 @@ pub(crate) const REFUSED: [(&str, &str); 15] = [
     ("client.id", "use the field client_id"),
 ];
 
+pub(crate) const FETCH_WAIT: &str = "fetch.wait.max.ms";
+
+/// Defaults of a source with a budget, which keep librdkafka's own queues small.
+pub(crate) const BUDGET_DEFAULTS: [(&str, &str); 2] =
+    // The second also limits `fetch.max.bytes`.
+    [("queued.min.messages", "2000"), ("queued.max.messages.kbytes", "8192")];
+
 /// Defaults of this crate where they differ from librdkafka's.
 const DEFAULTS: [(&str, &str); 14] = [
     // Without it a record that was damaged on disk or in transit is delivered.
@@ -90,7 +97,7 @@ const DEFAULTS: [(&str, &str); 14] = [
     ("fetch.queue.backoff.ms", "10"),
     // A partition that was just opened waits for the request that is under way for the others: 64 ms in the middle at
     // 100, 6 to 20 ms at 20 (Kafka 4.3.1), for 0.6 % of a core more.
-    ("fetch.wait.max.ms", "20"),
+    (FETCH_WAIT, "20"),
     // The default of 10000 leaves partitions unread for seconds after a broker is back.
     ("reconnect.backoff.max.ms", "1000"),
     ("fetch.message.max.bytes", "1048576"),

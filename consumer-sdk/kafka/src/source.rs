@@ -1,7 +1,7 @@
 //! The handle that others hold.
 
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
@@ -21,7 +21,7 @@ use crate::identity::Identities;
 use crate::lookup::{LOOKUP_TIMEOUT, Lookup};
 use crate::oauth::{TokenProvider, Tokens};
 use crate::owner::{Owner, Shared};
-use crate::settings::{KafkaSettings, SettingsError};
+use crate::settings::{BUDGET_DEFAULTS, KafkaSettings, SettingsError};
 use crate::starts::{Questions, Starts};
 
 /// Why a source could not be made.
@@ -75,7 +75,27 @@ impl KafkaSource {
     /// [`StartError`] when the settings are refused or the machine has no thread left.
     pub fn new(settings: KafkaSettings) -> Result<Self, StartError> {
         let tokens = settings.tokens();
-        Self::spawn(settings, tokens)
+        Self::spawn(settings, tokens, None)
+    }
+
+    /// Starts a source whose streams together buffer about `budget_bytes`. Under a larger backlog the partitions take
+    /// turns, so this suits handlers that share one bottleneck, such as a database.
+    ///
+    /// Each partition may exceed the budget by 16 KiB and one record. A stream that is not read for 5 s does not count.
+    ///
+    /// # Errors
+    ///
+    /// As [`KafkaSource::new`].
+    pub fn with_budget(
+        mut settings: KafkaSettings,
+        budget_bytes: usize,
+    ) -> Result<Self, StartError> {
+        for (key, value) in BUDGET_DEFAULTS {
+            settings.extra.entry(key.into()).or_insert_with(|| value.into());
+        }
+
+        let tokens = settings.tokens();
+        Self::spawn(settings, tokens, Some(budget_bytes))
     }
 
     /// Starts a source that takes its OAUTHBEARER tokens from `provider`.
@@ -87,20 +107,35 @@ impl KafkaSource {
         settings: KafkaSettings,
         provider: Arc<dyn TokenProvider>,
     ) -> Result<Self, StartError> {
-        Self::spawn(settings, Tokens::new(provider))
+        Self::spawn(settings, Tokens::new(provider), None)
     }
 
-    fn spawn(settings: KafkaSettings, tokens: Tokens) -> Result<Self, StartError> {
+    fn spawn(
+        settings: KafkaSettings,
+        tokens: Tokens,
+        budget_bytes: Option<usize>,
+    ) -> Result<Self, StartError> {
         settings.validate()?;
-        let shared =
-            Arc::new(Shared { tokens, ends: Ends::default(), identities: Identities::default() });
+        let shared = Arc::new(Shared {
+            tokens,
+            ends: Ends::default(),
+            identities: Identities::default(),
+            deferred: RwLock::default(),
+        });
         let waker = Arc::new(Waker::default());
         let lookup = Arc::new(Lookup::new(&settings, Arc::clone(&shared))?);
         let client = Client::new(&settings, &shared.tokens, &waker)?;
         let (commands, queue) = std::sync::mpsc::channel();
         let checker = Checker::start(Arc::clone(&lookup), commands.clone(), Arc::clone(&waker))?;
-        let owner =
-            Owner::new(settings, Arc::clone(&waker), queue, checker, Arc::clone(&shared), client);
+        let owner = Owner::new(
+            settings,
+            Arc::clone(&waker),
+            queue,
+            checker,
+            Arc::clone(&shared),
+            client,
+            budget_bytes,
+        );
         std::thread::Builder::new().name("tenure-kafka".into()).spawn(move || owner.run())?;
         Ok(Self {
             commands,
@@ -191,6 +226,10 @@ impl RecordSource for KafkaSource {
 
     fn end_offset(&self, partition: Partition) -> Option<NextOffset> {
         self.shared.ends.of(partition)
+    }
+
+    fn is_deferred(&self, partition: Partition) -> bool {
+        self.shared.deferred.read().unwrap_or_else(PoisonError::into_inner).contains(&partition)
     }
 
     fn trouble(&self) -> Option<String> {

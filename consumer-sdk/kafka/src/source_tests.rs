@@ -308,3 +308,78 @@ async fn second_open_finds_the_first_one_open_unless_its_reader_has_left() {
     held.go_on();
     assert_eq!(next_of(&mut second.await.unwrap().unwrap()).await, Ok(7));
 }
+
+/// Appends `count` records to each of the first partitions.
+fn append(kafka: &MockKafka, topic: &TopicName, partition_count: u32, count: u64) {
+    let indexes = (0..partition_count).map(|index| PartitionIndex::new(index).unwrap());
+    let records =
+        indexes.flat_map(|index| (0..count).map(move |_| NewRecord::new(index, "k", "v")));
+    Producer::new(&kafka.bootstrap()).unwrap().produce(topic, records).unwrap();
+}
+
+async fn open_all(source: &KafkaSource, topic: &TopicName) -> Vec<(Partition, RecordStream)> {
+    let info = source.topics(std::slice::from_ref(topic)).await.unwrap().remove(0);
+    let mut streams = Vec::new();
+    for index in 0..info.partition_count {
+        let partition =
+            Partition { topic_id: info.topic_id, index: PartitionIndex::new(index).unwrap() };
+        let stream = source.open(topic, partition, NextOffset::ZERO, ReadAhead::default()).await;
+        streams.push((partition, stream.unwrap()));
+    }
+    streams
+}
+
+async fn expect_offsets(stream: &mut RecordStream, mut offsets: std::ops::Range<u64>) {
+    while !offsets.is_empty() {
+        let fetched = tokio::time::timeout(Duration::from_secs(60), stream.recv()).await;
+        for record in fetched.expect("records in time").unwrap().into_records().unwrap() {
+            assert_eq!(Some(record.offset.get()), offsets.next());
+        }
+    }
+}
+
+async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
+    let started = std::time::Instant::now();
+    while !condition().await {
+        assert!(started.elapsed() < Duration::from_secs(60), "timed out: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_over_the_budget_take_turns_without_gaps_beside_a_stuck_one() {
+    let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("turns").unwrap());
+    kafka.create_topic(topic.as_str(), 4).unwrap();
+    let source = KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), 100_000).unwrap();
+    let mut streams = open_all(&source, &topic).await;
+
+    append(&kafka, &topic, 1, 3000);
+    let (stuck, mut stuck_stream) = streams.remove(0);
+    eventually("the budget is spent", async || source.is_deferred(stuck)).await;
+
+    append(&kafka, &topic, 4, 900);
+    break_client(&source).await;
+    futures::future::join_all(streams.iter_mut().map(|(_, stream)| expect_offsets(stream, 0..900)))
+        .await;
+
+    expect_offsets(&mut stuck_stream, 0..3900).await;
+    eventually("the backlog is over", async || !source.is_deferred(stuck)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_client_is_replaced_as_the_partition_count_changes_and_streams_continue() {
+    let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("idle").unwrap());
+    kafka.create_topic(topic.as_str(), 65).unwrap();
+    append(&kafka, &topic, 65, 2);
+    let source = KafkaSource::new(KafkaSettings::new(kafka.bootstrap())).unwrap();
+    let mut streams = open_all(&source, &topic).await;
+    eventually("a longer wait", async || counts(&source).await.clients == 2).await;
+
+    append(&kafka, &topic, 65, 2);
+    for (_, stream) in &mut streams {
+        expect_offsets(stream, 0..4).await;
+    }
+
+    streams.truncate(1);
+    eventually("the default wait", async || counts(&source).await.clients == 3).await;
+}

@@ -32,6 +32,11 @@ const CLOSE_MAX: Duration = Duration::from_secs(2);
 /// How often the position goes to the session, and the lease is looked at: its clock may run apart from the runtime's.
 const INTERVAL: Duration = Duration::from_millis(500);
 
+/// Replaces [`INTERVAL`] for the idle partitions of a member with more than [`MANY_PARTITIONS`]. Well below the 5 s after
+/// which the session reports a lack of progress.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+const MANY_PARTITIONS: usize = 64;
+
 /// How often the source is asked where a partition ends that is owned and not read.
 const END_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -99,6 +104,11 @@ async fn under_way<T>(slot: &mut Option<BoxFuture<'static, T>>) -> T {
     let answer = future.await;
     *slot = None;
     answer
+}
+
+/// All idle partitions report at the same instants, so that the process wakes once.
+fn until_idle_report(now: Tick) -> Duration {
+    IDLE_INTERVAL - Duration::from_nanos_u128(u128::from(now.0) % IDLE_INTERVAL.as_nanos())
 }
 
 async fn failed(tracker: Option<&Tracker>) -> CommitError {
@@ -196,7 +206,8 @@ impl Driver {
         let watches = self.runs_handler && !scope.control.has_ended();
         let tracker = if watches { scope.tracker() } else { None };
         let left = self.machine.next_wake().map(|wake| wake.since(scope.running.clock.now()));
-        let wake_at = self.report_at.min(Instant::now() + left.unwrap_or(INTERVAL).min(INTERVAL));
+        let wake_at = left
+            .map_or(self.report_at, |left| self.report_at.min(Instant::now() + left.min(INTERVAL)));
         tokio::select! {
             biased;
             // The run loop closes nothing while this task runs.
@@ -337,8 +348,13 @@ impl Driver {
             let fault = self.status.fault.as_ref().map(|fault| fault.message.as_str());
             scope.report(phase, error.or(fault).map(str::to_owned));
             let end_offset = source.end_offset(grant.partition);
-            let has_none = !control.holds_records() && end_offset.is_none_or(|end| end <= position);
-            scope.tell_progress(end_offset, has_none && self.machine.fault().is_none());
+            let has_none =
+                end_offset.is_none_or(|end| end <= position) || source.is_deferred(grant.partition);
+            let is_idle = has_none && !control.holds_records() && self.machine.fault().is_none();
+            scope.tell_progress(end_offset, is_idle);
+            if is_idle && running.parts.grants.count() > MANY_PARTITIONS {
+                self.report_at = Instant::now() + until_idle_report(running.clock.now());
+            }
             if scope.tracker().is_none() {
                 self.watch_home();
             }

@@ -57,6 +57,9 @@ impl Owner {
     pub(super) fn close(&mut self, partition: Partition) {
         self.unassign(partition);
         self.waiting.remove(&partition);
+        if let Some(budget) = &mut self.budget {
+            budget.forget(partition);
+        }
         self.shared.ends.forget(partition);
         let Some(reader) = self.readers.remove(&partition) else { return };
         if let Some(route) = self.routes.get_mut(reader.topic.as_str()) {

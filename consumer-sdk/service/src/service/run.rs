@@ -26,6 +26,9 @@ use crate::{probes, startup};
 const RETRIES: Backoff =
     Backoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
 
+/// Memory for the fetched records of all partitions.
+const READ_AHEAD_BYTES: usize = 32 * 1024 * 1024;
+
 impl<X: Transaction> Plan<X> {
     pub(super) fn run(self, mut shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
@@ -59,7 +62,8 @@ impl<X: Transaction> Plan<X> {
         let routes = self.validate_routes()?;
         let Self { settings, schema, sink, source, configure, readiness, .. } = self;
         let topics: Vec<_> = routes.keys().cloned().collect();
-        let source = source.map_or_else(|| kafka_source(&settings), Ok)?;
+        let has_database = sink.is_some() || settings.database_url.is_some();
+        let source = source.map_or_else(|| kafka_source(&settings, has_database), Ok)?;
         ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
 
         let (home, (), ()) = tokio::try_join!(
@@ -77,12 +81,20 @@ impl<X: Transaction> Plan<X> {
     }
 }
 
-fn kafka_source(settings: &Settings) -> Result<Arc<dyn RecordSource>> {
+fn kafka_source(settings: &Settings, has_database: bool) -> Result<Arc<dyn RecordSource>> {
     ensure!(
         !settings.kafka.bootstrap.is_empty(),
         "no Kafka brokers are set: set KAFKA_BOOTSTRAP, or KAFKA_CONFIG to a file with bootstrap.servers"
     );
-    Ok(Arc::new(KafkaSource::new(settings.kafka.clone())?))
+
+    // Without a database as the bottleneck, taking turns would lower the throughput.
+    let kafka = settings.kafka.clone();
+    let source = if has_database {
+        KafkaSource::with_budget(kafka, READ_AHEAD_BYTES)
+    } else {
+        KafkaSource::new(kafka)
+    };
+    Ok(Arc::new(source?))
 }
 
 fn builder(

@@ -1,0 +1,150 @@
+//! Limits the read-ahead of all partitions together.
+//!
+//! A fetch returns up to 1 MiB per partition, and a lower limit would starve partitions with large batches. So when the
+//! budget is spent, partitions with a backlog are deferred: they take turns at one fetch each. The others stay assigned.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use tenure_model::Partition;
+
+use super::Owner;
+use crate::ffi::Messages;
+use crate::sender::{ChunkLimit, Load};
+
+/// A chunk stops counting when it is read, although its handler may take only a part of it.
+pub(super) const CHUNK_MAX: ChunkLimit = ChunkLimit { records: 64, bytes: 64 * 1024 };
+
+/// What a partition may buffer although the budget is spent.
+const ALLOWANCE_BYTES: usize = 16 * 1024;
+/// A partition that has buffered this much gives way to those that wait.
+const TURN_BYTES: usize = 512 * 1024;
+/// Approximate memory of the records of one full fetch.
+const FETCH_BYTES: usize = 2 * 1024 * 1024;
+
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(50);
+/// How long memory stays reserved for a fetch that returns nothing.
+const RESERVED_MAX: Duration = Duration::from_secs(2);
+/// A stream that is not read for this long stops counting, so that stuck handlers cannot block the other partitions.
+const UNREAD_MAX: Duration = Duration::from_secs(5);
+
+pub(super) struct Budget {
+    limit_bytes: usize,
+    /// An upper bound: it falls only at a recount.
+    used_bytes: usize,
+    counted_at: Instant,
+    /// Deferred partitions in the order of their turns, with the expected memory of their next fetch.
+    queue: VecDeque<(Partition, usize)>,
+    reserved: BTreeMap<Partition, (Instant, usize)>,
+    /// Partitions whose turn ends once the current response is dispatched.
+    served: BTreeSet<Partition>,
+}
+
+impl Budget {
+    pub(super) fn new(limit_bytes: usize) -> Self {
+        Self {
+            limit_bytes,
+            used_bytes: 0,
+            counted_at: Instant::now(),
+            queue: VecDeque::new(),
+            reserved: BTreeMap::new(),
+            served: BTreeSet::new(),
+        }
+    }
+
+    /// Counts the leading messages that fit and drops the rest. Returns whether any was dropped.
+    pub(super) fn trim(
+        &mut self,
+        partition: Partition,
+        mut buffered: Load,
+        run: &mut Messages,
+    ) -> bool {
+        self.reserved.remove(&partition);
+
+        for (count, message) in run.iter().enumerate() {
+            if self.used_bytes >= self.limit_bytes && buffered.memory_bytes() >= ALLOWANCE_BYTES {
+                drop(run.split_off(count));
+                return true;
+            }
+            let load = Load { records: 1, bytes: message.size_bytes() };
+            buffered.add(load);
+            self.used_bytes += load.memory_bytes();
+        }
+
+        if !self.queue.is_empty() && buffered.memory_bytes() >= TURN_BYTES {
+            self.served.insert(partition);
+        }
+        false
+    }
+
+    pub(super) fn forget(&mut self, partition: Partition) {
+        self.queue.retain(|(waiting, _)| *waiting != partition);
+        self.served.remove(&partition);
+    }
+}
+
+impl Owner {
+    /// Stops fetching a partition until its next turn.
+    pub(super) fn defer(&mut self, partition: Partition) {
+        let (Some(budget), Some(reader)) = (&mut self.budget, self.readers.get_mut(&partition))
+        else {
+            return;
+        };
+
+        let high = self.client.as_ref().and_then(|client| client.high(reader));
+        let lag = high.and_then(|high| usize::try_from(high - reader.next.signed()).ok());
+        let buffered = reader.buffered();
+        let record_bytes = buffered.memory_bytes() / buffered.records.max(1);
+        let expected_bytes = lag.unwrap_or(usize::MAX).saturating_mul(record_bytes);
+
+        budget.served.remove(&partition);
+        budget.queue.push_back((partition, expected_bytes.min(FETCH_BYTES)));
+        reader.defer();
+        self.unassign(partition);
+    }
+
+    pub(super) fn end_turns(&mut self) {
+        while let Some(partition) =
+            self.budget.as_mut().and_then(|budget| budget.served.pop_first())
+        {
+            self.defer(partition);
+        }
+    }
+
+    /// Recounts what is buffered, and assigns the deferred partitions that fit.
+    pub(super) fn start_turns(&mut self) {
+        let (Some(budget), Some(_)) = (&mut self.budget, &self.client) else { return };
+        // The rest is for the partitions that stay assigned.
+        let target_bytes = budget.limit_bytes - budget.limit_bytes / 4;
+        let is_needed = !budget.queue.is_empty() || budget.used_bytes >= target_bytes;
+        if !is_needed || budget.counted_at.elapsed() < RECOUNT_INTERVAL {
+            return;
+        }
+
+        let now = Instant::now();
+        (budget.counted_at, budget.used_bytes) = (now, 0);
+        for reader in self.readers.values_mut() {
+            let buffered = reader.buffered();
+            if reader.unread_for(now) < UNREAD_MAX {
+                budget.used_bytes += buffered.memory_bytes();
+            }
+        }
+
+        budget.reserved.retain(|_, (since, _)| now - *since < RESERVED_MAX);
+        let reserved_bytes: usize = budget.reserved.values().map(|(_, bytes)| bytes).sum();
+        let mut planned_bytes = budget.used_bytes + reserved_bytes;
+        let mut admitted = Vec::new();
+
+        budget.queue.retain(|&(partition, bytes)| {
+            let is_ready = planned_bytes <= target_bytes
+                && self.readers.get(&partition).is_some_and(|reader| !reader.is_waiting());
+            if is_ready {
+                planned_bytes += bytes;
+                budget.reserved.insert(partition, (now, bytes));
+                admitted.push(partition);
+            }
+            !is_ready
+        });
+        self.assign_open(&admitted);
+    }
+}

@@ -33,9 +33,10 @@ pub struct CombinerSettings {
     pub partitions_max: usize,
     /// Maximum number of records in a shared transaction. Default 500.
     pub records_max: usize,
-    /// How long a write waits for those of other partitions. Default 10 ms.
+    /// How long a write waits for those of other partitions. It restarts once if the preceding transaction ends
+    /// meanwhile. Default 10 ms.
     pub wait: Duration,
-    /// Number of transactions that run in parallel under a backlog. Default 8.
+    /// Maximum number of transactions that run in parallel under a backlog. Default 8.
     pub parallel_max: u16,
 }
 

@@ -156,38 +156,49 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- First in a write for several resources: locks their fences in the order of their names, and compares each epoch and
--- sequence.
-CREATE OR REPLACE FUNCTION tenure_fence_begin_many(resource_names text[], given_epochs bigint[], expected_sequences bigint[])
-RETURNS void LANGUAGE plpgsql AS $$
+-- First in a write for several resources, sorted by name: locks their fences in that order, compares each epoch and sequence,
+-- and sets the offsets, so the transaction must commit with all of its data or not at all. Stores the leader epochs unless
+-- that array is NULL. The settings fix the plan to an index scan: planning would cost more than the update.
+CREATE OR REPLACE FUNCTION tenure_fence_begin_many(
+    resource_names text[], given_epochs bigint[], expected_sequences bigint[], next_offsets bigint[],
+    leader_epochs int[] DEFAULT NULL
+) RETURNS void LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
-    fence tenure_fence;
-    i int;
-BEGIN
-    FOR i IN SELECT n FROM unnest(resource_names) WITH ORDINALITY AS given (name, n) ORDER BY name COLLATE "C" LOOP
-        fence := tenure_fence_begin(resource_names[i], given_epochs[i]);
-        IF fence.sequence IS DISTINCT FROM expected_sequences[i] THEN
-            RAISE EXCEPTION 'the fence of % has changed: it is at offset % after % writes',
-                fence.resource, fence.next_offset, fence.sequence USING ERRCODE = 'TN003';
-        END IF;
-    END LOOP;
-END $$;
-
--- Last in that write: sets the offsets, and stores the leader epochs unless that array is NULL.
-CREATE OR REPLACE FUNCTION tenure_fence_end_many(
-    resource_names text[], given_epochs bigint[], next_offsets bigint[], leader_epochs int[] DEFAULT NULL
-) RETURNS void LANGUAGE plpgsql AS $$
+    updated int;
+    ignored text; -- An assignment is cheaper than PERFORM.
 BEGIN
     FOR i IN 1 .. cardinality(resource_names) LOOP
-        UPDATE tenure_fence f SET next_offset = next_offsets[i], sequence = f.sequence + 1
-        WHERE resource = resource_names[i] AND epoch = given_epochs[i];
-        IF NOT FOUND THEN
-            PERFORM tenure_fence_begin(resource_names[i], given_epochs[i]);
-            RAISE EXCEPTION 'the offset of % was not updated', resource_names[i] USING ERRCODE = 'TN003';
+        IF resource_names[i] COLLATE "C" <= resource_names[i - 1] THEN
+            RAISE EXCEPTION 'the resources must be distinct and sorted by their bytes' USING ERRCODE = 'invalid_parameter_value';
         END IF;
-
-        CONTINUE WHEN leader_epochs IS NULL;
-        INSERT INTO tenure_fence_leader_epoch VALUES (resource_names[i], next_offsets[i], leader_epochs[i])
-        ON CONFLICT (resource) DO UPDATE SET next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch;
+        ignored := pg_advisory_xact_lock(hashtextextended('tenure_fence/' || resource_names[i], 0));
     END LOOP;
+
+    UPDATE tenure_fence f SET next_offset = next_offsets[array_position(resource_names, resource)], sequence = f.sequence + 1
+    WHERE resource = ANY (resource_names)
+      AND epoch = given_epochs[array_position(resource_names, resource)]
+      AND sequence = expected_sequences[array_position(resource_names, resource)];
+    GET DIAGNOSTICS updated = ROW_COUNT;
+    IF updated IS DISTINCT FROM cardinality(resource_names) THEN
+        PERFORM tenure_fence_begin(name, epoch) FROM unnest(resource_names, given_epochs) AS given (name, epoch);
+        RAISE EXCEPTION 'a fence of % has changed: expected sequences %', resource_names, expected_sequences
+            USING ERRCODE = 'TN003';
+    ELSIF updated IS DISTINCT FROM cardinality(array_remove(next_offsets, NULL)) THEN
+        RAISE EXCEPTION 'each resource needs one offset' USING ERRCODE = 'TN003';
+    END IF;
+
+    -- For the guard.
+    ignored := set_config('tenure.resource', resource_names[1], true) || set_config('tenure.epoch', given_epochs[1]::text, true);
+    IF leader_epochs IS NULL THEN RETURN; END IF;
+
+    UPDATE tenure_fence_leader_epoch
+    SET next_offset = next_offsets[array_position(resource_names, resource)],
+        leader_epoch = leader_epochs[array_position(resource_names, resource)]
+    WHERE resource = ANY (resource_names);
+    GET DIAGNOSTICS updated = ROW_COUNT;
+    IF updated < cardinality(resource_names) THEN
+        INSERT INTO tenure_fence_leader_epoch SELECT * FROM unnest(resource_names, next_offsets, leader_epochs)
+        ON CONFLICT DO NOTHING;
+    END IF;
 END $$;

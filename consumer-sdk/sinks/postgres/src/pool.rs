@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use deadpool_postgres::{
-    ClientWrapper, Connect, Hook, HookError, Manager, ManagerConfig, Pool, Runtime,
+    ClientWrapper, Connect, Hook, HookError, Manager, ManagerConfig, Pool, QueueMode, Runtime,
 };
 use tenure_sdk::sink::SinkError;
 use tokio::task::JoinHandle;
@@ -96,6 +96,8 @@ pub(crate) fn build(manager: Manager, statements: &Arc<Statements>) -> Result<Po
     let shared = Arc::clone(statements);
     Pool::builder(manager)
         .max_size(settings.connections_max)
+        // Under a light load one session does the work, and its caches stay warm.
+        .queue_mode(QueueMode::Lifo)
         .runtime(Runtime::Tokio1)
         .wait_timeout(Some(settings.connect_timeout))
         .create_timeout(Some(settings.connect_timeout))

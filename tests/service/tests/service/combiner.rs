@@ -164,7 +164,7 @@ fn lost_commit_response_is_resolved_for_every_partition() {
     let Some(db) = Database::new() else { return };
     let proxy = Proxy::to_port(db.server.port());
     let mut partitions = Partitions::new(&db.server.url_of(&db.name, proxy.port()), 3, 3);
-    proxy.hold_answers_after(b"_end_many");
+    proxy.hold_answers_after(b"CLOSE tenure_transaction");
 
     std::thread::scope(|scope| {
         let write = scope.spawn(|| partitions.write(&[INSERT; 3], 1));

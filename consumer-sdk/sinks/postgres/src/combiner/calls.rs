@@ -41,8 +41,12 @@ impl<D: Driver> Calls<D> {
 }
 
 async fn run_shared<D: Driver>(driver: Arc<D>, jobs: Vec<Job<String, Columns>>) {
-    let numbered = jobs.iter().enumerate();
-    let text: String = numbered
+    // Every acquire sends the same check of privileges, which is run once.
+    let first_like =
+        |job: &Job<_, _>| jobs.iter().take_while(|other| other.request != job.request).count();
+    let numbers: Vec<usize> = jobs.iter().map(first_like).collect();
+    let distinct = jobs.iter().enumerate().filter(|(at, _)| numbers[*at] == *at);
+    let text: String = distinct
         .map(|(at, job)| format!("SELECT *, {at} FROM ({}) AS call; ", job.request))
         .collect();
 
@@ -56,10 +60,10 @@ async fn run_shared<D: Driver>(driver: Arc<D>, jobs: Vec<Job<String, Columns>>) 
         }
     };
 
-    let mut rows = rows.into_iter().peekable();
-    for (at, job) in jobs.into_iter().enumerate() {
-        let number = Some(at.to_string());
-        let mut row = rows.next_if(|row| row.last() == Some(&number)).unwrap_or_default();
+    for (job, number) in jobs.into_iter().zip(numbers) {
+        let number = Some(number.to_string());
+        let mut row =
+            rows.iter().find(|row| row.last() == Some(&number)).cloned().unwrap_or_default();
         row.pop();
         job.finish(Outcome::Done(row));
     }

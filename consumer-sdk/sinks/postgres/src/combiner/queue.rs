@@ -2,14 +2,14 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::lease::{Lease, LeaseCheck};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Longest time for which one partition can delay others. Above PostgreSQL's `deadlock_timeout` of 1 s, so that a deadlock
 /// is reported as one.
@@ -18,11 +18,19 @@ pub(super) const SHARED_MAX: Duration = Duration::from_secs(2);
 /// How long transactions run one at a time after a deadlock. Partitions that share keys would deadlock again.
 const SERIAL_FOR: Duration = Duration::from_secs(30);
 
+/// Parallelism grows from here while groups wait for a slot. Partitions that share keys then deadlock in a pair, which the
+/// server resolves in one `deadlock_timeout`; a pile-up of many takes that long for each.
+const PARALLEL_FIRST: u32 = 2;
+
+/// Permits of all slots together. A slot takes the share that the current parallelism gives it.
+const PERMITS: u32 = 1 << 24;
+
 /// A request of type `Q` that waits for a response of type `R`.
 pub(super) struct Job<Q, R> {
     pub(super) grant: Grant,
     pub(super) request: Q,
     record_count: usize,
+    wait: Duration,
     due: Instant,
     outcome: oneshot::Sender<Outcome<R>>,
 }
@@ -71,6 +79,7 @@ pub(super) struct Capacity {
     /// Current limit of a group; below `records_max` after a timeout.
     records: AtomicUsize,
     slot_count: u16,
+    parallel: AtomicU32,
     slots: Arc<Semaphore>,
     /// Keeps retries from exhausting the pool, which registrations need too.
     separate_slots: Arc<Semaphore>,
@@ -84,7 +93,8 @@ impl Capacity {
             records_max,
             records: AtomicUsize::new(records_max),
             slot_count,
-            slots: Arc::new(Semaphore::new(slot_count.into())),
+            parallel: AtomicU32::new(PARALLEL_FIRST),
+            slots: Arc::new(Semaphore::new(PERMITS as usize)),
             separate_slots: Arc::new(Semaphore::new((usize::from(slot_count) * 3 / 4).max(1))),
             serial_until: Mutex::new(Instant::now()),
         })
@@ -122,9 +132,32 @@ impl Capacity {
         Instant::now() < *self.serial_until.lock()
     }
 
+    fn is_idle(&self) -> bool {
+        self.slots.available_permits() == PERMITS as usize
+    }
+
     async fn slot(&self) -> Slot {
-        let count = if self.is_serial() { self.slot_count } else { 1 };
-        Slot(Arc::clone(&self.slots).acquire_many_owned(count.into()).await.ok())
+        let acquire = |share| Arc::clone(&self.slots).acquire_many_owned(share);
+        let parallel =
+            self.parallel.load(Ordering::Relaxed).max(PARALLEL_FIRST).min(self.slot_count.into());
+
+        if !self.is_serial() {
+            let share = PERMITS / parallel;
+            let is_full = self.slots.available_permits() < share as usize;
+            self.parallel.store(
+                parallel + u32::from(is_full) - u32::from(self.is_idle()),
+                Ordering::Relaxed,
+            );
+
+            let permit = acquire(share).await;
+            // The victim of a deadlock may have freed this slot.
+            if !self.is_serial() {
+                return Slot(permit.ok());
+            }
+        }
+
+        self.parallel.store(PARALLEL_FIRST, Ordering::Relaxed);
+        Slot(acquire(PERMITS).await.ok())
     }
 }
 
@@ -161,7 +194,7 @@ impl<Q: Send + 'static, R: Send + 'static> Queue<Q, R> {
     ) -> Outcome<R> {
         let (outcome, received) = oneshot::channel();
         let due = Instant::now() + wait;
-        drop(self.0.send(Job { grant: grant.clone(), request, record_count, due, outcome }));
+        drop(self.0.send(Job { grant: grant.clone(), request, record_count, wait, due, outcome }));
 
         received.await.unwrap_or_else(|_| Outcome::Unknown("the transaction was cancelled".into()))
     }
@@ -181,16 +214,7 @@ impl<Q, R> Groups<Q, R> {
             Some(job) => job,
             None => self.receiver.recv().await?,
         };
-        let mut due = first.due;
-        self.jobs.push(first);
-
-        while self.room() > 0
-            && Instant::now() < due
-            && let Ok(Some(job)) = timeout_at(due, self.receiver.recv()).await
-        {
-            due = due.min(job.due);
-            self.add(job);
-        }
+        self.gather(first).await;
 
         let slot = self.capacity.slot().await;
         while self.room() > 0
@@ -204,6 +228,28 @@ impl<Q, R> Groups<Q, R> {
         }
         self.jobs.sort_by(|one, other| one.grant.resource.cmp(&other.grant.resource));
         Some((std::mem::take(&mut self.jobs), slot))
+    }
+
+    /// Adds jobs until the group is full or due. The wait restarts when the preceding transaction ends, so that its
+    /// partitions can join.
+    async fn gather(&mut self, first: Job<Q, R>) {
+        let (mut due, wait) = (first.due, first.wait);
+        self.jobs.push(first);
+
+        let slots = Arc::clone(&self.capacity.slots);
+        let mut is_preceded = !self.capacity.is_idle();
+        while self.room() > 0 && Instant::now() < due {
+            tokio::select! {
+                Some(job) = self.receiver.recv() => {
+                    due = due.min(job.due);
+                    self.add(job);
+                }
+                _all = slots.acquire_many(PERMITS), if is_preceded => {
+                    (due, is_preceded) = (Instant::now() + wait, false);
+                }
+                () = sleep_until(due) => {}
+            }
+        }
     }
 
     /// Number of records that the group can still take.

@@ -112,7 +112,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         let duration = self.handle(&mut transaction, &[&part.data], part.record_count).await?;
 
         to.grant.lease.check()?;
-        self.commit(to.grant, transaction, &[to]).await?;
+        self.commit(to.grant, transaction).await?;
         Ok(duration)
     }
 
@@ -161,7 +161,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         if !jobs.iter().all(Job::is_wanted) {
             return Err(SinkError::transient("a partition was lost during the transaction"));
         }
-        self.commit(&grant, transaction, &moves).await
+        self.commit(&grant, transaction).await
     }
 
     async fn begin(&self, grant: &Grant, moves: &[Move<'_>]) -> Result<D::Transaction, SinkError> {
@@ -186,13 +186,8 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         Ok(started.elapsed())
     }
 
-    async fn commit(
-        &self,
-        grant: &Grant,
-        transaction: D::Transaction,
-        moves: &[Move<'_>],
-    ) -> Result<(), SinkError> {
-        self.driver.commit_with(grant, transaction, &self.driver.statements().end_many(moves)).await
+    async fn commit(&self, grant: &Grant, transaction: D::Transaction) -> Result<(), SinkError> {
+        self.driver.commit_with(grant, transaction, &self.driver.statements().end_many()).await
     }
 }
 

@@ -18,19 +18,27 @@ pub(crate) struct Move<'a> {
 
 impl Statements {
     /// Starts a handler's transaction, bounded by the lease of `grant`.
+    ///
+    /// Checking and moving a fence is one update. [`FORBID_COMMIT`] keeps the offsets from committing before the handler
+    /// has finished.
     pub(crate) fn begin_many(&self, grant: &Grant, moves: &[Move<'_>]) -> String {
-        let (bounds, lock) = (self.settings.bounds(&grant.lease), self.lock_call(moves));
-        format!("{bounds}; SELECT {lock}; {FORBID_COMMIT}; {}", self.deallocate())
+        let (bounds, update) = (self.settings.bounds(&grant.lease), self.move_only(moves));
+        format!("{bounds}; {update}; {FORBID_COMMIT}; {}", self.deallocate())
     }
 
     /// Ends that transaction, up to the `COMMIT`.
-    pub(crate) fn end_many(&self, moves: &[Move<'_>]) -> String {
-        format!("{ALLOW_COMMIT}; SELECT {}; {}", self.move_call(moves), self.deallocate())
+    pub(crate) fn end_many(&self) -> String {
+        format!("{ALLOW_COMMIT}; {}", self.deallocate())
     }
 
     /// A whole write without data, as one query.
     pub(crate) fn move_only(&self, moves: &[Move<'_>]) -> String {
-        format!("SELECT {} FROM {}", self.move_call(moves), self.lock_call(moves))
+        let (sequences, offsets) = (array(moves, |to| to.sequence), array(moves, |to| to.next));
+        let leader_epochs =
+            if self.stores_leader_epochs() { array(moves, leader_epoch) } else { "NULL".into() };
+
+        let (table, fences) = (&self.settings.table, fences(moves));
+        format!("SELECT {table}_begin_many({fences}, {sequences}, {offsets}, {leader_epochs})")
     }
 
     /// Waits for the write that follows `sequence`, or shuts it out. The last row is the fence.
@@ -43,18 +51,6 @@ impl Statements {
             quoted(resource),
             self.settings.fence().read(resource)
         )
-    }
-
-    fn lock_call(&self, moves: &[Move<'_>]) -> String {
-        let sequences = array(moves, |to| to.sequence);
-        format!("{}_begin_many({}, {sequences})", self.settings.table, fences(moves))
-    }
-
-    fn move_call(&self, moves: &[Move<'_>]) -> String {
-        let offsets = array(moves, |to| to.next);
-        let leader_epochs =
-            if self.stores_leader_epochs() { array(moves, leader_epoch) } else { "NULL".into() };
-        format!("{}_end_many({}, {offsets}, {leader_epochs})", self.settings.table, fences(moves))
     }
 
     fn deallocate(&self) -> &'static str {

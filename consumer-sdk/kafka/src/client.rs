@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaResult;
 use rdkafka::types::RDKafkaErrorCode;
@@ -41,10 +42,13 @@ impl Client {
         waker: &Arc<Waker>,
     ) -> KafkaResult<Self> {
         let config = settings.reader();
-        let consumer: BaseConsumer<Context> = create(&config, Context::new(&config, tokens))?;
+        Ok(Self::over(create(&config, Context::new(&config, tokens))?, waker))
+    }
+
+    pub(crate) fn over(consumer: BaseConsumer<Context>, waker: &Arc<Waker>) -> Self {
         let consumer = Arc::new(consumer);
         let fan_in = FanIn::new(&consumer, waker);
-        Ok(Self { assigned: BTreeMap::new(), known: BTreeMap::new(), fan_in, consumer })
+        Self { assigned: BTreeMap::new(), known: BTreeMap::new(), fan_in, consumer }
     }
 
     /// Fetches nothing more, and lets go of what was fetched and not taken.
@@ -159,6 +163,24 @@ fn outlast_readers<T: Send + Sync + 'static>(consumer: Arc<BaseConsumer<Context>
     if let Err(error) = std::thread::Builder::new().name("tenure-kafka-end".into()).spawn(wait) {
         tracing::warn!(%error, "no thread for the end of a kafka client, it ends where the last record is let go");
     }
+}
+
+/// Creates a consumer and blocks until a broker has responded to it; `None` if none does within a few seconds.
+pub(crate) fn connected(
+    config: &ClientConfig,
+    tokens: &Tokens,
+    topic: &TopicName,
+) -> Option<BaseConsumer<Context>> {
+    const ATTEMPTS: u32 = 5;
+    let consumer: BaseConsumer<Context> = create(config, Context::new(config, tokens)).ok()?;
+
+    for _ in 0..ATTEMPTS {
+        serve_events(&consumer);
+        if consumer.fetch_metadata(Some(topic.as_str()), Duration::from_secs(1)).is_ok() {
+            return Some(consumer);
+        }
+    }
+    None
 }
 
 fn serve_events(consumer: &BaseConsumer<Context>) {

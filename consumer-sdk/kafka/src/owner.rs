@@ -14,6 +14,7 @@ use tenure_sdk::source::SourceError;
 use tenure_sdk::{Backoff, Pauses};
 
 use self::budget::Budget;
+use self::idle::FetchWait;
 use crate::checker::{CHECK_INTERVAL, Checker};
 use crate::client::{BATCH_MAX, Client, drop_elsewhere};
 #[cfg(test)]
@@ -59,8 +60,8 @@ pub(crate) struct Owner {
     shared: Arc<Shared>,
     unread: Unread,
     budget: Option<Budget>,
-    /// Whether the user has set [`FETCH_WAIT`].
-    is_fetch_wait_set: bool,
+    /// `None` if [`FETCH_WAIT`] is fixed.
+    fetch_wait: Option<FetchWait>,
     /// When the client last delivered anything.
     active_at: Instant,
     /// Absent between a fatal error and the next attempt.
@@ -92,9 +93,10 @@ impl Owner {
         budget_bytes: Option<usize>,
     ) -> Self {
         let now = Instant::now();
+        let adapts = budget_bytes.is_some() && !settings.extra.contains_key(FETCH_WAIT);
         Self {
             budget: budget_bytes.map(Budget::new),
-            is_fetch_wait_set: settings.extra.contains_key(FETCH_WAIT),
+            fetch_wait: adapts.then(FetchWait::default),
             active_at: now,
             settings,
             waker,
@@ -403,7 +405,7 @@ impl Owner {
             }
             if reader.is_gone() {
                 gone.push(*partition);
-            } else if reader.is_deferred() {
+            } else if reader.is_deferred() && reader.unread_for(now) < budget::EXCUSED_MAX {
                 deferred.insert(*partition);
             } else if reader.is_stalled(high, now) {
                 tracing::info!(
@@ -444,6 +446,9 @@ impl Owner {
             Ok(client) => {
                 self.client = Some(client);
                 self.client_count += 1;
+                if let Some(wait) = &mut self.fetch_wait {
+                    wait.current_ms = None;
+                }
             }
             Err(error) => {
                 tracing::warn!(%error, again_in = ?self.rebuild_after, "cannot make a kafka client");

@@ -82,6 +82,7 @@ impl KafkaSource {
     /// turns, so this suits handlers that share one bottleneck, such as a database.
     ///
     /// Each partition may exceed the budget by 16 KiB and one record. A stream that is not read for 5 s does not count.
+    /// With more than 64 idle partitions, the source also raises `fetch.wait.max.ms`, unless that is set.
     ///
     /// # Errors
     ///

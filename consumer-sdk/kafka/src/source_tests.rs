@@ -367,11 +367,35 @@ async fn partitions_over_the_budget_take_turns_without_gaps_beside_a_stuck_one()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slow_reader_that_holds_the_budget_does_not_starve_another_partition() {
+    let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("slow").unwrap());
+    kafka.create_topic(topic.as_str(), 2).unwrap();
+    let source = KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), 600_000).unwrap();
+    let mut streams = open_all(&source, &topic).await;
+
+    append(&kafka, &topic, 1, 6000);
+    let (slow, mut slow_stream) = streams.remove(0);
+    eventually("the budget is spent", async || source.is_deferred(slow)).await;
+    append(&kafka, &topic, 2, 600);
+
+    let read_slowly = async {
+        for _ in 0..10 {
+            slow_stream.recv().await.unwrap();
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
+    };
+    tokio::select! {
+        () = expect_offsets(&mut streams[0].1, 0..600) => {}
+        () = read_slowly => panic!("the other partition got no turn"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn idle_client_is_replaced_as_the_partition_count_changes_and_streams_continue() {
     let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("idle").unwrap());
     kafka.create_topic(topic.as_str(), 65).unwrap();
     append(&kafka, &topic, 65, 2);
-    let source = KafkaSource::new(KafkaSettings::new(kafka.bootstrap())).unwrap();
+    let source = KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), 1 << 20).unwrap();
     let mut streams = open_all(&source, &topic).await;
     eventually("a longer wait", async || counts(&source).await.clients == 2).await;
 

@@ -10,6 +10,7 @@ use tenure_model::Partition;
 
 use super::Owner;
 use crate::ffi::Messages;
+use crate::reader::PartitionReader;
 use crate::sender::{ChunkLimit, Load};
 
 /// A chunk stops counting when it is read, although its handler may take only a part of it.
@@ -28,11 +29,17 @@ const RESERVED_MAX: Duration = Duration::from_secs(2);
 /// A stream that is not read for this long stops counting, so that stuck handlers cannot block the other partitions.
 const UNREAD_MAX: Duration = Duration::from_secs(5);
 
+/// Longest time between two turns, however slowly the budget drains.
+const TURN_INTERVAL_MAX: Duration = Duration::from_millis(250);
+/// A partition that waits longer for its turn can be reported as stalled.
+pub(super) const EXCUSED_MAX: Duration = Duration::from_secs(60);
+
 pub(super) struct Budget {
     limit_bytes: usize,
     /// An upper bound: it falls only at a recount.
     used_bytes: usize,
     counted_at: Instant,
+    admitted_at: Instant,
     /// Deferred partitions in the order of their turns, with the expected memory of their next fetch.
     queue: VecDeque<(Partition, usize)>,
     reserved: BTreeMap<Partition, (Instant, usize)>,
@@ -46,6 +53,7 @@ impl Budget {
             limit_bytes,
             used_bytes: 0,
             counted_at: Instant::now(),
+            admitted_at: Instant::now(),
             queue: VecDeque::new(),
             reserved: BTreeMap::new(),
             served: BTreeSet::new(),
@@ -59,10 +67,12 @@ impl Budget {
         mut buffered: Load,
         run: &mut Messages,
     ) -> bool {
-        self.reserved.remove(&partition);
+        // A turn without a reservation gets only the allowance.
+        let is_overdrawn = self.reserved.remove(&partition).is_some_and(|(_, bytes)| bytes == 0);
+        let limit_bytes = if is_overdrawn { 0 } else { self.limit_bytes };
 
         for (count, message) in run.iter().enumerate() {
-            if self.used_bytes >= self.limit_bytes && buffered.memory_bytes() >= ALLOWANCE_BYTES {
+            if self.used_bytes >= limit_bytes && buffered.memory_bytes() >= ALLOWANCE_BYTES {
                 drop(run.split_off(count));
                 return true;
             }
@@ -83,6 +93,10 @@ impl Budget {
     }
 }
 
+fn can_take_turn(reader: &mut PartitionReader, fits: bool) -> bool {
+    !reader.is_waiting() && (fits || reader.buffered().records == 0)
+}
+
 impl Owner {
     /// Stops fetching a partition until its next turn.
     pub(super) fn defer(&mut self, partition: Partition) {
@@ -98,7 +112,7 @@ impl Owner {
         let expected_bytes = lag.unwrap_or(usize::MAX).saturating_mul(record_bytes);
 
         budget.served.remove(&partition);
-        budget.queue.push_back((partition, expected_bytes.min(FETCH_BYTES)));
+        budget.queue.push_back((partition, expected_bytes.clamp(1, FETCH_BYTES)));
         reader.defer();
         self.unassign(partition);
     }
@@ -136,11 +150,16 @@ impl Owner {
         let mut admitted = Vec::new();
 
         budget.queue.retain(|&(partition, bytes)| {
-            let is_ready = planned_bytes <= target_bytes
-                && self.readers.get(&partition).is_some_and(|reader| !reader.is_waiting());
+            let fits = planned_bytes <= target_bytes;
+            let is_ready = (fits || now - budget.admitted_at >= TURN_INTERVAL_MAX)
+                && self
+                    .readers
+                    .get_mut(&partition)
+                    .is_some_and(|reader| can_take_turn(reader, fits));
             if is_ready {
                 planned_bytes += bytes;
-                budget.reserved.insert(partition, (now, bytes));
+                budget.reserved.insert(partition, (now, if fits { bytes } else { 0 }));
+                budget.admitted_at = now;
                 admitted.push(partition);
             }
             !is_ready

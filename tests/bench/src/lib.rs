@@ -18,6 +18,7 @@ mod plan;
 mod python;
 mod recovery;
 mod scale;
+mod service;
 mod sink_postgres;
 mod stats;
 mod steady;
@@ -30,6 +31,7 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 
 pub use beside::Peer;
+pub use service::Phase;
 pub use stats::{median, percentile};
 
 /// Any reason why a scenario could not be measured.
@@ -56,6 +58,7 @@ pub const SCENARIOS: &[Scenario] = &[
     scale::SCENARIO,
     steady::SCENARIO,
     consume::SCENARIO,
+    service::SCENARIO,
     handoff::SCENARIO,
     takeover::SCENARIO,
     sink_postgres::SCENARIO,
@@ -75,6 +78,10 @@ pub struct Options {
     pub beside: Option<Peer>,
     /// Compares with the same over TLS, for `commits`.
     pub tls: bool,
+    /// The only partition count, for `service`.
+    pub partitions: Option<u16>,
+    /// The only phase, for `service`.
+    pub phase: Option<Phase>,
     /// Little of everything: whether it works, not how fast it is.
     pub is_small: bool,
 }
@@ -96,7 +103,7 @@ pub struct Measured {
 
 #[derive(Debug)]
 struct Metric {
-    name: &'static str,
+    name: String,
     value: f64,
     bound: Option<Bound>,
 }
@@ -135,13 +142,13 @@ impl Measured {
     }
 
     /// Notes a figure. The unit is the end of its name.
-    pub fn metric(&mut self, name: &'static str, value: f64) {
-        self.metrics.push(Metric { name, value, bound: None });
+    pub fn metric(&mut self, name: &str, value: f64) {
+        self.metrics.push(Metric { name: name.to_owned(), value, bound: None });
     }
 
     /// Notes a figure that must keep a bound.
-    pub fn bounded(&mut self, name: &'static str, value: f64, bound: Bound) {
-        self.metrics.push(Metric { name, value, bound: Some(bound) });
+    pub fn bounded(&mut self, name: &str, value: f64, bound: Bound) {
+        self.metrics.push(Metric { name: name.to_owned(), value, bound: Some(bound) });
     }
 
     /// Whether all bounds are kept.
@@ -156,7 +163,7 @@ impl Measured {
         let metrics: Map<String, Value> = self
             .metrics
             .iter()
-            .map(|metric| (metric.name.to_owned(), json!(rounded(metric.value))))
+            .map(|metric| (metric.name.clone(), json!(rounded(metric.value))))
             .collect();
         let mut setup = self.setup.clone();
         setup.insert("machine".into(), machine::describe());

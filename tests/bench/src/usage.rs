@@ -1,5 +1,7 @@
 //! What processes have used of the machine.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
@@ -76,6 +78,43 @@ fn cpu_s(process: u32) -> Result<f64, BenchError> {
         (Some(Ok(user)), Some(Ok(system))) => Ok((user + system) / TICKS_PER_S),
         _ => Err(format!("/proc/{process}/stat has no times").into()),
     }
+}
+
+/// CPU time of a process and its children, precise enough for small loads. Omits threads that end in between.
+pub(super) struct TreeMeter {
+    process: u32,
+    started_ns: BTreeMap<OsString, f64>,
+}
+
+impl TreeMeter {
+    pub(super) fn start(process: u32) -> Result<Self, BenchError> {
+        Ok(Self { process, started_ns: thread_times_ns(process)? })
+    }
+
+    pub(super) fn cpu_s(&self) -> Result<f64, BenchError> {
+        let threads = thread_times_ns(self.process)?.into_iter();
+        let used = threads.map(|(thread, now)| now - self.started_ns.get(&thread).unwrap_or(&0.0));
+        let used_s = used.sum::<f64>() / 1e9;
+        if used_s > 0.0 {
+            Ok(used_s)
+        } else {
+            Err(format!("process {} has not run", self.process).into())
+        }
+    }
+}
+
+fn thread_times_ns(process: u32) -> Result<BTreeMap<OsString, f64>, BenchError> {
+    let mut times = BTreeMap::new();
+    for thread in fs::read_dir(format!("/proc/{process}/task"))?.flatten() {
+        let Ok(text) = fs::read_to_string(thread.path().join("schedstat")) else { continue };
+        times.insert(thread.file_name(), text.split(' ').next().unwrap_or_default().parse()?);
+    }
+
+    let children = fs::read_to_string(format!("/proc/{process}/task/{process}/children"))?;
+    for child in children.split_whitespace() {
+        times.extend(thread_times_ns(child.parse()?).unwrap_or_default());
+    }
+    Ok(times)
 }
 
 /// What all processors of the machine do, over a stretch of time.

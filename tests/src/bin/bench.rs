@@ -5,7 +5,7 @@
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
-use tenure_bench::{self as bench, Options, Peer, SCENARIOS, Scenario};
+use tenure_bench::{self as bench, Options, Peer, Phase, SCENARIOS, Scenario};
 use tikv_jemallocator::Jemalloc;
 
 /// That of `tenure`: what is measured in this process is what a node would do.
@@ -39,6 +39,12 @@ struct Args {
     /// Fetches and starts a peer, etcd or kafka, and gives it the same load in the same run.
     #[arg(long, value_name = "PEER")]
     beside: Option<Peer>,
+    /// Measures only this partition count; with `service`.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    partitions: Option<u16>,
+    /// Measures only this phase; with `service`.
+    #[arg(long)]
+    phase: Option<Phase>,
 }
 
 fn main() -> ExitCode {
@@ -59,6 +65,10 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(2);
     }
+    if (args.partitions.is_some() || args.phase.is_some()) && scenario.name != "service" {
+        eprintln!("error: --partitions and --phase require the scenario `service`");
+        return ExitCode::from(2);
+    }
     if let Err(error) = build_the_program() {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;
@@ -68,6 +78,8 @@ fn main() -> ExitCode {
         seconds: args.seconds,
         beside: args.beside,
         tls: args.tls,
+        partitions: args.partitions,
+        phase: args.phase,
         is_small: args.small,
     };
     match (scenario.run)(&options) {

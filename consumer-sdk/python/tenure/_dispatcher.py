@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from ._drivers import Driver
+from ._drivers.base import Driver
 from ._lane import Lane
 from ._native import Call, Host
 from ._route import Route

@@ -1,7 +1,6 @@
 """Exceptions, and how they are described to Rust."""
 
 import traceback
-from collections.abc import Iterator
 from typing import NamedTuple
 
 from ._native import Error
@@ -26,13 +25,22 @@ class Diagnosis(NamedTuple):
     routine: str | None = None
 
 
-def causes(error: BaseException | None) -> Iterator[BaseException]:
-    """Yields an exception and those that led to it, even if they are hidden by `from None`."""
-    seen = set()
-    while error is not None and id(error) not in seen:
-        seen.add(id(error))
-        yield error
-        error = error.__cause__ or error.__context__
+def causes(error: BaseException) -> list[BaseException]:
+    """Returns an exception and those that led to it, even if they are hidden by `from None`."""
+    found = [error]
+    for each in found:
+        members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        for cause in (each.__cause__, each.__context__, *members):
+            if cause is not None and not any(cause is known for known in found):
+                found.append(cause)
+    return found
+
+
+def ungroup(error: BaseException) -> BaseException:
+    """Returns the exception that stands for a group: a `Reject` only if all of them are."""
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    return min(map(ungroup, error.exceptions), key=lambda each: isinstance(each, Reject))
 
 
 def describe(error: BaseException, code: str | None) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from ._drivers.base import Connection, Rows
-from ._errors import Diagnosis, Reject, describe
+from ._errors import Diagnosis, Reject, describe, ungroup
 from ._log import logger
 from ._native import Call, Error
 from ._route import Route
@@ -160,7 +160,8 @@ class Lane:
 
     def _report(self, call: Call, error: BaseException) -> None:
         diagnosis = self._connection.diagnose(error) if self._connection else Diagnosis()
-        message, is_rejection = describe(error, diagnosis.code), isinstance(error, Reject)
+        cause = ungroup(error)
+        message, is_rejection = describe(cause, diagnosis.code), isinstance(cause, Reject)
 
         if call.kind in ("handle", "before") and not is_rejection and not self._is_closing:
             step = "handler" if call.kind == "handle" else "before step"

@@ -180,6 +180,8 @@ class Service:
             keywords, pool = keywords | {"database_url": pool}, None
         settings = _settings.parse(self._group, keywords)
         driver = _drivers.select(next(iter(self._routes.values())), pool, settings)
+        if driver.pool_size is not None:
+            settings = _settings.parse(self._group, _settings.fit_pool(keywords, driver.pool_size))
 
         plan = Plan(settings, driver.store, self._schema)
         for topic, route in self._routes.items():

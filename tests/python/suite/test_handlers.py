@@ -218,6 +218,23 @@ def rejects_an_outage(_, tx: psycopg.Connection):
         raise Reject("any error") from None
 
 
+def closes_session(_, tx: Session):
+    with tx:
+        tx.add(Bill(cents=1))
+
+
+def leaves_no_transaction(_, tx: psycopg.Connection):
+    tx.execute("ROLLBACK")
+
+
+async def rejects_a_grouped_outage(_, tx: psycopg.AsyncConnection):
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(tx.execute("SET LOCAL statement_timeout = 1; SELECT pg_sleep(10)"))
+    except Exception:
+        raise Reject("any error") from None
+
+
 def exits(_, tx: psycopg.Connection):
     raise SystemExit("bad \udc80 text")
 
@@ -236,6 +253,9 @@ def yields(_, tx: psycopg.Connection):
         (rolls_back_before_flush, "a handler must not end its transaction"),
         (restarts_session, "closed transaction"),
         (rejects_an_outage, "57014"),
+        (rejects_a_grouped_outage, "57014"),
+        (closes_session, "permanently closed"),
+        (leaves_no_transaction, "a handler must not end its transaction"),
         (exits, "SystemExit: bad"),
         (yields, "generator that never ran"),
     ],
@@ -314,6 +334,14 @@ def test_decoder_error_is_neither_a_dead_letter_nor_the_end_of_the_batch():
     service = service_of(on_sqlite, {"decoder": lambda _: next(iter([]))})
     with pytest.raises(AssertionError, match="StopIteration"):
         drill("sqlite::memory:", 1).run(service)
+
+
+def test_rejection_in_an_exception_group_makes_a_dead_letter():
+    def before(_):
+        raise ExceptionGroup("tasks", [Reject("invalid")])
+
+    report = drill("sqlite::memory:", 1).run(service_of(on_sqlite, {"before": before}))
+    assert [letter.reason for letter in report.dead_letters] == ["invalid"]
 
 
 def test_drill_detects_state_outside_the_transaction():

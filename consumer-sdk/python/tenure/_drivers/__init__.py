@@ -1,19 +1,12 @@
 """Selects the driver from the type of a handler's transaction, and imports only that one."""
 
 import sqlite3
-from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
 
 from .._native import Settings
 from .._route import Route
-from .base import Connection
+from .base import Driver
 from .sqlite import Sqlite
-
-
-class Driver(NamedTuple):
-    store: str
-    connect: Callable[[], Connection] | None
 
 
 def validate(route: Route) -> None:
@@ -45,15 +38,14 @@ def select(route: Route, database: object, settings: Settings) -> Driver:
     if kind is sqlite3.Connection:
         return Driver("sqlite", partial(Sqlite, settings.sqlite_path()))
 
-    store = "postgres" if database is None else "postgres-pool"
     if _package(kind) == "psycopg":
         from . import psycopg
 
-        return Driver(store, psycopg.connector(is_async, database, settings))
+        return psycopg.driver(is_async, database, settings)
 
     from . import sqlalchemy
 
-    return Driver(store, sqlalchemy.connector(kind, is_async, database, settings))
+    return sqlalchemy.driver(kind, is_async, database, settings)
 
 
 def _package(kind: type) -> str:

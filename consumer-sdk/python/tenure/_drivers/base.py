@@ -1,6 +1,7 @@
 """What a lane needs from a database driver."""
 
-from typing import Protocol
+from collections.abc import Callable
+from typing import NamedTuple, Protocol
 
 from .._errors import Diagnosis
 
@@ -20,7 +21,7 @@ class Connection(Protocol):
         """Runs statements in the open transaction. Only SQLite must return the rows."""
 
     async def after_handler(self) -> None:
-        """Sends the writes that the driver has buffered."""
+        """Sends the writes that the driver has buffered, and fails if the transaction ended."""
 
     async def commit(self, sql: str) -> None:
         """Runs statements in the open transaction and commits."""
@@ -34,3 +35,10 @@ class Connection(Protocol):
 
     def diagnose(self, error: BaseException) -> Diagnosis:
         """Finds the database error behind an exception."""
+
+
+class Driver(NamedTuple):
+    store: str
+    connect: Callable[[], Connection] | None
+    pool_size: int | None = None
+    """The limit of the user's pool, if it has one."""

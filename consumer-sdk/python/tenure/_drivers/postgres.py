@@ -85,7 +85,9 @@ class Postgres(Connection):
         return rows
 
     async def after_handler(self) -> None:
-        pass
+        # For the next message, `with tx.transaction()` would commit without the fence.
+        if self._raw.pgconn.transaction_status == psycopg.pq.TransactionStatus.IDLE:
+            raise Error("a handler must not end its transaction: remove its COMMIT or ROLLBACK")
 
     async def commit(self, sql: str) -> None:
         await self.execute(sql)
@@ -116,14 +118,13 @@ class Postgres(Connection):
                 self._socket.shutdown(socket.SHUT_RDWR)
 
     def diagnose(self, error: BaseException) -> Diagnosis:
-        for cause in causes(error):
-            if isinstance(cause, psycopg.Error) and cause.sqlstate:
-                return Diagnosis(
-                    cause.sqlstate, cause.diag.message_detail, cause.diag.source_function
-                )
-            if isinstance(cause, psycopg.OperationalError):
-                codes = (code for text, code in LOGIN_ERRORS.items() if re.search(text, str(cause)))
-                return Diagnosis(next(codes, CONNECTION_FAILURE))
+        # An outage takes precedence, so that it never makes a dead letter.
+        outages_first = sorted(
+            causes(error), key=lambda cause: not isinstance(cause, psycopg.OperationalError)
+        )
+        for cause in outages_first:
+            if diagnosis := _diagnosis(cause):
+                return diagnosis
 
         return Diagnosis(CONNECTION_FAILURE if self._raw is not None and self._raw.closed else None)
 
@@ -167,9 +168,13 @@ def connection_parameters(settings: Settings) -> dict[str, Any]:
     raise Error("set DATABASE_URL to postgres://USER@HOST/DATABASE, with libpq's parameters only")
 
 
-def require_pool_size(size: int) -> None:
-    if size < 2:
-        raise Error("the pool must allow at least 2 connections, because Tenure keeps one")
+def _diagnosis(error: BaseException) -> Diagnosis | None:
+    if isinstance(error, psycopg.Error) and error.sqlstate:
+        return Diagnosis(error.sqlstate, error.diag.message_detail, error.diag.source_function)
+    if isinstance(error, psycopg.OperationalError):
+        codes = (code for text, code in LOGIN_ERRORS.items() if re.search(text, str(error)))
+        return Diagnosis(next(codes, CONNECTION_FAILURE))
+    return None
 
 
 def _rows(result: Any, encoding: str) -> Rows:

@@ -9,8 +9,8 @@ import psycopg
 from psycopg.pq import ExecStatus, TransactionStatus
 
 from .._native import Error, Settings
-from .base import Rows
-from .postgres import Postgres, connection_parameters, enter, require_pool_size, resolve
+from .base import Driver, Rows
+from .postgres import Postgres, connection_parameters, enter, resolve
 
 
 class Psycopg(Postgres):
@@ -81,15 +81,15 @@ def _refuse() -> None:
     )
 
 
-def connector(is_async: bool, pool: Any, settings: Settings) -> Callable[[], Postgres]:
-    driver = AsyncPsycopg if is_async else SyncPsycopg
+def driver(is_async: bool, pool: Any, settings: Settings) -> Driver:
+    adapter = AsyncPsycopg if is_async else SyncPsycopg
     if pool is None:
         kind: Any = psycopg.AsyncConnection if is_async else psycopg.Connection
-        return partial(driver, partial(kind.connect, **connection_parameters(settings)))
+        connect = partial(kind.connect, **connection_parameters(settings))
+        return Driver("postgres", partial(adapter, connect))
 
     if not hasattr(pool, "getconn") or inspect.iscoroutinefunction(pool.getconn) != is_async:
         expected = "AsyncConnectionPool" if is_async else "ConnectionPool"
         raise TypeError(f"database= must be a psycopg_pool.{expected}, not {type(pool).__name__}")
 
-    require_pool_size(pool.max_size)
-    return partial(driver, pool.getconn, pool)
+    return Driver("postgres-pool", partial(adapter, pool.getconn, pool), pool.max_size)

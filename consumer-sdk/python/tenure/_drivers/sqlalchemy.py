@@ -1,13 +1,13 @@
 """PostgreSQL through SQLAlchemy 2 on psycopg 3."""
 
-from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 from sqlalchemy import NullPool, QueuePool, create_engine
 
 from .._native import Error, Settings
-from .postgres import Postgres, connection_parameters, enter, require_pool_size, resolve
+from .base import Driver
+from .postgres import Postgres, connection_parameters, enter, resolve
 
 
 class SqlAlchemy(Postgres):
@@ -21,6 +21,7 @@ class SqlAlchemy(Postgres):
     async def after_handler(self) -> None:
         if not self._connection.in_transaction():
             raise Error("a handler must not end its transaction: use begin_nested() to undo writes")
+        await super().after_handler()
 
         if self._session is not None:
             await resolve(self._session.flush())
@@ -40,7 +41,10 @@ class SqlAlchemy(Postgres):
         if self._sessions is None:
             return self._connection
 
-        session = self._sessions(bind=self._connection, join_transaction_mode="rollback_only")
+        # close() drops pending rows, so a closed session must fail in `after_handler`.
+        session = self._sessions(
+            bind=self._connection, join_transaction_mode="rollback_only", close_resets_only=False
+        )
         self._session = await enter(self._transaction, session)
         await self._join()
         return session
@@ -54,12 +58,11 @@ class SqlAlchemy(Postgres):
             await resolve(self._connection.invalidate())
 
 
-def connector(
-    kind: type, is_async: bool, database: Any, settings: Settings
-) -> Callable[[], Postgres]:
+def driver(kind: type, is_async: bool, database: Any, settings: Settings) -> Driver:
     sessions = kind if kind.__name__.endswith("Session") else None
     if database is None:
-        return partial(SqlAlchemy, _create_engine(is_async, settings), sessions, is_borrowed=False)
+        own = _create_engine(is_async, settings)
+        return Driver("postgres", partial(SqlAlchemy, own, sessions, is_borrowed=False))
 
     engine = database
     if sessions and hasattr(database, "kw"):
@@ -68,7 +71,8 @@ def connector(
             raise TypeError("a sessionmaker with binds= writes outside the fence: use bind=")
 
     _validate(engine, is_async)
-    return partial(SqlAlchemy, engine, sessions, is_borrowed=True)
+    connect = partial(SqlAlchemy, engine, sessions, is_borrowed=True)
+    return Driver("postgres-pool", connect, _pool_size(engine.pool))
 
 
 def _create_engine(is_async: bool, settings: Settings) -> object:
@@ -89,8 +93,10 @@ def _validate(engine: Any, is_async: bool) -> None:
     if engine.driver != "psycopg":
         raise TypeError(f"the engine uses {engine.driver}: create it with postgresql+psycopg://")
 
-    pool = engine.pool
+
+def _pool_size(pool: object) -> int | None:
     if not isinstance(pool, QueuePool | NullPool):
         raise TypeError(f"{type(pool).__name__} shares connections: use the default pool")
     if isinstance(pool, QueuePool) and (overflow := getattr(pool, "_max_overflow", -1)) >= 0:
-        require_pool_size(pool.size() + overflow)
+        return pool.size() + overflow
+    return None

@@ -119,7 +119,7 @@ fn variables_take_over_a_kafka_group_mirror_the_offsets_and_label_the_member() {
         world.kafka.client_config().set("group.id", &world.name).create().unwrap();
     let mut offsets = TopicPartitionList::new();
     offsets.add_partition_offset(&world.name, 0, Offset::Offset(2)).unwrap();
-    eventually(|| plain.commit(&offsets, CommitMode::Sync), Result::is_ok);
+    eventually(|| plain.commit(&offsets, CommitMode::Sync), Result::is_ok).unwrap();
 
     let variables = [
         ("TENURE_SUCCEEDS", &*world.name),

@@ -5,7 +5,7 @@ use std::future::pending;
 
 use tenure::postgres::Tx;
 use tenure::prelude::*;
-use tenure_harness::servers::{PASSWORD, wait_until};
+use tenure_harness::servers::{PASSWORD, SecuredKafka, wait_until};
 use tokio::runtime::Runtime;
 
 use super::{PARTITIONS, Pipeline, TIMEOUT, compete};
@@ -38,6 +38,20 @@ impl Pipeline {
         Service::new(settings.unwrap()).on(&*self.topic, bill)
     }
 
+    /// Uses another user, because other tests assert that the usual one causes no denials.
+    fn properties_without_acls(&self) -> String {
+        let properties = format!(
+            "security.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=PLAIN\nsasl.username={}\nsasl.password={}",
+            self.kafka.file("ca.pem"),
+            SecuredKafka::DENIED_USER,
+            SecuredKafka::PASSWORD
+        );
+
+        let path = self.certificates.path().join("denied.properties");
+        std::fs::write(&path, properties).unwrap();
+        path.display().to_string()
+    }
+
     /// Appends 50 orders and an undecodable record to each partition.
     fn produce_orders(&mut self) {
         for partition in 0..PARTITIONS {
@@ -68,14 +82,13 @@ fn service_names_each_wrong_setting_and_then_copies_once_through_a_busy_pooler()
     let error = error_of(pipeline.service(&[]));
     pipeline.postgres.sql(&pipeline.database, error.split_once("run this SQL:").expect(&error).1);
 
-    let denied = pipeline.kafka.admin().new_topic("denied", 1);
     for (service, fix) in [
         (pipeline.service(&[("DATABASE_URL", pipeline.url().replace(PASSWORD, "x"))]), "password"),
         (
             pipeline.service(&[("TENURE_AUTHORITY", pipeline.kafka.file("ca.pem"))]),
             "TENURE_AUTHORITY",
         ),
-        (pipeline.service(&[]).on(denied, bill), "READ"),
+        (pipeline.service(&[("KAFKA_CONFIG", pipeline.properties_without_acls())]), "READ"),
     ] {
         let error = error_of(service);
         assert!(error.starts_with("cannot use") && error.contains(fix), "{error}");

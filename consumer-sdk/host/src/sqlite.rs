@@ -4,14 +4,10 @@ use std::error::Error;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tenure::backend::{Database, Dialect, Entry, Home, Work, write_separately};
-use tenure::sdk::ConsumerBuilder;
+use tenure::backend::{Database, Dialect, Entry, SeparateTransactions};
 use tenure::sdk::grant::Grant;
 use tenure::sdk::model::NextOffset;
-use tenure::sdk::offsets::CoordinatorOffsets;
-use tenure::sdk::sink::{
-    ErrorClass, FenceRow, FenceStore, FenceWriter, SinkError, StoredLeaderEpoch, Takeover,
-};
+use tenure::sdk::sink::{ErrorClass, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover};
 use tenure::{Settings, Transaction};
 use tenure_sink_postgres::statements::{Rows, fence_row};
 use tenure_sink_sqlite::{SqliteSettings, sql};
@@ -108,27 +104,7 @@ impl FenceStore for Sqlite {
     }
 }
 
-impl Home for Sqlite {
-    type Tx = Tx;
-    type Sink = Self;
-
-    fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
-        builder.home(self.clone())
-    }
-
-    fn database(&self) -> Option<&dyn Database> {
-        Some(self)
-    }
-
-    fn write<'a>(
-        &'a self,
-        writer: &'a mut FenceWriter<Self>,
-        work: Work<Tx>,
-        next: NextOffset,
-    ) -> Pending<'a, ()> {
-        write_separately(self, writer, work, next)
-    }
-}
+impl SeparateTransactions for Sqlite {}
 
 impl Database for Sqlite {
     fn dialect(&self) -> Dialect {

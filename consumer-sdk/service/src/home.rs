@@ -118,20 +118,37 @@ impl<X: Transaction> Work<X> {
     }
 }
 
-/// [`Home::write`] for a store whose transactions belong to one partition.
-pub fn write_separately<'a, S: FenceStore<Transaction: Transaction>>(
-    store: &'a S,
-    writer: &'a mut FenceWriter<S>,
-    work: Work<S::Transaction>,
-    next: NextOffset,
-) -> Pending<'a, ()> {
-    Box::pin(async move {
-        let mut transaction = writer.begin().await?;
-        if let Err(error) = Work::apply(&mut *transaction, &[&work]).await {
-            return Err(SinkError::from_handler(error, |link| FenceStore::classify(store, link)));
-        }
-        transaction.commit(next).await
-    })
+/// A database whose transactions each belong to one partition.
+pub trait SeparateTransactions: FenceStore<Transaction: Transaction> + Database {}
+
+impl<S: SeparateTransactions> Home for S {
+    type Tx = S::Transaction;
+    type Sink = Self;
+
+    fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
+        builder.home(self.clone())
+    }
+
+    fn database(&self) -> Option<&dyn Database> {
+        Some(self)
+    }
+
+    fn write<'a>(
+        &'a self,
+        writer: &'a mut FenceWriter<Self>,
+        work: Work<Self::Tx>,
+        next: NextOffset,
+    ) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let mut transaction = writer.begin().await?;
+            if let Err(error) = Work::apply(&mut *transaction, &[&work]).await {
+                return Err(SinkError::from_handler(error, |link| {
+                    FenceStore::classify(self, link)
+                }));
+            }
+            transaction.commit(next).await
+        })
+    }
 }
 
 /// A grant for calls that concern no partition.

@@ -64,7 +64,7 @@ pub mod prelude {
 /// What a language binding implements. Not part of the public API.
 #[doc(hidden)]
 pub mod backend {
-    pub use crate::home::{Database, Home, Work, write_separately};
+    pub use crate::home::{Database, Home, SeparateTransactions, Work};
     pub use crate::homes::combined::{Combined, combined, postgres_settings};
     pub use crate::letter_table::Dialect;
     pub use crate::route::{Entry, Route, Value};

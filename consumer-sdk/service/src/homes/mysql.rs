@@ -2,16 +2,13 @@
 
 use sqlx::mysql::MySqlRow;
 use sqlx::{AssertSqlSafe, Row};
-use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::model::NextOffset;
-use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{FenceStore, SinkError};
 pub use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlTransaction as Tx, sqlx};
-use tenure_sink_mysql::{MysqlWriter, classify, sql};
+use tenure_sink_mysql::{classify, sql};
 use tenure_sink_postgres::statements::{Columns, Rows};
 
-use crate::home::{Database, Home, Pending, Transaction, Work, write_separately};
+use crate::home::{Database, Pending, SeparateTransactions, Transaction};
 use crate::letter_table::Dialect;
 use crate::settings::Settings;
 
@@ -41,27 +38,7 @@ impl Transaction for Tx {
     }
 }
 
-impl Home for MysqlSink {
-    type Tx = Tx;
-    type Sink = Self;
-
-    fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
-        builder.home(self.clone())
-    }
-
-    fn database(&self) -> Option<&dyn Database> {
-        Some(self)
-    }
-
-    fn write<'a>(
-        &'a self,
-        writer: &'a mut MysqlWriter,
-        work: Work<Tx>,
-        next: NextOffset,
-    ) -> Pending<'a, ()> {
-        write_separately(self, writer, work, next)
-    }
-}
+impl SeparateTransactions for MysqlSink {}
 
 impl Database for MysqlSink {
     fn dialect(&self) -> Dialect {

@@ -2,16 +2,13 @@
 
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row};
-use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::model::NextOffset;
-use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::SinkError;
 use tenure_sink_postgres::statements::{Columns, Rows};
+use tenure_sink_sqlite::sql;
 pub use tenure_sink_sqlite::{SqliteSettings, SqliteSink, SqliteTransaction as Tx, rusqlite};
-use tenure_sink_sqlite::{SqliteWriter, sql};
 
-use crate::home::{Database, Home, Pending, Transaction, Work, write_separately};
+use crate::home::{Database, Pending, SeparateTransactions, Transaction};
 use crate::letter_table::Dialect;
 use crate::settings::Settings;
 
@@ -35,27 +32,7 @@ impl Transaction for Tx {
     }
 }
 
-impl Home for SqliteSink {
-    type Tx = Tx;
-    type Sink = Self;
-
-    fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
-        builder.home(self.clone())
-    }
-
-    fn database(&self) -> Option<&dyn Database> {
-        Some(self)
-    }
-
-    fn write<'a>(
-        &'a self,
-        writer: &'a mut SqliteWriter,
-        work: Work<Tx>,
-        next: NextOffset,
-    ) -> Pending<'a, ()> {
-        write_separately(self, writer, work, next)
-    }
-}
+impl SeparateTransactions for SqliteSink {}
 
 impl Database for SqliteSink {
     fn dialect(&self) -> Dialect {

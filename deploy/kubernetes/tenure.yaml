@@ -1,4 +1,4 @@
-# Three nodes: kubectl apply -f deploy/kubernetes/tenure.yaml, once `image` below names an image that the cluster reaches.
+# A coordinator of three nodes. Set `image` below, then run: kubectl apply -f deploy/kubernetes/tenure.yaml
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -15,7 +15,7 @@ data:
     data_dir = "/var/lib/tenure/node"
     client_listen = "0.0.0.0:7400"
     raft_listen = "0.0.0.0:7401"
-    # Whoever reaches the pods may change and end the cluster. docs/operate/security.md has the way to certificates.
+    # Any client that reaches the pods has full control. To enable TLS instead, see docs/operate/security.md.
     trust_network = true
     start = "bootstrap"
     # The names of the Service, for the web UI and metrics.
@@ -41,7 +41,7 @@ data:
     client_address = "tenure-2.tenure-nodes.${POD_NAMESPACE}.svc:7400"
     raft_address = "tenure-2.tenure-nodes.${POD_NAMESPACE}.svc:7401"
 ---
-# The names of the nodes. They have to find each other before any of them is ready.
+# A DNS name for each node. It is published before the node is ready, because nodes need each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,7 +55,7 @@ spec:
     - {name: clients, port: 7400}
     - {name: raft, port: 7401}
 ---
-# Where members and operators begin: any node that is ready. It refers them to others by the names above.
+# The address for consumers and the CLI. Any ready node responds, and redirects them to the Raft leader's DNS name.
 apiVersion: v1
 kind: Service
 metadata:
@@ -66,7 +66,7 @@ spec:
   ports:
     - {name: clients, port: 7400}
 ---
-# Never more than one node away for an upgrade of the machines.
+# Host maintenance evicts one node at a time, so that a majority remains.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -85,9 +85,9 @@ metadata:
 spec:
   serviceName: tenure-nodes
   replicas: 3
-  # All at once: the founders wait for each other. Later updates still go one by one, each after the last one is ready.
+  # Bootstrap needs all nodes at once. Updates still restart one pod at a time.
   podManagementPolicy: Parallel
-  # Ready is not caught up: a moment longer, so that two nodes are never behind at once.
+  # A ready node may still be catching up. This gives it time before the next one restarts.
   minReadySeconds: 10
   selector:
     matchLabels: {app: tenure}
@@ -119,7 +119,7 @@ spec:
         - name: node
           image: tenure
           imagePullPolicy: IfNotPresent
-          # A node that lost its volume comes back under a new id: docs/operate/deploy.md.
+          # A node that lost its volume must rejoin under a new ID; see docs/operate/deploy.md.
           command:
             - sh
             - -c
@@ -142,7 +142,7 @@ spec:
             httpGet: {path: /ready, port: clients}
             periodSeconds: 2
           lifecycle:
-            # The service goes on sending callers here for a moment. After that SIGTERM makes the node hand over.
+            # Waits until the Service stops routing clients here. On SIGTERM, a Raft leader then transfers leadership.
             preStop:
               exec: {command: [sleep, "5"]}
           resources:

@@ -32,6 +32,18 @@ pub enum ErrorClass {
 }
 
 impl ErrorClass {
+    /// Returns the class of an error, whatever it is wrapped in.
+    ///
+    /// `classify` recognizes the errors of a database driver, as [`FencedSink::classify`](crate::sink::FencedSink::classify)
+    /// does. An error that neither the SDK nor `classify` recognizes is [`ErrorClass::Data`].
+    #[must_use]
+    pub fn of(
+        error: &(dyn Error + 'static),
+        classify: impl Fn(&(dyn Error + 'static)) -> Option<Self>,
+    ) -> Self {
+        Failure::classified(error, classify).class
+    }
+
     /// Whether the consumer waits and retries, without counting the error against a record.
     #[must_use]
     pub const fn is_outage(self) -> bool {
@@ -69,6 +81,19 @@ impl Failure {
         Self { message, ..INSPECTED.take().unwrap_or_default() }
     }
 
+    /// As [`Failure::of`], for an error of the user's code, which may contain a driver's error.
+    pub(crate) fn classified(
+        error: &(dyn Error + 'static),
+        classify: impl Fn(&(dyn Error + 'static)) -> Option<ErrorClass>,
+    ) -> Self {
+        let mut failure = Self::of(error);
+        // A sink knows more than the driver's error that it wraps.
+        if !failure.is_from_sink {
+            failure.class = causes(error).filter_map(classify).fold(failure.class, Ord::max);
+        }
+        failure
+    }
+
     /// Of two failures, the one with the greater severity decides.
     pub(crate) const fn severity(&self) -> (ErrorClass, bool) {
         (self.class, self.is_refused_by_sink)
@@ -81,18 +106,22 @@ impl Failure {
     }
 }
 
+/// An error, followed by its causes.
+pub fn causes<'a>(
+    error: &'a (dyn Error + 'static),
+) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |link| (*link).source())
+}
+
 /// An error with its causes, in one line.
-pub(crate) fn describe(error: &(dyn Error + 'static)) -> String {
+#[must_use]
+pub fn describe(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(current) = cause {
-        let more = current.to_string();
+    for cause in causes(error).skip(1).map(ToString::to_string) {
         // Many errors print their cause already.
-        if !text.ends_with(&more) {
-            text.push_str(": ");
-            text.push_str(&more);
+        if !text.ends_with(&cause) {
+            text = format!("{text}: {cause}");
         }
-        cause = current.source();
     }
     text
 }

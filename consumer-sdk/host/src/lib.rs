@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 mod call;
+mod class;
 mod host;
 mod lanes;
 mod lock;

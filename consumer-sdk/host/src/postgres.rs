@@ -4,13 +4,12 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
-use tenure::backend::{Combined, Entry, combined, postgres_settings};
+use tenure::backend::{Combined, Entry, postgres_settings};
 use tenure::sdk::grant::Grant;
 use tenure::sdk::sink::{ErrorClass, SinkError};
 use tenure::{Settings, Transaction};
 use tenure_sink_postgres::statements::{Rows, Statements, refused_login};
-use tenure_sink_postgres::{Driver, Meaning, PostgresUrl, is_stale_session, refusal};
+use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_session, refusal};
 use tokio::time::timeout;
 
 use crate::call::{Command, Failure, Reply};
@@ -38,11 +37,13 @@ impl Postgres {
         is_pool: bool,
     ) -> Result<Self, SinkError> {
         // A second lane would connect on demand, when handlers may have emptied the pool.
-        let reserved_count = if is_pool || settings.connections_max <= 8 { 1 } else { 2 };
+        let handler_count = handler_connections(settings.connections_max.into());
+        let handler_count = u16::try_from(handler_count).unwrap_or(u16::MAX);
+        let reserved_count = if is_pool { 1 } else { settings.connections_max - handler_count };
         Ok(Self {
             statements: Statements::new(postgres_settings(settings), &PostgresUrl::default())?,
             reserved: Lanes::new(mailbox, reserved_count),
-            handlers: Lanes::new(mailbox, settings.connections_max - reserved_count),
+            handlers: Lanes::new(mailbox, handler_count),
         })
     }
 
@@ -77,7 +78,12 @@ impl Driver for Postgres {
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
-        Ok(self.open(&self.handlers, grant, Command::Begin(format!("{MODE}; {text}"))).await?.0)
+        let text = format!("SET TRANSACTION READ WRITE; {text}");
+        Ok(self.open(&self.handlers, grant, Command::Begin(text)).await?.0)
+    }
+
+    async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
+        tx.sql(Command::Execute(text.into()), tx.response_timeout).await.map(drop)
     }
 
     async fn commit_with(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
@@ -86,7 +92,11 @@ impl Driver for Postgres {
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
-        meaning(error.downcast_ref()?).map(Into::into)
+        error.downcast_ref::<Failure>()?.class()
+    }
+
+    fn sqlstate<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e str> {
+        error.downcast_ref::<Failure>()?.code.as_deref()
     }
 }
 
@@ -138,20 +148,6 @@ impl Tx {
 impl Transaction for Tx {
     type Sink = Postgres;
     type Home = Combined<Postgres>;
-
-    fn connect(_settings: &Settings) -> BoxFuture<'_, Result<Postgres, SinkError>> {
-        unreachable!("a plan always sets the sink")
-    }
-
-    fn home(sink: Postgres, settings: &Settings) -> Result<Self::Home, SinkError> {
-        combined(sink, settings)
-    }
-
-    fn execute_text<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
-        Box::pin(async move {
-            self.sql(Command::Execute(text.into()), self.response_timeout).await.map(drop)
-        })
-    }
 }
 
 impl LaneTransaction for Tx {
@@ -160,21 +156,9 @@ impl LaneTransaction for Tx {
     }
 }
 
-fn meaning(failure: &Failure) -> Option<Meaning> {
-    Some(Meaning::of_routine(failure.code.as_deref()?, failure.routine.as_deref()))
-}
-
 fn sink_error(failure: Failure, grant: &Grant) -> SinkError {
     let code = failure.code.as_deref().unwrap_or_default();
     let message = failure.message.trim_end_matches(&format!(" ({code})"));
     let refused = refusal(grant.epoch, code, message, failure.detail.as_deref());
-    if let Some(error) = refused.or_else(|| refused_login(code, message)) {
-        return error;
-    }
-
-    match meaning(&failure) {
-        Some(Meaning::Transient) | None => SinkError::transient(failure),
-        Some(Meaning::Rejected) => SinkError::Rejected(failure.into()),
-        Some(Meaning::Misconfigured) => SinkError::Misconfigured(failure.message),
-    }
+    refused.or_else(|| refused_login(code, message)).unwrap_or_else(|| failure.into())
 }

@@ -35,8 +35,11 @@ pub(crate) struct LaneRoute {
 
 impl<X: LaneTransaction> Route<X> for LaneRoute {
     /// The lane decodes, so that a batch crosses once.
-    fn decode(&self, record: &Arc<Record>) -> BoxFuture<'_, Result<Value, BoxError>> {
-        Box::pin(ready(Ok(Arc::clone(record) as Value)))
+    fn decode<'a>(
+        &'a self,
+        records: &'a [Arc<Record>],
+    ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
+        Box::pin(ready(records.iter().map(|record| Ok(Arc::clone(record) as Value)).collect()))
     }
 
     fn concurrency(&self) -> Option<usize> {

@@ -3,7 +3,7 @@
 use std::io;
 
 use anyhow::{Result, bail};
-use tenure::backend::{Database, Home};
+use tenure::backend::Home;
 use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
 use tenure::{NoTx, Service, Settings};
@@ -124,7 +124,7 @@ async fn run<X: LaneTransaction>(service: Service<X>, context: &Context) -> Resu
 async fn on_database<X, H>(service: Service<X>, task: Task, context: &Context) -> Result<Outcome>
 where
     X: LaneTransaction<Home = H>,
-    H: Home<Tx = X, Sink = H> + Database + FenceStore,
+    H: Home<Tx = X, Sink = H> + FenceStore,
 {
     let stops_gracefully = matches!(task, Task::Run);
     let work = async {

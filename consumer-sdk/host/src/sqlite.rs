@@ -3,21 +3,22 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
-use tenure::backend::{Database, Dialect, Entry, SeparateTransactions};
+use tenure::backend::{Dialect, Entry, Home, Pending, Work, write_separately};
+use tenure::sdk::ConsumerBuilder;
 use tenure::sdk::grant::Grant;
 use tenure::sdk::model::NextOffset;
-use tenure::sdk::sink::{ErrorClass, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover};
+use tenure::sdk::offsets::CoordinatorOffsets;
+use tenure::sdk::sink::rows::{Rows, fence_row, leader_epoch};
+use tenure::sdk::sink::{
+    ErrorClass, FenceRow, FenceStore, FenceWriter, SinkError, StoredLeaderEpoch, Takeover,
+};
 use tenure::{Settings, Transaction};
-use tenure_sink_postgres::statements::{Rows, fence_row};
 use tenure_sink_sqlite::{SqliteSettings, sql};
 
 use crate::call::{Command, Failure, Reply};
 use crate::lanes::{Lane, Lanes};
 use crate::mailbox::Mailbox;
 use crate::route::LaneTransaction;
-
-type Pending<'a, T> = BoxFuture<'a, Result<T, SinkError>>;
 
 #[derive(Clone)]
 pub(crate) struct Sqlite {
@@ -48,12 +49,12 @@ impl FenceStore for Sqlite {
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
-        class(error.downcast_ref()?)
+        error.downcast_ref::<Failure>()?.class()
     }
 
     async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
-        let rows = self.query(&bind(sql::READ_LEADER_EPOCH, grant, &[])).await?;
-        Ok(leader_epoch(&rows).unwrap_or(StoredLeaderEpoch::Absent))
+        let mut rows = self.query(&bind(sql::READ_LEADER_EPOCH, grant, &[])).await?;
+        Ok(leader_epoch(&rows.pop().unwrap_or_default()))
     }
 
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
@@ -104,27 +105,48 @@ impl FenceStore for Sqlite {
     }
 }
 
-impl SeparateTransactions for Sqlite {}
+impl Home for Sqlite {
+    type Tx = Tx;
+    type Pool = Self;
+    type Sink = Self;
 
-impl Database for Sqlite {
-    fn dialect(&self) -> Dialect {
-        Dialect::Sqlite
+    const DIALECT: Option<Dialect> = Some(Dialect::Sqlite);
+
+    fn connect(_settings: &Settings) -> Pending<'_, Self> {
+        unreachable!("a plan always sets the sink")
+    }
+
+    fn open(sink: Self, _settings: &Settings) -> Result<Self, SinkError> {
+        Ok(sink)
+    }
+
+    fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
+        builder.home(self.clone())
+    }
+
+    fn write<'a>(
+        &'a self,
+        writer: &'a mut FenceWriter<Self>,
+        work: Work<Tx>,
+        next: NextOffset,
+    ) -> Pending<'a, ()> {
+        write_separately(self, writer, work, next)
+    }
+
+    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        self.classify(error)
     }
 
     fn install_fence<'a>(&'a self, _grant: &'a Grant) -> Pending<'a, ()> {
-        Box::pin(async { self.execute(&self.fence_sql().1).await })
-    }
-
-    fn fence_sql(&self) -> (String, String) {
-        (self.settings.table.clone(), [sql::MIGRATE, sql::MIGRATE_LEADER_EPOCH].join(";\n"))
-    }
-
-    fn execute<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
-        Box::pin(async move { self.query(script).await.map(drop) })
+        Box::pin(async { self.execute(&[sql::MIGRATE, sql::MIGRATE_LEADER_EPOCH].join(";")).await })
     }
 
     fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {
         Box::pin(async move { self.connection().await?.sql(Command::Run(query.into())).await })
+    }
+
+    fn execute_in<'a>(tx: &'a mut Tx, text: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move { tx.sql(Command::Execute(text.into())).await.map(drop) })
     }
 }
 
@@ -132,34 +154,13 @@ pub(crate) struct Tx(Lane);
 
 impl Tx {
     async fn sql(&mut self, command: Command) -> Result<Rows, SinkError> {
-        let failure = match self.0.call(command).await {
-            Ok(reply) => return Ok(reply.rows),
-            Err(failure) => failure,
-        };
-
-        Err(match class(&failure) {
-            Some(ErrorClass::Data) => SinkError::Rejected(failure.into()),
-            Some(ErrorClass::Misconfigured) => SinkError::Misconfigured(failure.message),
-            Some(_) | None => SinkError::transient(failure),
-        })
+        Ok(self.0.call(command).await?.rows)
     }
 }
 
 impl Transaction for Tx {
     type Sink = Sqlite;
     type Home = Sqlite;
-
-    fn connect(_settings: &Settings) -> Pending<'_, Sqlite> {
-        unreachable!("a plan always sets the sink")
-    }
-
-    fn home(sink: Sqlite, _settings: &Settings) -> Result<Sqlite, SinkError> {
-        Ok(sink)
-    }
-
-    fn execute_text<'a>(&'a mut self, text: &'a str) -> Pending<'a, ()> {
-        Box::pin(async move { self.sql(Command::Execute(text.into())).await.map(drop) })
-    }
 }
 
 impl LaneTransaction for Tx {
@@ -183,20 +184,4 @@ fn quoted(text: &str) -> String {
 
 fn fence(mut rows: Rows) -> Result<Option<FenceRow>, SinkError> {
     fence_row(&rows.pop().unwrap_or_default())
-}
-
-fn leader_epoch(rows: &Rows) -> Option<StoredLeaderEpoch> {
-    let [Some(offset), Some(epoch)] = rows.first()?.as_slice() else { return None };
-    let next_offset = NextOffset::new(offset.parse().ok()?).ok()?;
-    Some(StoredLeaderEpoch::At { next_offset, leader_epoch: epoch.parse().ok()? })
-}
-
-/// Classifies a code such as `SQLITE_CONSTRAINT_UNIQUE`.
-fn class(failure: &Failure) -> Option<ErrorClass> {
-    Some(match failure.code.as_deref()?.split('_').nth(1)? {
-        "CONSTRAINT" | "MISMATCH" | "TOOBIG" => ErrorClass::Data,
-        "BUSY" | "LOCKED" | "FULL" | "NOMEM" | "IOERR" | "INTERRUPT" | "ABORT" | "PROTOCOL"
-        | "SCHEMA" => ErrorClass::Transient,
-        _ => ErrorClass::Misconfigured,
-    })
 }

@@ -5,12 +5,13 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, OptionFuture, Shared, join_all};
+use futures::future::{BoxFuture, FutureExt, OptionFuture, Shared, join_all};
 use tenure_sdk::HandlerError;
 use tenure_sdk::sink::BoxError;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::home::Home;
+use crate::permits::{Permit, Permits, Share};
 use crate::rejection;
 use crate::route::{Entry, Item, Route, Value};
 
@@ -29,14 +30,15 @@ type Chain<'a> = Vec<(usize, &'a Entry)>;
 /// Runs steps for a limited time and stores their results in `items`.
 ///
 /// Returns how many leading items are finished, and the error of the first step that failed.
-pub(crate) async fn run_round<X: 'static>(
-    route: &dyn Route<X>,
-    permits: &Semaphore,
+pub(crate) async fn run_round<H: Home>(
+    home: &H,
+    route: &dyn Route<H::Tx>,
+    permits: &Permits,
     items: &mut [Item],
     ending: &Ending<'_>,
 ) -> (usize, Option<BoxError>) {
-    let failed_at = AtomicUsize::new(usize::MAX);
-    let round = Round { route, permits, ending, started: OnceLock::new(), failed_at };
+    let (share, failed_at) = (permits.share(), AtomicUsize::new(usize::MAX));
+    let round = Round { home, route, share, ending, started: OnceLock::new(), failed_at };
     let runs: Vec<_> = chains(items).into_iter().map(|chain| round.run(chain)).collect();
     let results = join_all(runs).await;
 
@@ -48,7 +50,7 @@ pub(crate) async fn run_round<X: 'static>(
                 failure = Some(HandlerError::failed_at(item.record(), error).into());
             }
             (Err(error), item) => {
-                if let Some(reason) = rejection::reason(&error) {
+                if let Some(reason) = rejection::reason(&error, home) {
                     item.reject(reason);
                 }
             }
@@ -83,9 +85,10 @@ fn chains(items: &[Item]) -> Vec<Chain<'_>> {
     chains
 }
 
-struct Round<'a, 'e, X> {
-    route: &'a dyn Route<X>,
-    permits: &'a Semaphore,
+struct Round<'a, 'e, H: Home> {
+    home: &'a H,
+    route: &'a dyn Route<H::Tx>,
+    share: Share<'a>,
     ending: &'a Ending<'e>,
     /// When the first step got its permit.
     started: OnceLock<Instant>,
@@ -93,15 +96,15 @@ struct Round<'a, 'e, X> {
     failed_at: AtomicUsize,
 }
 
-impl<X: 'static> Round<'_, '_, X> {
+impl<H: Home> Round<'_, '_, H> {
     async fn run(&self, chain: Chain<'_>) -> Vec<(usize, Result<Value, BoxError>)> {
         let mut results = Vec::new();
         for (at, entry) in chain {
             let deadline = self.started.get().map(|started| *started + ROUND_MAX);
-            let _permit = tokio::select! {
+            let permit = tokio::select! {
                 biased;
                 () = self.ending.clone() => break,
-                permit = self.permits.acquire() => permit,
+                permit = self.share.acquire() => permit,
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => break,
             };
             let is_over = self.started.get_or_init(Instant::now).elapsed() > ROUND_MAX;
@@ -109,8 +112,8 @@ impl<X: 'static> Round<'_, '_, X> {
                 break;
             }
 
-            let result = self.step(entry).await;
-            if has_failed(&result) {
+            let result = self.step(entry, permit).await;
+            if self.has_failed(&result) {
                 self.failed_at.fetch_min(at, Ordering::Relaxed);
             }
             results.push((at, result));
@@ -118,23 +121,24 @@ impl<X: 'static> Round<'_, '_, X> {
         results
     }
 
-    async fn step(&self, entry: &Entry) -> Result<Value, BoxError> {
+    async fn step<'p>(&'p self, entry: &Entry, mut permit: Permit<'p>) -> Result<Value, BoxError> {
         for pause in QUICK_RETRIES {
             let result = self.route.before(entry).await;
-            if !has_failed(&result) {
+            if !self.has_failed(&result) {
                 return result;
             }
 
-            tokio::select! {
+            drop(permit);
+            permit = tokio::select! {
                 biased;
                 () = self.ending.clone() => return result,
-                () = sleep(pause) => {}
-            }
+                permit = sleep(pause).then(|()| self.share.acquire()) => permit,
+            };
         }
         self.route.before(entry).await
     }
-}
 
-fn has_failed(result: &Result<Value, BoxError>) -> bool {
-    result.as_ref().is_err_and(|error| rejection::reason(error).is_none())
+    fn has_failed(&self, result: &Result<Value, BoxError>) -> bool {
+        result.as_ref().is_err_and(|error| rejection::reason(error, self.home).is_none())
+    }
 }

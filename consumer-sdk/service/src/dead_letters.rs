@@ -8,10 +8,10 @@ use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
 use tenure_sdk::source::Record;
 
-use crate::home::{Claim, Database, Home, Transaction, Work, claim, placeholder};
+use crate::home::{Claim, Home, Transaction, claim, placeholder};
 use crate::letter_table::{DeadLetter, LetterTable, decode};
 use crate::rejection::describe;
-use crate::route::Entry;
+use crate::route::{Entry, Work};
 use crate::worker::Worker;
 
 /// The dead letters of a service. Needs only the database, and works while the service runs elsewhere.
@@ -29,7 +29,7 @@ pub struct RetryReport {
     pub failed: Vec<(String, String)>,
 }
 
-impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + Database + FenceStore> DeadLetters<X> {
+impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLetters<X> {
     /// Returns up to `limit` letters, ordered by topic, partition and offset.
     ///
     /// # Errors
@@ -108,17 +108,18 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + Database + FenceStore
         let route = Arc::clone(&self.worker.topic(&letter.record.topic)?.route);
         let record = Arc::new(letter.record);
 
-        let mut entry = Entry { value: route.decode(&record).await?, record, before: None };
+        let value = route.decode(&[Arc::clone(&record)]).await.pop().context("no value")??;
+        let mut entry = Entry { value, record, before: None };
         if route.concurrency().is_some() {
             entry.before = Some(route.before(&entry).await?);
         }
 
         let statements = vec![self.table().delete(&[letter.id])];
-        Ok(Work { route, entries: vec![entry], statements, is_urgent: true })
+        Ok(Work::new(&route, vec![entry], statements, true))
     }
 
-    fn table(&self) -> LetterTable {
-        LetterTable::new(self.worker.home.dialect(), &self.worker.group)
+    fn table(&self) -> &LetterTable {
+        self.worker.letters.as_ref().expect("a fence store is a database")
     }
 }
 

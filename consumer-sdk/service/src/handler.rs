@@ -67,8 +67,21 @@ where
     B: Send + Sync + 'static,
     X: Send + 'static,
 {
-    fn decode(&self, record: &Arc<Record>) -> BoxFuture<'_, Result<Value, BoxError>> {
-        self.topic.run_decoder(record)
+    fn decode<'a>(
+        &'a self,
+        records: &'a [Arc<Record>],
+    ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
+        Box::pin(async move {
+            let mut values = Vec::with_capacity(records.len());
+            for record in records {
+                values.push(self.topic.run_decoder(record).await);
+                // After an outage, the next call would probably wait for it too.
+                if values.last().is_some_and(Result::is_err) {
+                    break;
+                }
+            }
+            values
+        })
     }
 
     fn concurrency(&self) -> Option<usize> {

@@ -1,22 +1,23 @@
 //! What a service needs from the place that stores its offsets.
 
-use std::sync::Arc;
+use std::error::Error;
 
 use futures::future::BoxFuture;
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::model::{Epoch, NextOffset};
 use tenure_sdk::offsets::CoordinatorOffsets;
+use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{
-    BoxError, FenceStore, FenceWriter, FencedSink, FencedWriter, SinkError, Verified,
+    BoxError, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter, SinkError, Verified,
 };
-use tenure_sink_postgres::statements::Rows;
 
 use crate::letter_table::Dialect;
-use crate::route::{Entry, Route};
+use crate::route::Work;
 use crate::settings::Settings;
 
-pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<T, SinkError>>;
+/// The result of a call to a home.
+pub type Pending<'a, T> = BoxFuture<'a, Result<T, SinkError>>;
 
 /// The writer of one partition, in a service with transactions of type `X`.
 pub(crate) type Writer<X> = <<<X as Transaction>::Home as Home>::Sink as FencedSink>::Writer;
@@ -27,31 +28,29 @@ pub trait Transaction: Send + Sized + 'static {
     type Sink: Send + Sync + 'static;
 
     #[doc(hidden)]
-    type Home: Home<Tx = Self>;
-
-    #[doc(hidden)]
-    fn connect(settings: &Settings) -> Pending<'_, Self::Sink>;
-
-    #[doc(hidden)]
-    fn home(sink: Self::Sink, settings: &Settings) -> Result<Self::Home, SinkError>;
-
-    /// Runs one statement without parameters.
-    #[doc(hidden)]
-    fn execute_text<'a>(&'a mut self, statement: &'a str) -> Pending<'a, ()>;
+    type Home: Home<Tx = Self, Pool: From<Self::Sink>>;
 }
 
-/// A [`Database`] or the coordinator.
-pub trait Home: Send + Sync + 'static {
+/// A database or the coordinator. All PostgreSQL drivers share one implementation.
+pub trait Home: Send + Sync + Sized + 'static {
     /// What handlers receive.
-    type Tx;
+    type Tx: 'static;
+    /// The connections.
+    type Pool: Send;
     /// The consumer's home.
     type Sink: FencedSink;
 
+    /// `None` without a database. The methods that take SQL then fail.
+    const DIALECT: Option<Dialect>;
+
+    /// Connects to `DATABASE_URL`.
+    fn connect(settings: &Settings) -> Pending<'_, Self::Pool>;
+
+    /// Creates the home.
+    fn open(pool: Self::Pool, settings: &Settings) -> Result<Self, SinkError>;
+
     /// Makes this the home of a consumer.
     fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self::Sink>;
-
-    /// `None` if there are no transactions and no tables.
-    fn database(&self) -> Option<&dyn Database>;
 
     /// Applies `work` and moves the offset. A handler's error is wrapped by [`SinkError::from_handler`].
     fn write<'a>(
@@ -60,95 +59,89 @@ pub trait Home: Send + Sync + 'static {
         work: Work<Self::Tx>,
         next: NextOffset,
     ) -> Pending<'a, ()>;
-}
 
-/// Unfenced access to a database, for setup and for reading.
-pub trait Database: Send + Sync {
-    /// The SQL that it understands.
-    fn dialect(&self) -> Dialect;
+    /// The class of one link of an error chain, if it comes from the driver.
+    fn class_of(&self, _error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        None
+    }
 
     /// Installs the fence if necessary, and checks the privileges on it. `grant` is a placeholder.
-    fn install_fence<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()>;
+    fn install_fence<'a>(&'a self, _grant: &'a Grant) -> Pending<'a, ()> {
+        no_database()
+    }
 
-    /// The name of the fence table, and the SQL with which an administrator installs it.
-    fn fence_sql(&self) -> (String, String);
+    /// The name of the fence table, and the SQL with which an administrator installs it. `None` without privileges.
+    fn fence_sql(&self) -> Option<(String, String)> {
+        None
+    }
 
-    /// Runs statements that are separated by semicolons, and commits.
-    fn execute<'a>(&'a self, script: &'a str) -> Pending<'a, ()>;
+    /// A query that returns a row unless a transaction has locked the fence of `grant`. `None` if the database never ends
+    /// a transaction.
+    fn select_unlocked(&self, _grant: &Grant) -> Option<String> {
+        None
+    }
 
-    /// Runs one query and returns its values as text.
-    fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows>;
+    /// Runs one query without the fence, and returns its values as text.
+    fn query<'a>(&'a self, _query: &'a str) -> Pending<'a, Rows> {
+        no_database()
+    }
+
+    /// Runs statements that are separated by semicolons, without the fence, and commits.
+    fn execute<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move { self.query(script).await.map(drop) })
+    }
+
+    /// Runs one statement without parameters in a handler's transaction.
+    fn execute_in<'a>(_transaction: &'a mut Self::Tx, _statement: &'a str) -> Pending<'a, ()> {
+        no_database()
+    }
 }
 
-/// What one partition writes in one transaction.
-pub struct Work<X> {
-    pub(crate) route: Arc<dyn Route<X>>,
-    pub(crate) entries: Vec<Entry>,
-    /// Changes to the dead-letter table.
-    pub(crate) statements: Vec<String>,
-    pub(crate) is_urgent: bool,
+fn no_database<'a, T>() -> Pending<'a, T> {
+    Box::pin(async { Err(SinkError::Misconfigured("the service has no database".into())) })
 }
 
-impl<X: Transaction> Work<X> {
-    /// Applies the work of one or more partitions, with one call per topic.
-    pub fn apply<'a>(
-        transaction: &'a mut X,
-        works: &'a [&'a Self],
-    ) -> BoxFuture<'a, Result<(), BoxError>> {
-        let mut calls = Vec::new();
-        for of_topic in works.chunk_by(|one, other| Arc::ptr_eq(&one.route, &other.route)) {
-            let entries: Vec<_> = of_topic.iter().flat_map(|work| &work.entries).cloned().collect();
-            if !entries.is_empty() {
-                calls.push((of_topic[0], entries));
-            }
+/// [`Home::write`] for a database whose transactions each belong to one partition.
+pub fn write_separately<'a, S: FenceStore<Transaction: Transaction>>(
+    store: &'a S,
+    writer: &'a mut FenceWriter<S>,
+    work: Work<S::Transaction>,
+    next: NextOffset,
+) -> Pending<'a, ()> {
+    Box::pin(async move {
+        let mut transaction = writer.begin().await?;
+        if let Err(error) = apply(&mut *transaction, &[&work], None).await {
+            return Err(SinkError::from_handler(error, |link| FenceStore::classify(store, link)));
+        }
+        transaction.commit(next).await
+    })
+}
+
+/// Applies the work of one or more partitions of a topic. `restore` runs after each call of the handler.
+pub(crate) fn apply<'a, X: Transaction>(
+    transaction: &'a mut X,
+    works: &'a [&'a Work<X>],
+    restore: Option<&'static str>,
+) -> BoxFuture<'a, Result<(), BoxError>> {
+    Box::pin(async move {
+        let _attempts: Vec<_> = works.iter().map(|work| work.attempts.enter()).collect();
+        for statement in works.iter().flat_map(|work| &work.statements) {
+            X::Home::execute_in(transaction, statement).await?;
         }
 
-        Box::pin(async move {
-            for work in works {
-                for statement in &work.statements {
-                    transaction.execute_text(statement).await?;
-                }
+        let route = &works[0].route;
+        let is_singly = restore.is_some() && !route.takes_batches();
+        let mut entries: Vec<_> = works.iter().flat_map(|work| &work.entries).cloned().collect();
+        while !entries.is_empty() {
+            let call = entries.drain(..if is_singly { 1 } else { entries.len() }).collect();
+            route.handle(transaction, call).await?;
+
+            if let Some(restore) = restore {
+                X::Home::execute_in(transaction, restore).await?;
             }
-
-            for (work, entries) in calls {
-                work.route.handle(transaction, entries).await?;
-            }
-            Ok(())
-        })
-    }
-}
-
-/// A database whose transactions each belong to one partition.
-pub trait SeparateTransactions: FenceStore<Transaction: Transaction> + Database {}
-
-impl<S: SeparateTransactions> Home for S {
-    type Tx = S::Transaction;
-    type Sink = Self;
-
-    fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
-        builder.home(self.clone())
-    }
-
-    fn database(&self) -> Option<&dyn Database> {
-        Some(self)
-    }
-
-    fn write<'a>(
-        &'a self,
-        writer: &'a mut FenceWriter<Self>,
-        work: Work<Self::Tx>,
-        next: NextOffset,
-    ) -> Pending<'a, ()> {
-        Box::pin(async move {
-            let mut transaction = writer.begin().await?;
-            if let Err(error) = Work::apply(&mut *transaction, &[&work]).await {
-                return Err(SinkError::from_handler(error, |link| {
-                    FenceStore::classify(self, link)
-                }));
-            }
-            transaction.commit(next).await
-        })
-    }
+        }
+        Ok(())
+    })
 }
 
 /// A grant for calls that concern no partition.

@@ -2,8 +2,8 @@
 
 use anyhow::{Context, Result};
 use tenure_sdk::model::{GroupId, NextOffset, Partition, PartitionIndex, TopicId};
+use tenure_sdk::sink::rows::Columns;
 use tenure_sdk::source::{Payload, Record};
-use tenure_sink_postgres::statements::Columns;
 
 pub(crate) const TABLE: &str = "tenure_dead_letter";
 
@@ -44,8 +44,14 @@ impl Dialect {
     }
 
     fn text(self, text: &str) -> String {
-        let bytes = self.bytes(Some(text.replace('\0', "\\0").as_bytes()));
+        let text = text.replace('\0', "\\0");
+        let bytes = self.bytes(Some(text.as_bytes()));
         match self {
+            // Another encoding may lack a character.
+            Self::Postgres if !text.is_ascii() => format!(
+                "convert_from(CASE WHEN getdatabaseencoding() IN ('UTF8', 'SQL_ASCII') THEN {bytes} ELSE {} END, 'UTF8')",
+                self.bytes(Some(escape(&text).as_bytes()))
+            ),
             Self::Postgres => format!("convert_from({bytes}, 'UTF8')"),
             Self::Mysql => format!("CONVERT({bytes} USING utf8mb4)"),
             Self::Sqlite => format!("CAST({bytes} AS TEXT)"),
@@ -60,6 +66,15 @@ impl Dialect {
             }
         }
     }
+}
+
+/// Writes each character outside of ASCII as JSON does.
+fn escape(text: &str) -> String {
+    let escaped = text.encode_utf16().map(|unit| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+        Ok(_) | Err(_) => format!("\\u{unit:04x}"),
+    });
+    escaped.collect()
 }
 
 /// Statements over the dead letters of one group.

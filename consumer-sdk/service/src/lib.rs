@@ -15,13 +15,16 @@
 
 #![warn(missing_docs)]
 
+mod batch;
 mod before;
 mod dead_letters;
+mod gauge;
 mod handler;
 mod home;
 mod homes;
 mod letter_table;
 mod message;
+mod permits;
 mod probes;
 mod rejection;
 mod route;
@@ -64,9 +67,9 @@ pub mod prelude {
 /// What a language binding implements. Not part of the public API.
 #[doc(hidden)]
 pub mod backend {
-    pub use crate::home::{Database, Home, SeparateTransactions, Work};
-    pub use crate::homes::combined::{Combined, combined, postgres_settings};
+    pub use crate::home::{Home, Pending, write_separately};
+    pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::letter_table::Dialect;
-    pub use crate::route::{Entry, Route, Value};
+    pub use crate::route::{Entry, Route, Value, Work};
     pub use crate::startup::check_coordinator;
 }

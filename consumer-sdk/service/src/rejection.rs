@@ -1,8 +1,9 @@
 //! The error that sends a record to the dead-letter table.
 
-use std::error::Error;
+pub(crate) use tenure_sdk::sink::describe;
+use tenure_sdk::sink::{BoxError, ErrorClass, causes};
 
-use tenure_sdk::sink::{BoxError, SinkError};
+use crate::home::Home;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -19,27 +20,10 @@ pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
     anyhow::Error::new(Rejection(reason.into())).context("rejected")
 }
 
-/// The reason, if `error` was caused by [`reject`].
-pub(crate) fn reason(error: &BoxError) -> Option<String> {
-    let mut of_sinks = chain(&**error).filter_map(|link| link.downcast_ref::<SinkError>());
-    if of_sinks.any(|cause| cause.class().is_outage()) {
-        return None;
-    }
-
-    chain(&**error).find(|link| link.is::<Rejection>()).map(describe)
-}
-
-/// An error and its causes, in one line.
-pub(crate) fn describe(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    for cause in chain(error).skip(1).map(ToString::to_string) {
-        if !text.ends_with(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
-}
-
-fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    std::iter::successors(Some(error), |link| (*link).source())
+/// The reason for a dead letter, if an error of a decoder, a `before` step or a handler calls for one: it was caused by
+/// [`reject`], and not by an outage.
+pub(crate) fn reason(error: &BoxError, home: &impl Home) -> Option<String> {
+    let rejection = causes(&**error).find(|link| link.is::<Rejection>())?;
+    let class = ErrorClass::of(&**error, |link| home.class_of(link));
+    (class == ErrorClass::Data).then(|| describe(rejection))
 }

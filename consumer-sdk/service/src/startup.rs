@@ -9,7 +9,7 @@ use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sdk::source::{RecordSource, SourceError};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::home::{Database, Home, Transaction, placeholder};
+use crate::home::{Home, Transaction, placeholder};
 use crate::letter_table::{self, Dialect, LetterTable};
 use crate::rejection::describe;
 use crate::settings::Settings;
@@ -132,34 +132,37 @@ pub(crate) async fn open_home<X: Transaction>(
     schema: &[String],
     settings: &Settings,
 ) -> Result<X::Home> {
-    let sink = match sink {
-        Some(sink) => sink,
-        None => {
-            retry("the database", settings, || async { Ok(X::connect(settings).await?) }).await?
-        }
+    let connect = || async { Ok(X::Home::connect(settings).await?) };
+    let pool = match sink {
+        Some(sink) => sink.into(),
+        None => retry("the database", settings, connect).await?,
     };
-    let home = X::home(sink, settings)?;
+    let home = X::Home::open(pool, settings)?;
 
-    let Some(database) = home.database() else {
+    let Some(dialect) = X::Home::DIALECT else {
         anyhow::ensure!(schema.is_empty(), "a schema is set, but the handlers use no database");
         return Ok(home);
     };
-    retry("the database", settings, || install(database, settings)).await?;
+    let (database, letters) = (&home, LetterTable::new(dialect, &settings.group));
+    retry("the database", settings, || install(database, &letters, settings)).await?;
     for script in schema {
         retry("the schema", settings, || async { Ok(database.execute(script).await?) }).await?;
     }
     Ok(home)
 }
 
-async fn install(database: &dyn Database, settings: &Settings) -> Result<(), Problem> {
-    let letters = LetterTable::new(database.dialect(), &settings.group);
+async fn install(
+    database: &impl Home,
+    letters: &LetterTable,
+    settings: &Settings,
+) -> Result<(), Problem> {
     let mut installed = database.install_fence(&placeholder()).await;
     if installed.is_ok() && settings.dead_letters_in_a_row > 0 {
-        installed = install_letters(database, &letters).await;
+        installed = install_letters(database, letters).await;
     }
 
     let Err(SinkError::Misconfigured(cause)) = installed else { return Ok(installed?) };
-    let Some(script) = setup_script(database, &letters).await else {
+    let Some(script) = setup_script(database, letters).await else {
         return Err(Problem::Permanent(cause));
     };
     // The sink's own advice does not cover the dead-letter table.
@@ -167,7 +170,7 @@ async fn install(database: &dyn Database, settings: &Settings) -> Result<(), Pro
     Err(Problem::Permanent(format!("{cause}\nHave an administrator run this SQL:\n\n{script}")))
 }
 
-async fn install_letters(database: &dyn Database, letters: &LetterTable) -> Result<(), SinkError> {
+async fn install_letters(database: &impl Home, letters: &LetterTable) -> Result<(), SinkError> {
     // `IF NOT EXISTS` requires the privilege to create tables even if the table exists.
     match database.execute(&LetterTable::check_access()).await {
         Err(error) if error.class() == ErrorClass::Misconfigured => {
@@ -179,8 +182,8 @@ async fn install_letters(database: &dyn Database, letters: &LetterTable) -> Resu
 }
 
 /// Everything that the current role needs; `None` where privileges are not the problem.
-async fn setup_script(database: &dyn Database, letters: &LetterTable) -> Option<String> {
-    let role = match database.dialect() {
+async fn setup_script<H: Home>(database: &H, letters: &LetterTable) -> Option<String> {
+    let role = match H::DIALECT? {
         Dialect::Sqlite => return None,
         Dialect::Postgres => "SELECT quote_ident(current_user)",
         Dialect::Mysql => {
@@ -190,7 +193,7 @@ async fn setup_script(database: &dyn Database, letters: &LetterTable) -> Option<
     };
     let role = database.query(role).await.ok()?.pop()?.pop()??;
 
-    let (fence, create_fence) = database.fence_sql();
+    let (fence, create_fence) = database.fence_sql()?;
     Some(format!(
         "{create_fence}\n{};\n\n\
          GRANT SELECT, INSERT, UPDATE ON {fence} TO {role};\n\

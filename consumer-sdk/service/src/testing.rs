@@ -12,7 +12,7 @@ use tenure_sdk::source::{Payload, Record};
 
 use self::faults::{Observed, Observer, Stage};
 pub use self::report::Report;
-use crate::home::{Database, Home, Transaction, placeholder};
+use crate::home::{Home, Transaction, placeholder};
 use crate::service::Service;
 
 /// Passes each record through a killed, a stale and a revoked owner, and then checks the database.
@@ -79,7 +79,7 @@ impl Drill {
     pub async fn run<X, H, S>(self, service: Service<X, S>) -> Result<Report>
     where
         X: Transaction<Home = H>,
-        H: Home<Tx = X, Sink = H> + Database + FenceStore,
+        H: Home<Tx = X, Sink = H> + FenceStore,
     {
         anyhow::ensure!(!self.inputs.is_empty(), "the drill has no record: add one with `send`");
         let (mut plan, observer) = (service.plan, Arc::new(Observer::default()));

@@ -2,6 +2,7 @@
 
 mod commit;
 mod replays;
+mod watchdog;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,12 +15,15 @@ use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sdk::source::Record;
 use tenure_sdk::{HandlerError, Limits, Owned};
-use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use self::replays::LastLetters;
+use crate::batch::{self, Cutter};
 use crate::before::{self, Ending};
+use crate::gauge::Gauge;
 use crate::home::{Home, Transaction, Writer};
 use crate::letter_table::{Dialect, LetterTable};
+use crate::permits::Permits;
 use crate::rejection;
 use crate::route::{Entry, Item, Route};
 use crate::settings::Settings;
@@ -27,9 +31,8 @@ use crate::settings::Settings;
 /// Pause before a decoder that failed is called again.
 const DECODER_PAUSE: Duration = Duration::from_secs(1);
 
-/// With shared transactions, all partitions together hold about this many full batches. That bounds memory, and the time
-/// until each partition's turn.
-const BATCHES_IN_FLIGHT: usize = 16;
+/// How long after a batch, and how often from then on, an idle partition checks whether it has passed a marker.
+const GAP_CHECKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
 pub(crate) type Routes<X> = BTreeMap<TopicName, Arc<dyn Route<X>>>;
 
@@ -42,17 +45,17 @@ pub(crate) struct Worker<X: Transaction> {
     limits: Limits,
     shares_transactions: bool,
     dead_letters_in_a_row: u32,
-    /// The number of consecutive dead letters that end at an offset. Outlives a restart of the handler.
-    streaks: Mutex<HashMap<Partition, (NextOffset, u32)>>,
+    cutters: Mutex<HashMap<Partition, Cutter>>,
     last_letters: LastLetters,
-    /// Each partition holds a reference while it has a batch.
-    busy: Arc<()>,
+    /// The partitions of this process, and those of them that have a batch.
+    owned: Gauge,
+    busy: Gauge,
 }
 
 pub(crate) struct Subscription<X> {
     pub(crate) route: Arc<dyn Route<X>>,
     /// Bounds the `before` step, if there is one.
-    permits: Option<Semaphore>,
+    permits: Option<Permits>,
 }
 
 /// One partition under one grant.
@@ -70,11 +73,11 @@ pub(crate) struct Owner<'a, X: Transaction> {
 
 impl<X: Transaction> Worker<X> {
     pub(crate) fn new(home: X::Home, routes: Routes<X>, settings: &Settings) -> Self {
-        let dialect = home.database().map(|database| database.dialect());
+        let dialect = X::Home::DIALECT;
         let mut topics = BTreeMap::new();
         for (name, route) in routes {
-            let permits = route.concurrency().map(|count| count.min(Semaphore::MAX_PERMITS));
-            topics.insert(name, Subscription { route, permits: permits.map(Semaphore::new) });
+            let permits = route.concurrency().map(Permits::new);
+            topics.insert(name, Subscription { route, permits });
         }
 
         Self {
@@ -85,9 +88,10 @@ impl<X: Transaction> Worker<X> {
             limits: settings.batch,
             shares_transactions: settings.shared_transactions && dialect == Some(Dialect::Postgres),
             dead_letters_in_a_row: dialect.map_or(0, |_| settings.dead_letters_in_a_row),
-            streaks: Mutex::default(),
+            cutters: Mutex::default(),
             last_letters: LastLetters::default(),
-            busy: Arc::default(),
+            owned: Gauge::default(),
+            busy: Gauge::default(),
         }
     }
 
@@ -112,44 +116,47 @@ impl<X: Transaction> Worker<X> {
             is_urgent: true,
         };
 
-        let mut limits = self.limits(Arc::strong_count(&self));
-        while let Some(batch) = input.next_batch(&limits).await {
-            let _busy = Arc::clone(&self.busy);
+        let _owned = self.owned.enter();
+        let _shares_permits = owner.topic.permits.as_ref().map(|all| all.partitions.enter());
+
+        let (mut limits, mut idle_max) = (self.limits(&self.owned), GAP_CHECKS[0]);
+        loop {
+            let Ok(batch) = timeout(idle_max, input.next_batch(&limits)).await else {
+                if self.letters.is_some() && input.position() > owner.committed {
+                    owner.commit_gap(input.position()).await?;
+                }
+                idle_max = GAP_CHECKS[1];
+                continue;
+            };
+            let Some(batch) = batch else { return Ok(()) };
+
+            let _busy = self.busy.enter();
             owner.is_urgent |= input.lag().is_some_and(|lag| lag > 0);
             let (next, ending) = (batch.next(), input.ended().map(drop).boxed().shared());
             owner.process(batch.into_iter().collect(), next, &ending).await?;
-
             if ending.peek().is_some() {
-                break;
+                return Ok(());
             }
 
-            // A partition that waits for records may get them together with all others, each of which holds `self`.
+            // A partition that waits for records may get them together with all others.
             let has_more = input.lag().is_some_and(|lag| lag > 0);
-            limits = self.limits(if has_more {
-                Arc::strong_count(&self.busy)
-            } else {
-                Arc::strong_count(&self)
-            });
-            owner.is_urgent = false;
+            limits = self.limits(if has_more { &self.busy } else { &self.owned });
+            (owner.is_urgent, idle_max) = (false, GAP_CHECKS[0]);
         }
-        Ok(())
     }
 
     async fn last_letter(&self, grant: &Grant) -> Result<Option<NextOffset>, SinkError> {
-        let table = self.letters.as_ref().filter(|_| self.dead_letters_in_a_row > 0);
-        let Some((database, table)) = self.home.database().zip(table) else { return Ok(None) };
-        self.last_letters.of(grant, database, table).await
+        let Some(table) = self.letters.as_ref().filter(|_| self.dead_letters_in_a_row > 0) else {
+            return Ok(None);
+        };
+        self.last_letters.of(grant, &self.home, table).await
     }
 
-    fn limits(&self, competitor_count: usize) -> Limits {
-        if !self.shares_transactions {
-            return self.limits;
+    fn limits(&self, competitors: &Gauge) -> Limits {
+        if self.shares_transactions {
+            return batch::shared_limits(self.limits, competitors.current());
         }
-
-        let divisor = competitor_count.div_ceil(BATCHES_IN_FLIGHT).min(BATCHES_IN_FLIGHT);
-        let Limits { records, bytes, .. } = self.limits;
-        // The combiner does the waiting.
-        Limits { records: records / divisor, bytes: bytes.div_ceil(divisor), wait: Duration::ZERO }
+        self.limits
     }
 }
 
@@ -170,7 +177,10 @@ impl<X: Transaction> Owner<'_, X> {
 
         while !rest.is_empty() && ending.peek().is_none() {
             let (finished_count, failure) = match &self.topic.permits {
-                Some(permits) => before::run_round(&*self.topic.route, permits, rest, ending).await,
+                Some(permits) => {
+                    before::run_round(&self.worker.home, &*self.topic.route, permits, rest, ending)
+                        .await
+                }
                 None => (rest.len(), None),
             };
 
@@ -185,28 +195,29 @@ impl<X: Transaction> Owner<'_, X> {
 
     /// Decodes up to the first error that is not the record's fault.
     async fn decode(&mut self, records: Vec<Record>) -> (Vec<Item>, Option<BoxError>) {
+        let records: Vec<_> = records.into_iter().map(Arc::new).collect();
         let mut items = Vec::with_capacity(records.len());
-        for record in records {
-            let record = Arc::new(record);
-            let error = match self.topic.route.decode(&record).await {
-                Ok(value) => {
-                    items.push(Item::Accepted(Entry { record, value, before: None }));
-                    continue;
-                }
-                Err(error) => error,
-            };
 
-            let Some(reason) = rejection::reason(&error) else {
-                let cause = format!(
-                    "the decoder failed at offset {}: {}",
-                    record.offset,
-                    rejection::describe(&*error)
-                );
-                tracing::warn!(topic = %record.topic, partition = %record.partition.index, "{cause}");
-                return (items, Some(HandlerError::pause_for(DECODER_PAUSE, cause).into()));
-            };
-            items.push(Item::Rejected { record, reason });
+        while items.len() < records.len() {
+            let rest = &records[items.len()..];
+            for (decoded, record) in self.topic.route.decode(rest).await.into_iter().zip(rest) {
+                let record = Arc::clone(record);
+                items.push(match decoded {
+                    Ok(value) => Item::Accepted(Entry { record, value, before: None }),
+                    Err(error) => match rejection::reason(&error, &self.worker.home) {
+                        Some(reason) => Item::Rejected { record, reason },
+                        None => return (items, Some(decoder_pause(&record, &error))),
+                    },
+                });
+            }
         }
         (items, None)
     }
+}
+
+fn decoder_pause(record: &Record, error: &BoxError) -> BoxError {
+    let (offset, error) = (record.offset, rejection::describe(&**error));
+    let cause = format!("the decoder failed at offset {offset}: {error}");
+    tracing::warn!(topic = %record.topic, partition = %record.partition.index, "{cause}");
+    HandlerError::pause_for(DECODER_PAUSE, cause).into()
 }

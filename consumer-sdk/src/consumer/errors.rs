@@ -1,12 +1,11 @@
 //! What an error means for the grant: the words of sinks, source, coordinator and handlers in those of its machine.
 
 use std::any::Any;
-use std::error::Error;
 
 use tenure_model::ErrorCode;
 use tokio::task::JoinError;
 
-use crate::failure::{ErrorClass, Failure, describe};
+use crate::failure::{ErrorClass, Failure, causes, describe};
 use crate::offsets::{CommitError, grant_is_over};
 use crate::partition::{HandlerEnd, LostCause, StepError};
 use crate::session::CallError;
@@ -126,23 +125,18 @@ pub(super) fn handler_end(
         },
     };
 
-    let mut returned = Failure::of(&*error);
-    let mut link: Option<&(dyn Error + 'static)> = Some(&*error);
-    while let Some(current) = link {
-        if let Some(cause) = current.downcast_ref::<CommitError>().and_then(cause_of_commit) {
-            return HandlerEnd::Lost { cause, error: current.to_string() };
+    for link in causes(&*error) {
+        if let Some(cause) = link.downcast_ref::<CommitError>().and_then(cause_of_commit) {
+            return HandlerEnd::Lost { cause, error: link.to_string() };
         }
-        // A sink's own classification knows more than the driver's error below it.
-        if !returned.is_from_sink {
-            let classes = sinks.iter().filter_map(|sink| sink.classify_only(current));
-            returned.class = classes.fold(returned.class, Ord::max);
-        }
-        link = current.source();
     }
 
+    let returned = Failure::classified(&*error, |link| {
+        sinks.iter().filter_map(|sink| sink.classify_only(link)).max()
+    });
     match recorded {
         Some(recorded) if recorded.severity() > returned.severity() => {
-            end_after(Failure { pause: returned.pause, ..recorded })
+            end_after(Failure { pause: returned.pause, record: returned.record, ..recorded })
         }
         Some(_) | None => end_after(returned),
     }

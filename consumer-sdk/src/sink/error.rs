@@ -82,13 +82,7 @@ impl SinkError {
         error: BoxError,
         classify: impl Fn(&(dyn std::error::Error + 'static)) -> Option<ErrorClass>,
     ) -> Self {
-        let first: &(dyn std::error::Error + 'static) = &*error;
-        let Failure { mut class, is_from_sink, .. } = Failure::of(first);
-        if !is_from_sink {
-            let links = std::iter::successors(Some(first), |link| (*link).source());
-            class = links.filter_map(classify).fold(class, Ord::max);
-        }
-
+        let class = ErrorClass::of(&*error, classify);
         if class.is_outage() { Self::transient(error) } else { Self::Rejected(error) }
     }
 

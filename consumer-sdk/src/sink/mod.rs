@@ -10,6 +10,8 @@ mod error;
 mod fence;
 mod legacy;
 mod recorder;
+#[doc(hidden)]
+pub mod rows;
 mod store;
 
 pub use doubt::look_up;
@@ -30,6 +32,8 @@ use futures::future::BoxFuture;
 use tenure_model::{Epoch, Home, NextOffset};
 
 pub use crate::failure::ErrorClass;
+#[doc(hidden)]
+pub use crate::failure::{causes, describe};
 use crate::grant::Grant;
 
 /// What a stale writer cannot damage.

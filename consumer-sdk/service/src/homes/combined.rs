@@ -1,15 +1,18 @@
 //! PostgreSQL with shared transactions, on any driver.
 
+use std::error::Error;
+
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::offsets::CoordinatorOffsets;
-use tenure_sdk::sink::{FenceStore, FenceWriter, SinkError};
-use tenure_sink_postgres::statements::Rows;
+use tenure_sdk::sink::rows::Rows;
+use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, SinkError};
 use tenure_sink_postgres::{Combiner, CombinerSettings, Driver, Part, PostgresSettings, sql};
 
-use crate::home::{Database, Home, Pending, Transaction, Work, placeholder};
+use crate::home::{Home, Pending, Transaction, apply, placeholder};
 use crate::letter_table::Dialect;
+use crate::route::Work;
 use crate::settings::Settings;
 
 /// Concurrent `CREATE TABLE IF NOT EXISTS` statements can fail.
@@ -28,33 +31,35 @@ pub fn postgres_settings(settings: &Settings) -> PostgresSettings {
     }
 }
 
-/// Creates the home.
-pub fn combined<D: Driver<Transaction: Transaction>>(
-    driver: D,
-    settings: &Settings,
-) -> Result<Combined<D>, SinkError> {
-    let mut limits = CombinerSettings::default();
-    limits.records_max = settings.batch.records;
-    limits.wait = settings.batch.wait;
-    // The other half serves registrations and separate retries.
-    limits.parallel_max = settings.connections_max.div_ceil(2);
-    if !settings.shared_transactions {
-        limits.partitions_max = 1;
-    }
-
-    Combiner::new(driver, limits, Work::apply)
-}
-
 impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     type Tx = X;
+    type Pool = D;
     type Sink = Self;
+
+    const DIALECT: Option<Dialect> = Some(Dialect::Postgres);
+
+    fn connect(settings: &Settings) -> Pending<'_, D> {
+        Box::pin(async {
+            let url = settings.require_database("postgres://USER@HOST/DATABASE")?;
+            D::connect_url(url, postgres_settings(settings)).await
+        })
+    }
+
+    fn open(driver: D, settings: &Settings) -> Result<Self, SinkError> {
+        let mut limits = CombinerSettings::default();
+        limits.records_max = settings.batch.records;
+        limits.wait = settings.batch.wait;
+        limits.parallel_max = settings.connections_max.div_ceil(2);
+        if !settings.shared_transactions {
+            limits.partitions_max = 1;
+        }
+
+        let session = driver.statements().session().clone();
+        Self::new(driver, limits, move |tx, works| apply(tx, works, session.restore()))
+    }
 
     fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
         builder.home(self.clone())
-    }
-
-    fn database(&self) -> Option<&dyn Database> {
-        Some(self)
     }
 
     fn write<'a>(
@@ -67,11 +72,9 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
             (work.entries.len() + work.statements.len(), work.is_urgent);
         writer.write(Part::new(work, record_count).urgent(is_urgent), next)
     }
-}
 
-impl<D: Driver<Transaction = X>, X: Transaction> Database for Combiner<D, Work<X>> {
-    fn dialect(&self) -> Dialect {
-        Dialect::Postgres
+    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        self.driver().class_of(error)
     }
 
     fn install_fence<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()> {
@@ -82,17 +85,26 @@ impl<D: Driver<Transaction = X>, X: Transaction> Database for Combiner<D, Work<X
         })
     }
 
-    fn fence_sql(&self) -> (String, String) {
+    fn fence_sql(&self) -> Option<(String, String)> {
         let table = &self.driver().statements().settings().table;
-        (table.clone(), sql::schema(table))
+        Some((table.clone(), sql::schema(table)))
+    }
+
+    fn select_unlocked(&self, grant: &Grant) -> Option<String> {
+        let read = self.driver().statements().settings().fence().read(grant.resource.as_str());
+        Some(format!("{read} FOR SHARE SKIP LOCKED"))
+    }
+
+    fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {
+        // The line break ends a trailing comment.
+        Box::pin(async move { self.driver().run(&placeholder(), &format!("{query}\n")).await })
     }
 
     fn execute<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
         Box::pin(async move { self.query(&format!("{ONE_AT_A_TIME}; {script}")).await.map(drop) })
     }
 
-    fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {
-        // The line break ends a trailing comment.
-        Box::pin(async move { self.driver().run(&placeholder(), &format!("{query}\n")).await })
+    fn execute_in<'a>(transaction: &'a mut X, statement: &'a str) -> Pending<'a, ()> {
+        Box::pin(D::execute_in(transaction, statement))
     }
 }

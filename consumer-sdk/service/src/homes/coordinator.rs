@@ -5,7 +5,9 @@ use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::SinkError;
 use tenure_sdk::{ConsumerBuilder, OffsetWriter};
 
-use crate::home::{Database, Home, Pending, Transaction, Work};
+use crate::home::{Home, Pending, Transaction, apply};
+use crate::letter_table::Dialect;
+use crate::route::Work;
 use crate::settings::Settings;
 
 /// The second argument of a handler that has no database.
@@ -18,30 +20,25 @@ pub struct NoTx(());
 impl Transaction for NoTx {
     type Sink = ();
     type Home = Self;
+}
+
+impl Home for NoTx {
+    type Tx = Self;
+    type Pool = ();
+    type Sink = CoordinatorOffsets;
+
+    const DIALECT: Option<Dialect> = None;
 
     fn connect(_settings: &Settings) -> Pending<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    fn home((): (), _settings: &Settings) -> Result<Self, SinkError> {
+    fn open((): (), _settings: &Settings) -> Result<Self, SinkError> {
         Ok(Self(()))
     }
 
-    fn execute_text<'a>(&'a mut self, _statement: &'a str) -> Pending<'a, ()> {
-        Box::pin(async { Err(SinkError::Misconfigured("the service has no database".into())) })
-    }
-}
-
-impl Home for NoTx {
-    type Tx = Self;
-    type Sink = CoordinatorOffsets;
-
     fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self::Sink> {
         builder
-    }
-
-    fn database(&self) -> Option<&dyn Database> {
-        None
     }
 
     fn write<'a>(
@@ -51,7 +48,7 @@ impl Home for NoTx {
         next: NextOffset,
     ) -> Pending<'a, ()> {
         Box::pin(async move {
-            let handled = Work::apply(&mut Self(()), &[&work]).await;
+            let handled = apply(&mut Self(()), &[&work], None).await;
             handled.map_err(|error| SinkError::from_handler(error, |_| None))?;
 
             writer.done_before(next);

@@ -1,20 +1,34 @@
 //! MySQL and MariaDB through sqlx.
 
+use std::error::Error;
+
 use sqlx::mysql::MySqlRow;
 use sqlx::{AssertSqlSafe, Row};
+use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{FenceStore, SinkError};
+use tenure_sdk::model::NextOffset;
+use tenure_sdk::offsets::CoordinatorOffsets;
+use tenure_sdk::sink::rows::{Columns, Rows};
+use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, SinkError};
 pub use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlTransaction as Tx, sqlx};
 use tenure_sink_mysql::{classify, sql};
-use tenure_sink_postgres::statements::{Columns, Rows};
 
-use crate::home::{Database, Pending, SeparateTransactions, Transaction};
+use crate::home::{Home, Pending, Transaction, write_separately};
 use crate::letter_table::Dialect;
+use crate::route::Work;
 use crate::settings::Settings;
 
 impl Transaction for Tx {
     type Sink = MysqlSink;
     type Home = MysqlSink;
+}
+
+impl Home for MysqlSink {
+    type Tx = Tx;
+    type Pool = Self;
+    type Sink = Self;
+
+    const DIALECT: Option<Dialect> = Some(Dialect::Mysql);
 
     fn connect(settings: &Settings) -> Pending<'_, MysqlSink> {
         let of_sink = MysqlSettings {
@@ -28,21 +42,25 @@ impl Transaction for Tx {
         })
     }
 
-    fn home(sink: MysqlSink, _settings: &Settings) -> Result<MysqlSink, SinkError> {
+    fn open(sink: Self, _settings: &Settings) -> Result<Self, SinkError> {
         Ok(sink)
     }
 
-    fn execute_text<'a>(&'a mut self, statement: &'a str) -> Pending<'a, ()> {
-        let query = sqlx::query(AssertSqlSafe(statement)).persistent(false);
-        Box::pin(async move { self.execute(query).await.map(drop) })
+    fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
+        builder.home(self.clone())
     }
-}
 
-impl SeparateTransactions for MysqlSink {}
+    fn write<'a>(
+        &'a self,
+        writer: &'a mut FenceWriter<Self>,
+        work: Work<Tx>,
+        next: NextOffset,
+    ) -> Pending<'a, ()> {
+        write_separately(self, writer, work, next)
+    }
 
-impl Database for MysqlSink {
-    fn dialect(&self) -> Dialect {
-        Dialect::Mysql
+    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        self.classify(error)
     }
 
     fn install_fence<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()> {
@@ -52,14 +70,22 @@ impl Database for MysqlSink {
         })
     }
 
-    fn fence_sql(&self) -> (String, String) {
+    fn fence_sql(&self) -> Option<(String, String)> {
         let table = &self.settings().table;
         let script = format!("{};\n{};", sql::MIGRATE, sql::MIGRATE_LEADER_EPOCH);
-        (table.clone(), script.replace("tenure_fence", table))
+        Some((table.clone(), script.replace("tenure_fence", table)))
     }
 
-    fn execute<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
-        Box::pin(async move { self.query(script).await.map(drop) })
+    fn select_unlocked(&self, grant: &Grant) -> Option<String> {
+        let (table, resource) = (&self.settings().table, hex::encode(grant.resource.as_str()));
+        Some(format!(
+            "SELECT 'x' FROM `{table}` WHERE resource = X'{resource}' FOR UPDATE SKIP LOCKED"
+        ))
+    }
+
+    fn execute_in<'a>(tx: &'a mut Tx, statement: &'a str) -> Pending<'a, ()> {
+        let query = sqlx::query(AssertSqlSafe(statement)).persistent(false);
+        Box::pin(async move { tx.execute(query).await.map(drop) })
     }
 
     fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {

@@ -12,9 +12,8 @@ use tenure_sink_postgres::{Driver, PgTransaction};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
-use super::combined::{Combined, combined, postgres_settings};
-use crate::home::{Pending, Transaction};
-use crate::settings::Settings;
+use super::combined::Combined;
+use crate::home::Transaction;
 
 /// A fenced transaction, which may carry the records of several partitions. Statements are prepared once per connection.
 #[derive(Debug)]
@@ -57,29 +56,24 @@ impl Tx {
 impl Transaction for Tx {
     type Sink = PostgresSink;
     type Home = Combined<TxDriver>;
-
-    fn connect(settings: &Settings) -> Pending<'_, PostgresSink> {
-        Box::pin(async {
-            let url = settings.require_database("postgres://USER@HOST/DATABASE")?;
-            PostgresSink::connect_url(url, postgres_settings(settings)).await
-        })
-    }
-
-    fn home(sink: PostgresSink, settings: &Settings) -> Result<Self::Home, SinkError> {
-        combined(TxDriver(sink), settings)
-    }
-
-    fn execute_text<'a>(&'a mut self, statement: &'a str) -> Pending<'a, ()> {
-        Box::pin(async move { self.0.execute(statement, &[]).await.map(drop) })
-    }
 }
 
 /// The sink, with [`Tx`] as its transaction.
 #[doc(hidden)]
 pub struct TxDriver(PostgresSink);
 
+impl From<PostgresSink> for TxDriver {
+    fn from(sink: PostgresSink) -> Self {
+        Self(sink)
+    }
+}
+
 impl Driver for TxDriver {
     type Transaction = Tx;
+
+    async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
+        PostgresSink::connect_url(url, settings).await.map(Self)
+    }
 
     fn statements(&self) -> &Statements {
         self.0.statements()
@@ -93,11 +87,19 @@ impl Driver for TxDriver {
         self.0.begin_with(grant, text).await.map(Tx)
     }
 
+    async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
+        PostgresSink::execute_in(&mut tx.0, text).await
+    }
+
     async fn commit_with(&self, grant: &Grant, tx: Tx, text: &str) -> Result<(), SinkError> {
         self.0.commit_with(grant, tx.0, text).await
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         self.0.class_of(error)
+    }
+
+    fn sqlstate<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e str> {
+        PostgresSink::sqlstate(error)
     }
 }

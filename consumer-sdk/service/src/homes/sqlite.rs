@@ -1,20 +1,33 @@
 //! SQLite through rusqlite.
 
+use std::error::Error;
+
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row};
+use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::SinkError;
-use tenure_sink_postgres::statements::{Columns, Rows};
-use tenure_sink_sqlite::sql;
+use tenure_sdk::model::NextOffset;
+use tenure_sdk::offsets::CoordinatorOffsets;
+use tenure_sdk::sink::rows::{Columns, Rows};
+use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, SinkError};
 pub use tenure_sink_sqlite::{SqliteSettings, SqliteSink, SqliteTransaction as Tx, rusqlite};
 
-use crate::home::{Database, Pending, SeparateTransactions, Transaction};
+use crate::home::{Home, Pending, Transaction, write_separately};
 use crate::letter_table::Dialect;
+use crate::route::Work;
 use crate::settings::Settings;
 
 impl Transaction for Tx {
     type Sink = SqliteSink;
     type Home = SqliteSink;
+}
+
+impl Home for SqliteSink {
+    type Tx = Tx;
+    type Pool = Self;
+    type Sink = Self;
+
+    const DIALECT: Option<Dialect> = Some(Dialect::Sqlite);
 
     fn connect(settings: &Settings) -> Pending<'_, SqliteSink> {
         Box::pin(async {
@@ -22,34 +35,39 @@ impl Transaction for Tx {
         })
     }
 
-    fn home(sink: SqliteSink, _settings: &Settings) -> Result<SqliteSink, SinkError> {
+    fn open(sink: Self, _settings: &Settings) -> Result<Self, SinkError> {
         Ok(sink)
     }
 
-    fn execute_text<'a>(&'a mut self, statement: &'a str) -> Pending<'a, ()> {
-        let statement = statement.to_owned();
-        Box::pin(self.run(move |connection| connection.execute_batch(&statement)))
+    fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
+        builder.home(self.clone())
     }
-}
 
-impl SeparateTransactions for SqliteSink {}
+    fn write<'a>(
+        &'a self,
+        writer: &'a mut FenceWriter<Self>,
+        work: Work<Tx>,
+        next: NextOffset,
+    ) -> Pending<'a, ()> {
+        write_separately(self, writer, work, next)
+    }
 
-impl Database for SqliteSink {
-    fn dialect(&self) -> Dialect {
-        Dialect::Sqlite
+    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        self.classify(error)
     }
 
     fn install_fence<'a>(&'a self, _grant: &'a Grant) -> Pending<'a, ()> {
         Box::pin(self.migrate())
     }
 
-    fn fence_sql(&self) -> (String, String) {
-        (SqliteSettings::default().table, sql::MIGRATE.to_owned())
-    }
-
     fn execute<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
         let script = script.to_owned();
         Box::pin(self.with_connection(move |connection| connection.execute_batch(&script)))
+    }
+
+    fn execute_in<'a>(tx: &'a mut Tx, statement: &'a str) -> Pending<'a, ()> {
+        let statement = statement.to_owned();
+        Box::pin(tx.run(move |connection| connection.execute_batch(&statement)))
     }
 
     fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {

@@ -13,8 +13,8 @@ use tenure_sdk::source::Record;
 use tokio::sync::Notify;
 
 use super::Report;
-use crate::home::{Claim, Database, Home, Transaction, claim};
-use crate::letter_table::{self, LetterTable};
+use crate::home::{Claim, Home, Transaction, claim};
+use crate::letter_table::{self};
 use crate::rejection::describe;
 use crate::route::{Entry, Route, Value};
 use crate::worker::{Owner, Worker};
@@ -38,8 +38,11 @@ pub(super) struct Observed<X> {
 }
 
 impl<X: Transaction> Route<X> for Observed<X> {
-    fn decode(&self, record: &Arc<Record>) -> BoxFuture<'_, Result<Value, BoxError>> {
-        self.route.decode(record)
+    fn decode<'a>(
+        &'a self,
+        records: &'a [Arc<Record>],
+    ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
+        self.route.decode(records)
     }
 
     fn concurrency(&self) -> Option<usize> {
@@ -85,7 +88,7 @@ pub(super) struct Stage<'a, X: Transaction> {
 impl<'a, X, H> Stage<'a, X>
 where
     X: Transaction<Home = H>,
-    H: Home<Tx = X, Sink = H> + Database + FenceStore,
+    H: Home<Tx = X, Sink = H> + FenceStore,
 {
     pub(super) async fn open(worker: &'a Worker<X>, observer: &'a Observer) -> Result<Self> {
         let stage = Self { worker, observer, report: Report::default() };
@@ -166,7 +169,7 @@ where
 
     async fn note_dead_letter(&mut self, record: &Record) -> Result<()> {
         let home = &self.worker.home;
-        let table = LetterTable::new(home.dialect(), &self.worker.group);
+        let table = self.worker.letters.as_ref().expect("a fence store is a database");
         for row in home.query(&table.select_one(&record.idempotency_key())).await? {
             self.report.dead_letters.push(letter_table::decode(&row)?);
         }

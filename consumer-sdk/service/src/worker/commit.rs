@@ -7,14 +7,24 @@ use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
 
-use super::Owner;
+use super::{Owner, watchdog};
+use crate::batch::{Cut, Cutter};
 use crate::before::Ending;
-use crate::home::{Home, Transaction, Work};
+use crate::home::{Home, Transaction};
 use crate::rejection;
-use crate::route::Item;
+use crate::route::{Item, Work};
+
+/// Why a transaction did not commit.
+enum Failure {
+    /// The handler rejected one of the records.
+    Rejected(String),
+    /// An outage after the fence was locked, which one of the records may have caused.
+    InHandler(BoxError),
+    Other(BoxError),
+}
 
 impl<X: Transaction> Owner<'_, X> {
-    /// Writes `items` in as few transactions as possible. A record that the handler rejects is found by bisection.
+    /// Writes `items` in as few transactions as possible.
     ///
     /// `batch_end` is the offset after the last item, if markers or a gap may follow it.
     pub(super) async fn commit(
@@ -25,24 +35,38 @@ impl<X: Transaction> Owner<'_, X> {
     ) -> Result<(), BoxError> {
         // Without a rollback, a failure would repeat the effects of the messages before it.
         let is_singly = self.worker.letters.is_none() && !self.topic.route.takes_batches();
-        let count_max = if is_singly { 1 } else { usize::MAX };
-        let mut limit = count_max;
+        let mut cutter = self.cutter();
 
-        while !items.is_empty() {
-            let (count, streak) = self.admit(&items[..limit.min(items.len())])?;
+        while let Some(first) = items.first() {
+            let candidates = if is_singly { &items[..1] } else { &*items };
+            let are_rejected = candidates.iter().map(|item| item.reason().is_some());
+            let (count, streak) = match cutter.cut(are_rejected, self.worker.dead_letters_in_a_row)
+            {
+                Cut::Write { count, streak } => (count, streak),
+                Cut::Stop { streak } => return Err(stop(first, streak).into()),
+            };
             let next = batch_end.filter(|_| count == items.len());
             let next = next.unwrap_or_else(|| items[count - 1].record().next());
 
-            match self.write(&items[..count], next).await? {
-                Written::All => {
-                    self.note_committed(&items[..count], next, streak);
+            match self.write(&items[..count], next).await {
+                Ok(()) => {
+                    cutter.committed(next, streak);
+                    self.keep(cutter);
+                    self.report_dead_letters(&items[..count]);
                     items = &mut items[count..];
                 }
-                Written::Rejected(_) if count > 1 => limit = count / 2,
-                Written::Rejected(reason) => {
-                    items[0].reject(reason);
-                    limit = count_max;
+                Err(Failure::Rejected(reason)) => {
+                    if cutter.rejected(count) {
+                        items[0].reject(reason);
+                    }
                 }
+                Err(Failure::InHandler(error)) => {
+                    let is_named = cutter.met_outage(count, next);
+                    self.keep(cutter);
+                    let named = |error| HandlerError::failed_at(first.record(), error).into();
+                    return Err(if is_named { named(error) } else { error });
+                }
+                Err(Failure::Other(error)) => return Err(error),
             }
 
             if items.is_empty() || ending.clone().now_or_never().is_some() {
@@ -53,47 +77,53 @@ impl<X: Transaction> Owner<'_, X> {
         Ok(())
     }
 
-    /// Returns how many leading items stay within the limit of consecutive dead letters, and the streak after them.
-    fn admit(&self, items: &[Item]) -> Result<(usize, u32), HandlerError> {
-        let known = self.worker.streaks.lock().get(&self.grant.partition).copied();
-        let mut streak =
-            known.filter(|(at, _)| *at == self.committed).map_or(0, |(_, count)| count);
+    /// Moves the offset over transaction markers and aborted records, which retention would otherwise overtake.
+    pub(super) async fn commit_gap(&mut self, next: NextOffset) -> Result<(), BoxError> {
+        let mut cutter = self.cutter();
+        let work = self.work(&[]);
+        self.worker.home.write(self.writer, work, next).await?;
 
-        for (count, item) in items.iter().enumerate() {
-            match item {
-                Item::Accepted(_) => streak = 0,
-                Item::Rejected { .. } if streak < self.worker.dead_letters_in_a_row => streak += 1,
-                Item::Rejected { .. } if count > 0 => return Ok((count, streak)),
-                Item::Rejected { record, reason } => {
-                    return Err(HandlerError::failed_at(record, stop_message(streak, reason)));
-                }
-            }
-        }
-        Ok((items.len(), streak))
+        self.committed = next;
+        cutter.passed(next);
+        self.keep(cutter);
+        Ok(())
     }
 
-    async fn write(&mut self, items: &[Item], next: NextOffset) -> Result<Written, BoxError> {
-        let work = self.work(items);
-        let Err(error) = self.worker.home.write(self.writer, work, next).await else {
-            return Ok(Written::All);
+    async fn write(&mut self, items: &[Item], next: NextOffset) -> Result<(), Failure> {
+        let (home, work) = (&self.worker.home, self.work(items));
+        let attempts = Arc::clone(&work.attempts);
+        let written = tokio::select! {
+            biased;
+            written = home.write(self.writer, work, next) => written,
+            error = watchdog::abandoned(home, self.grant, &attempts).boxed() => Err(error),
         };
 
-        if error.class() == ErrorClass::Fenced {
+        let recorder = Recorder::new(self.grant, Role::Also);
+        let Err(error) = recorder.record(written) else {
+            self.committed = next;
+            return Ok(());
+        };
+
+        let class = error.class();
+        if class == ErrorClass::Fenced {
             let (topic, partition) = (&self.grant.topic, self.grant.partition.index);
             tracing::warn!(%topic, %partition, %error, "late write refused");
         }
 
-        let recorder = Recorder::new(self.grant, Role::Also);
-        match recorder.record(Err(error)) {
-            Err(SinkError::Rejected(cause)) => match rejection::reason(&cause) {
-                // A handler may turn every error into a rejection, including an outage.
-                Some(reason) if !recorder.has_sink_failure() => Ok(Written::Rejected(reason)),
-                Some(_) | None => Err(cause),
-            },
-            // The recorder keeps the class.
-            Err(SinkError::Transient { source, .. }) => Err(source),
-            other => Ok(other?),
-        }
+        // The recorder keeps the class.
+        let (SinkError::Rejected(cause) | SinkError::Transient { source: cause, .. }) = error
+        else {
+            let is_in_handler = class == ErrorClass::Misconfigured && attempts.total() > 0;
+            return Err(if is_in_handler { Failure::InHandler } else { Failure::Other }(
+                error.into(),
+            ));
+        };
+        // A handler may turn any error into a rejection with its text only.
+        Err(match (recorder.has_sink_failure(), rejection::reason(&cause, home)) {
+            (false, Some(reason)) => Failure::Rejected(reason),
+            (true, _) if attempts.total() > 0 => Failure::InHandler(cause),
+            (false, None) | (true, _) => Failure::Other(cause),
+        })
     }
 
     fn work(&self, items: &[Item]) -> Work<X> {
@@ -114,19 +144,18 @@ impl<X: Transaction> Owner<'_, X> {
         if let Some(table) = self.worker.letters.as_ref().filter(|_| !ids.is_empty()) {
             statements.push(table.delete(&ids));
         }
-
-        Work {
-            route: Arc::clone(&self.topic.route),
-            entries,
-            statements,
-            is_urgent: self.is_urgent,
-        }
+        Work::new(&self.topic.route, entries, statements, self.is_urgent)
     }
 
-    fn note_committed(&mut self, items: &[Item], next: NextOffset, streak: u32) {
-        self.committed = next;
-        self.worker.streaks.lock().insert(self.grant.partition, (next, streak));
+    fn cutter(&self) -> Cutter {
+        Cutter::at(self.committed, self.worker.cutters.lock().get(&self.grant.partition).copied())
+    }
 
+    fn keep(&self, cutter: Cutter) {
+        self.worker.cutters.lock().insert(self.grant.partition, cutter);
+    }
+
+    fn report_dead_letters(&self, items: &[Item]) {
         for item in items {
             if let Item::Rejected { record, reason } = item {
                 let (topic, partition, offset) =
@@ -141,17 +170,14 @@ impl<X: Transaction> Owner<'_, X> {
     }
 }
 
-enum Written {
-    All,
-    /// The handler rejected one of the records, and nothing was written.
-    Rejected(String),
-}
-
-fn stop_message(streak: u32, reason: &str) -> String {
-    if streak == 0 {
-        return format!("rejected, and the service keeps no dead letters: {reason}");
-    }
-    format!(
-        "stopped after {streak} dead letters in a row; fix the cause or raise TENURE_DEAD_LETTERS_IN_A_ROW: {reason}"
-    )
+fn stop(item: &Item, streak: u32) -> HandlerError {
+    let reason = item.reason().unwrap_or_default();
+    let message = if streak == 0 {
+        format!("rejected, and the service keeps no dead letters: {reason}")
+    } else {
+        format!(
+            "stopped after {streak} dead letters in a row; fix the cause or raise TENURE_DEAD_LETTERS_IN_A_ROW: {reason}"
+        )
+    };
+    HandlerError::failed_at(item.record(), message)
 }

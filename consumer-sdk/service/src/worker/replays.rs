@@ -6,10 +6,10 @@ use std::time::Instant;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::SinkError;
-use tenure_sink_postgres::statements::Columns;
+use tenure_sdk::sink::rows::Columns;
 use tokio::sync::Mutex;
 
-use crate::home::Database;
+use crate::home::Home;
 use crate::letter_table::LetterTable;
 
 /// The offset of the last dead letter, by topic and partition index.
@@ -24,7 +24,7 @@ impl LastLetters {
     pub(super) async fn of(
         &self,
         grant: &Grant,
-        database: &dyn Database,
+        database: &impl Home,
         table: &LetterTable,
     ) -> Result<Option<NextOffset>, SinkError> {
         let requested_at = Instant::now();

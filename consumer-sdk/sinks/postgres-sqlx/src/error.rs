@@ -31,11 +31,16 @@ pub(crate) fn class_of(error: &(dyn StdError + 'static)) -> Option<ErrorClass> {
         return Some(meaning(error).into());
     }
 
-    let cause: &PgDatabaseError = match error.downcast_ref::<Box<dyn DatabaseError>>() {
-        Some(boxed) => boxed.try_downcast_ref()?,
-        None => error.downcast_ref()?,
-    };
+    let cause = server_link(error)?;
     Some(Meaning::of_routine(cause.code(), cause.routine()).into())
+}
+
+/// One link of an error chain as the server's error.
+pub(crate) fn server_link<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e PgDatabaseError> {
+    match error.downcast_ref::<Box<dyn DatabaseError>>() {
+        Some(boxed) => boxed.try_downcast_ref(),
+        None => error.downcast_ref(),
+    }
 }
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "the driver's enum is not exhaustive")]

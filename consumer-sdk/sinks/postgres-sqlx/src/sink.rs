@@ -13,9 +13,11 @@ use tenure_sdk::sink::{
 use tenure_sink_postgres::statements::{Columns, INSPECT, Rows, Statements, fence_row};
 use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, sql};
 
-use crate::error::{class_of, is_stale, of_call, of_connect};
+use crate::error::{class_of, is_stale, of_call, of_connect, server_link};
 use crate::transaction::{SqlxTransaction, decode};
 use crate::url::options_of;
+
+const READ_COMMITTED: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
 /// Writer of one grant.
 pub type SqlxWriter = FenceWriter<SqlxSink>;
@@ -98,10 +100,11 @@ impl SqlxSink {
     async fn open(
         &self,
         grant: &Grant,
+        begin: &'static str,
         text: String,
     ) -> Result<(SqlxTransaction, Rows), SinkError> {
         // READ WRITE comes later: after a failed BEGIN, sqlx returns a connection to a standby to the pool.
-        let begin = self.pool.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
+        let begin = self.pool.begin_with(begin);
         let transaction = answer_within(self.settings().connect_timeout, begin, of_connect).await?;
         let limit = self.settings().answer_timeout(&grant.lease);
         let mut open = SqlxTransaction::new(transaction, limit, Recorder::new(grant, Role::Also));
@@ -164,7 +167,8 @@ impl FenceStore for SqlxSink {
     }
 
     async fn begin(&self, grant: &Grant) -> Result<(SqlxTransaction, Option<FenceRow>), SinkError> {
-        let (mut transaction, mut rows) = self.open(grant, self.statements.begin(grant)).await?;
+        let (mut transaction, mut rows) =
+            self.open(grant, READ_COMMITTED, self.statements.begin(grant)).await?;
         if self.statements.is_pooled() {
             transaction.forget_statements().await?;
         }
@@ -185,22 +189,35 @@ impl FenceStore for SqlxSink {
 impl Driver for SqlxSink {
     type Transaction = SqlxTransaction;
 
+    async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
+        Self::connect_url(url, settings).await
+    }
+
     fn statements(&self) -> &Statements {
         &self.statements
     }
 
+    fn connections_max(&self) -> usize {
+        self.pool.options().get_max_connections() as usize
+    }
+
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
-        let (open, rows) = self.open(grant, text.to_owned()).await?;
+        let (open, rows) = self.open(grant, READ_COMMITTED, text.to_owned()).await?;
         open.commit().await?;
         Ok(rows)
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<SqlxTransaction, SinkError> {
-        let (mut transaction, _) = self.open(grant, text.to_owned()).await?;
+        let (mut transaction, _) = self.open(grant, "BEGIN", text.to_owned()).await?;
         if self.statements.is_pooled() {
             transaction.forget_statements().await?;
         }
         Ok(transaction)
+    }
+
+    async fn execute_in(transaction: &mut SqlxTransaction, text: &str) -> Result<(), SinkError> {
+        // Only the fence's own functions refuse an epoch.
+        transaction.call(text.to_owned(), Epoch::FIRST).await.map(drop)
     }
 
     async fn commit_with(
@@ -219,5 +236,9 @@ impl Driver for SqlxSink {
 
     fn class_of(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
         class_of(error)
+    }
+
+    fn sqlstate<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e str> {
+        Some(server_link(error)?.code())
     }
 }

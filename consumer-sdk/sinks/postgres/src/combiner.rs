@@ -1,10 +1,11 @@
 //! Combines the writes and registrations of many partitions into shared transactions.
 //!
-//! A shared transaction reports no error to anyone. If it fails, each partition repeats its request separately, in its own
-//! task, and only the result of that attempt counts.
+//! A shared transaction reports no error to anyone. If it fails, each partition submits its request again. Only the
+//! result of an attempt that it runs alone, in its own task, counts.
 
 mod calls;
 mod queue;
+mod schedule;
 mod writes;
 
 use std::error::Error;
@@ -21,6 +22,7 @@ use tenure_sdk::sink::{
 
 use self::calls::Calls;
 use self::writes::Writes;
+pub use self::writes::handler_connections;
 use crate::driver::Driver;
 use crate::statements::{Move, Statements, fence_row};
 
@@ -28,7 +30,7 @@ use crate::statements::{Move, Statements, fence_row};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CombinerSettings {
-    /// Maximum number of partitions in one transaction; 1 disables sharing. Default 64, PostgreSQL's
+    /// Maximum number of partitions in one transaction, all of one topic; 1 disables sharing. Default 64, PostgreSQL's
     /// `max_locks_per_transaction`.
     pub partitions_max: usize,
     /// Maximum number of records in a shared transaction. Default 500.
@@ -36,7 +38,8 @@ pub struct CombinerSettings {
     /// How long a write waits for those of other partitions. It restarts once if the preceding transaction ends
     /// meanwhile. Default 10 ms.
     pub wait: Duration,
-    /// Maximum number of transactions that run in parallel under a backlog. Default 8.
+    /// Maximum number of transactions that run in parallel under a backlog. Those that take more than 2 s do not count,
+    /// and a topic can always run one. Default 8.
     pub parallel_max: u16,
 }
 

@@ -5,18 +5,37 @@ use std::error::Error;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{ErrorClass, SinkError};
 
+use crate::settings::PostgresSettings;
 use crate::statements::{Rows, Statements};
 
 /// A client library that a [`Combiner`](crate::Combiner) runs on. Implemented by Tenure's sinks and language bindings.
 ///
-/// Each `text` consists of several statements for the simple query protocol. Transactions are `READ COMMITTED` and
-/// `READ WRITE`. The grant supplies the timeout of a response and the epoch that an error names.
+/// Each `text` consists of several statements for the simple query protocol. Transactions are `READ WRITE`. A handler's
+/// transaction has the connection's isolation level, and all others are `READ COMMITTED`. The grant supplies the timeout of a response and the epoch that an error names.
 pub trait Driver: Send + Sync + 'static {
     /// An open transaction, which rolls back when dropped.
     type Transaction: Send + 'static;
 
+    /// Creates a pool. A language binding has its own.
+    #[doc(hidden)]
+    fn connect_url(
+        _url: &str,
+        _settings: PostgresSettings,
+    ) -> impl Future<Output = Result<Self, SinkError>> + Send
+    where
+        Self: Sized,
+    {
+        async { Err(SinkError::Misconfigured("this driver cannot connect to a URL".into())) }
+    }
+
     #[doc(hidden)]
     fn statements(&self) -> &Statements;
+
+    /// The size of the pool.
+    #[doc(hidden)]
+    fn connections_max(&self) -> usize {
+        self.statements().settings().connections_max
+    }
 
     /// Runs `text` in a transaction of its own and returns the rows of all its statements.
     #[doc(hidden)]
@@ -34,6 +53,13 @@ pub trait Driver: Send + Sync + 'static {
         text: &str,
     ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send;
 
+    /// Runs `text` in an open transaction.
+    #[doc(hidden)]
+    fn execute_in(
+        transaction: &mut Self::Transaction,
+        text: &str,
+    ) -> impl Future<Output = Result<(), SinkError>> + Send;
+
     /// Runs `text` and commits. Returns [`SinkError::Unknown`] if the commit may have been applied.
     #[doc(hidden)]
     fn commit_with(
@@ -46,4 +72,8 @@ pub trait Driver: Send + Sync + 'static {
     /// Classifies one link of a handler's error chain, if it comes from this library.
     #[doc(hidden)]
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass>;
+
+    /// The SQLSTATE of one link of an error chain, if it comes from the server.
+    #[doc(hidden)]
+    fn sqlstate<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e str>;
 }

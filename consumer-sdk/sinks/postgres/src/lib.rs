@@ -53,6 +53,9 @@ mod transaction;
 mod url;
 
 #[cfg(feature = "sdk")]
+#[doc(hidden)]
+pub use combiner::handler_connections;
+#[cfg(feature = "sdk")]
 pub use combiner::{Combiner, CombinerSettings, Part};
 #[cfg(feature = "driver")]
 pub use deadpool_postgres;

@@ -114,8 +114,13 @@ impl PostgresSettings {
     }
 
     pub(crate) fn bounds(&self, lease: &Lease) -> String {
-        let statement = self.longest_statement(lease).as_millis();
-        let idle = lease.within(self.idle_in_transaction_timeout).max(TIMEOUT_MIN).as_millis();
+        self.bounds_within(lease, None)
+    }
+
+    pub(crate) fn bounds_within(&self, lease: &Lease, limit: Option<Duration>) -> String {
+        let [statement, idle] = [self.statement_timeout, self.idle_in_transaction_timeout]
+            .map(|timeout| limit.map_or(timeout, |limit| limit.min(timeout)))
+            .map(|timeout| lease.within(timeout).max(TIMEOUT_MIN).as_millis());
         format!(
             "SET LOCAL statement_timeout = {statement}; SET LOCAL idle_in_transaction_session_timeout = {idle}"
         )

@@ -10,6 +10,7 @@ use tenure_sdk::sink::{
     StoredLeaderEpoch, Takeover, WriteAtOnce,
 };
 use tokio_postgres::Config;
+use tokio_postgres::error::DbError;
 use tokio_postgres::types::ToSql;
 
 use crate::driver::Driver;
@@ -260,6 +261,10 @@ impl FenceStore for PostgresSink {
 impl Driver for PostgresSink {
     type Transaction = PgTransaction;
 
+    async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
+        Self::connect_url(url, settings).await
+    }
+
     fn statements(&self) -> &Statements {
         &self.statements
     }
@@ -273,12 +278,16 @@ impl Driver for PostgresSink {
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<PgTransaction, SinkError> {
         let transaction = self.connection(grant).await?;
-        transaction.call(&format!("{}; {text}", sql::BEGIN)).await?;
+        transaction.call(&format!("BEGIN READ WRITE; {text}")).await?;
 
         if self.statements.is_pooled() {
             transaction.forget_statements();
         }
         Ok(transaction)
+    }
+
+    async fn execute_in(transaction: &mut PgTransaction, text: &str) -> Result<(), SinkError> {
+        transaction.call(text).await.map(drop)
     }
 
     async fn commit_with(
@@ -296,6 +305,10 @@ impl Driver for PostgresSink {
 
     fn class_of(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
         class_of(error)
+    }
+
+    fn sqlstate<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e str> {
+        Some(error.downcast_ref::<DbError>()?.code().code())
     }
 }
 

@@ -1,25 +1,24 @@
 //! What the sinks on both drivers send, and how they read the responses. Not part of the public API.
 
 mod many;
+mod session;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
+pub use tenure_sdk::sink::rows::{Columns, Rows, fence_row};
+use tenure_sdk::sink::rows::{leader_epoch, text};
 use tenure_sdk::sink::{ErrorClass, FenceRow, SinkError, StoredLeaderEpoch};
 
-pub(crate) use self::many::Move;
+pub(crate) use self::many::{Lock, Move};
+pub(crate) use self::session::SESSION_CHANGED;
+pub use self::session::Session;
 use crate::settings::PostgresSettings;
 use crate::sql::{self, identifier, quoted};
 use crate::sqlstate::Meaning;
 use crate::url::PostgresUrl;
-
-/// The columns of the last row of a response, as text; empty without a row.
-pub type Columns = Vec<Option<String>>;
-
-/// The rows of all statements in a response.
-pub type Rows = Vec<Columns>;
 
 /// Returns whether the server is a standby, and whether a pooler opened the session.
 ///
@@ -45,6 +44,7 @@ pub struct Statements {
     settings: PostgresSettings,
     is_pooled: AtomicBool,
     stores_leader_epochs: AtomicBool,
+    session: Session,
     warning: Once,
 }
 
@@ -56,6 +56,7 @@ impl Statements {
             settings,
             is_pooled: AtomicBool::new(url.get("pgbouncer") == Some("true")),
             stores_leader_epochs: AtomicBool::new(false),
+            session: Session::default(),
             warning: Once::new(),
         }))
     }
@@ -63,6 +64,11 @@ impl Statements {
     /// The settings.
     pub const fn settings(&self) -> &PostgresSettings {
         &self.settings
+    }
+
+    /// What handlers have done to their sessions.
+    pub const fn session(&self) -> &Session {
+        &self.session
     }
 
     /// Reads the response to [`INSPECT`], and refuses a standby.
@@ -150,16 +156,8 @@ impl Statements {
         let read = format!(
             "SELECT next_offset, leader_epoch FROM {table}_leader_epoch WHERE resource = {resource}"
         );
-        Ok(leader_epoch(&query(read).await?).unwrap_or(StoredLeaderEpoch::Absent))
+        Ok(leader_epoch(&query(read).await?))
     }
-}
-
-/// Decodes a row of the fence table.
-pub fn fence_row(columns: &Columns) -> Result<Option<FenceRow>, SinkError> {
-    if columns.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some(FenceRow::from_texts(std::array::from_fn(|at| text(columns, at)))?))
 }
 
 /// The error for a refused login, with its fix; `None` for other errors.
@@ -189,15 +187,6 @@ impl From<Meaning> for ErrorClass {
             Meaning::Misconfigured => Self::Misconfigured,
         }
     }
-}
-
-fn leader_epoch(columns: &Columns) -> Option<StoredLeaderEpoch> {
-    let next_offset = NextOffset::new(text(columns, 0)?.parse().ok()?).ok()?;
-    Some(StoredLeaderEpoch::At { next_offset, leader_epoch: text(columns, 1)?.parse().ok()? })
-}
-
-fn text(columns: &Columns, at: usize) -> Option<&str> {
-    columns.get(at)?.as_deref()
 }
 
 fn is_true(columns: &Columns, at: usize) -> bool {

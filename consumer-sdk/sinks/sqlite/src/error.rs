@@ -24,16 +24,29 @@ pub(crate) fn class_of(error: &(dyn std::error::Error + 'static)) -> Option<Erro
     error.downcast_ref().map(class)
 }
 
+/// The primary result codes that are not [`ErrorClass::Misconfigured`].
+const CODES: [(i32, &str, ErrorClass); 12] = [
+    (ffi::SQLITE_CONSTRAINT, "CONSTRAINT", ErrorClass::Data),
+    (ffi::SQLITE_MISMATCH, "MISMATCH", ErrorClass::Data),
+    (ffi::SQLITE_TOOBIG, "TOOBIG", ErrorClass::Data),
+    (ffi::SQLITE_BUSY, "BUSY", ErrorClass::Transient),
+    (ffi::SQLITE_LOCKED, "LOCKED", ErrorClass::Transient),
+    (ffi::SQLITE_FULL, "FULL", ErrorClass::Transient),
+    (ffi::SQLITE_NOMEM, "NOMEM", ErrorClass::Transient),
+    (ffi::SQLITE_IOERR, "IOERR", ErrorClass::Transient),
+    (ffi::SQLITE_INTERRUPT, "INTERRUPT", ErrorClass::Transient),
+    (ffi::SQLITE_ABORT, "ABORT", ErrorClass::Transient),
+    (ffi::SQLITE_PROTOCOL, "PROTOCOL", ErrorClass::Transient),
+    (ffi::SQLITE_SCHEMA, "SCHEMA", ErrorClass::Transient),
+];
+
 /// Errors of functions over a value. They share their code with syntax errors and missing tables.
 const OF_VALUE: [&str; 2] = ["malformed JSON", "integer overflow"];
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "the driver's enum, which grows")]
 fn class(error: &Error) -> ErrorClass {
     match error {
-        Error::SqliteFailure(_, Some(text)) if OF_VALUE.contains(&text.as_str()) => {
-            ErrorClass::Data
-        }
-        Error::SqliteFailure(cause, _) => class_of_code(cause),
+        Error::SqliteFailure(cause, text) => class_of_code(cause.extended_code, text.as_deref()),
         Error::SqlInputError { .. }
         | Error::InvalidParameterName(_)
         | Error::InvalidParameterCount(..)
@@ -46,21 +59,21 @@ fn class(error: &Error) -> ErrorClass {
     }
 }
 
-#[allow(clippy::wildcard_enum_match_arm, reason = "the driver's enum, which grows")]
-const fn class_of_code(error: &ffi::Error) -> ErrorClass {
-    match error.code {
-        Code::ConstraintViolation | Code::TypeMismatch | Code::TooBig => ErrorClass::Data,
-        Code::DatabaseBusy
-        | Code::DatabaseLocked
-        | Code::DiskFull
-        | Code::OutOfMemory
-        | Code::SystemIoFailure
-        | Code::OperationInterrupted
-        | Code::OperationAborted
-        | Code::FileLockingProtocolFailed
-        | Code::SchemaChanged => ErrorClass::Transient,
-        _ => ErrorClass::Misconfigured,
+fn class_of_code(code: i32, message: Option<&str>) -> ErrorClass {
+    let primary = code & 0xff;
+    match CODES.iter().find(|(known, ..)| *known == primary) {
+        Some((.., class)) => *class,
+        None if message.is_some_and(|text| OF_VALUE.contains(&text)) => ErrorClass::Data,
+        None => ErrorClass::Misconfigured,
     }
+}
+
+/// The class of a result code such as `SQLITE_CONSTRAINT_UNIQUE`, with SQLite's message; `None` for another name.
+#[must_use]
+pub fn class_of_name(name: &str, message: Option<&str>) -> Option<ErrorClass> {
+    let primary = name.strip_prefix("SQLITE_")?.split('_').next()?;
+    let known = CODES.iter().find(|(_, known, _)| *known == primary);
+    Some(class_of_code(known.map_or(ffi::SQLITE_ERROR, |(code, ..)| *code), message))
 }
 
 /// Meaning of an error of a statement over the fence table.

@@ -72,6 +72,8 @@ mod sink;
 pub mod sql;
 mod transaction;
 
+#[doc(hidden)]
+pub use error::class_of_name;
 pub use rusqlite;
 pub use settings::{SqliteSettings, Synchronous};
 pub use sink::{SqliteSink, SqliteTx, SqliteWriter};

@@ -178,14 +178,17 @@ fn lost_commit_response_is_resolved_for_every_partition() {
 }
 
 #[test]
-fn parallel_transactions_that_deadlock_blame_no_record_and_then_take_turns() {
+fn parallel_transactions_that_deadlock_are_repeated_in_turn() {
     let Some(db) = Database::new() else { return };
     let mut partitions = Partitions::new(&db.url, 2, 1);
     db.sql("CREATE TABLE a (); CREATE TABLE b ()");
     let scripts = ["LOCK a; SELECT pg_sleep(0.8); LOCK b", "LOCK b; SELECT pg_sleep(0.8); LOCK a"];
 
-    let classes =
-        (1..10).flat_map(|next| partitions.write(&scripts, next)).find_map(|(class, _)| class);
-    assert_eq!(classes, Some(ErrorClass::Transient));
+    let has_deadlocked = (1..10).any(|next| {
+        let outcomes = partitions.write(&scripts, next);
+        assert!(outcomes.iter().all(|(class, _)| class.is_none()), "{outcomes:?}");
+        outcomes != [(None, 1); 2]
+    });
+    assert!(has_deadlocked);
     assert_eq!(partitions.write(&scripts, 10), [(None, 1); 2]);
 }

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::SinkError;
 
 use super::CombinerSettings;
-use super::queue::{Capacity, Job, Outcome, Queue, Slot, shared_grant};
+use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
+use super::schedule::{End, Limits, Request};
 use crate::driver::Driver;
 use crate::statements::{Columns, Rows};
 
 /// One batch can wait for a paused owner while the other continues.
-const PARALLEL_MAX: u16 = 2;
+const PARALLEL_MAX: usize = 2;
 
 pub(super) struct Calls<D> {
     driver: Arc<D>,
@@ -21,26 +23,50 @@ pub(super) struct Calls<D> {
 
 impl<D: Driver> Calls<D> {
     pub(super) fn start(driver: Arc<D>, settings: &CombinerSettings) -> Self {
-        let capacity = Capacity::new(settings.partitions_max, usize::MAX, PARALLEL_MAX);
+        let limits = Limits {
+            partitions_max: settings.partitions_max,
+            records_max: usize::MAX,
+            parallel_max: PARALLEL_MAX,
+            connections: usize::MAX,
+        };
         let shared = Arc::clone(&driver);
-        let queue = Queue::start(capacity, move |jobs| run_shared(Arc::clone(&shared), jobs));
+        let queue =
+            Queue::start(limits, move |jobs, ticket| run_shared(Arc::clone(&shared), jobs, ticket));
         Self { driver, queue }
     }
 
     /// Runs a `SELECT` that returns at most one row and is safe to repeat.
     pub(super) async fn call(&self, grant: &Grant, query: String) -> Result<Columns, SinkError> {
-        let slot = match self.queue.submit(grant, query.clone(), 1, Duration::ZERO).await {
+        let request = Request {
+            topic: None,
+            resource: grant.resource.clone(),
+            position: (grant.epoch, NextOffset::ZERO),
+            record_count: 1,
+            wait: Duration::ZERO,
+            job: query.clone(),
+        };
+        let _ticket = match self.queue.submit(grant, request).await {
             Outcome::Done(columns) => return Ok(columns),
-            Outcome::Separate(slot) => slot,
-            Outcome::Unknown(_) => Slot::default(),
+            Outcome::Alone(mut ticket) => {
+                ticket.end = End::Withdrawn;
+                Some(ticket)
+            }
+            Outcome::Again | Outcome::Unknown(_) => None,
         };
 
-        let mut rows = slot.run(Box::pin(run(&*self.driver, grant, &query))).await?;
+        let mut rows = Box::pin(run(&*self.driver, grant, &query)).await?;
         Ok(rows.pop().unwrap_or_default())
     }
 }
 
-async fn run_shared<D: Driver>(driver: Arc<D>, jobs: Vec<Job<String, Columns>>) {
+async fn run_shared<D: Driver>(
+    driver: Arc<D>,
+    jobs: Vec<Job<String, Columns>>,
+    mut ticket: Ticket<String, Columns>,
+) {
+    // After a failure each call is repeated directly, so no partition needs isolation.
+    ticket.end = End::Withdrawn;
+
     // Every acquire sends the same check of privileges, which is run once.
     let first_like =
         |job: &Job<_, _>| jobs.iter().take_while(|other| other.request != job.request).count();
@@ -54,9 +80,7 @@ async fn run_shared<D: Driver>(driver: Arc<D>, jobs: Vec<Job<String, Columns>>) 
         Ok(rows) => rows,
         Err(error) => {
             tracing::debug!(%error, "batched calls failed; retrying separately");
-            return jobs
-                .into_iter()
-                .for_each(|job| job.finish(Outcome::Unknown(error.to_string())));
+            return jobs.into_iter().for_each(|job| job.finish(Outcome::Again));
         }
     };
 

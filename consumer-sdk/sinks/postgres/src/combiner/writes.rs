@@ -1,28 +1,27 @@
 //! Runs the handler for one partition or for a group.
 
-use std::collections::HashMap;
-use std::error::Error;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
-use parking_lot::Mutex;
-use tenure_model::{Epoch, NextOffset};
-use tenure_sdk::grant::{Grant, Resource};
-use tenure_sdk::sink::SinkError;
-use tokio::time::{Instant, timeout};
+use futures::future::OptionFuture;
+use tenure_model::NextOffset;
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::{SinkError, causes};
+use tokio::time::{Instant, sleep};
 
-use super::queue::{Capacity, Job, Outcome, Queue, SHARED_MAX, Slot, shared_grant};
+use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
+use super::schedule::{End, Limits, Request, SHARED_MAX};
 use super::{CombinerSettings, Handler, Part};
 use crate::driver::Driver;
-use crate::statements::Move;
+use crate::statements::{Lock, Move, SESSION_CHANGED};
 
-/// A partition whose handler takes longer does not share its next transaction.
-const SLOW: Duration = Duration::from_secs(SHARED_MAX.as_secs() / 2);
+/// A write that meets this many conflicts alone reports the last one.
+const CONFLICTS_MAX: u32 = 10;
 
-struct Request<T> {
+struct Write<T> {
     part: Arc<Part<T>>,
     sequence: u64,
     next: NextOffset,
@@ -30,10 +29,8 @@ struct Request<T> {
 
 pub(super) struct Writes<D: Driver, T> {
     runner: Arc<Runner<D, T>>,
-    queue: Queue<Request<T>, ()>,
+    queue: Queue<Write<T>, ()>,
     wait: Duration,
-    /// Partitions that failed or were slow. They write separately until a quick write reaches this position.
-    isolated: Mutex<HashMap<Resource, (Epoch, NextOffset)>>,
 }
 
 impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
@@ -43,86 +40,97 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
         handler: Box<Handler<D::Transaction, T>>,
     ) -> Self {
         let CombinerSettings { partitions_max, records_max, wait, parallel_max } = settings;
-        let capacity = Capacity::new(partitions_max, records_max, parallel_max);
-        let runner = Arc::new(Runner {
-            driver,
-            handler,
-            capacity: Arc::clone(&capacity),
-            failure_count: AtomicU64::new(0),
-        });
+        let connections = handler_connections(driver.connections_max());
+        let limits =
+            Limits { partitions_max, records_max, parallel_max: parallel_max.into(), connections };
 
+        let runner = Arc::new(Runner { driver, handler, failure_count: AtomicU64::new(0) });
         let shared = Arc::clone(&runner);
-        let queue =
-            Queue::start(capacity, move |jobs| Arc::clone(&shared).run_shared(jobs).boxed());
-        Self { runner, queue, wait, isolated: Mutex::default() }
+        let queue = Queue::start(limits, move |jobs, ticket| {
+            Arc::clone(&shared).run_shared(jobs, ticket).boxed()
+        });
+        Self { runner, queue, wait }
     }
 
     pub(super) async fn write(&self, to: Move<'_>, part: Part<T>) -> Result<(), SinkError> {
-        let (resource, position) = (&to.grant.resource, (to.grant.epoch, to.next));
-        let part = Arc::new(part);
-        let slot = match self.share(to, &part).await {
-            Outcome::Done(()) => return Ok(()),
-            Outcome::Unknown(cause) => {
-                self.isolate(resource, position);
-                return Err(SinkError::Unknown(cause.into()));
+        let (grant, part) = (to.grant, Arc::new(part));
+        let mut wait = if part.is_urgent { Duration::ZERO } else { self.wait };
+        let mut conflict_count = 0;
+
+        loop {
+            grant.lease.check()?;
+            let request = Request {
+                topic: Some(grant.topic.clone()),
+                resource: grant.resource.clone(),
+                position: (grant.epoch, to.next),
+                record_count: part.record_count,
+                wait: std::mem::take(&mut wait),
+                job: Write { part: Arc::clone(&part), sequence: to.sequence, next: to.next },
+            };
+            let mut ticket = match self.queue.submit(grant, request).await {
+                Outcome::Done(()) => return Ok(()),
+                Outcome::Unknown(cause) => return Err(SinkError::Unknown(cause.into())),
+                Outcome::Again => continue,
+                Outcome::Alone(ticket) => ticket,
+            };
+
+            let check = || Ok(grant.lease.check()?);
+            let result =
+                self.runner.run(grant, &[to], &[&part.data], check, &mut ticket).boxed().await;
+            conflict_count += u32::from(ticket.end == End::Conflict);
+            if matches!(ticket.end, End::Committed(_) | End::Failed(_))
+                || conflict_count == CONFLICTS_MAX
+            {
+                return result;
             }
-            Outcome::Separate(slot) => self.runner.capacity.separate(slot).await,
-        };
-
-        // Set in advance, because a handler that panics or is aborted does not return here.
-        let until = self.isolate(resource, position);
-
-        let duration = slot.run(self.runner.run_separate(to, &part).boxed()).await?;
-        if duration < SLOW && position >= until {
-            self.isolated.lock().remove(resource);
         }
-        Ok(())
     }
+}
 
-    async fn share(&self, to: Move<'_>, part: &Arc<Part<T>>) -> Outcome<()> {
-        if self.isolated.lock().contains_key(&to.grant.resource) {
-            return Outcome::Separate(Slot::default());
-        }
-
-        let request = Request { part: Arc::clone(part), sequence: to.sequence, next: to.next };
-        let wait = if part.is_urgent { Duration::ZERO } else { self.wait };
-        self.queue.submit(to.grant, request, part.record_count, wait).await
-    }
-
-    fn isolate(&self, resource: &Resource, position: (Epoch, NextOffset)) -> (Epoch, NextOffset) {
-        let mut isolated = self.isolated.lock();
-        let until = isolated.entry(resource.clone()).or_insert(position);
-        *until = position.max(*until);
-        *until
+/// How many connections of a pool run handlers. The others register epochs, even while all handlers are blocked.
+#[must_use]
+pub const fn handler_connections(pool_size: usize) -> usize {
+    match pool_size {
+        0 | 1 => 1,
+        2..=8 => pool_size - 1,
+        _ => pool_size - 2,
     }
 }
 
 struct Runner<D: Driver, T> {
     driver: Arc<D>,
     handler: Box<Handler<D::Transaction, T>>,
-    capacity: Arc<Capacity>,
     failure_count: AtomicU64,
 }
 
 impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
-    /// Returns how long the handler took.
-    async fn run_separate(&self, to: Move<'_>, part: &Part<T>) -> Result<Duration, SinkError> {
-        to.grant.lease.check()?;
-        let mut transaction = self.begin(to.grant, &[to]).await?;
-        let duration = self.handle(&mut transaction, &[&part.data], part.record_count).await?;
+    async fn run_shared(
+        self: Arc<Self>,
+        jobs: Vec<Job<Write<T>, ()>>,
+        mut ticket: Ticket<Write<T>, ()>,
+    ) {
+        let (mut moves, mut data) = (Vec::new(), Vec::new());
+        for Job { grant, request, .. } in &jobs {
+            moves.push(Move { grant, sequence: request.sequence, next: request.next });
+            data.push(&request.part.data);
+        }
 
-        to.grant.lease.check()?;
-        self.commit(to.grant, transaction).await?;
-        Ok(duration)
-    }
+        let check = || {
+            let is_wanted = jobs.iter().all(Job::is_wanted);
+            is_wanted.then_some(()).ok_or_else(|| SinkError::transient("a partition was lost"))
+        };
+        let grant = shared_grant(&jobs);
+        let run = AssertUnwindSafe(self.run(&grant, &moves, &data, check, &mut ticket));
+        let result = run.catch_unwind().await;
+        let result = result.unwrap_or_else(|_| Err(SinkError::transient("the handler panicked")));
 
-    async fn run_shared(self: Arc<Self>, jobs: Vec<Job<Request<T>, ()>>) {
-        let result = self.try_shared(&jobs).await;
+        // The scheduler must know the end before the partitions submit again.
+        drop(ticket);
         if let Err(error) = &result {
             let total = self.failure_count.fetch_add(1, Ordering::Relaxed) + 1;
             // Logged with decreasing frequency.
             if total.is_power_of_two() {
-                tracing::info!(%error, total, "shared transaction failed; its partitions retry separately");
+                tracing::info!(%error, total, "shared transaction failed; its partitions retry");
             }
         }
 
@@ -130,69 +138,78 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             job.finish(match &result {
                 Ok(()) => Outcome::Done(()),
                 Err(SinkError::Unknown(cause)) => Outcome::Unknown(cause.to_string()),
-                Err(_) => Outcome::Separate(Slot::default()),
+                Err(_) => Outcome::Again,
             });
         }
     }
 
-    async fn try_shared(&self, jobs: &[Job<Request<T>, ()>]) -> Result<(), SinkError> {
-        let (mut moves, mut data, mut record_count) = (Vec::new(), Vec::new(), 0);
-        for Job { grant, request, .. } in jobs {
-            moves.push(Move { grant, sequence: request.sequence, next: request.next });
-            data.push(&request.part.data);
-            record_count += request.part.record_count;
-        }
+    /// Runs one transaction and notes its end in `ticket`. `check` comes last before the commit.
+    async fn run(
+        &self,
+        grant: &Grant,
+        moves: &[Move<'_>],
+        data: &[&T],
+        check: impl Fn() -> Result<(), SinkError>,
+        ticket: &mut Ticket<Write<T>, ()>,
+    ) -> Result<(), SinkError> {
+        let (statements, lock) = (self.driver.statements(), ticket.attempt.lock);
+        let limit = ticket.attempt.is_bounded.then_some(SHARED_MAX);
+        let (begin, end) = statements.begin_and_end(grant, moves, lock, SHARED_MAX, limit);
 
-        let mut transaction = self.begin(&shared_grant(jobs), &moves).await?;
+        let begun = self.driver.begin_with(grant, &begin).await;
+        let mut transaction = begun.inspect_err(|error| {
+            if lock != Lock::None && Self::sqlstate(error) == Some("57014") {
+                ticket.end = End::LockTimeout;
+            } else if Self::is_conflict(error) {
+                ticket.end = End::Conflict;
+            }
+        })?;
 
-        // The wait for a connection does not count against the handler.
-        let grant = shared_grant(jobs);
-        let handled = AssertUnwindSafe(self.handle(&mut transaction, &data, record_count));
-        match timeout(grant.lease.remaining(), handled.catch_unwind()).await {
-            Ok(Ok(result)) => result?,
-            Ok(Err(_panic)) => return Err(SinkError::transient("the handler panicked")),
-            Err(elapsed) => {
-                self.capacity.timed_out(record_count);
-                return Err(SinkError::transient(elapsed));
+        let started = Instant::now();
+        let handled = tokio::select! {
+            biased;
+            handled = (self.handler)(&mut transaction, data) => handled,
+            Some(()) = OptionFuture::from(limit.map(sleep)) => Err("the handler timed out".into()),
+            _ = &mut ticket.interrupted => {
+                ticket.end = End::Withdrawn;
+                return Err(SinkError::transient("another transaction of the topic met a conflict"));
             }
         };
+        let took = started.elapsed();
 
-        grant.lease.check()?;
-        if !jobs.iter().all(Job::is_wanted) {
-            return Err(SinkError::transient("a partition was lost during the transaction"));
+        if let Err(error) = handled {
+            let error = SinkError::from_handler(error, |link| self.driver.class_of(link));
+            ticket.end = match (Self::is_conflict(&error), limit.is_some_and(|limit| took >= limit))
+            {
+                (true, _) => End::Conflict,
+                (false, true) => End::TimedOut,
+                (false, false) => End::Failed(took),
+            };
+            return Err(error);
         }
-        self.commit(&grant, transaction).await
-    }
 
-    async fn begin(&self, grant: &Grant, moves: &[Move<'_>]) -> Result<D::Transaction, SinkError> {
-        self.driver.begin_with(grant, &self.driver.statements().begin_many(grant, moves)).await
-    }
-
-    async fn handle(
-        &self,
-        transaction: &mut D::Transaction,
-        data: &[&T],
-        record_count: usize,
-    ) -> Result<Duration, SinkError> {
-        let started = Instant::now();
-        if let Err(error) = (self.handler)(transaction, data).await {
-            if is_deadlock(&*error) {
-                self.capacity.deadlocked();
+        check()?;
+        let (end, result) = match self.driver.commit_with(grant, transaction, &end.text).await {
+            Ok(()) => (End::Committed(took), Ok(())),
+            // The server has responded, so the outcome is known.
+            Err(SinkError::Unknown(cause)) if Self::is_conflict(&*cause) => {
+                (End::Conflict, Err(SinkError::transient(cause)))
             }
-            return Err(SinkError::from_handler(error, |link| self.driver.class_of(link)));
-        }
-
-        self.capacity.handled(record_count, started.elapsed());
-        Ok(started.elapsed())
+            Err(error) if end.checks_session && Self::sqlstate(&error) == Some(SESSION_CHANGED) => {
+                statements.session().note_change();
+                (End::Withdrawn, Err(error))
+            }
+            Err(error) => (End::Failed(took), Err(error)),
+        };
+        ticket.end = end;
+        result
     }
 
-    async fn commit(&self, grant: &Grant, transaction: D::Transaction) -> Result<(), SinkError> {
-        self.driver.commit_with(grant, transaction, &self.driver.statements().end_many()).await
+    fn sqlstate<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e str> {
+        causes(error).find_map(D::sqlstate)
     }
-}
 
-/// Every driver shows the SQLSTATE in `Debug`. A wrong guess only affects parallelism.
-fn is_deadlock(error: &(dyn Error + 'static)) -> bool {
-    let mut links = std::iter::successors(Some(error), |link| (*link).source());
-    links.any(|link| format!("{link:?}").contains("40P01"))
+    fn is_conflict(error: &(dyn std::error::Error + 'static)) -> bool {
+        matches!(Self::sqlstate(error), Some("40001" | "40P01"))
+    }
 }

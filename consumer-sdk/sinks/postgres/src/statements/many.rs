@@ -1,10 +1,12 @@
 //! Statements over several fences at once.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 
+use super::session::Ending;
 use super::{ALLOW_COMMIT, FORBID_COMMIT, Statements};
 use crate::sql::{self, identifier, quoted};
 
@@ -16,19 +18,54 @@ pub(crate) struct Move<'a> {
     pub(crate) next: NextOffset,
 }
 
+/// The advisory lock of a topic, which serializes its transactions across processes after a conflict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lock {
+    None,
+    /// Waits only for serial transactions.
+    Shared,
+    /// Also waits for the group's other serial topics, with which the conflict may have been.
+    Exclusive,
+}
+
 impl Statements {
-    /// Starts a handler's transaction, bounded by the lease of `grant`.
+    /// The statements before and after a handler. The lease of `grant` and `limit` bound each of the handler's statements.
     ///
     /// Checking and moving a fence is one update. [`FORBID_COMMIT`] keeps the offsets from committing before the handler
     /// has finished.
-    pub(crate) fn begin_many(&self, grant: &Grant, moves: &[Move<'_>]) -> String {
-        let (bounds, update) = (self.settings.bounds(&grant.lease), self.move_only(moves));
-        format!("{bounds}; {update}; {FORBID_COMMIT}; {}", self.deallocate())
-    }
+    pub(crate) fn begin_and_end(
+        &self,
+        grant: &Grant,
+        moves: &[Move<'_>],
+        lock: Lock,
+        lock_wait: Duration,
+        limit: Option<Duration>,
+    ) -> (String, Ending) {
+        let key = |name: &str| {
+            format!(
+                "hashtextextended({}, 0)",
+                quoted(&format!("tenure_serial/{}/{name}", grant.group))
+            )
+        };
+        let (group, topic) = (key(""), key(grant.topic.as_str()));
+        let lock = match lock {
+            Lock::None => String::new(),
+            Lock::Shared => format!("pg_advisory_xact_lock_shared({topic}), "),
+            Lock::Exclusive => {
+                format!("pg_advisory_xact_lock({group}), pg_advisory_xact_lock({topic}), ")
+            }
+        };
 
-    /// Ends that transaction, up to the `COMMIT`.
-    pub(crate) fn end_many(&self) -> String {
-        format!("{ALLOW_COMMIT}; {}", self.deallocate())
+        let (session, mut end) = self.session.frame();
+        let (bounds, update) =
+            (self.settings.bounds_within(&grant.lease, limit), self.move_only(moves));
+        let (lock_wait, deallocate) = (lock_wait.as_millis(), self.deallocate());
+        let begin = format!(
+            "SET LOCAL statement_timeout = {lock_wait}; SELECT {lock}{session}; {bounds}; {update}; {FORBID_COMMIT}; {deallocate}"
+        );
+
+        end.text = format!("{ALLOW_COMMIT}; {}; {deallocate}", end.text);
+        (begin, end)
     }
 
     /// A whole write without data, as one query.

@@ -107,6 +107,6 @@ fn service_names_each_wrong_setting_and_then_copies_once_through_a_busy_pooler()
     pipeline.wait_for_letters(30);
 
     let audit =
-        "SELECT count(*), count(DISTINCT id), bool_and(session LIKE 'read committed %') FROM bill";
+        "SELECT count(*), count(DISTINCT id), bool_and(session LIKE 'serializable %') FROM bill";
     assert_eq!(pipeline.postgres.sql(&pipeline.database, audit), "1500|1500|t");
 }

@@ -1,0 +1,27 @@
+//! What an exception of the other language means. The tables are those of the Rust sinks.
+
+use tenure::sdk::sink::{ErrorClass, SinkError};
+use tenure_sink_postgres::Meaning;
+use tenure_sink_sqlite::class_of_name;
+
+use crate::call::Failure;
+
+impl Failure {
+    /// `None` unless a database error caused it.
+    pub(crate) fn class(&self) -> Option<ErrorClass> {
+        let code = self.code.as_deref()?;
+        let of_postgres = || Meaning::of_routine(code, self.routine.as_deref()).into();
+        Some(class_of_name(code, self.detail.as_deref()).unwrap_or_else(of_postgres))
+    }
+}
+
+/// For the failure of one of Tenure's own statements.
+impl From<Failure> for SinkError {
+    fn from(failure: Failure) -> Self {
+        match failure.class() {
+            Some(ErrorClass::Data) => Self::Rejected(failure.into()),
+            Some(ErrorClass::Misconfigured) => Self::Misconfigured(failure.message),
+            Some(_) | None => Self::transient(failure),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Decides how many records a partition takes, and which of them go into one transaction. Performs no I/O.
+
+use std::time::Duration;
+
+use tenure_sdk::Limits;
+use tenure_sdk::model::NextOffset;
+
+/// With shared transactions, all partitions together hold about this many full batches. That bounds memory, and the time
+/// until each partition's turn.
+const BATCHES_IN_FLIGHT: usize = 16;
+
+/// The limits of a batch that shares transactions with those of `competitor_count` partitions, its own included.
+pub(crate) fn shared_limits(limits: Limits, competitor_count: usize) -> Limits {
+    let divisor = competitor_count.div_ceil(BATCHES_IN_FLIGHT).clamp(1, BATCHES_IN_FLIGHT);
+    let (records, bytes) = (limits.records / divisor, limits.bytes.div_ceil(divisor));
+    // The combiner does the waiting.
+    Limits { records, bytes, wait: Duration::ZERO }
+}
+
+/// What the next transaction contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cut {
+    /// The first `count` records, which end with `streak` consecutive dead letters.
+    Write { count: usize, streak: u32 },
+    /// Nothing: the first record would be a dead letter after `streak` others.
+    Stop { streak: u32 },
+}
+
+/// Cuts one partition's records into transactions. It outlives a restart of the partition at the same offset.
+///
+/// | Result of a transaction | Next transaction |
+/// |---|---|
+/// | Committed | The following records, as many as before |
+/// | Several records rejected | The first half |
+/// | One record rejected | Its dead letter and all following records |
+/// | The handler met an outage | One record at a time, until those records are committed |
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cutter {
+    committed: NextOffset,
+    /// The number of consecutive dead letters that end at `committed`.
+    streak: u32,
+    /// Set during a bisection.
+    count_max: Option<usize>,
+    /// Records before this offset were in a transaction whose handler met an outage.
+    suspects_end: NextOffset,
+}
+
+impl Cutter {
+    /// Starts a batch. What `earlier` knows holds only if the offset has not moved since.
+    pub(crate) fn at(committed: NextOffset, earlier: Option<Self>) -> Self {
+        let new = Self { committed, streak: 0, count_max: None, suspects_end: NextOffset::ZERO };
+        let earlier = earlier.filter(|earlier| earlier.committed == committed);
+        Self { count_max: None, ..earlier.unwrap_or(new) }
+    }
+
+    /// `are_rejected` has an item for each uncommitted record, in order.
+    pub(crate) fn cut(&self, are_rejected: impl Iterator<Item = bool>, streak_max: u32) -> Cut {
+        let count_max = if self.has_suspects() { 1 } else { self.count_max.unwrap_or(usize::MAX) };
+        let (mut count, mut streak) = (0, self.streak);
+
+        for is_rejected in are_rejected.take(count_max) {
+            match (is_rejected, streak < streak_max, count) {
+                (false, ..) => streak = 0,
+                (true, true, _) => streak += 1,
+                (true, false, 0) => return Cut::Stop { streak },
+                (true, false, _) => break,
+            }
+            count += 1;
+        }
+        Cut::Write { count, streak }
+    }
+
+    pub(crate) const fn committed(&mut self, next: NextOffset, streak: u32) {
+        (self.committed, self.streak) = (next, streak);
+    }
+
+    /// The offset has moved without a record.
+    pub(crate) const fn passed(&mut self, next: NextOffset) {
+        self.committed = next;
+    }
+
+    /// The handler rejected one of `count` records. Returns whether that is known to be the first.
+    pub(crate) fn rejected(&mut self, count: usize) -> bool {
+        self.count_max = (count > 1).then_some(count / 2);
+        count == 1
+    }
+
+    /// The handler met an outage with the `count` records before `end`. Returns whether the first one keeps failing alone.
+    pub(crate) fn met_outage(&mut self, count: usize, end: NextOffset) -> bool {
+        let is_repeated = self.has_suspects();
+        self.suspects_end = self.suspects_end.max(end);
+        is_repeated && count == 1
+    }
+
+    fn has_suspects(&self) -> bool {
+        self.committed < self.suspects_end
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offset(number: u64) -> NextOffset {
+        NextOffset::new(number).unwrap()
+    }
+
+    /// `x` is a rejected record.
+    fn cut(cutter: &Cutter, records: &str) -> Cut {
+        cutter.cut(records.chars().map(|record| record == 'x'), 2)
+    }
+
+    #[test]
+    fn batches_shrink_with_the_number_of_competitors_down_to_a_sixteenth() {
+        let records = |count| shared_limits(Limits::DEFAULT, count).records;
+        assert_eq!([0, 16, 17, 256, 5000].map(records), [500, 500, 250, 31, 31]);
+    }
+
+    #[test]
+    fn transaction_ends_before_the_dead_letter_that_exceeds_the_streak() {
+        let mut cutter = Cutter::at(offset(0), None);
+        assert_eq!(cut(&cutter, "xx.xx."), Cut::Write { count: 6, streak: 0 });
+        assert_eq!(cut(&cutter, ".xxx."), Cut::Write { count: 3, streak: 2 });
+
+        cutter.committed(offset(3), 2);
+        assert_eq!(cut(&cutter, "x."), Cut::Stop { streak: 2 });
+        assert_eq!(cut(&Cutter::at(offset(3), Some(cutter)), "x."), Cut::Stop { streak: 2 });
+        assert_eq!(
+            cut(&Cutter::at(offset(9), Some(cutter)), "x"),
+            Cut::Write { count: 1, streak: 1 }
+        );
+    }
+
+    #[test]
+    fn rejection_halves_the_transaction_until_one_record_is_left() {
+        let mut cutter = Cutter::at(offset(0), None);
+        for (count, half) in [(5, 2), (2, 1)] {
+            assert!(!cutter.rejected(count));
+            assert_eq!(cut(&cutter, "....."), Cut::Write { count: half, streak: 0 });
+        }
+
+        assert!(cutter.rejected(1));
+        assert_eq!(cut(&cutter, "x...."), Cut::Write { count: 5, streak: 0 });
+    }
+
+    #[test]
+    fn record_is_named_when_it_meets_a_second_outage_alone() {
+        let mut cutter = Cutter::at(offset(0), None);
+        assert!(!cutter.met_outage(3, offset(3)));
+        assert_eq!(cut(&cutter, "...."), Cut::Write { count: 1, streak: 0 });
+
+        cutter.committed(offset(1), 0);
+        assert!(cutter.met_outage(1, offset(2)));
+
+        cutter.committed(offset(3), 0);
+        assert_eq!(cut(&cutter, "...."), Cut::Write { count: 4, streak: 0 });
+        assert!(!cutter.met_outage(1, offset(4)));
+    }
+}

@@ -1,0 +1,39 @@
+//! Notices a handler that outlives its transaction.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::SinkError;
+use tokio::time::sleep;
+
+use crate::gauge::Gauge;
+use crate::home::Home;
+
+/// How often the transaction of a running handler is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// How long a handler may run after the database has ended its transaction.
+const ABANDON_AFTER: Duration = Duration::from_secs(30);
+
+/// Completes when the running one of `attempts` must be abandoned.
+///
+/// An idle connection reports nothing to most drivers, so this checks whether the fence is still locked.
+pub(super) async fn abandoned(home: &impl Home, grant: &Grant, attempts: &Gauge) -> SinkError {
+    let running = || (attempts.current() > 0).then(|| attempts.total());
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let Some(attempt) = running() else { continue };
+        let Some(query) = home.select_unlocked(grant) else { return pending().await };
+
+        if home.query(&query).await.is_ok_and(|rows| !rows.is_empty()) {
+            sleep(ABANDON_AFTER).await;
+            if running() == Some(attempt) {
+                return SinkError::transient(format!(
+                    "the handler still ran {ABANDON_AFTER:?} after its transaction had ended, and was abandoned; \
+                     give its calls a timeout, or move them to a `before` step"
+                ));
+            }
+        }
+    }
+}

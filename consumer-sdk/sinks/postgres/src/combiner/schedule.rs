@@ -1,0 +1,346 @@
+//! Decides which requests share a transaction, and when it starts. Performs no I/O.
+//!
+//! A transaction holds partitions of one topic. It is *bounded* if it is cancelled after [`SHARED_MAX`]. Transactions of
+//! several partitions always are, and the others may use only part of the connections, so a connection is free for a
+//! healthy topic within that time.
+//!
+//! | End of a transaction | Result |
+//! |---|---|
+//! | Failed, or slow | Its partitions write alone until a quick write passes the failed one |
+//! | Timed out, several partitions | The same, and the topic's transactions shrink |
+//! | Timed out, one partition | The partition waits for an unbounded transaction |
+//! | Conflict | The topic becomes serial, and its other transactions are interrupted |
+//! | Lock timeout | The topic runs without the lock for [`SHARED_MAX`] |
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tenure_model::{Epoch, NextOffset, TopicName};
+use tenure_sdk::grant::Resource;
+use tokio::time::Instant;
+
+use crate::statements::Lock;
+
+/// Longest time for which one partition can delay others. Above PostgreSQL's `deadlock_timeout` of 1 s, so that a deadlock
+/// is reported as one.
+pub(super) const SHARED_MAX: Duration = Duration::from_secs(2);
+
+/// How long a topic is serial after its first conflict, and at most. Each relapse doubles the time.
+const SERIAL_FOR: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(16 * 60)];
+
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) partitions_max: usize,
+    pub(super) records_max: usize,
+    /// Counts the transactions that are not known to be slow.
+    pub(super) parallel_max: usize,
+    pub(super) connections: usize,
+}
+
+/// One partition's request, with a `job` that only the caller reads.
+pub(super) struct Request<J> {
+    /// `None` shares a transaction with every other request that has none.
+    pub(super) topic: Option<TopicName>,
+    pub(super) resource: Resource,
+    pub(super) position: Position,
+    pub(super) record_count: usize,
+    /// How long it waits for other partitions.
+    pub(super) wait: Duration,
+    pub(super) job: J,
+}
+
+/// Where a partition is after a write.
+type Position = (Epoch, NextOffset);
+
+/// A transaction that may start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Attempt {
+    pub(super) id: u64,
+    pub(super) lock: Lock,
+    pub(super) is_bounded: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// With the time that the handler took.
+    Committed(Duration),
+    Failed(Duration),
+    TimedOut,
+    /// A deadlock or a serialization failure.
+    Conflict,
+    /// The topic's lock was not available.
+    LockTimeout,
+    /// For a reason that concerns none of its partitions.
+    Withdrawn,
+}
+
+/// How a partition's requests run. Indexes [`Topic::waiting`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Shared,
+    Alone,
+    /// Alone, and only unbounded.
+    Slow,
+}
+
+struct Waiting<J> {
+    request: Request<J>,
+    number: u64,
+    due: Instant,
+}
+
+struct Topic<J> {
+    waiting: [VecDeque<Waiting<J>>; 3],
+    records_max: usize,
+    /// The end of serial mode, and its duration.
+    serial: Option<(Instant, Duration)>,
+    unlocked_until: Option<Instant>,
+}
+
+struct Running {
+    topic: Option<TopicName>,
+    partitions: Vec<(Resource, Position)>,
+    record_count: usize,
+    mode: Mode,
+    is_bounded: bool,
+    is_serial: bool,
+    /// From then on it no longer keeps other transactions from starting, except by its connection.
+    overdue_at: Instant,
+}
+
+pub(super) struct Scheduler<J> {
+    limits: Limits,
+    topics: BTreeMap<Option<TopicName>, Topic<J>>,
+    running: BTreeMap<u64, Running>,
+    /// The partitions that write alone, at least up to a position.
+    isolated: BTreeMap<Resource, (Mode, Position)>,
+    last_number: u64,
+}
+
+impl<J> Scheduler<J> {
+    pub(super) fn new(limits: Limits) -> Self {
+        let (topics, running, isolated) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { limits, topics, running, isolated, last_number: 0 }
+    }
+
+    pub(super) fn submit(&mut self, request: Request<J>, now: Instant) {
+        let mode = self.isolated.get(&request.resource).map_or(Mode::Shared, |(mode, _)| *mode);
+        let topic = self.topics.entry(request.topic.clone()).or_insert_with(|| Topic {
+            waiting: Default::default(),
+            records_max: self.limits.records_max,
+            serial: None,
+            unlocked_until: None,
+        });
+
+        self.last_number += 1;
+        let (number, due) = (self.last_number, now + request.wait);
+        topic.waiting[mode as usize].push_back(Waiting { request, number, due });
+    }
+
+    /// Returns the next transaction. The topic with the fewest running ones comes first, then the oldest request.
+    pub(super) fn start(&mut self, now: Instant) -> Option<(Attempt, Vec<J>)> {
+        let queues = self.topics.iter().flat_map(|(name, topic)| {
+            [Mode::Shared, Mode::Alone, Mode::Slow].map(|mode| (name, topic, mode))
+        });
+        let candidates = queues.filter_map(|(name, topic, mode)| {
+            let id = topic.waiting[mode as usize].front()?.number;
+            let count = topic.ready_count(mode, self.limits.partitions_max, now)?;
+            let is_bounded = self.admit(name, topic, mode, now)? || count > 1;
+            Some(((self.count(name, |_| true).1, id), name, mode, count, is_bounded))
+        });
+        let ((_, id), name, mode, count, is_bounded) = candidates.min_by_key(|found| found.0)?;
+
+        let name = name.clone();
+        let topic = self.topics.get_mut(&name)?;
+        let (mut jobs, mut partitions, mut record_count) = (Vec::new(), Vec::new(), 0);
+        for Waiting { request, .. } in topic.waiting[mode as usize].drain(..count) {
+            jobs.push(request.job);
+            partitions.push((request.resource, request.position));
+            record_count += request.record_count;
+        }
+
+        let (is_serial, overdue_at) = (topic.is_serial(now), now + SHARED_MAX);
+        let running = Running {
+            topic: name,
+            partitions,
+            record_count,
+            mode,
+            is_bounded,
+            is_serial,
+            overdue_at,
+        };
+        self.running.insert(id, running);
+        Some((Attempt { id, lock: topic.lock(now), is_bounded }, jobs))
+    }
+
+    /// Notes the end of a transaction, and returns those that must be interrupted.
+    pub(super) fn finish(&mut self, id: u64, end: End, now: Instant) -> Vec<u64> {
+        let Some(ended) = self.running.remove(&id) else { return Vec::new() };
+        let Some(topic) = self.topics.get_mut(&ended.topic) else { return Vec::new() };
+        topic.learn(&ended, end, self.limits.records_max, now);
+
+        for (resource, position) in &ended.partitions {
+            let until =
+                self.isolated.get(resource).map_or(*position, |known| known.1.max(*position));
+            match next_mode(&ended, end, *position >= until) {
+                Mode::Shared => self.isolated.remove(resource),
+                mode @ (Mode::Alone | Mode::Slow) => {
+                    self.isolated.insert(resource.clone(), (mode, until))
+                }
+            };
+        }
+
+        // The server resolves one deadlock per second, and these would run into the next.
+        let is_rival = |other: &Running| other.topic == ended.topic && !other.is_serial;
+        let rivals =
+            self.running.iter().filter(|(_, other)| end == End::Conflict && is_rival(other));
+        rivals.map(|(id, _)| *id).collect()
+    }
+
+    /// The next time at which [`Scheduler::start`] may succeed without another event.
+    pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
+        let due = self.topics.values().flat_map(|topic| {
+            topic.waiting[Mode::Shared as usize]
+                .iter()
+                .take(self.limits.partitions_max)
+                .map(|next| next.due)
+        });
+        let overdue = self.running.values().map(|running| running.overdue_at);
+        due.chain(overdue).filter(|at| *at > now).min()
+    }
+
+    /// Whether a transaction of one partition must be bounded; `None` if no transaction may start.
+    fn admit(
+        &self,
+        name: &Option<TopicName>,
+        topic: &Topic<J>,
+        mode: Mode,
+        now: Instant,
+    ) -> Option<bool> {
+        let Limits { parallel_max, connections, .. } = self.limits;
+        let (_, own_recent) = self.count(name, |running| now < running.overdue_at);
+        if topic.is_serial(now) && own_recent > 0 {
+            return None;
+        }
+
+        let (quick, own_quick) =
+            self.count(name, |running| now < running.overdue_at && running.mode != Mode::Slow);
+        let unbounded_max = (connections - connections.div_ceil(4)).max(1);
+        let is_bounded = !has_room(self.count(name, |running| !running.is_bounded), unbounded_max);
+
+        let is_admitted = match mode {
+            Mode::Slow => !is_bounded && has_room(self.count(name, |_| true), connections),
+            Mode::Shared | Mode::Alone => {
+                (quick < parallel_max || own_quick == 0)
+                    && has_room((self.running.len(), own_quick), connections)
+            }
+        };
+        is_admitted.then_some(is_bounded)
+    }
+
+    /// Counts running transactions: all, and those of one topic.
+    fn count(
+        &self,
+        topic: &Option<TopicName>,
+        counts: impl Fn(&Running) -> bool,
+    ) -> (usize, usize) {
+        let counted = self.running.values().filter(|running| counts(running));
+        counted.fold((0, 0), |(all, own), running| {
+            (all + 1, own + usize::from(running.topic == *topic))
+        })
+    }
+}
+
+/// The last unit of a budget goes only to a topic that has none.
+const fn has_room((used, own): (usize, usize), budget: usize) -> bool {
+    used + 1 < budget || (used < budget && own == 0)
+}
+
+/// How a partition of the `ended` transaction runs next. `has_caught_up` if it has passed its last failed write.
+fn next_mode(ended: &Running, end: End, has_caught_up: bool) -> Mode {
+    let is_alone = ended.partitions.len() == 1;
+    match end {
+        End::TimedOut if is_alone => Mode::Slow,
+        End::Committed(took) | End::Failed(took) if is_alone && took >= SHARED_MAX => Mode::Slow,
+        End::Committed(took) if !is_alone || (has_caught_up && took < SHARED_MAX / 2) => {
+            Mode::Shared
+        }
+        // A conflict that serial mode does not prevent may be one partition's.
+        End::Conflict if ended.is_serial && !is_alone => Mode::Alone,
+        End::Committed(_) | End::Failed(_) | End::TimedOut => Mode::Alone,
+        End::Conflict | End::LockTimeout | End::Withdrawn => ended.mode,
+    }
+}
+
+impl<J> Topic<J> {
+    /// How many leading requests form a transaction now. Shared ones wait until it is full or one of them is due.
+    fn ready_count(&self, mode: Mode, partitions_max: usize, now: Instant) -> Option<usize> {
+        if mode != Mode::Shared {
+            return Some(1);
+        }
+
+        let waiting = &self.waiting[mode as usize];
+        let (mut record_count, mut is_due) = (0, false);
+        for (count, Waiting { request, due, .. }) in waiting.iter().enumerate() {
+            // Two writes of one resource would both pass the comparison of its sequence.
+            let is_repeated =
+                waiting.range(..count).any(|other| other.request.resource == request.resource);
+            record_count += request.record_count;
+            if count > 0 && (is_repeated || record_count > self.records_max) {
+                return Some(count);
+            }
+            if count + 1 == partitions_max || record_count >= self.records_max {
+                return Some(count + 1);
+            }
+            is_due |= *due <= now;
+        }
+        is_due.then_some(waiting.len())
+    }
+
+    fn learn(&mut self, ended: &Running, end: End, records_max: usize, now: Instant) {
+        match end {
+            End::Committed(took) if took < SHARED_MAX / 4 => {
+                self.records_max =
+                    ended.record_count.saturating_mul(2).clamp(self.records_max, records_max);
+            }
+            End::TimedOut if ended.partitions.len() > 1 => {
+                self.records_max = ended.record_count.div_ceil(2).clamp(1, self.records_max);
+            }
+            End::Conflict => self.serial = Some(self.serial_after_conflict(now)),
+            End::LockTimeout => self.unlocked_until = Some(now + SHARED_MAX),
+            End::Committed(_) | End::TimedOut | End::Failed(_) | End::Withdrawn => {}
+        }
+
+        // The wait restarts once, so that the partitions of the ended transaction can join.
+        for waiting in
+            self.waiting[Mode::Shared as usize].iter_mut().filter(|waiting| now < waiting.due)
+        {
+            waiting.due = waiting.due.max(now + std::mem::take(&mut waiting.request.wait));
+        }
+    }
+
+    fn serial_after_conflict(&self, now: Instant) -> (Instant, Duration) {
+        let duration = match self.serial {
+            Some((until, duration)) if now < until => duration,
+            Some((until, duration)) if now < until + duration => (duration * 2).min(SERIAL_FOR[1]),
+            Some(_) | None => SERIAL_FOR[0],
+        };
+        (now + duration, duration)
+    }
+
+    fn is_serial(&self, now: Instant) -> bool {
+        self.serial.is_some_and(|(until, _)| now < until)
+    }
+
+    fn lock(&self, now: Instant) -> Lock {
+        match (self.unlocked_until > Some(now), self.is_serial(now)) {
+            (true, _) => Lock::None,
+            (false, true) => Lock::Exclusive,
+            (false, false) => Lock::Shared,
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "schedule_tests.rs"]
+mod tests;

@@ -1,0 +1,62 @@
+//! Keeps the role and the `search_path` that a handler sets from applying to other messages.
+//!
+//! Restoring them after each message would cost a round trip. So transactions only check them before the commit, until a
+//! check fails. That transaction is rolled back, and all later ones restore them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The SQLSTATE of a failed check.
+pub(crate) const SESSION_CHANGED: &str = "22P02";
+
+/// Sets equivalent values, so that the check also notices a later `RESET`.
+const MARK: &str = "set_config('tenure.session', set_config('role', current_user, true) \
+    || set_config('search_path', rtrim(current_setting('search_path')) || ' ', true), true)";
+
+const CHECK: &str = "SELECT ('a handler changed the role or search_path to ' || actual)::int \
+    FROM textcat(current_setting('role'), current_setting('search_path')) AS actual \
+    WHERE actual <> current_setting('tenure.session')";
+
+const SAVE: &str = "set_config('tenure.role', current_setting('role'), true), \
+    set_config('tenure.search_path', current_setting('search_path'), true)";
+
+/// Not local, to undo a `SET` without `LOCAL` too. After `RESET ALL` there is no saved value.
+const RESTORE: &str = "SELECT set_config(name, current_setting('tenure.' || name), false) \
+    FROM unnest('{role,search_path}'::text[]) AS name WHERE current_setting('tenure.' || name) <> ''";
+
+/// Whether a handler of this process has changed its session. Clones share the answer.
+#[derive(Clone, Debug, Default)]
+pub struct Session(Arc<AtomicBool>);
+
+/// What ends a handler's transaction, up to the `COMMIT`.
+pub(crate) struct Ending {
+    pub(crate) text: String,
+    pub(crate) checks_session: bool,
+}
+
+impl Session {
+    /// The statement that must follow each call of the handler, if any. Call it after the transaction has begun.
+    #[must_use]
+    pub fn restore(&self) -> Option<&'static str> {
+        self.0.load(Ordering::SeqCst).then_some(RESTORE)
+    }
+
+    pub(crate) fn note_change(&self) {
+        if !self.0.swap(true, Ordering::SeqCst) {
+            tracing::info!(
+                "a handler sets the role or search_path; restoring them after each call"
+            );
+        }
+    }
+
+    /// Expressions for the start of a transaction, and the statement for its end.
+    pub(super) fn frame(&self) -> (String, Ending) {
+        match self.restore() {
+            Some(restore) => (SAVE.into(), Ending { text: restore.into(), checks_session: false }),
+            // Another transaction may note a change meanwhile.
+            None => {
+                (format!("{SAVE}, {MARK}"), Ending { text: CHECK.into(), checks_session: true })
+            }
+        }
+    }
+}

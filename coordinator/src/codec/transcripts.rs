@@ -5,6 +5,7 @@
 //! lines may gain fields, and rejections may be reworded. `TENURE_WRITE_TRANSCRIPTS=1` freezes the newest level for a
 //! release, and never changes an existing transcript.
 
+mod crashes;
 mod faults;
 mod scenarios;
 
@@ -30,6 +31,9 @@ use tenure_model::{
 
 use super::tests::{busy_commands, bytes_of, commands, hex};
 use super::{decode_batch, digest_of, encode_batch};
+
+/// The transcripts up to this level must exist, and are never written again.
+const RELEASED: FeatureLevel = FeatureLevel(2);
 
 fn folder(level: FeatureLevel) -> PathBuf {
     // From the folder that tests run in: one that was compiled in may be another checkout's, which shares the target folder.
@@ -90,7 +94,7 @@ fn commands_of_the_past_come_to_what_they_came_to_at_every_level() {
     if std::env::var_os("TENURE_WRITE_TRANSCRIPTS").is_some() {
         write_all();
     }
-    for level in (1..=NEWEST.0).map(FeatureLevel).filter(|level| is_released(*level)) {
+    for level in released_levels() {
         for file in files(&folder(level)) {
             let want = fs::read_to_string(&file).unwrap();
             let found = play(level, entries(&want));
@@ -104,7 +108,7 @@ fn commands_of_the_past_come_to_what_they_came_to_at_every_level() {
 
 #[test]
 fn every_event_kind_is_in_a_transcript() {
-    let (recorded, newest) = (scenarios::recorded(), newest_transcripts());
+    let (recorded, newest) = (scenarios::recorded(FeatureLevel::FIRST), newest_transcripts());
     let mut covered: BTreeSet<&str> = recorded.split_whitespace().collect();
     for (_, text) in &newest {
         covered.extend(text.lines().filter_map(|line| line.strip_prefix("  + ")).map(variant_name));
@@ -128,11 +132,17 @@ fn newest_transcripts() -> Vec<(&'static str, String)> {
         ("story", play(NEWEST, story)),
         ("walk", play(NEWEST, walk(NEWEST))),
         ("faults", play(NEWEST, faults::commands())),
+        ("crashes-one-partition", crashes::transcript(NEWEST, 1)),
+        ("crashes-two-partitions", crashes::transcript(NEWEST, 2)),
     ]
 }
 
 fn is_released(level: FeatureLevel) -> bool {
-    level == FeatureLevel::FIRST || folder(level).exists()
+    level <= RELEASED || folder(level).exists()
+}
+
+fn released_levels() -> impl Iterator<Item = FeatureLevel> {
+    (1..=NEWEST.0).map(FeatureLevel).filter(|level| is_released(*level))
 }
 
 fn write_all() {
@@ -143,6 +153,7 @@ fn write_all() {
     for (name, text) in newest_transcripts() {
         fs::write(folder(NEWEST).join(format!("{name}.txt")), text).unwrap();
     }
+    scenarios::record(NEWEST);
 }
 
 fn files(directory: &Path) -> BTreeSet<PathBuf> {

@@ -15,37 +15,65 @@ use bytes::Bytes;
 use tenure_core::{Context, State};
 use tenure_model::{ClusterTime, Epoch, FeatureLevel, Index, Timestamp};
 
-use super::{files, folder, variant_name};
+use super::{files, folder, released_levels, variant_name};
 use crate::codec::tests::bytes_of;
 use crate::codec::{Batch, decode_batch, decode_snapshot, digest_of, encode_batch};
 
 #[test]
 fn released_scenarios_replay_with_the_same_results_and_digests() {
-    let (mut state, mut scenario) = (State::default(), "");
+    for level in released_levels() {
+        let (mut state, mut scenario) = (State::default(), "");
 
-    for line in recorded().lines() {
-        let (input, expected) = line.split_once(" -> ").unwrap_or((line, ""));
-        let mut found = String::new();
-        match input.split_whitespace().collect::<Vec<_>>()[..] {
-            [] => {}
-            ["#", name] => scenario = name,
-            ["start"] => state = State::default(),
-            ["snapshot", bytes] => state = decode_snapshot(&bytes_of(bytes)).unwrap(),
-            ["entry", index, bytes] => found = apply(&mut state, index, bytes),
-            ["restore", index, time, wall_time, epoch] => {
-                found = restore(&mut state, [index, time, wall_time, epoch]);
-            }
-            _ => panic!("malformed line: {line}"),
+        for line in recorded(level).lines() {
+            let (input, expected) = line.split_once(" -> ").unwrap_or((line, ""));
+            scenario = input.strip_prefix("# ").unwrap_or(scenario);
+            let found = replay(&mut state, level, input);
+
+            let index = state.applied;
+            assert_eq!(found, expected, "level {level} changed in {scenario}, at index {index}");
         }
-
-        assert_eq!(found, expected, "level 1 changed in {scenario}, at index {}", state.applied);
     }
 }
 
 /// The text of all scenarios.
-pub(super) fn recorded() -> String {
-    let files = files(&folder(FeatureLevel::FIRST).join("scenarios"));
+pub(super) fn recorded(level: FeatureLevel) -> String {
+    let files = files(&folder(level).join("scenarios"));
     files.iter().map(|file| fs::read_to_string(file).unwrap()).collect()
+}
+
+/// Records the results that the inputs of the first level's scenarios have at `level`.
+pub(super) fn record(level: FeatureLevel) {
+    let directory = folder(level).join("scenarios");
+    fs::create_dir_all(&directory).unwrap();
+
+    for file in files(&folder(FeatureLevel::FIRST).join("scenarios")) {
+        let (mut state, mut text) = (State::default(), String::new());
+        for line in fs::read_to_string(&file).unwrap().lines() {
+            let input = line.split_once(" -> ").map_or(line, |(input, _)| input);
+            text += &match replay(&mut state, level, input).as_str() {
+                "" => format!("{input}\n"),
+                found => format!("{input} -> {found}\n"),
+            };
+        }
+        fs::write(directory.join(file.file_name().unwrap()), text).unwrap();
+    }
+}
+
+/// Applies one line and returns its result, which is empty if the line has none.
+fn replay(state: &mut State, level: FeatureLevel, input: &str) -> String {
+    match input.split_whitespace().collect::<Vec<_>>()[..] {
+        [] | ["#", _] => return String::new(),
+        ["start"] => *state = State::default(),
+        ["snapshot", bytes] => *state = decode_snapshot(&bytes_of(bytes)).unwrap(),
+        ["entry", index, bytes] => return apply(state, index, bytes),
+        ["restore", index, time, wall_time, epoch] => {
+            return restore(state, [index, time, wall_time, epoch]);
+        }
+        _ => panic!("malformed line: {input}"),
+    }
+
+    state.level = state.level.max(level);
+    String::new()
 }
 
 fn apply(state: &mut State, index: &str, bytes: &str) -> String {

@@ -26,23 +26,15 @@ def _require_payload(payload: bytes | None) -> bytes:
 
 def _json_decoder(value_type: Any) -> Decoder:
     # Slow to import, and not needed for locks or raw messages.
-    from pydantic import PydanticUserError, TypeAdapter, ValidationError
+    from ._json import JsonDecoder
+    from ._json.text import InvalidRecord
 
-    try:
-        validate = TypeAdapter(value_type).validator.validate_json
-    except PydanticUserError as error:
-        raise TypeError(
-            f"cannot decode JSON as {value_type}: use a dataclass, a pydantic model or decoder="
-        ) from error
+    decode_json = JsonDecoder(value_type).decode
 
     def decode(payload: bytes | None) -> Any:
         try:
-            return validate(b"null" if payload is None else payload)
-        except ValidationError as error:
-            if payload is None:
-                raise Reject(TOMBSTONE) from None
-
-            problems = [": ".join(map(str, [*each["loc"], each["msg"]])) for each in error.errors()]
-            raise Reject(f"cannot decode JSON: {'; '.join(problems)}") from None
+            return decode_json(b"null" if payload is None else payload)
+        except InvalidRecord as error:
+            raise Reject(TOMBSTONE if payload is None else f"cannot decode JSON: {error}") from None
 
     return decode

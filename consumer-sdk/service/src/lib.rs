@@ -22,6 +22,7 @@ mod gauge;
 mod handler;
 mod home;
 mod homes;
+mod json;
 mod letter_table;
 mod message;
 mod permits;

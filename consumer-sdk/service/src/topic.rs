@@ -10,6 +10,7 @@ use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::Record;
 use tracing::Instrument;
 
+use crate::json;
 use crate::message::Message;
 use crate::rejection::reject;
 use crate::route::{Entry, Value};
@@ -36,6 +37,8 @@ impl Topic<()> {
 
 impl<T: Send + Sync + 'static> Topic<T> {
     /// Decodes JSON and rejects what does not fit `T`. A tombstone is `null`, so an `Option` accepts it.
+    ///
+    /// A number that its field cannot hold is rejected. `docs/reference/decoders.md` has the rules.
     pub fn json(name: impl Into<String>) -> Self
     where
         T: DeserializeOwned,
@@ -134,8 +137,9 @@ async fn nothing<T>(_message: Message<T>) -> anyhow::Result<()> {
 
 fn from_json<T: DeserializeOwned>(payload: Option<&[u8]>) -> anyhow::Result<T> {
     match payload {
-        Some(bytes) => serde_json::from_slice(bytes)
-            .map_err(|error| reject(format!("cannot decode JSON: {error}"))),
+        Some(bytes) => {
+            json::decode(bytes).map_err(|cause| reject(format!("cannot decode JSON: {cause}")))
+        }
         None => serde_json::from_str("null")
             .map_err(|_| reject("the record is a tombstone: accept it with Message<Option<T>>")),
     }

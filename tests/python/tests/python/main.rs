@@ -23,6 +23,11 @@ fn docs_examples_run_as_printed() {
 }
 
 #[test]
+fn json_is_decoded_exactly() {
+    pytest(packaged(), "test_decoders.py");
+}
+
+#[test]
 fn faults_lose_and_duplicate_nothing_in_a_group_with_rust() {
     pytest(packaged(), "test_faults.py");
 }

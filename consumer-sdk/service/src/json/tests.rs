@@ -1,0 +1,116 @@
+use std::fmt::Debug;
+
+use bigdecimal::BigDecimal;
+use jiff::Timestamp;
+use rust_decimal::Decimal;
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::*;
+
+#[derive(Deserialize)]
+struct Record<T> {
+    v: T,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+enum Tagged {
+    A { v: f64 },
+}
+
+#[derive(Deserialize)]
+struct Declared {
+    payload: Record<i64>,
+}
+
+fn field<T: DeserializeOwned>(record: &[u8]) -> Result<T, String> {
+    decode::<Record<T>>(record).map(|record| record.v)
+}
+
+fn unescape(text: &str) -> Vec<u8> {
+    let mut parts = text.split(r"\x");
+    let mut bytes = Vec::from(parts.next().unwrap());
+    for part in parts {
+        bytes.push(u8::from_str_radix(&part[..2], 16).unwrap());
+        bytes.extend(part[2..].bytes());
+    }
+    bytes
+}
+
+/// Returns the decoded value and the expected one in the same notation.
+fn both(kind: &str, record: &[u8], expected: &str) -> Result<(String, String), String> {
+    fn parsed<T: Debug + std::str::FromStr>(found: T, expected: &str) -> (String, String) {
+        (format!("{:?}", Some(found)), format!("{:?}", expected.parse::<T>().ok()))
+    }
+    let text = |found: String| (found, expected.to_owned());
+
+    Ok(match kind {
+        "int" => parsed(field::<i64>(record)?, expected),
+        "wide" => parsed(field::<i128>(record)?, expected),
+        "float" => parsed(field::<f64>(record)?, expected),
+        "single" => parsed(field::<f32>(record)?, expected),
+        "any" => parsed(field::<Value>(record)?, expected),
+        "string" => text(field(record)?),
+        "money" => text(field::<Decimal>(record)?.to_string()),
+        "decimal" => text(field::<BigDecimal>(record)?.to_plain_string()),
+        "time" => parsed(field::<String>(record)?.parse::<Timestamp>().unwrap(), expected),
+        "list" => {
+            let items = field::<Vec<Decimal>>(record)?;
+            text(Vec::from_iter(items.iter().map(Decimal::to_string)).join(" "))
+        }
+        "optional" => text(field::<Option<i64>>(record)?.map_or("none".into(), |v| v.to_string())),
+        "envelope" => parsed(decode::<Declared>(record)?.payload.v, expected),
+        "tagged" => parsed(decode(record).map(|Tagged::A { v }| v)?, expected),
+        _ => panic!("unknown type {kind}"),
+    })
+}
+
+#[test]
+fn records_of_real_producers_are_decoded_exactly_or_rejected() {
+    let lines = include_str!("cases.txt").lines();
+    let mut failures = Vec::new();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let columns = Vec::from_iter(line.split(" | "));
+        let is_whole = columns[1].starts_with(['{', '\\']);
+        let record =
+            if is_whole { columns[1].into() } else { format!(r#"{{"v":{}}}"#, columns[1]) };
+        let expected = String::from_utf8(unescape(columns[2])).unwrap();
+
+        match (both(columns[0], &unescape(&record), &expected), expected.strip_prefix('!')) {
+            (Ok((found, expected)), None) if found == expected => {}
+            (Err(reason), Some(part)) if reason.contains(part) => {}
+            (result, _) => failures.push(format!("{line}\n    {result:?}")),
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn every_double_arrives_unchanged() {
+    let doubles = (1..5000_u64).map(|n| f64::from_bits(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+    for double in doubles.filter(|double| double.is_finite()) {
+        for text in [format!("{double:?}"), format!("{double:.16e}"), format!("{double}")] {
+            assert_eq!(decode::<f64>(text.as_bytes()), Ok(double));
+            assert_eq!(decode::<Value>(text.as_bytes()).unwrap().as_f64(), Some(double));
+        }
+    }
+}
+
+#[test]
+fn shapes_without_inexact_numbers_are_decoded_as_by_serde_json() {
+    #[derive(Debug, Deserialize, PartialEq)]
+    enum Variant {
+        Unit,
+        Newtype(u8),
+        Tuple(i16, f32),
+        Struct { id: Option<u128> },
+    }
+    type Shapes = (Vec<Variant>, std::collections::BTreeMap<i32, char>, (), bool, Value);
+
+    let json = br#"[["Unit", {"Newtype": 1}, {"Tuple": [-2, 0.5]}, {"Struct": {"id": 3}}], {"-4": "x"}, null, true, [1.5]]"#;
+    assert_eq!(decode::<Shapes>(json).unwrap(), serde_json::from_slice(json).unwrap());
+    assert_eq!(field::<Box<RawValue>>(br#"{"v": [1.10e400]}"#).unwrap().get(), "[1.10e400]");
+    assert!(decode::<Value>("[".repeat(100_000).as_bytes()).unwrap_err().contains("recursion"));
+}

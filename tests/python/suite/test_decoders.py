@@ -1,0 +1,175 @@
+"""The built-in JSON decoder, without servers."""
+
+import json
+import random
+import re
+import struct
+from collections import deque
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, make_dataclass
+from datetime import datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, Any, Literal, NamedTuple
+
+import pytest
+from pydantic import AliasChoices, AliasPath, BaseModel, BeforeValidator, Field, RootModel
+from tenure import Reject
+from tenure._decoders import decoder_for
+from typing_extensions import TypedDict
+
+CASES = Path(__file__).parents[3] / "consumer-sdk/service/src/json/cases.txt"
+LONG = "1.000000000000000001"
+
+
+def record_of(field_type):
+    return make_dataclass("Record", [("v", field_type)])
+
+
+@dataclass
+class Optional:
+    v: int | None = None
+
+
+@dataclass
+class A:
+    kind: Literal["a"]
+    v: float
+
+
+@dataclass
+class B:
+    kind: Literal["b"]
+
+
+@dataclass
+class Envelope:
+    payload: Optional
+
+    @property
+    def v(self):
+        return self.payload.v
+
+
+def number(text):
+    return int(text) if text.isdigit() else float(text)
+
+
+# The type, and a function that turns the expected text into a value.
+TYPES = {
+    "int": (record_of(int), int),
+    "wide": (record_of(int), int),
+    "float": (record_of(float), float),
+    "single": (record_of(float), float),
+    "any": (record_of(Any), number),
+    "string": (record_of(str), str),
+    "money": (record_of(Decimal), Decimal),
+    "decimal": (record_of(Decimal), Decimal),
+    "time": (record_of(datetime), datetime.fromisoformat),
+    "list": (record_of(list[Decimal]), lambda text: [Decimal(each) for each in text.split()]),
+    "optional": (Optional, lambda text: None if text == "none" else int(text)),
+    "envelope": (Envelope, int),
+    "tagged": (Annotated[A | B, Field(discriminator="kind")], float),
+}
+
+
+def unescape(text):
+    return re.sub(rb"\\x(..)", lambda found: bytes([int(found[1], 16)]), text.encode())
+
+
+def notation(value):
+    if isinstance(value, datetime):
+        return value
+    return f"Decimal {value:f}" if isinstance(value, Decimal) else repr(value)
+
+
+@pytest.mark.parametrize(
+    "line", [line for line in CASES.read_text("utf-8").splitlines() if line and line[0] != "#"]
+)
+def test_records_of_real_producers_are_decoded_exactly_or_rejected(line):
+    kind, record, *_, expected = line.split(" | ")
+    value_type, parse = TYPES[kind]
+    record = unescape(record if record[0] in "{\\" else f'{{"v":{record}}}')
+    decode = decoder_for(value_type)
+
+    if expected.startswith("!"):
+        with pytest.raises(Reject, match=re.escape(expected[1:])):
+            decode(record)
+    else:
+        assert notation(decode(record).v) == notation(parse(unescape(expected).decode()))
+
+
+class Aliased(BaseModel, strict=True):
+    at: datetime
+    plain: Decimal = Field(alias="Plain")
+    nested: Decimal = Field(validation_alias=AliasChoices("other", AliasPath("a", 1, "b")))
+
+
+class Tree(BaseModel):
+    default: Decimal
+    children: "list[Tree]" = []
+
+
+class Pair(NamedTuple):
+    name: str
+    amount: Decimal
+
+
+class Totals(TypedDict):
+    type: Decimal
+
+
+class Open(BaseModel, extra="allow"):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("value_type", "record"),
+    [
+        (Decimal, "@"),
+        (Decimal | None, " @ "),
+        (int | Decimal, "@"),
+        (float | Decimal, "@"),
+        (Annotated[Decimal, Field(gt=1, strict=True)], "@"),
+        (Annotated[Decimal, BeforeValidator(lambda value: value)], "@"),
+        (RootModel[list[Decimal]], "[@]"),
+        (dict[str, set[Decimal]], '{"": [@]}'),
+        (Mapping[str, Sequence[Decimal]], '{"a": [@]}'),
+        (deque[Decimal], "[@]"),
+        (tuple[str, Decimal], '["1.10", @]'),
+        (tuple[Decimal, ...], "[@, @]"),
+        (Pair, '["a", @]'),
+        (Totals, '{"type": @}'),
+        (Tree, '{"default": @, "children": [{"default": @}]}'),
+        (Aliased, '{"at": "2026-01-01T00:00:00Z", "Plain": @, "a": [0, {"b": @}]}'),
+    ],
+)
+def test_decimal_is_exact_wherever_the_type_has_it(value_type, record):
+    value = decoder_for(value_type)(record.replace("@", LONG).encode())
+    assert repr(value).count(f"Decimal('{LONG}')") == record.count("@")
+
+
+@pytest.mark.parametrize("value_type", [Any, dict, Open, dict[str, Decimal | str]])
+def test_number_that_would_become_a_double_is_rejected(value_type):
+    with pytest.raises(Reject, match=f"a: {LONG} would be rounded"):
+        decoder_for(value_type)(b'{"a": %b}' % LONG.encode())
+
+
+def test_validator_still_receives_a_number():
+    cents = Annotated[Decimal, BeforeValidator(lambda value: value / 100)]
+    assert decoder_for(cents)(b"150.0") == Decimal("1.5")
+
+
+def test_every_double_arrives_unchanged():
+    doubles = struct.unpack("5000d", random.Random(1).randbytes(40_000))
+    doubles = [double for double in doubles if double == double]
+    for text in [json.dumps(doubles), f"[{','.join(f'{each:.17g}' for each in doubles)}]"]:
+        assert decoder_for(list[float])(text.encode()) == doubles
+        assert decoder_for(Any)(text.encode()) == doubles
+
+
+@pytest.mark.parametrize("filler", [b"[", b'\\"', b"1", b"1.0e1", b"{1.50:", b" "])
+def test_long_malformed_record_is_rejected(filler):
+    for start in [b"[1.50, ", b'[1.50, "', b'{"schema":']:
+        with pytest.raises(Reject):
+            decoder_for(list[Decimal])(start + filler * 50_000)

@@ -40,8 +40,9 @@ fn inventory(program: &Path, command: &[&str]) -> String {
     let name = [&["tenure"], command].concat().join(" ");
     let mut lines = format!("{name}: {}\n", options_in(&help).join(" "));
 
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    for line in listed.take_while(|line| !line.is_empty()) {
+    let sections = help.split("\n\n").filter_map(|section| section.split_once('\n'));
+    let listed = sections.filter(|(heading, _)| heading.to_lowercase().ends_with("commands:"));
+    for line in listed.flat_map(|(_, rows)| rows.lines()) {
         let subcommand = line[2..].split(' ').next().unwrap();
         if !["", "help"].contains(&subcommand) {
             lines += &inventory(program, &[command, &[subcommand]].concat());

@@ -5,12 +5,12 @@ use std::process::Command;
 use tenure_harness::process::Process;
 
 use crate::nodes::{Nodes, TIMEOUT};
-use crate::release::{CURRENT, LATEST, fail, read_tree, succeed, write_tree};
+use crate::release::{CURRENT, SECOND, fail, read_tree, succeed, write_tree};
 
 #[test]
 #[ignore = "full tier"]
 fn upgraded_cluster_gets_an_id_and_detects_strangers_copies_and_restores() {
-    let mut nodes = Nodes::start(LATEST, 3, "");
+    let mut nodes = Nodes::start(SECOND, 3, "");
     for node in 1..=3 {
         assert_eq!(nodes.status(node).cluster_id, None);
         nodes.stop(node);
@@ -22,7 +22,7 @@ fn upgraded_cluster_gets_an_id_and_detects_strangers_copies_and_restores() {
     let id = nodes.status(1).cluster_id;
 
     // A cluster of the same name, with a higher incarnation and no ID.
-    let strangers = Nodes::start(LATEST, 4, "");
+    let strangers = Nodes::start(SECOND, 4, "");
     strangers.wait_for("its state", || strangers.status(4).incarnation > 0);
     let (client, raft) = strangers.addresses_of(4);
     let add =
@@ -48,7 +48,7 @@ fn upgraded_cluster_gets_an_id_and_detects_strangers_copies_and_restores() {
 #[test]
 #[ignore = "full tier"]
 fn recovery_of_released_data_retires_old_nodes_of_both_versions() {
-    let mut nodes = Nodes::start(LATEST, 3, "");
+    let mut nodes = Nodes::start(SECOND, 3, "");
     nodes.wait_for("their state", || (1..=3).all(|node| nodes.status(node).incarnation > 0));
     (1..=3).for_each(|node| nodes.stop(node));
 
@@ -56,7 +56,7 @@ fn recovery_of_released_data_retires_old_nodes_of_both_versions() {
     nodes.run(1, CURRENT, "existing");
 
     assert_eq!(exit_code(nodes.tenure(CURRENT, "serve --config node-2.toml")), Some(7));
-    assert_eq!(exit_code(nodes.tenure(LATEST, "serve --config node-3.toml")), Some(7));
+    assert_eq!(exit_code(nodes.tenure(SECOND, "serve --config node-3.toml")), Some(7));
 }
 
 fn exit_code(mut command: Command) -> Option<i32> {

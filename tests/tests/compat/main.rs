@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod dead_letters;
 mod flags;
 mod identity;
 mod migration;
@@ -12,10 +13,13 @@ mod nodes;
 mod old_clients;
 mod paths;
 mod protocol;
+mod python;
 mod release;
 mod service;
 mod settings;
+mod shop;
 mod sinks;
 mod stored;
 mod upgrade;
+mod variables;
 mod workers;

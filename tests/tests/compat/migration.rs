@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, FIRST, LATEST, fail, read_tree, succeed, write_tree};
+use crate::release::{CURRENT, FIRST, SECOND, fail, read_tree, succeed, write_tree};
 use crate::workers::Workers;
 
 const MIGRATE: &str = "cluster migrate --config node-1.toml";
@@ -30,7 +30,7 @@ fn only_an_intact_export_is_migrated() {
     damaged[1000] ^= 1;
     fs::write(nodes.path("damaged"), damaged).unwrap();
 
-    for file in [nodes.path("damaged"), LATEST.file("backup"), FIRST.file("data")] {
+    for file in [nodes.path("damaged"), SECOND.file("backup"), FIRST.file("data")] {
         assert_fails(nodes.tenure(CURRENT, MIGRATE).arg(file), "tenure-export");
     }
 

@@ -15,7 +15,7 @@ use tenure_proto::{CODE_METADATA_KEY, v1};
 use tenure_sdk::session::{Channel, CoordinatorClient, Credentials};
 
 use crate::nodes::{Nodes, TIMEOUT};
-use crate::release::{CURRENT, LATEST, succeed};
+use crate::release::{CURRENT, SECOND, succeed};
 use crate::upgrade::transfer_leadership;
 
 const SECRET: &[u8] = &[7; 16];
@@ -117,7 +117,7 @@ fn access_control_requires_a_secret_even_of_an_existing_member() {
 #[test]
 #[ignore = "full tier"]
 fn join_without_a_secret_is_deferred_until_all_nodes_are_upgraded() {
-    let mut nodes = Nodes::start(LATEST, 2, "");
+    let mut nodes = Nodes::start(SECOND, 2, "");
 
     for (node, expected) in [(1, Err("OVERLOADED".to_owned())), (2, Ok(()))] {
         nodes.stop(node);

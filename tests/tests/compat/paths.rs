@@ -155,6 +155,47 @@ use tenure_token::{
     PublicKey as _, SigningKey as _, TOKEN_BYTES_MAX as _, TokenError as _,
 };
 
+// Since c8639e2.
+use tenure::mysql::{MysqlSettings as _, MysqlSink as _, Tx as _, sqlx as _};
+use tenure::postgres::{
+    Combiner as _, CombinerSettings as _, Part as _, PostgresSettings as _, PostgresSink as _,
+    Tx as _, tokio_postgres as _,
+};
+use tenure::postgres_sqlx::{PostgresSettings as _, SqlxSink as _, Tx as _, sqlx as _};
+use tenure::prelude::{
+    Message as _, Result as _, Service as _, Settings as _, Topic as _, reject as _, tokio as _,
+};
+use tenure::sqlite::{SqliteSettings as _, SqliteSink as _, Tx as _, rusqlite as _};
+use tenure::testing::{Drill as _, Report as _};
+use tenure::{
+    DeadLetter as _, DeadLetters as _, Error as _, Handler as _, Message as _, NoTx as _,
+    Result as _, RetryReport as _, Service as _, Settings as _, Topic as _, Transaction as _,
+    kafka as _, reject as _, sdk as _,
+};
+use tenure_kafka::{
+    KafkaPredecessor as _, OAuthToken as _, PropertiesError as _, TokenProvider as _,
+};
+use tenure_sdk::Predecessor as _;
+use tenure_sdk::consumer::TruncationPolicy as _;
+use tenure_sdk::session::PendingReset as _;
+use tenure_sdk::sink::conformance::{
+    FailingSubject as _, FailureReport as _, Outage as _, run_failures as _,
+};
+use tenure_sdk::sink::{ErrorClass as _, Recorder as _, StoredLeaderEpoch as _};
+use tenure_sink_kafka::{KafkaSettings as _, OAuthToken as _, TokenProvider as _};
+use tenure_sink_mysql::connect_options as _;
+use tenure_sink_mysql::sql::MIGRATE_LEADER_EPOCH as _;
+use tenure_sink_postgres::sql::{DEALLOCATE as _, END_SESSION as _, identifier as _, schema as _};
+use tenure_sink_postgres::{
+    Combiner as _, CombinerSettings as _, Driver as _, Part as _, PostgresUrl as _,
+    is_stale_session as _,
+};
+use tenure_sink_postgres_sqlx::{
+    Combiner as _, CombinerSettings as _, Part as _, connect_options as _,
+};
+use tenure_sink_redis::client as _;
+use tenure_sink_sqlite::sql::MIGRATE_LEADER_EPOCH as _;
+
 // Only in 28246fe.
 use tenure_model::limits::WATCHES_MAX as _;
 use tenure_model::{SEEN_EPOCH_MARK as _, SINK_ERROR_PREFIX as _, seen_epoch as _};

@@ -7,16 +7,25 @@ use std::sync::{Mutex, PoisonError};
 use std::{env, fs};
 
 use tenure_harness::process::tenure_bin;
+use tenure_sdk::sink::BoxError;
 
-use crate::service;
+use crate::{service, shop};
 
 /// The release whose data needs `tenure cluster migrate`.
 pub(crate) const FIRST: Release = Release("28246fe");
-/// The latest release.
-pub(crate) const LATEST: Release = Release("c5269d3");
-pub(crate) const RELEASES: [Release; 2] = [FIRST, LATEST];
+/// The release at feature level 1, which has no cluster ID.
+pub(crate) const SECOND: Release = Release("c5269d3");
+/// The release at feature level 2, and the first with `Service` and the Python package.
+pub(crate) const THIRD: Release = Release("c8639e2");
+pub(crate) const RELEASES: [Release; 3] = [FIRST, SECOND, THIRD];
+/// The releases whose nodes can be upgraded in place, with their feature levels.
+pub(crate) const UPGRADABLE: [(Release, u32); 2] = [(SECOND, 1), (THIRD, 2)];
+/// The releases that have `Service` and the Python package.
+pub(crate) const WITH_SERVICE: [Release; 1] = [THIRD];
 /// The working tree.
 pub(crate) const CURRENT: Release = Release("current");
+
+type Main = fn(&[String]) -> Result<String, BoxError>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Release(pub(crate) &'static str);
@@ -42,17 +51,31 @@ impl Release {
 
     /// Runs the test service to its end and returns its output.
     pub(crate) fn service(self, arguments: &[&str]) -> String {
-        if self != CURRENT {
-            return succeed(self.program("service").args(arguments));
-        }
-        let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
-        service::run(&arguments).unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
+        self.run("service", service::run, arguments)
     }
 
-    /// Builds a program of this release from git history, unless it is cached.
+    /// Runs the program that uses the crate `tenure` to its end and returns its output.
+    pub(crate) fn shop(self, arguments: &[&str]) -> String {
+        self.run("shop", shop::run, arguments)
+    }
+
     pub(crate) fn program(self, name: &str) -> Command {
+        Command::new(self.build(name))
+    }
+
+    /// Builds an artifact of this release from git history, unless it is cached.
+    pub(crate) fn build(self, name: &str) -> PathBuf {
         let _building = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
-        Command::new(succeed(Command::new("compat/build-release").args([self.0, name])).trim())
+        succeed(Command::new("compat/build-release").args([self.0, name])).trim().into()
+    }
+
+    /// The working tree's version of a program is `main`, which runs in this process.
+    fn run(self, name: &str, main: Main, arguments: &[&str]) -> String {
+        if self != CURRENT {
+            return succeed(self.program(name).args(arguments));
+        }
+        let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
+        main(&arguments).unwrap_or_else(|error| panic!("{arguments:?}: {error:#}"))
     }
 }
 

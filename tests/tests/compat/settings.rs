@@ -6,12 +6,14 @@ use crate::nodes::Nodes;
 use crate::release::{CURRENT, RELEASES};
 
 #[test]
-fn files_of_both_releases_yield_the_same_cluster_settings() {
-    let [first, latest] = RELEASES.map(|release| {
+fn files_of_all_releases_yield_the_same_cluster_settings() {
+    let [first, later @ ..] = RELEASES.map(|release| {
         parse(&std::fs::read_to_string(release.file("settings.toml")).unwrap()).unwrap()
     });
 
-    assert_eq!(first.cluster_settings, latest.cluster_settings);
+    for settings in later {
+        assert_eq!(first.cluster_settings, settings.cluster_settings);
+    }
     assert_eq!((first.node, first.cluster_settings.ttl_ms), (2, 12_000));
 }
 

@@ -59,7 +59,7 @@ fn record(sink: &str, release: Release) -> String {
 }
 
 /// Where a sink keeps its fences. The string is a database or a topic.
-enum Store {
+pub(crate) enum Store {
     Sqlite(TempDir),
     Objects(TempDir),
     Postgres(&'static Postgres, String),
@@ -69,7 +69,7 @@ enum Store {
 }
 
 impl Store {
-    fn empty(sink: &str) -> Option<Self> {
+    pub(crate) fn empty(sink: &str) -> Option<Self> {
         match sink {
             "sqlite" => Some(Self::Sqlite(TempDir::new().unwrap())),
             "object-store" => Some(Self::Objects(TempDir::new().unwrap())),
@@ -92,7 +92,7 @@ impl Store {
         assert_eq!(found, outcome, "{sink} of {release:?} at epoch {epoch}");
     }
 
-    fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         match self {
             Self::Sqlite(directory) => directory.path().join("sink.db").display().to_string(),
             Self::Objects(directory) => directory.path().display().to_string(),
@@ -105,7 +105,23 @@ impl Store {
         }
     }
 
-    fn dump(&self) -> String {
+    /// The values of a query that returns one column.
+    pub(crate) fn column(&self, query: &str) -> Vec<String> {
+        let rows = match self {
+            Self::Sqlite(_) => succeed(Command::new("sqlite3").args([
+                "-cmd",
+                ".timeout 60000",
+                &self.address(),
+                query,
+            ])),
+            Self::Postgres(server, database) => server.sql(database, query),
+            Self::Mysql(server, database) => server.sql(database, query),
+            Self::Objects(_) | Self::Redis(_) | Self::Kafka(..) => panic!("not a SQL database"),
+        };
+        rows.lines().map(str::to_owned).collect()
+    }
+
+    pub(crate) fn dump(&self) -> String {
         match self {
             Self::Sqlite(_) => succeed(Command::new("sqlite3").args([&self.address(), ".dump"])),
             Self::Objects(directory) => {
@@ -119,7 +135,8 @@ impl Store {
             }
             Self::Mysql(server, database) => {
                 let port = format!("--port={}", server.port());
-                let options = ["--no-defaults", "--compact", "-uroot", "-h127.0.0.1", &port];
+                let options =
+                    ["--no-defaults", "--compact", "--hex-blob", "-uroot", "-h127.0.0.1", &port];
                 statements(&succeed(Command::new("mariadb-dump").args(options).arg(database)))
             }
             Self::Redis(server) => {
@@ -136,7 +153,7 @@ impl Store {
         }
     }
 
-    fn load(&self, dump: &str) {
+    pub(crate) fn load(&self, dump: &str) {
         match self {
             Self::Sqlite(_) => {
                 rusqlite::Connection::open(self.address()).unwrap().execute_batch(dump).unwrap();

@@ -8,16 +8,18 @@ use std::net::TcpStream;
 use serde_json::Value;
 
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, FIRST, LATEST, Release, read_tree, succeed, write_tree};
+use crate::release::{CURRENT, FIRST, Release, UPGRADABLE, read_tree, succeed, write_tree};
 use recording::{Outcome, Recording};
 
 #[test]
-fn data_directory_of_the_latest_release_opens_with_equal_contents() {
-    let recording = Recording::of(LATEST);
-    let mut nodes = Nodes::at_recorded_ports();
-    write_tree(&nodes.path("node-1"), read_tree(&LATEST.file("data")));
+fn data_directories_of_later_releases_open_with_equal_contents() {
+    for (release, _) in UPGRADABLE {
+        let recording = Recording::of(release);
+        let mut nodes = Nodes::at_recorded_ports();
+        write_tree(&nodes.path("node-1"), read_tree(&release.file("data")));
 
-    check(&mut nodes, LATEST, &recording);
+        check(&mut nodes, release, &recording);
+    }
 }
 
 #[test]
@@ -32,16 +34,20 @@ fn export_of_the_first_release_migrates_with_equal_contents() {
 }
 
 #[test]
-fn backup_of_the_latest_release_restores_offsets_and_metadata() {
-    let recording = Recording::of(LATEST);
-    let mut nodes = Nodes::at_recorded_ports();
-    succeed(
-        nodes.tenure(CURRENT, "cluster restore --config node-1.toml").arg(LATEST.file("backup")),
-    );
+fn backups_of_later_releases_restore_offsets_and_metadata() {
+    for (release, _) in UPGRADABLE {
+        let recording = Recording::of(release);
+        let mut nodes = Nodes::at_recorded_ports();
+        succeed(
+            nodes
+                .tenure(CURRENT, "cluster restore --config node-1.toml")
+                .arg(release.file("backup")),
+        );
 
-    nodes.run(1, CURRENT, "existing");
+        nodes.run(1, CURRENT, "existing");
 
-    assert_eq!(offsets(&nodes), recording.offsets);
+        assert_eq!(offsets(&nodes), recording.offsets);
+    }
 }
 
 fn check(nodes: &mut Nodes, release: Release, recording: &Recording) {

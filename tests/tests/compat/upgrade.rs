@@ -5,7 +5,7 @@ use std::process::Command;
 use tenure_core::level::NEWEST;
 
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, FIRST, LATEST, succeed};
+use crate::release::{CURRENT, FIRST, Release, SECOND, THIRD, UPGRADABLE, succeed};
 use crate::workers::Workers;
 
 /// The default lease duration.
@@ -17,14 +17,20 @@ const RAFT: &str = "[raft]\nelection_timeout_min_ms = 1000\nelection_timeout_max
 #[test]
 #[ignore = "full tier"]
 fn rolling_upgrade_under_load_loses_no_lease_and_no_commit() {
-    let mut nodes = Nodes::start(LATEST, 3, &format!("{RAFT}digest_interval_ms = 500"));
+    for (release, level) in UPGRADABLE {
+        upgrade_under_load(release, level);
+    }
+}
+
+fn upgrade_under_load(release: Release, level: u32) {
+    let mut nodes = Nodes::start(release, 3, &format!("{RAFT}digest_interval_ms = 500"));
     let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
-    workers.start(&nodes, "released", LATEST);
+    workers.start(&nodes, "released", release);
     workers.start(&nodes, "current", CURRENT);
     workers.wait_for_commits(&nodes, 10);
 
     for node in 1..=3 {
-        assert_eq!(nodes.json("cluster")["feature_level"], 1);
+        assert_eq!(nodes.json("cluster")["feature_level"], level);
         nodes.stop(node);
         nodes.run(node, CURRENT, "existing");
         nodes.retry(CURRENT, "cluster");
@@ -39,7 +45,7 @@ fn rolling_upgrade_under_load_loses_no_lease_and_no_commit() {
     }
 
     nodes.wait_for("the new level", || nodes.json("cluster")["feature_level"] == NEWEST.0);
-    succeed(&mut nodes.tenure(LATEST, "describe offsets"));
+    succeed(&mut nodes.tenure(release, "describe offsets"));
     let lock_grants = workers.events(&nodes, "acquired locks");
     workers.audit(&nodes);
     assert_eq!(lock_grants.len(), 1, "the lock never moved");
@@ -50,12 +56,14 @@ fn rolling_upgrade_under_load_loses_no_lease_and_no_commit() {
 fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
     let nodes = Nodes::start(CURRENT, 3, RAFT);
     let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
-    for (name, release) in [("first", FIRST), ("latest", LATEST), ("current", CURRENT)] {
+    for (name, release) in
+        [("first", FIRST), ("second", SECOND), ("third", THIRD), ("current", CURRENT)]
+    {
         workers.start(&nodes, name, release);
         workers.wait_for_commits(&nodes, 5);
     }
 
-    for (leader, release) in [(1, FIRST), (2, LATEST)] {
+    for (leader, release) in [(1, FIRST), (2, SECOND), (3, THIRD)] {
         transfer_leadership(&nodes, leader);
         for command in ["describe rows", "cluster", "lock job -- true", "drain rows first -r test"]
         {
@@ -73,9 +81,11 @@ fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
 
 #[test]
 #[ignore = "full tier"]
-fn public_api_is_a_minor_release_of_the_latest() {
+fn public_api_is_a_minor_release_of_the_later_releases() {
     let _building = crate::release::BUILDING.lock();
-    succeed(Command::new("compat/semver-checks").arg(LATEST.0));
+    for (release, _) in UPGRADABLE {
+        succeed(Command::new("compat/semver-checks").arg(release.0));
+    }
 }
 
 pub(crate) fn transfer_leadership(nodes: &Nodes, node: u64) {

@@ -1,8 +1,11 @@
-//! A Python with the driver of PostgreSQL.
+//! Python, with the driver of PostgreSQL or with the package `tenure`.
+
+mod package;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+pub use self::package::Package;
 use super::{Missing, refuse_in_fast_tier};
 
 const PART: &str = "psycopg";

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::nodes::Nodes;
-use crate::release::{FIRST, Release, read_tree, succeed, write_tree};
+use crate::release::{FIRST, RELEASES, Release, read_tree, succeed, write_tree};
 use crate::workers::{PARTITION_COUNT, Workers};
 
 /// Long enough that the recorded members outlive every test.
@@ -105,6 +105,7 @@ fn run_section(nodes: &Nodes, release: Release, section: &str) -> Vec<Outcome> {
     let text = fs::read_to_string("compat/commands.txt").unwrap();
     let lines = text.lines().skip_while(|line| *line != format!("[{section}]")).skip(1);
     let lines = lines.take_while(|line| !line.is_empty());
-    let known = lines.filter(|line| release != FIRST || !line.starts_with('+'));
+    let age = RELEASES.iter().position(|known| *known == release).unwrap();
+    let known = lines.filter(|line| !line.starts_with(&"+".repeat(age + 1)));
     known.map(|line| Outcome::of(nodes, release, line.trim_start_matches('+'))).collect()
 }

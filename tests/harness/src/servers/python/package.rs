@@ -1,0 +1,120 @@
+//! The Python package, importable without building a wheel.
+
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+use crate::process::beside_this;
+use crate::servers::{Missing, refuse_in_fast_tier};
+
+const PART: &str = "Python";
+
+/// The package `tenure` and the libraries of `tests/python/requirements.txt`, cached in the target directory.
+#[derive(Debug)]
+pub struct Package {
+    environment: PathBuf,
+    /// Has `tenure`, a directory of links to the source files and the extension module.
+    import_path: PathBuf,
+}
+
+impl Package {
+    /// The package of the working tree, with the extension module that cargo has built.
+    ///
+    /// # Errors
+    ///
+    /// [`Missing`] without Python 3.11 and `venv`, or in the fast tier.
+    pub fn shared() -> Result<&'static Self, Missing> {
+        static SHARED: OnceLock<Package> = OnceLock::new();
+        refuse_in_fast_tier(PART)?;
+
+        let check = "import ensurepip, sys; assert sys.version_info >= (3, 11)";
+        let has_python = || {
+            Command::new("python3")
+                .args(["-c", check])
+                .output()
+                .is_ok_and(|output| output.status.success())
+        };
+        if SHARED.get().is_none() && !has_python() {
+            return Err(Missing::new(PART, "install Python 3.11 or later, with venv"));
+        }
+
+        let module = format!("deps/libtenure_python{}", std::env::consts::DLL_SUFFIX);
+        Ok(SHARED.get_or_init(|| Self::of(&root(), &beside_this(&module))))
+    }
+
+    /// The package in the repository `source`, with the extension module `module`.
+    #[must_use]
+    pub fn of(source: &Path, module: &Path) -> Self {
+        assert!(module.is_file(), "no {}: run `cargo build --workspace`", module.display());
+        let requirements = root().join("tests/python/requirements.txt");
+        let versions = fs::read(&requirements).expect("the requirements are readable");
+        let environment = beside_this(&format!("python/{:x}", hash(versions)));
+        let import_path = environment.join(format!("package-{:x}", hash((source, module))));
+
+        fs::create_dir_all(&environment).expect("the target directory is writable");
+        let lock = File::create(environment.join("lock")).expect("the directory is writable");
+        lock.lock().expect("the file can be locked");
+
+        install(&environment, &requirements);
+        link(&import_path.join("tenure"), &source.join("consumer-sdk/python/tenure"), module);
+        Self { environment, import_path }
+    }
+
+    /// The interpreter, with unbuffered output.
+    #[must_use]
+    pub fn python(&self) -> Command {
+        let mut python = Command::new(self.environment.join("bin/python"));
+        python.arg("-u").env("PYTHONPATH", &self.import_path);
+        python.env("PYTHONPYCACHEPREFIX", self.environment.join("bytecode"));
+        python.env_remove("PYTHONDONTWRITEBYTECODE");
+        python
+    }
+}
+
+fn install(environment: &Path, requirements: &Path) {
+    let marker = environment.join("installed");
+    if marker.exists() {
+        return;
+    }
+
+    succeed(Command::new("python3").args(["-m", "venv"]).arg(environment));
+    let options = ["install", "--quiet", "--disable-pip-version-check", "--no-compile", "-r"];
+    succeed(Command::new(environment.join("bin/pip")).args(options).arg(requirements));
+    fs::write(marker, "").expect("the directory is writable");
+}
+
+fn link(package: &Path, sources: &Path, module: &Path) {
+    let mut links = vec![(package.join("_native.abi3.so"), module.to_owned())];
+    for entry in fs::read_dir(sources).expect("the package's sources exist").flatten() {
+        links.push((package.join(entry.file_name()), entry.path()));
+    }
+
+    fs::create_dir_all(package).expect("the directory is writable");
+    for (link, original) in links {
+        if !link.is_symlink() {
+            symlink(original, link).expect("the directory is writable");
+        }
+    }
+}
+
+fn root() -> PathBuf {
+    let mut directory = std::env::current_dir().expect("the working directory exists");
+    while !directory.join("tests/run").is_file() {
+        assert!(directory.pop(), "the tests run inside the repository");
+    }
+    directory
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+fn succeed(command: &mut Command) {
+    let output = command.output().expect("the program starts");
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+}

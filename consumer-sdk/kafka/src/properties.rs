@@ -77,7 +77,21 @@ impl KafkaSettings {
     ///
     /// [`PropertiesError`] lists every unusable property.
     pub fn from_properties(text: &str) -> Result<Self, PropertiesError> {
-        let mut properties = syntax::parse(text);
+        Self::translate(syntax::parse(text))
+    }
+
+    /// Takes properties by name, like [`KafkaSettings::from_file`]. Values are literal.
+    ///
+    /// # Errors
+    ///
+    /// [`PropertiesError`] lists every unusable property.
+    pub fn from_pairs(
+        pairs: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, PropertiesError> {
+        Self::translate(Properties { values: pairs.into_iter().collect(), ..Properties::default() })
+    }
+
+    fn translate(mut properties: Properties) -> Result<Self, PropertiesError> {
         for (from, to) in keys::RENAMED {
             properties.rename(from, to);
         }

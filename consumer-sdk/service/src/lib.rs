@@ -34,6 +34,8 @@ mod settings;
 mod startup;
 pub mod testing;
 mod topic;
+#[cfg(feature = "opentelemetry")]
+mod trace;
 mod worker;
 
 pub use anyhow::{Error, Result};
@@ -71,6 +73,7 @@ pub mod backend {
     pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::letter_table::Dialect;
+    pub use crate::probes::{Status, maintain_metrics, render_metrics};
     pub use crate::route::{Entry, Route, Value, Work};
     pub use crate::startup::check_coordinator;
 }

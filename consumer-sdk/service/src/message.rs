@@ -67,15 +67,24 @@ impl<T, B> Message<T, B> {
 
     /// Creates a span with the record's position and `traceparent`. Only a batch handler needs to call this; other
     /// handlers and `before` steps already run in one.
+    ///
+    /// With the feature `opentelemetry` and a `tracing-opentelemetry` layer, the span continues the producer's trace.
     #[must_use]
+    #[allow(clippy::let_and_return, reason = "a feature uses the span")]
     pub fn span(&self) -> Span {
-        tracing::info_span!(
+        let span = tracing::info_span!(
             "message",
             topic = %self.record.topic,
             partition = self.record.partition.index.get(),
             offset = self.record.offset.get(),
             traceparent = self.traceparent(),
-        )
+        );
+
+        #[cfg(feature = "opentelemetry")]
+        if let Some(traceparent) = self.traceparent() {
+            crate::trace::continue_trace(&span, traceparent, self.header("tracestate"));
+        }
+        span
     }
 }
 

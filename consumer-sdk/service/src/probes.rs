@@ -19,6 +19,34 @@ static RECORDER: LazyLock<Option<PrometheusHandle>> =
 /// Empty until the startup checks have passed.
 pub(crate) type SharedReadiness = Arc<OnceLock<Readiness>>;
 
+/// What the probes report, for an application that serves them itself.
+#[derive(Clone)]
+pub struct Status(pub(crate) SharedReadiness);
+
+impl Status {
+    /// Whether the startup checks have passed.
+    #[must_use]
+    pub fn has_started(&self) -> bool {
+        self.0.get().is_some()
+    }
+
+    /// Whether `/ready` succeeds.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.0.get().is_some_and(Readiness::is_ready)
+    }
+}
+
+/// Returns the content of `/metrics`. Metrics are recorded from the first call of this or of [`maintain_metrics`].
+pub fn render_metrics() -> String {
+    RECORDER.as_ref().map(PrometheusHandle::render).unwrap_or_default()
+}
+
+/// Empties the buffers of the histograms, which grow until then.
+pub fn maintain_metrics() {
+    RECORDER.iter().for_each(PrometheusHandle::run_upkeep);
+}
+
 pub(crate) fn router<S>(readiness: SharedReadiness) -> Router<S> {
     let mut router = Router::new().route("/ready", get(ready)).route("/live", get("live\n"));
     if let Some(recorder) = &*RECORDER {
@@ -28,8 +56,8 @@ pub(crate) fn router<S>(readiness: SharedReadiness) -> Router<S> {
 }
 
 async fn ready(State(readiness): State<SharedReadiness>) -> (StatusCode, &'static str) {
-    // Histograms buffer their samples until then, and `/metrics` may never be requested.
-    RECORDER.iter().for_each(PrometheusHandle::run_upkeep);
+    // `/metrics` may never be requested.
+    maintain_metrics();
 
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     match readiness.get().map(Readiness::is_ready) {

@@ -14,7 +14,7 @@ use crate::dead_letters::DeadLetters;
 use crate::handler::{Call, Handler, TypedRoute};
 use crate::home::Transaction;
 use crate::message::Message;
-use crate::probes::{self, SharedReadiness};
+use crate::probes::{self, SharedReadiness, Status};
 use crate::route::Route;
 use crate::settings::Settings;
 use crate::startup;
@@ -139,6 +139,12 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     /// `/metrics` is omitted.
     pub fn router<R>(&self) -> axum::Router<R> {
         probes::router(Arc::clone(&self.plan.readiness))
+    }
+
+    /// Returns the readiness for a language binding.
+    #[doc(hidden)]
+    pub fn status(&self) -> Status {
+        Status(Arc::clone(&self.plan.readiness))
     }
 
     /// Runs until SIGTERM or SIGINT. Unless a `tracing` subscriber is set, logs to standard error as `TENURE_LOG` or

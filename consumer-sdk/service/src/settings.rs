@@ -1,5 +1,6 @@
 //! Settings of a service.
 
+mod consumer;
 mod variables;
 
 use std::fmt;
@@ -14,6 +15,8 @@ use tenure_sdk::model::{GroupId, InstanceId, LabelName, LeaseSettings};
 use tenure_sdk::session::Credentials;
 use tenure_sdk::sink::SinkError;
 use tenure_sdk::source::ResetPolicy;
+
+use self::consumer::ConsumerSettings;
 
 /// Settings of a [`Service`](crate::Service). Each field names its environment variable.
 #[derive(Clone)]
@@ -61,6 +64,10 @@ pub struct Settings {
     pub startup_timeout: Duration,
     /// `TENURE_SHUTDOWN_TIMEOUT`. Default 20 s.
     pub shutdown_timeout: Duration,
+    /// Whether another process may hold `http_listen`, as a worker of the same web server does.
+    #[doc(hidden)]
+    pub shares_http_listen: bool,
+    pub(crate) consumer: ConsumerSettings,
 }
 
 impl Settings {
@@ -92,6 +99,8 @@ impl Settings {
             dead_letters_in_a_row: 10,
             startup_timeout: Duration::from_secs(30),
             shutdown_timeout: Duration::from_secs(20),
+            shares_http_listen: false,
+            consumer: ConsumerSettings::default(),
         })
     }
 

@@ -1,5 +1,7 @@
 //! Checks the source, the database and the coordinator before a service joins its group.
 
+mod missing;
+
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -9,6 +11,7 @@ use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sdk::source::{RecordSource, SourceError};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::missing::Missing;
 use crate::home::{Home, Transaction, placeholder};
 use crate::letter_table::{self, Dialect, LetterTable};
 use crate::rejection::describe;
@@ -156,12 +159,21 @@ async fn install(
     letters: &LetterTable,
     settings: &Settings,
 ) -> Result<(), Problem> {
+    let missing = Missing::find(database, &settings.group).await;
     let mut installed = database.install_fence(&placeholder()).await;
     if installed.is_ok() && settings.dead_letters_in_a_row > 0 {
         installed = install_letters(database, letters).await;
     }
 
-    let Err(SinkError::Misconfigured(cause)) = installed else { return Ok(installed?) };
+    let Err(SinkError::Misconfigured(cause)) = installed else {
+        installed?;
+        missing.recreate(database).await;
+        return Ok(());
+    };
+    if let Some(problem) = missing.dropped_fence(database, &settings.group).await {
+        return Err(Problem::Permanent(problem));
+    }
+
     let Some(script) = setup_script(database, letters).await else {
         return Err(Problem::Permanent(cause));
     };

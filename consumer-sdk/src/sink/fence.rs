@@ -135,7 +135,8 @@ impl Standing {
         let must_exist = verified.home_initialised() && self.role == Role::Home;
         let absent = |what: &str| {
             SinkError::Misconfigured(format!(
-                "the home was initialised and {what}: another or an emptied database"
+                "the home was initialised and {what}: another or an emptied database; \
+                 restore it, or set the offsets with `tenure offsets reset`"
             ))
         };
         let Some(row) = row else {

@@ -1,11 +1,13 @@
 //! Starts and stops a service.
 
-use std::io::{IsTerminal, stderr};
+use std::io::{self, ErrorKind, IsTerminal, stderr};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use axum::Router;
 use futures::future::BoxFuture;
 use tenure_kafka::{KafkaGroup, KafkaMirror, KafkaPredecessor, KafkaSource};
 use tenure_sdk::model::TopicName;
@@ -28,6 +30,9 @@ const RETRIES: Backoff =
 
 /// Memory for the fetched records of all partitions.
 const READ_AHEAD_BYTES: usize = 32 * 1024 * 1024;
+
+/// How often a shared address for the probes is tried again.
+const LISTEN_PAUSE: Duration = Duration::from_secs(1);
 
 impl<X: Transaction> Plan<X> {
     pub(super) fn run(self, mut shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<()>> {
@@ -110,6 +115,7 @@ fn builder(
             .reset_policy(settings.reset_policy)
             .on_error(ErrorPolicy::retry(u32::MAX, RETRIES));
 
+    builder = settings.consumer.clone().apply(builder);
     for (name, value) in &settings.labels {
         builder = builder.label(name.clone(), value);
     }
@@ -130,17 +136,35 @@ fn builder(
 async fn serve_probes(
     settings: &Settings,
     readiness: &probes::SharedReadiness,
-) -> Result<JoinSet<std::io::Result<()>>> {
+) -> Result<JoinSet<io::Result<()>>> {
     let mut server = JoinSet::new();
-    if let Some(address) = settings.http_listen {
-        let bound = TcpListener::bind(address).await;
-        let listener =
-            bound.with_context(|| format!("cannot listen on {address} (TENURE_HTTP_LISTEN)"))?;
+    let Some(address) = settings.http_listen else { return Ok(server) };
+    let router = probes::router(Arc::clone(readiness));
 
-        tracing::info!(address = %listener.local_addr()?, "serving probes and metrics");
-        server.spawn(axum::serve(listener, probes::router(Arc::clone(readiness))).into_future());
+    match TcpListener::bind(address).await {
+        Ok(listener) => {
+            tracing::info!(address = %listener.local_addr()?, "serving probes and metrics");
+            server.spawn(axum::serve(listener, router).into_future());
+        }
+        Err(error) if error.kind() == ErrorKind::AddrInUse && settings.shares_http_listen => {
+            tracing::warn!(%address, "another process listens on TENURE_HTTP_LISTEN; waiting for it to end");
+            server.spawn(serve_when_free(address, router));
+        }
+        Err(error) => {
+            return Err(error).context(format!("cannot listen on {address} (TENURE_HTTP_LISTEN)"));
+        }
     }
     Ok(server)
+}
+
+async fn serve_when_free(address: SocketAddr, router: Router) -> io::Result<()> {
+    loop {
+        tokio::time::sleep(LISTEN_PAUSE).await;
+        if let Ok(listener) = TcpListener::bind(address).await {
+            tracing::info!(%address, "serving probes and metrics");
+            return axum::serve(listener, router).await;
+        }
+    }
 }
 
 pub(super) fn start_log() -> Result<()> {

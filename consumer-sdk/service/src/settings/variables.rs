@@ -8,9 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use tenure_identity::{Credentials, read_authorities, read_key_pair};
 use tenure_kafka::KafkaSettings;
+use tenure_sdk::consumer::TruncationPolicy;
 use tenure_sdk::lease::LeaseCheck;
-use tenure_sdk::model::{LabelName, LeaseSettings};
-use tenure_sdk::source::ResetPolicy;
+use tenure_sdk::model::{LabelName, LeaseSettings, LoadSettings, LoadUnit, Takeover};
+use tenure_sdk::source::{ReadAhead, ResetPolicy};
 
 use super::Settings;
 
@@ -31,7 +32,7 @@ macro_rules! variables {
 
 const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "DATABASE_URL" => database_url = Some(text.into()),
-    "KAFKA_CONFIG" => kafka = KafkaSettings::from_file(text)?,
+    "KAFKA_CONFIG" => kafka = KafkaSettings::from_file(file_name(text)?)?,
     "KAFKA_BOOTSTRAP" => kafka.bootstrap = text.into(),
     "TENURE_COORDINATORS" => coordinators = text.split(',').map(coordinator).collect::<Result<_>>()?,
     "TENURE_INSTANCE_ID" => instance_id = Some(text.parse()?),
@@ -51,6 +52,18 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_DEAD_LETTERS_IN_A_ROW" => dead_letters_in_a_row = number(text, 0..=u32::MAX)?,
     "TENURE_STARTUP_TIMEOUT" => startup_timeout = duration(text)?,
     "TENURE_SHUTDOWN_TIMEOUT" => shutdown_timeout = duration(text)?,
+    "TENURE_CLIENT_NAME" => consumer.client = Some(text.into()),
+    "TENURE_TAKEOVER" => consumer.takeover = Some(choice(text, [("lease", Takeover::Lease), ("fence", Takeover::Fence)])?),
+    "TENURE_RETURNING_WITHIN" => consumer.returning_within = Some(duration(text)?),
+    "TENURE_WEIGHT" => consumer.weight = Some(number(text, 1..=20)?),
+    "TENURE_PARTITIONS_MAX" => consumer.partitions_max = Some(number(text, 1..=u32::MAX)?),
+    "TENURE_BALANCE_BY" => consumer.load = Some(load(text)?),
+    "TENURE_CO_PARTITIONED" => consumer.co_partitioned = Some(text.split(',').map(|name| name.trim().parse()).collect::<Result<_, _>>()?),
+    "TENURE_ON_TRUNCATION" => consumer.on_truncation = Some(choice(text, [("stop", TruncationPolicy::Stop), ("rewind", TruncationPolicy::Rewind)])?),
+    "TENURE_READ_AHEAD_RECORDS" => consumer.read_ahead = Some(ReadAhead { records: number(text, 1..=1_000_000)?.try_into()?, ..ReadAhead::default() }),
+    "TENURE_ACQUIRE_DEADLINE" => consumer.acquire_deadline = Some(duration(text)?),
+    "TENURE_TOPICS_INTERVAL" => consumer.topics_interval = Some(duration(text)?),
+    "TENURE_COMMIT_INTERVAL" => consumer.commit_interval = Some(duration(text)?),
 };
 
 pub(super) fn read(
@@ -92,15 +105,31 @@ fn credentials(get: &dyn Fn(&str) -> Option<String>) -> Result<Option<Credential
 
     ensure!(certificate.is_some() == key.is_some(), "set both TENURE_CERTIFICATE and TENURE_KEY");
     if let Some((certificate, key)) = certificate.zip(key) {
+        file_name(&certificate).context("TENURE_CERTIFICATE")?;
+        secret_file(&key).context("TENURE_KEY")?;
         read_key_pair(Path::new(&certificate), Path::new(&key)).context("TENURE_CERTIFICATE")?;
         credentials = credentials.certificate(certificate, key);
     }
 
     if let Some(token) = token {
+        secret_file(&token).context("TENURE_TOKEN_FILE")?;
         credentials = credentials.token(token);
         credentials.authorization().context("TENURE_TOKEN_FILE")?;
     }
     Ok(Some(credentials))
+}
+
+/// Refuses a file's content in place of its name, because the error for a missing file quotes the name.
+fn file_name(text: &str) -> Result<&str> {
+    let is_content = text.contains(['=', '\n', '{']) || text.contains("-----");
+    ensure!(!is_content || Path::new(text).exists(), "set the name of a file, not its content");
+    Ok(text)
+}
+
+/// A token or a key may look like any file name, so the error never quotes it.
+fn secret_file(text: &str) -> Result<()> {
+    ensure!(Path::new(text).exists(), "no such file; set the name of a file, not its content");
+    Ok(())
 }
 
 fn coordinator(text: &str) -> Result<String> {
@@ -143,6 +172,17 @@ fn switch(text: &str) -> Result<bool> {
         "off" | "false" | "no" | "0" => Ok(false),
         _ => bail!("{text:?} is neither on nor off"),
     }
+}
+
+fn choice<T: Copy>(text: &str, choices: [(&str, T); 2]) -> Result<T> {
+    let [(one, _), (other, _)] = choices;
+    let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
+    Ok(found.with_context(|| format!("{text:?} is neither {one} nor {other}"))?.1)
+}
+
+fn load(text: &str) -> Result<LoadSettings> {
+    let unit = choice(text, [("count", LoadUnit::Count), ("records", LoadUnit::Records)])?;
+    Ok(LoadSettings { unit, ..LoadSettings::default() })
 }
 
 fn reset_policy(text: &str) -> Result<ResetPolicy> {

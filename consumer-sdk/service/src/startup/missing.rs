@@ -1,0 +1,108 @@
+//! Notices that a migration has dropped one of Tenure's tables.
+
+use tenure_sdk::model::GroupId;
+use tenure_sink_postgres::sql::VERSION;
+
+use crate::home::Home;
+use crate::letter_table::{self, Dialect};
+
+const FENCE_DEFAULT: &str = "tenure_fence";
+
+const PREVENTION: &str = "exclude Tenure's tables from your migration tool";
+
+/// The tables that are missing from a database that a service has used before.
+pub(super) struct Missing {
+    fence: String,
+    /// Installs the fence.
+    script: String,
+    /// Each table with the consequence of its loss.
+    tables: Vec<(String, String)>,
+}
+
+impl Missing {
+    /// Call this before the installation.
+    pub(super) async fn find(database: &impl Home, group: &GroupId) -> Self {
+        let (fence, script) =
+            database.fence_sql().unwrap_or_else(|| (FENCE_DEFAULT.into(), String::new()));
+        let leader_epochs = format!("{fence}_leader_epoch");
+
+        let candidates = if has_rows(database, &fence).await == Some(true) {
+            let undetected =
+                "a truncated Kafka log can go undetected until each partition's next commit";
+            vec![
+                (leader_epochs, undetected.to_owned()),
+                (letter_table::TABLE.to_owned(), "any earlier dead letters are lost".to_owned()),
+            ]
+        } else if has_rows(database, &leader_epochs).await == Some(true) {
+            vec![(fence.clone(), format!("its rows are lost, so {}", reset(group)))]
+        } else {
+            Vec::new()
+        };
+
+        let mut tables = Vec::new();
+        for (table, consequence) in candidates {
+            if has_rows(database, &table).await.is_none() {
+                tables.push((table, consequence));
+            }
+        }
+        Self { fence, script, tables }
+    }
+
+    /// Call this after the installation. Creates what that has skipped, and warns about each new table.
+    pub(super) async fn recreate(self, database: &impl Home) {
+        for (table, consequence) in &self.tables {
+            if table.ends_with("_leader_epoch") && self.is_current_postgres(database).await {
+                // Without the privilege, the sink reports what an administrator must do.
+                drop(database.execute(&self.script).await);
+            }
+
+            if has_rows(database, table).await.is_some() {
+                tracing::warn!(
+                    table,
+                    "a missing table was created; {consequence}; if it was dropped, {PREVENTION}"
+                );
+            }
+        }
+    }
+
+    /// PostgreSQL skips the installation if the fence's functions are current. The script must not replace newer ones.
+    async fn is_current_postgres(&self, database: &impl Home) -> bool {
+        let query = format!("SELECT 1 WHERE {}_version() = {VERSION}", self.fence);
+        holds_in_postgres(database, &query).await
+    }
+
+    /// The error if PostgreSQL has the fence's functions without its table. An empty one could process records again.
+    pub(super) async fn dropped_fence(
+        &self,
+        database: &impl Home,
+        group: &GroupId,
+    ) -> Option<String> {
+        let fence = &self.fence;
+        let query = format!(
+            "SELECT 1 WHERE to_regprocedure('{fence}_version()') IS NOT NULL AND to_regclass('{fence}') IS NULL"
+        );
+
+        holds_in_postgres(database, &query).await.then(|| {
+            format!(
+                "the table {fence}, which held the offsets, has been dropped; {PREVENTION}, \
+                 run the output of `tenure sink sql postgres` in the database, start the service, and {}",
+                reset(group)
+            )
+        })
+    }
+}
+
+fn reset(group: &GroupId) -> String {
+    format!("set the offsets with `tenure offsets reset {group} --to PLACE --reason TEXT`")
+}
+
+/// `None` if the table cannot be read.
+async fn has_rows(database: &impl Home, table: &str) -> Option<bool> {
+    let rows = database.query(&format!("SELECT 1 FROM {table} LIMIT 1")).await.ok()?;
+    Some(!rows.is_empty())
+}
+
+async fn holds_in_postgres<H: Home>(database: &H, query: &str) -> bool {
+    H::DIALECT == Some(Dialect::Postgres)
+        && database.query(query).await.is_ok_and(|rows| !rows.is_empty())
+}

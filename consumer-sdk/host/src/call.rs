@@ -1,6 +1,9 @@
 //! What crosses between Rust and the other language.
 
+use std::sync::Arc;
+
 use tenure::backend::{Entry, Value};
+use tenure::sdk::source::Record;
 use tenure_sink_postgres::statements::Rows;
 use tokio::sync::oneshot;
 
@@ -12,9 +15,11 @@ pub enum Command {
     Begin(String),
     /// Runs SQL in the open transaction. Only SQLite must return the rows.
     Execute(String),
-    /// Decodes records of one topic and calls its handler.
+    /// Decodes records of one topic, up to the first failure that is no rejection. The lane has no connection.
+    Decode(Vec<Arc<Record>>),
+    /// Calls the handler of one topic. An entry may come again, and each call must get unused values.
     Handle(Vec<Entry>),
-    /// Decodes a record, calls its `before` step and returns the result.
+    /// Calls the `before` step of a record and returns the result.
     Before(Entry),
     /// Runs SQL in the open transaction and commits.
     Commit(String),
@@ -48,6 +53,8 @@ pub struct Reply {
     pub rows: Rows,
     /// The result of a `before` step.
     pub value: Option<Value>,
+    /// The decoder's result for each record.
+    pub decoded: Vec<Result<Value, Failure>>,
 }
 
 /// An exception, with the fields of the database error that caused it.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use futures::FutureExt;
+use tenure::backend::Status;
 use tenure::testing::Report;
 use tenure::{DeadLetter, RetryReport};
 use tokio::sync::watch;
@@ -36,11 +37,14 @@ pub struct Host {
     mailbox: Arc<Mailbox>,
     stop: watch::Sender<bool>,
     outcome: Arc<OnceLock<Outcome>>,
+    status: Arc<OnceLock<Status>>,
 }
 
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) mailbox: Arc<Mailbox>,
+    /// Set by a task that runs a service.
+    pub(crate) status: Arc<OnceLock<Status>>,
     stop: watch::Receiver<bool>,
 }
 
@@ -57,8 +61,10 @@ impl Host {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (mailbox, outcome) = (Arc::new(Mailbox::new()?), Arc::new(OnceLock::new()));
         let (stop, stopped) = watch::channel(false);
-        let context = Context { mailbox: Arc::clone(&mailbox), stop: stopped };
-        let host = Self { mailbox, stop, outcome: Arc::clone(&outcome) };
+        let status = Arc::default();
+        let context =
+            Context { mailbox: Arc::clone(&mailbox), status: Arc::clone(&status), stop: stopped };
+        let host = Self { mailbox, stop, outcome: Arc::clone(&outcome), status };
 
         thread::Builder::new().name("tenure".into()).spawn(move || {
             let ended = runtime.block_on(AssertUnwindSafe(task(context.clone())).catch_unwind());
@@ -89,6 +95,18 @@ impl Host {
     /// Requests a graceful stop. Calls continue until there is an outcome.
     pub fn stop(&self) {
         self.stop.send_replace(true);
+    }
+
+    /// Whether the task is a service that has passed its startup checks.
+    #[must_use]
+    pub fn has_started(&self) -> bool {
+        self.status.get().is_some_and(Status::has_started)
+    }
+
+    /// Whether the task is a service that still runs and is ready.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.outcome().is_none() && self.status.get().is_some_and(Status::is_ready)
     }
 
     /// `None` while the task runs. Afterwards the binding closes the remaining lanes.

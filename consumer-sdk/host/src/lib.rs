@@ -21,3 +21,4 @@ pub use call::{Call, Command, Failure, Reply};
 pub use host::{Host, Outcome};
 pub use lock::Lock;
 pub use service::{Plan, Store, Task};
+pub use tenure_sink_postgres::PostgresUrl;

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tenure::backend::{Combined, Entry, postgres_settings};
+use tenure::backend::{Combined, postgres_settings};
 use tenure::sdk::grant::Grant;
 use tenure::sdk::sink::{ErrorClass, SinkError};
 use tenure::{Settings, Transaction};
@@ -15,7 +15,6 @@ use tokio::time::timeout;
 use crate::call::{Command, Failure, Reply};
 use crate::lanes::{Lane, Lanes};
 use crate::mailbox::Mailbox;
-use crate::route::LaneTransaction;
 
 /// Overrides the defaults of the user's pool. Fails on a standby.
 const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
@@ -123,7 +122,7 @@ impl Tx {
         }
     }
 
-    async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
+    pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
         let follows_handler = matches!(command, Command::Handle(_) | Command::Commit(_));
         let mut failure = match self.lane.call(command).await {
             Ok(reply) => return Ok(reply),
@@ -148,12 +147,6 @@ impl Tx {
 impl Transaction for Tx {
     type Sink = Postgres;
     type Home = Combined<Postgres>;
-}
-
-impl LaneTransaction for Tx {
-    async fn handle(&mut self, entries: Vec<Entry>, _lanes: &Arc<Lanes>) -> Result<Reply, Failure> {
-        self.call(Command::Handle(entries)).await
-    }
 }
 
 fn sink_error(failure: Failure, grant: &Grant) -> SinkError {

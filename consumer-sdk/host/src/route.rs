@@ -2,44 +2,48 @@
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, ready};
+use futures::future::BoxFuture;
 use tenure::backend::{Entry, Route, Value};
 use tenure::sdk::sink::BoxError;
 use tenure::sdk::source::Record;
-use tenure::{NoTx, Transaction, reject};
+use tenure::{Transaction, reject};
 
 use crate::call::{Command, Failure, Reply};
 use crate::lanes::Lanes;
 
-pub(crate) trait LaneTransaction: Transaction {
-    /// Runs the handler on the transaction's lane, or on one of `lanes` if it has none.
-    fn handle(
-        &mut self,
-        entries: Vec<Entry>,
-        lanes: &Arc<Lanes>,
-    ) -> impl Future<Output = Result<Reply, Failure>> + Send;
-}
+pub(crate) type Response<'a> = BoxFuture<'a, Result<Reply, Failure>>;
 
-impl LaneTransaction for NoTx {
-    async fn handle(&mut self, entries: Vec<Entry>, lanes: &Arc<Lanes>) -> Result<Reply, Failure> {
-        lanes.acquire().await.call(Command::Handle(entries)).await
-    }
-}
+/// Runs a command on the transaction's lane, or on one of the given lanes if it has none.
+pub(crate) type Caller<X> = for<'a> fn(&'a mut X, &'a Arc<Lanes>, Command) -> Response<'a>;
 
-pub(crate) struct LaneRoute {
+pub(crate) struct LaneRoute<X> {
+    pub(crate) call: Caller<X>,
     pub(crate) takes_batches: bool,
     pub(crate) concurrency: Option<u16>,
+    pub(crate) decoder_lanes: Arc<Lanes>,
     pub(crate) before_lanes: Arc<Lanes>,
     pub(crate) handler_lanes: Arc<Lanes>,
 }
 
-impl<X: LaneTransaction> Route<X> for LaneRoute {
-    /// The lane decodes, so that a batch crosses once.
+impl<X: Transaction> Route<X> for LaneRoute<X> {
     fn decode<'a>(
         &'a self,
         records: &'a [Arc<Record>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
-        Box::pin(ready(records.iter().map(|record| Ok(Arc::clone(record) as Value)).collect()))
+        Box::pin(async move {
+            if records.is_empty() {
+                return Vec::new();
+            }
+
+            let command = Command::Decode(records.to_vec());
+            match self.decoder_lanes.acquire().await.call(command).await {
+                Ok(reply) => {
+                    reply.decoded.into_iter().map(|each| each.map_err(user_error)).collect()
+                }
+                // Not known to concern the first record, so it is never a rejection.
+                Err(failure) => vec![Err(failure.into())],
+            }
+        })
     }
 
     fn concurrency(&self) -> Option<usize> {
@@ -65,7 +69,8 @@ impl<X: LaneTransaction> Route<X> for LaneRoute {
         entries: Vec<Entry>,
     ) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async move {
-            tx.handle(entries, &self.handler_lanes).await.map(drop).map_err(user_error)
+            let handled = (self.call)(tx, &self.handler_lanes, Command::Handle(entries)).await;
+            handled.map(drop).map_err(user_error)
         })
     }
 }

@@ -1,18 +1,21 @@
 //! Builds a [`Service`] over lanes.
 
 use std::io;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
-use tenure::backend::Home;
+use tenure::backend::{Home, maintain_metrics};
 use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
-use tenure::{NoTx, Service, Settings};
+use tenure::{NoTx, Service, Settings, Transaction};
 
 use crate::host::{Context, Host, Outcome};
 use crate::lanes::Lanes;
 use crate::postgres::{self, Postgres};
-use crate::route::{LaneRoute, LaneTransaction};
+use crate::route::{Caller, LaneRoute};
 use crate::sqlite::{self, Sqlite};
+
+const METRICS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Where the offsets are stored.
 #[derive(Clone, Copy)]
@@ -71,6 +74,11 @@ impl Plan {
         self.topics.push(Topic { name, takes_batches, concurrency });
     }
 
+    /// Makes the service wait for its `http_listen` address instead of failing while another process has it.
+    pub const fn share_http_listen(&mut self) {
+        self.settings.shares_http_listen = true;
+    }
+
     /// Starts a task.
     ///
     /// # Errors
@@ -85,16 +93,19 @@ impl Plan {
             (Store::Postgres | Store::PostgresPool, task) => {
                 let is_pool = matches!(self.store, Store::PostgresPool);
                 let sink = Postgres::new(&context.mailbox, &self.settings, is_pool)?;
-                Box::pin(on_database(self.service::<postgres::Tx>(sink, context), task, context))
-                    .await
+                let call: Caller<postgres::Tx> = |tx, _, command| Box::pin(tx.call(command));
+                Box::pin(on_database(self.service(sink, call, context), task, context)).await
             }
             (Store::Sqlite, task) => {
                 let sink = Sqlite::new(&context.mailbox);
-                Box::pin(on_database(self.service::<sqlite::Tx>(sink, context), task, context))
-                    .await
+                let call: Caller<sqlite::Tx> = |tx, _, command| Box::pin(tx.0.call(command));
+                Box::pin(on_database(self.service(sink, call, context), task, context)).await
             }
             (Store::Coordinator, Task::Run) => {
-                run(self.service::<NoTx>((), context), context).await
+                let call: Caller<NoTx> = |_, lanes, command| {
+                    Box::pin(async move { lanes.acquire().await.call(command).await })
+                };
+                run(self.service((), call, context), context).await
             }
             (Store::Coordinator, _) => {
                 bail!("dead letters and drills need handlers that take a transaction")
@@ -102,28 +113,48 @@ impl Plan {
         }
     }
 
-    fn service<X: LaneTransaction>(self, sink: X::Sink, context: &Context) -> Service<X> {
+    fn service<X: Transaction>(
+        self,
+        sink: X::Sink,
+        call: Caller<X>,
+        context: &Context,
+    ) -> Service<X> {
         let lane_count = self.settings.connections_max;
         let mut service = Service::new(self.settings).sink(sink);
 
         for Topic { name, takes_batches, concurrency } in self.topics {
-            let before_lanes = Lanes::new(&context.mailbox, concurrency.unwrap_or(0));
-            let handler_lanes = Lanes::new(&context.mailbox, lane_count);
-            service = service
-                .route(name, LaneRoute { takes_batches, concurrency, before_lanes, handler_lanes });
+            let route = LaneRoute {
+                call,
+                takes_batches,
+                concurrency,
+                decoder_lanes: Lanes::new(&context.mailbox, lane_count),
+                before_lanes: Lanes::new(&context.mailbox, concurrency.unwrap_or(0)),
+                handler_lanes: Lanes::new(&context.mailbox, lane_count),
+            };
+            service = service.route(name, route);
         }
         self.schema.into_iter().fold(service, Service::schema)
     }
 }
 
-async fn run<X: LaneTransaction>(service: Service<X>, context: &Context) -> Result<Outcome> {
+async fn run<X: Transaction>(service: Service<X>, context: &Context) -> Result<Outcome> {
+    context.status.get_or_init(|| service.status());
+    maintain_metrics();
+    // Ends with the runtime.
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(METRICS_INTERVAL).await;
+            maintain_metrics();
+        }
+    });
+
     service.run_until(context.stopped()).await?;
     Ok(Outcome::Done)
 }
 
 async fn on_database<X, H>(service: Service<X>, task: Task, context: &Context) -> Result<Outcome>
 where
-    X: LaneTransaction<Home = H>,
+    X: Transaction<Home = H>,
     H: Home<Tx = X, Sink = H> + FenceStore,
 {
     let stops_gracefully = matches!(task, Task::Run);

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use tenure::backend::{Dialect, Entry, Home, Pending, Work, write_separately};
+use tenure::backend::{Dialect, Home, Pending, Work, write_separately};
 use tenure::sdk::ConsumerBuilder;
 use tenure::sdk::grant::Grant;
 use tenure::sdk::model::NextOffset;
@@ -15,10 +15,9 @@ use tenure::sdk::sink::{
 use tenure::{Settings, Transaction};
 use tenure_sink_sqlite::{SqliteSettings, sql};
 
-use crate::call::{Command, Failure, Reply};
+use crate::call::{Command, Failure};
 use crate::lanes::{Lane, Lanes};
 use crate::mailbox::Mailbox;
-use crate::route::LaneTransaction;
 
 #[derive(Clone)]
 pub(crate) struct Sqlite {
@@ -150,7 +149,7 @@ impl Home for Sqlite {
     }
 }
 
-pub(crate) struct Tx(Lane);
+pub(crate) struct Tx(pub(crate) Lane);
 
 impl Tx {
     async fn sql(&mut self, command: Command) -> Result<Rows, SinkError> {
@@ -161,12 +160,6 @@ impl Tx {
 impl Transaction for Tx {
     type Sink = Sqlite;
     type Home = Sqlite;
-}
-
-impl LaneTransaction for Tx {
-    async fn handle(&mut self, entries: Vec<Entry>, _lanes: &Arc<Lanes>) -> Result<Reply, Failure> {
-        self.0.call(Command::Handle(entries)).await
-    }
 }
 
 /// Replaces `?1` with the resource and the other parameters with `literals`. No name contains a question mark.

@@ -1,13 +1,21 @@
 //! A command for a lane.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use tenure::backend::Entry;
+use tenure::backend::{Entry, Value};
+use tenure::sdk::source::Record;
 use tenure_host::{Command, Failure, Reply};
 
 use crate::message::{Message, Topic};
+
+/// The message, whether it is a rejection, and the code, detail and routine of a database error.
+type Described = (String, bool, Option<String>, Option<String>, Option<String>);
+
+/// One object or `None` per record.
+type Objects<'a> = Vec<Option<&'a Py<PyAny>>>;
 
 #[pyclass]
 pub(crate) struct Call {
@@ -29,6 +37,7 @@ impl Call {
             Command::Begin(sql) => ("begin", sql.as_str()),
             Command::Execute(sql) => ("execute", sql.as_str()),
             Command::Commit(sql) => ("commit", sql.as_str()),
+            Command::Decode(records) => ("decode", records[0].topic.as_str()),
             Command::Handle(entries) => ("handle", entries[0].record.topic.as_str()),
             Command::Before(entry) => ("before", entry.record.topic.as_str()),
             Command::RollBack => ("roll_back", ""),
@@ -40,6 +49,13 @@ impl Call {
     fn respond(&mut self, response: Result<Reply, Failure>) {
         if let Some(call) = self.pending.take() {
             call.respond(response);
+        }
+    }
+
+    fn records(&self) -> Vec<&Record> {
+        match self.pending.as_ref().map(|call| &call.command) {
+            Some(Command::Decode(records)) => records.iter().map(Arc::as_ref).collect(),
+            Some(_) | None => self.entries().iter().map(|entry| &*entry.record).collect(),
         }
     }
 
@@ -55,25 +71,32 @@ impl Call {
 #[pymethods]
 impl Call {
     fn payloads(&self) -> Vec<Option<&[u8]>> {
-        self.entries().iter().map(|entry| entry.record.value.as_deref()).collect()
+        self.records().into_iter().map(|record| record.value.as_deref()).collect()
     }
 
-    /// Combines the records with their payloads and decoded values.
+    /// What the lanes returned for `decode` and for `before`.
+    fn retained(&self) -> (Objects<'_>, Objects<'_>) {
+        let before = |entry| Option::as_ref(entry).and_then(object);
+        self.entries().iter().map(|entry| (object(&entry.value), before(&entry.before))).unzip()
+    }
+
+    /// Combines the records with their payloads, decoded values and `before` results.
     fn take_messages(
         &mut self,
         py: Python<'_>,
         payloads: Vec<Option<Py<PyBytes>>>,
         values: Vec<Py<PyAny>>,
+        results: Vec<Option<Py<PyAny>>>,
     ) -> Vec<Message> {
-        assert_eq!([payloads.len(), values.len()], [self.entries().len(); 2], "one per record");
+        let counts = [payloads.len(), values.len(), results.len()];
+        assert_eq!(counts, [self.entries().len(); 3], "one per record");
         let mut messages = Vec::with_capacity(values.len());
-        let mut decoded = payloads.into_iter().zip(values);
+        let mut parts = payloads.into_iter().zip(values).zip(results);
 
         let topic_id = |entry: &Entry| entry.record.partition.topic_id;
         for entries in self.entries().chunk_by(|one, other| topic_id(one) == topic_id(other)) {
             let topic = Topic::of(py, &entries[0].record);
-            for (entry, (payload, value)) in entries.iter().zip(&mut decoded) {
-                let before = entry.before.as_ref().and_then(|before| before.downcast_ref());
+            for (entry, ((payload, value), before)) in entries.iter().zip(&mut parts) {
                 messages.push(topic.message(&entry.record, payload, value, before));
             }
         }
@@ -97,17 +120,28 @@ impl Call {
         self.respond(Ok(reply));
     }
 
-    fn fail(
-        &mut self,
-        message: String,
-        is_rejection: bool,
-        code: Option<String>,
-        detail: Option<String>,
-        routine: Option<String>,
-    ) {
-        let mut failure = Failure::default();
-        (failure.message, failure.is_rejection) = (message, is_rejection);
-        (failure.code, failure.detail, failure.routine) = (code, detail, routine);
-        self.respond(Err(failure));
+    /// A failure replaces the value at its index.
+    fn return_decoded(&mut self, values: Vec<Py<PyAny>>, mut failures: HashMap<usize, Described>) {
+        let mut reply = Reply::default();
+        for (index, value) in values.into_iter().enumerate() {
+            let failed = failures.remove(&index).map(failure);
+            reply.decoded.push(failed.map_or_else(|| Ok(Arc::new(value) as Value), Err));
+        }
+        self.respond(Ok(reply));
     }
+
+    fn fail(&mut self, described: Described) {
+        self.respond(Err(failure(described)));
+    }
+}
+
+fn object(value: &Value) -> Option<&Py<PyAny>> {
+    value.downcast_ref()
+}
+
+fn failure((message, is_rejection, code, detail, routine): Described) -> Failure {
+    let mut failure = Failure::default();
+    (failure.message, failure.is_rejection) = (message, is_rejection);
+    (failure.code, failure.detail, failure.routine) = (code, detail, routine);
+    failure
 }

@@ -53,6 +53,14 @@ impl Host {
         Ok(self.own()?.outcome().is_none())
     }
 
+    fn has_started(&self) -> PyResult<bool> {
+        self.own().map(tenure_host::Host::has_started)
+    }
+
+    fn is_ready(&self) -> PyResult<bool> {
+        self.own().map(tenure_host::Host::is_ready)
+    }
+
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         match self.own()?.outcome() {
             None | Some(Outcome::Done) => Ok(py.None()),

@@ -11,7 +11,8 @@ mod plan;
 mod settings;
 
 use pyo3::prelude::*;
-use tenure_host::log::{self, Level};
+use pyo3::types::PyDict;
+use tenure_host::log::{self, Event, Level, Value};
 
 /// The numbers of Python's `logging`.
 const LEVELS: [(Level, u32); 4] =
@@ -24,9 +25,27 @@ fn set_log_level(minimum: u32) {
 }
 
 #[pyfunction]
-fn take_log() -> Vec<(u32, String)> {
+fn take_log(py: Python<'_>) -> PyResult<Vec<(u32, String, Bound<'_, PyDict>)>> {
     let number = |level| LEVELS.iter().find(|known| known.0 == level).map_or(0, |known| known.1);
-    log::take().into_iter().map(|(level, line)| (number(level), line)).collect()
+
+    let mut events = Vec::new();
+    for Event { level, line, fields } in log::take() {
+        let values = PyDict::new(py);
+        for (name, value) in fields {
+            match value {
+                Value::Integer(value) => values.set_item(name, value)?,
+                Value::Boolean(value) => values.set_item(name, value)?,
+                Value::Text(value) => values.set_item(name, value)?,
+            }
+        }
+        events.push((number(level), line, values));
+    }
+    Ok(events)
+}
+
+#[pyfunction]
+fn metrics() -> String {
+    tenure::backend::render_metrics()
 }
 
 #[pymodule]
@@ -38,6 +57,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<message::Message>()?;
     module.add_class::<plan::Plan>()?;
     module.add_class::<settings::Settings>()?;
+    module.add_function(wrap_pyfunction!(metrics, module)?)?;
+    module.add_function(wrap_pyfunction!(settings::parse_postgres_url, module)?)?;
     module.add_function(wrap_pyfunction!(set_log_level, module)?)?;
     module.add_function(wrap_pyfunction!(take_log, module)?)
 }

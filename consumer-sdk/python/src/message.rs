@@ -105,13 +105,13 @@ impl<'py> Topic<'py> {
         record: &Record,
         payload: Bytes,
         value: Py<PyAny>,
-        before: Option<&Py<PyAny>>,
+        before: Option<Py<PyAny>>,
     ) -> Message {
         let py = self.name.py();
         let headers = record.headers.iter();
         Message {
             value,
-            before: before.map(|before| before.clone_ref(py)),
+            before,
             payload,
             key: bytes(py, record.key.as_deref()),
             headers: headers

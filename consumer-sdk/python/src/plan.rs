@@ -38,7 +38,10 @@ impl Plan {
         self.0.add_topic(name, takes_batches, concurrency);
     }
 
-    fn run(&self) -> PyResult<Host> {
+    fn run(&mut self, shares_address: bool) -> PyResult<Host> {
+        if shares_address {
+            self.0.share_http_listen();
+        }
         self.start(Task::Run)
     }
 

@@ -4,6 +4,9 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 
 use pyo3::prelude::*;
+use tenure::kafka::KafkaSettings;
+use tenure::sdk::sink::SinkError;
+use tenure_host::PostgresUrl;
 
 use crate::error::error;
 
@@ -13,10 +16,22 @@ pub(crate) struct Settings(pub(crate) tenure::Settings);
 #[pymethods]
 impl Settings {
     #[new]
-    fn new(group: &str, variables: HashMap<String, String>) -> PyResult<Self> {
-        tenure::Settings::from_variables(group, |name| variables.get(name).cloned())
-            .map(Self)
-            .map_err(error)
+    fn new(
+        group: &str,
+        variables: HashMap<String, String>,
+        kafka: Option<Vec<(String, String)>>,
+    ) -> PyResult<Self> {
+        let lookup = |name: &str| variables.get(name).cloned();
+        let mut settings = tenure::Settings::from_variables(group, lookup).map_err(error)?;
+
+        if let Some(properties) = kafka {
+            let given = KafkaSettings::from_pairs(properties).map_err(error)?;
+            let variable = std::mem::replace(&mut settings.kafka, given).bootstrap;
+            if !variable.is_empty() {
+                settings.kafka.bootstrap = variable;
+            }
+        }
+        Ok(Self(settings))
     }
 
     /// The names of all variables.
@@ -37,5 +52,15 @@ impl Settings {
 
     fn sqlite_path(&self) -> PyResult<&str> {
         self.0.sqlite_path().map_err(error)
+    }
+}
+
+/// Returns the parameters of libpq, as a Rust service reads them from a URL and the `PG*` variables.
+#[pyfunction]
+pub(crate) fn parse_postgres_url(url: &str) -> PyResult<HashMap<String, String>> {
+    match url.parse::<PostgresUrl>() {
+        Ok(url) => Ok(url.parameters().map(|(name, value)| (name.into(), value.into())).collect()),
+        Err(SinkError::Misconfigured(problem)) => Err(error(problem)),
+        Err(other) => Err(error(other)),
     }
 }

@@ -3,12 +3,14 @@
 from ._errors import LockLost, Reject
 from ._letters import DeadLetter, RetryReport
 from ._lock import Lease, lock
+from ._middleware import Invocation
 from ._native import Error, Message
 from ._service import Service
 
 __all__ = [
     "DeadLetter",
     "Error",
+    "Invocation",
     "Lease",
     "LockLost",
     "Message",

@@ -2,14 +2,11 @@
 
 import asyncio
 import time
-from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from ._drivers.base import Driver
-from ._lane import Lane
+from ._lane import Lane, Program
 from ._native import Call, Host
-from ._route import Route
 
 # A signal that reaches another thread does not wake the event loop.
 SIGNAL_POLL_SECONDS = 0.2
@@ -17,10 +14,9 @@ CLOSE_SECONDS = 1.0
 
 
 class Dispatcher:
-    def __init__(self, host: Host, routes: Mapping[str, Route], driver: Driver) -> None:
+    def __init__(self, host: Host, program: Program) -> None:
         self._host = host
-        self._routes = routes
-        self._driver = driver
+        self._program = program
         self._lanes: dict[int, Lane] = {}
         self._ended = asyncio.Event()
 
@@ -59,14 +55,17 @@ class Dispatcher:
             self._ended.set()
 
     def _new_lane(self, call: Call) -> Lane:
-        if call.kind == "before" and (step := self._routes[call.text].before):
-            return Lane(self._routes, None, step.is_async)
+        program, routes = self._program, self._program.routes
+        if call.kind == "decode":
+            return Lane(program, None, is_async=False)
+        if call.kind == "before" and (step := routes[call.text].before):
+            return Lane(program, None, step.is_async)
         if call.kind == "handle":
-            return Lane(self._routes, None, self._routes[call.text].handler.is_async)
+            return Lane(program, None, routes[call.text].handler.is_async)
 
         # Handlers with a database are all of one kind.
-        connect, handler = self._driver.connect, next(iter(self._routes.values())).handler
-        return Lane(self._routes, connect() if connect else None, handler.is_async)
+        connect, handler = program.driver.connect, next(iter(routes.values())).handler
+        return Lane(program, connect() if connect else None, handler.is_async)
 
     async def _close_lanes(self) -> None:
         lanes = self._lanes.values()

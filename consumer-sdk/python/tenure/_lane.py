@@ -2,27 +2,53 @@
 
 import asyncio
 import contextvars
+import logging
 import os
 import queue
 import threading
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
+from typing import Any, Literal, NamedTuple, TypeVar
 
-from ._drivers.base import Connection, Rows
+from ._context import run_in
+from ._drivers.base import Callback, Connection, Driver
 from ._errors import Diagnosis, Reject, describe, ungroup
-from ._log import logger
-from ._native import Call, Error
-from ._route import Route
+from ._log import log, logger
+from ._middleware import Invocation, Middleware, around
+from ._native import Call, Error, Message
+from ._retained import USED
+from ._route import Route, Step, with_fields
+from ._wires import Rows, diagnose
+
+T = TypeVar("T")
+Messages = list[Message[Any, Any]]
+# The message, whether it is a rejection, and the fields of a `Diagnosis`.
+Described = tuple[str, bool, str | None, str | None, str | None]
+
+STEP_NAMES = {"handle": "handler", "before": "before step", "decode": "decoder"}
+
+
+class Program(NamedTuple):
+    """What all lanes of a service share."""
+
+    group: str
+    routes: Mapping[str, Route]
+    middleware: Sequence[Middleware]
+    driver: Driver
 
 
 class Lane:
-    def __init__(
-        self, routes: Mapping[str, Route], connection: Connection | None, is_async: bool
-    ) -> None:
+    def __init__(self, program: Program, connection: Connection | None, is_async: bool) -> None:
         self.has_ended = False
-        self._routes = routes
+        self._program = program
         self._connection = connection
-        self._handler_arguments: tuple[object, ...] = ()
+        self._loop = asyncio.get_running_loop()
+        # Each call of the user's code runs in a copy.
+        self._context = contextvars.copy_context()
+        self._after_commit: list[tuple[contextvars.Context, Callback]] = []
+        # The log fields of the running call.
+        self._position: dict[str, object] = {}
         self._process = os.getpid()
         self._is_busy = False
         self._is_closing = False
@@ -74,11 +100,12 @@ class Lane:
 
     async def _respond(self, call: Call) -> None:
         self._is_busy = True
+        self._position = {}
         try:
             await self._perform(call)
         except BaseException as error:
             self._exit_if_forked(error)
-            self._report(call, error)
+            call.fail(self._describe(call, error))
             if isinstance(error, asyncio.CancelledError) and self._task and self._task.cancelling():
                 raise
         finally:
@@ -91,7 +118,9 @@ class Lane:
 
     async def _perform(self, call: Call) -> None:
         self._check_open()
-        if call.kind == "before":
+        if call.kind == "decode":
+            await self._decode(call)
+        elif call.kind == "before":
             call.return_value(await self._before(call))
         elif call.kind == "handle":
             await self._handle(call)
@@ -105,42 +134,134 @@ class Lane:
         if call.kind == "run":
             return await connection.run(call.text)
         if call.kind == "roll_back":
+            self._after_commit.clear()
             await connection.roll_back()
             return []
         if call.kind == "commit":
             await connection.commit(call.text)
+            await self._run_commit_callbacks()
             return []
 
         if call.kind == "begin":
-            self._handler_arguments = (await connection.begin(),)
+            self._after_commit.clear()
+            await connection.begin()
         return await connection.execute(call.text)
 
+    async def _run_commit_callbacks(self) -> None:
+        """Runs before Rust learns of the commit, which keeps a partition's effects in order."""
+        callbacks, self._after_commit = self._after_commit, []
+        if not callbacks:
+            return
+
+        # The records will not be handled again, so closing the lane must not cancel the callbacks.
+        self._is_busy = False
+        for context, callback in callbacks:
+            try:
+                await run_in(context, callback())
+            except Exception as error:
+                text = f"a commit callback failed, and is not retried: {describe(error, None)}"
+                log(logging.ERROR, text, {"group": self._program.group}, error)
+        await self._program.driver.after_user_code()
+
+    async def _decode(self, call: Call) -> None:
+        """Decodes up to the first error that is no rejection."""
+        decode = self._program.routes[call.text].decode
+        values: list[object] = []
+        failures: dict[int, Described] = {}
+
+        for index, payload in enumerate(call.payloads()):
+            try:
+                values.append(self._context.copy().run(decode, payload))
+            except Exception as error:
+                self._exit_if_forked(error)
+                values.append(None)
+                _, is_rejection, *_ = failures[index] = self._describe(call, error)
+                if not is_rejection:
+                    break
+            if self._is_closing:
+                break
+
+        self._check_open()
+        await self._program.driver.after_user_code()
+        call.return_decoded(values, failures)
+
     async def _before(self, call: Call) -> object:
-        route = self._routes[call.text]
+        route = self._program.routes[call.text]
         assert route.before, "Rust knows which topics have the step"
 
-        result = await route.before(*route.messages(call))
-        self._check_open()
-        return result
+        [message] = route.messages(call)
+        try:
+            result = await self._call_step(message, partial(route.before, message), route.before)
+        finally:
+            self._check_open()
+            await self._program.driver.after_user_code()
+        return route.retain(result)
+
+    async def _call_step(
+        self, message: Message[Any, Any], work: Callable[[], Awaitable[T]], step: Step
+    ) -> T:
+        return await run_in(self._context.copy(), self._invoke("before", step, [message], work))
 
     async def _handle(self, call: Call) -> None:
-        route = self._routes[call.text]
+        route = self._program.routes[call.text]
         messages = route.messages(call)
+        if route.before:
+            messages = [await self._with_unused_result(route, route.before, m) for m in messages]
         if route.takes_batches:
             return await self._call_handler(route, messages)
 
         for message in messages:
             try:
-                await self._call_handler(route, message)
+                await self._call_handler(route, [message])
             except Exception as error:
                 error.add_note(f"at {message.topic}/{message.partition}, offset {message.offset}")
                 raise
 
-    async def _call_handler(self, route: Route, argument: object) -> None:
-        await route.handler(argument, *self._handler_arguments)
+    async def _with_unused_result(
+        self, route: Route, step: Step, message: Message[Any, Any]
+    ) -> Message[Any, Any]:
+        """Runs the `before` step again if an earlier attempt has used a result without a copy."""
+        if message.before is not USED:
+            return message
+
+        fresh = route.decoded_again(message)
+        work = partial(step.from_other_lane, fresh, self._loop)
+        return with_fields(
+            message, message.value, await self._call_step(fresh, work, route.handler)
+        )
+
+    async def _call_handler(self, route: Route, messages: Messages) -> None:
+        context, work = self._context.copy(), partial(self._run_handler, route, messages)
+        if callback := await run_in(
+            context, self._invoke("handler", route.handler, messages, work)
+        ):
+            self._after_commit.append((context, callback))
+        # Each handler call ends here, with its writes sent and the transaction open.
+
+    async def _run_handler(self, route: Route, messages: Messages) -> Callback | None:
+        connection = self._connection
+        arguments = [await connection.before_handler()] if connection else []
+
+        await route.handler(messages if route.takes_batches else messages[0], *arguments)
         self._check_open()
-        if self._connection:
-            await self._connection.after_handler()
+        return await connection.after_handler() if connection else None
+
+    async def _invoke(
+        self,
+        kind: Literal["handler", "before"],
+        step: Step,
+        messages: Messages,
+        work: Callable[[], Awaitable[T]],
+    ) -> T:
+        """Runs `work` inside the middleware, on the lane of `step`."""
+        first, program = messages[0], self._program
+        if len(messages) == 1:
+            self._position = {"partition": first.partition, "offset": first.offset}
+        if not program.middleware:
+            return await work()
+
+        invocation = Invocation(kind, program.group, first.topic, tuple(messages))
+        return await around(program.middleware, invocation, step.is_async, work)
 
     def _check_open(self) -> None:
         if os.getpid() != self._process:
@@ -158,19 +279,25 @@ class Lane:
         logger.error("a forked child failed", exc_info=error)
         os._exit(1)
 
-    def _report(self, call: Call, error: BaseException) -> None:
-        diagnosis = self._connection.diagnose(error) if self._connection else Diagnosis()
+    def _describe(self, call: Call, error: BaseException) -> Described:
+        """Also logs a failure of the user's code."""
+        if self._connection:
+            diagnosis = self._connection.diagnose(error)
+        else:
+            diagnosis = diagnose(error, self._program.driver.store) or Diagnosis()
         cause = ungroup(error)
         message, is_rejection = describe(cause, diagnosis.code), isinstance(cause, Reject)
 
-        if call.kind in ("handle", "before") and not is_rejection and not self._is_closing:
-            step = "handler" if call.kind == "handle" else "before step"
-            logger.error("the %s of %s failed: %s", step, call.text, message, exc_info=error)
-        call.fail(message, is_rejection, *diagnosis)
+        if call.kind in STEP_NAMES and not is_rejection and not self._is_closing:
+            text = f"the {STEP_NAMES[call.kind]} of {call.text} failed: {message}"
+            fields = {"group": self._program.group, "topic": call.text, **self._position}
+            log(logging.ERROR, text, fields, error)
+        return message, is_rejection, *diagnosis
 
     async def _disconnect(self) -> None:
         try:
             if self._connection:
                 await self._connection.close()
+            await self._program.driver.after_lane()
         except Exception:
             logger.debug("cannot close a connection", exc_info=True)

@@ -57,7 +57,7 @@ def lock(
 
     state = Lock()
     with forward_log():
-        host = state.acquire(_settings.parse(group, _settings.environment() | settings), name)
+        host = state.acquire(_settings.parse(group, _settings.over_environment(settings)), name)
         try:
             lease = _wait_for_lease(name, state, host, timeout)
             yield lease

@@ -1,11 +1,13 @@
 """A topic's decoder, `before` step and handler, and what their signatures declare."""
 
+import asyncio
 import inspect
 from collections.abc import Callable
 from typing import Annotated, Any, get_args, get_origin
 
 from ._decoders import Decoder, decoder_for
-from ._native import Call, Message
+from ._native import Call, Error, Message
+from ._retained import USED, Retained
 
 CONCURRENCY_MAX = 10_000
 
@@ -35,6 +37,14 @@ class Step:
             )
         return result
 
+    async def from_other_lane(self, argument: object, loop: asyncio.AbstractEventLoop) -> Any:
+        """Calls the function from a lane that may be of the other kind."""
+        if has_running_loop() == self.is_async:
+            return await self(argument)
+        if self.is_async:
+            return asyncio.run_coroutine_threadsafe(self(argument), loop).result()
+        return await asyncio.to_thread(self.function, argument)
+
 
 class Route:
     def __init__(
@@ -54,22 +64,50 @@ class Route:
         self.takes_batches = takes_batches
         self.before = None if before is None else Step(before)
         self.concurrency = None if before is None else concurrency
+        # A drill's handlers get what a repeated attempt would get.
+        self.is_drilled = False
 
         message_type, *rest = _parameter_types(self.handler)
         value_type = self._value_type(message_type)
         self.transaction_type = (get_origin(rest[0]) or rest[0]) if rest else None
         self._decode = decoder or decoder_for(value_type)
+        # Another decoder may call a schema registry, which must not happen in a transaction.
+        self._copies_values = decoder is not None
+
+    def decode(self, payload: bytes | None) -> Retained:
+        return Retained(self._decode(payload), self._copies_values)
+
+    def retain(self, result: object) -> Retained:
+        """Keeps the result of the `before` step for every attempt."""
+        retained = Retained(result, is_copied=True)
+        if self.is_drilled and self.before and retained.copy() is USED:
+            raise Error(
+                f"the result of {self.before.name} cannot be copied ({retained.problem}), so after "
+                "a rollback the step would run again inside the transaction: return plain data"
+            )
+        return retained
 
     def messages(self, call: Call) -> list[Message[Any, Any]]:
-        payloads, decode = call.payloads(), self._decode
-        return call.take_messages(payloads, [decode(payload) for payload in payloads])
+        """Returns messages that no other call has seen. A `before` result may be `USED`."""
+        is_repeat = self.is_drilled or call.kind == "before"
+        take = Retained.copy if is_repeat else Retained.take
+
+        payloads, (values, results) = call.payloads(), call.retained()
+        values = [
+            self._decode(payload) if (value := take(retained)) is USED else value
+            for payload, retained in zip(payloads, values, strict=True)
+        ]
+        return call.take_messages(payloads, values, [each and take(each) for each in results])
+
+    def decoded_again(self, message: Message[Any, Any]) -> Message[Any, Any]:
+        return with_fields(message, self._decode(message.payload), None)
 
     def _value_type(self, hint: Any) -> Any:
         if hint in (inspect.Parameter.empty, Any):
             return Any
 
         if self.takes_batches:
-            hint = next(iter(get_args(hint)), None)
+            hint = _unalias(next(iter(get_args(hint)), None))
         if (get_origin(hint) or hint) is not Message:
             raise TypeError(
                 f"annotate the first parameter of {self.handler.name} as tenure.Message[T] "
@@ -94,4 +132,30 @@ def _parameter_types(handler: Step) -> list[Any]:
         raise TypeError(
             f"{handler.name} must take (message, tx), or (message) without a database"
         ) from None
-    return [get_args(hint)[0] if get_origin(hint) is Annotated else hint for hint in hints]
+    return [_unalias(hint) for hint in hints]
+
+
+def _unalias(hint: Any) -> Any:
+    """Removes `Annotated`, and resolves an alias that a `type` statement has defined."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if origin is Annotated:
+        return _unalias(arguments[0])
+    if type(alias := origin or hint).__name__ != "TypeAliasType":
+        return hint
+
+    value = alias.__value__
+    if arguments:
+        given = dict(zip(alias.__type_params__, arguments, strict=False))
+        value = value[tuple(given.get(each, Any) for each in value.__parameters__)]
+    return _unalias(value)
+
+
+def with_fields(message: Message[Any, Any], value: object, before: object) -> Message[Any, Any]:
+    return Message(value, before, *message.__getnewargs__()[2:])
+
+
+def has_running_loop() -> bool:
+    try:
+        return asyncio.get_running_loop().is_running()
+    except RuntimeError:
+        return False

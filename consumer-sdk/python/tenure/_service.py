@@ -3,20 +3,30 @@
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Coroutine
-from typing import Any, Self, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
-from . import _drivers, _settings
+from . import _drivers, _native, _settings
 from ._decoders import Decoder
 from ._dispatcher import Dispatcher
+from ._errors import describe
+from ._lane import Program
 from ._letters import DeadLetter, RetryReport
-from ._log import forward_log, logger
+from ._log import forward_log, log, logger
+from ._middleware import Middleware
 from ._native import Error, Host, Message, Plan
-from ._route import Route
+from ._route import Route, has_running_loop
 from ._settings import Setting
 from ._signals import on_termination
 
+if TYPE_CHECKING:
+    from ._typing import BatchDecorator, Decorator, Result, Value
+
+STARTUP_POLL_SECONDS = 0.02
+
 Handler = TypeVar("Handler", bound=Callable[..., object])
+Wrapper = TypeVar("Wrapper", bound=Middleware)
 Before = Callable[[Message[Any]], object]
 T = TypeVar("T")
 
@@ -25,7 +35,8 @@ class Service:
     """A member of `group` that runs handlers in fenced transactions.
 
     A setting is named like its environment variable, in lower case and without `TENURE_`.
-    `database` replaces `database_url` with a psycopg pool, or a SQLAlchemy engine or sessionmaker.
+    `database` replaces `database_url` with a psycopg or asyncpg pool, a SQLAlchemy engine or
+    sessionmaker, or the alias of a Django database.
     """
 
     def __init__(self, group: str, *, database: object = None, **settings: Setting) -> None:
@@ -35,19 +46,61 @@ class Service:
         self._settings = settings
         self._routes: dict[str, Route] = {}
         self._schema: list[str] = []
+        self._middleware: list[Middleware] = []
 
         self._running_in: int | None = None
         self._host: Host | None = None
         self._is_stopping = False
+        self._task: asyncio.Task[None] | None = None
 
     @classmethod
     def from_env(cls, group: str, *, database: object = None, **settings: Setting) -> Self:
         """Reads the settings from the environment. Keyword arguments take precedence."""
-        return cls(group, database=database, **(_settings.environment() | settings))
+        return cls(group, database=database, **_settings.over_environment(settings))
 
     def schema(self, script: str) -> None:
         """Adds SQL that runs at every start, such as `CREATE TABLE IF NOT EXISTS`."""
         self._schema.append(script)
+
+    @overload
+    def on(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: None = None,
+        concurrency: int = 16,
+    ) -> Callable[[Handler], Handler]: ...
+
+    @overload
+    def on(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: "Callable[[Message[Value]], Awaitable[Result]]",
+        concurrency: int = 16,
+    ) -> "Decorator[Value, Result]": ...
+
+    @overload
+    def on(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: "Callable[[Message[Value]], Result]",
+        concurrency: int = 16,
+    ) -> "Decorator[Value, Result]": ...
+
+    @overload
+    def on(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: "Callable[[Message[Value]], Result] | None",
+        concurrency: int = 16,
+    ) -> "Decorator[Value, Result | None]": ...
 
     def on(
         self,
@@ -56,13 +109,53 @@ class Service:
         decoder: Decoder | None = None,
         before: Before | None = None,
         concurrency: int = 16,
-    ) -> Callable[[Handler], Handler]:
+    ) -> Any:
         """Registers `handler(message, tx)`, which is called in order within a partition.
 
         `decoder` replaces JSON. `before` runs outside the transaction, for up to `concurrency`
         messages at once and in order for each key; its result becomes `Message.before`.
         """
         return self._register(topic, False, decoder, before, concurrency)
+
+    @overload
+    def on_batch(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: None = None,
+        concurrency: int = 16,
+    ) -> Callable[[Handler], Handler]: ...
+
+    @overload
+    def on_batch(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: "Callable[[Message[Value]], Awaitable[Result]]",
+        concurrency: int = 16,
+    ) -> "BatchDecorator[Value, Result]": ...
+
+    @overload
+    def on_batch(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: "Callable[[Message[Value]], Result]",
+        concurrency: int = 16,
+    ) -> "BatchDecorator[Value, Result]": ...
+
+    @overload
+    def on_batch(
+        self,
+        topic: str,
+        *,
+        decoder: Decoder | None = None,
+        before: "Callable[[Message[Value]], Result] | None",
+        concurrency: int = 16,
+    ) -> "BatchDecorator[Value, Result | None]": ...
 
     def on_batch(
         self,
@@ -71,9 +164,21 @@ class Service:
         decoder: Decoder | None = None,
         before: Before | None = None,
         concurrency: int = 16,
-    ) -> Callable[[Handler], Handler]:
+    ) -> Any:
         """Like `on`, for `handler(messages, tx)`. A batch may span several partitions."""
         return self._register(topic, True, decoder, before, concurrency)
+
+    def middleware(self, wrap: Wrapper) -> Wrapper:
+        """Enters `wrap(invocation)` around each call of a handler or a `before` step.
+
+        The first one that is registered is the outermost.
+        """
+        self._require_stopped()
+        if not callable(wrap):
+            raise TypeError("middleware is a function that returns a context manager")
+
+        self._middleware.append(wrap)
+        return wrap
 
     def run(self) -> None:
         """Runs until SIGTERM, SIGINT or `stop`. Logs to standard error unless logging is set up.
@@ -92,10 +197,44 @@ class Service:
         """Runs in the current event loop until it is cancelled or stopped. Handles no signals."""
         self._require_stopped()
         self._running_in = os.getpid()
+        await self._serve(shares_address=False)
+
+    async def __aenter__(self) -> Self:
+        """Starts the service in the background. Returns after the startup checks, or raises."""
+        self._require_stopped()
+        self._running_in = os.getpid()
+        task = self._task = asyncio.create_task(self._serve(shares_address=True), name="tenure")
+
         try:
-            await self._perform(self._start)
-        finally:
-            self._running_in, self._host, self._is_stopping = None, None, False
+            while not task.done() and not (self._host and self._host.has_started()):
+                await asyncio.wait([task], timeout=STARTUP_POLL_SECONDS)
+        except BaseException:
+            await self.__aexit__()
+            raise
+
+        if task.done():
+            task.result()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Commits what is in progress and leaves. Raises the error that has ended the service."""
+        task, self._task = self._task, None
+        if task is None or task.cancelled():
+            return
+
+        if not task.done():
+            self.stop()
+        await task
+
+    @property
+    def ready(self) -> bool:
+        """Whether the service has joined its group and has a live lease, as `/ready` reports."""
+        host = self._host
+        return host is not None and not host.is_inherited() and host.is_ready()
+
+    def metrics(self) -> str:
+        """Returns the metrics of all services in this process, in Prometheus' text format."""
+        return _native.metrics()
 
     def stop(self) -> None:
         """Requests that the service commit what is in progress and leave. Thread-safe."""
@@ -164,42 +303,66 @@ class Service:
         if self._running_in is not None:
             raise Error("a running service cannot be used after fork(): fork before it starts")
 
-    def _start(self, plan: Plan) -> Host:
-        self._host = plan.run()
+    async def _serve(self, shares_address: bool) -> None:
+        try:
+            await self._perform(partial(self._start, shares_address))
+        except Exception as error:
+            # Nothing may ever await the task.
+            text = f"the service has stopped: {describe(error, None)}"
+            details = None if isinstance(error, Error) else error
+            log(logging.ERROR, text, {"group": self._group}, details)
+            raise
+        finally:
+            self._running_in, self._host, self._is_stopping = None, None, False
+
+    def _start(self, shares_address: bool, plan: Plan) -> Host:
+        self._host = plan.run(shares_address)
         if self._is_stopping:
             self._host.stop()
         return self._host
 
-    async def _perform(self, start: Callable[[Plan], Host], database: object = None) -> Any:
-        """Runs a task. `database` is a URL or a pool that replaces the service's own."""
-        if not self._routes:
+    async def _perform(
+        self,
+        start: Callable[[Plan], Host],
+        database: object = None,
+        routes: Mapping[str, Route] | None = None,
+    ) -> Any:
+        """Runs a task. A drill replaces the service's `database`, by a URL too, and its routes."""
+        routes = routes or self._routes
+        if not routes:
             raise Error("the service has no handler: add one with `on`")
 
+        first = next(iter(routes.values()))
         keywords, pool = self._settings, self._database if database is None else database
-        if isinstance(pool, str):
+        if isinstance(pool, str) and _drivers.package_of(first) != "django":
             keywords, pool = keywords | {"database_url": pool}, None
         settings = _settings.parse(self._group, keywords)
-        driver = _drivers.select(next(iter(self._routes.values())), pool, settings)
+        driver = _drivers.select(first, pool, self._database, settings)
         if driver.pool_size is not None:
             settings = _settings.parse(self._group, _settings.fit_pool(keywords, driver.pool_size))
 
         plan = Plan(settings, driver.store, self._schema)
-        for topic, route in self._routes.items():
+        for topic, route in routes.items():
             plan.add_topic(topic, route.takes_batches, route.concurrency)
 
-        with forward_log():
-            return await Dispatcher(start(plan), self._routes, driver).run()
+        program = Program(self._group, routes, [*_tracing(), *self._middleware], driver)
+        try:
+            with forward_log():
+                return await Dispatcher(start(plan), program).run()
+        finally:
+            await driver.close()
+
+
+def _tracing() -> list[Middleware]:
+    try:
+        from ._tracing import span
+    except ImportError:
+        return []
+    return [span]
 
 
 def block_on(work: Coroutine[Any, Any, T]) -> T:
-    if _has_running_loop():
+    if has_running_loop():
         work.close()
         raise Error("an event loop is running: await the method that ends in `_async` instead")
     return asyncio.run(work)
-
-
-def _has_running_loop() -> bool:
-    try:
-        return asyncio.get_running_loop().is_running()
-    except RuntimeError:
-        return False

@@ -1,13 +1,15 @@
 """Tests a service's handlers on a database, without Kafka or a coordinator."""
 
-from collections.abc import Mapping
+import copy
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Self
 
 from pydantic import TypeAdapter
 
 from ._letters import DeadLetter
-from ._native import Host, Plan
+from ._native import Host, Message, Plan
+from ._route import Route, Step
 from ._service import Service, block_on
 
 __all__ = ["Drill", "Report"]
@@ -25,7 +27,8 @@ class Report:
 class Drill:
     """Passes each record through a killed, a stale and a revoked owner, and checks the database.
 
-    `database` is a URL, pool or engine that replaces the service's own. The rows remain in it.
+    `database` is a URL, pool, engine or Django alias that replaces the service's own. The rows
+    remain in it.
     """
 
     def __init__(self, database: object = "sqlite::memory:") -> None:
@@ -35,6 +38,7 @@ class Drill:
         self._database = database
         self._inputs: list[tuple[str, bytes | None, bytes | None, list[tuple[str, bytes]]]] = []
         self._expectations: list[tuple[str, str]] = []
+        self._steps: dict[str, Step] = {}
 
     def send(
         self,
@@ -53,6 +57,11 @@ class Drill:
         self._inputs.append((topic, key, value, list((headers or {}).items())))
         return self
 
+    def replace_before(self, topic: str, step: Callable[[Message[Any]], object]) -> Self:
+        """Runs `step` instead of the topic's `before` step, in this drill only."""
+        self._steps[topic] = Step(step)
+        return self
+
     def expect(self, query: str, rows: str) -> Self:
         """Requires that `query` returns `rows` in the end: a line per row, `|` between columns."""
         self._expectations.append((query, rows))
@@ -64,10 +73,22 @@ class Drill:
 
     async def run_async(self, service: Service) -> Report:
         """Like `run`, in the current event loop."""
-        passed, summary, committed, letters = await service._perform(self._start, self._database)
+        result = await service._perform(self._start, self._database, self._routes(service))
+        passed, summary, committed, letters = result
         if not passed:
             raise AssertionError(summary)
         return Report(summary, committed, [DeadLetter(*fields) for fields in letters])
+
+    def _routes(self, service: Service) -> dict[str, Route]:
+        routes = {topic: copy.copy(route) for topic, route in service._routes.items()}
+        for route in routes.values():
+            route.is_drilled = True
+
+        for topic, step in self._steps.items():
+            if topic not in routes or routes[topic].before is None:
+                raise ValueError(f"the service has no `before` step for topic {topic}")
+            routes[topic].before = step
+        return routes
 
     def _start(self, plan: Plan) -> Host:
         return plan.drill(self._inputs, self._expectations)

@@ -133,10 +133,10 @@ def test_nothing_is_prepared_behind_a_pooler(db):
     asyncio.run(check_exactly_once(handler, db.pooler_url))
 
 
-def test_pool_is_used_at_read_committed_and_returned_unchanged(db):
+def test_pool_is_used_at_its_isolation_level_and_returned_unchanged(db):
     def handler(message: Message[int], tx: psycopg.Connection):
         isolation = tx.execute("SHOW transaction_isolation").fetchone()
-        assert isolation == {"transaction_isolation": "read committed"}
+        assert isolation == {"transaction_isolation": "serializable"}
         on_psycopg(message, tx)
 
     def configure(connection):

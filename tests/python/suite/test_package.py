@@ -1,4 +1,5 @@
 import importlib.metadata
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -6,7 +7,7 @@ from pathlib import Path
 import pytest
 import tenure
 
-from world import ROOT
+from world import ROOT, SUITE
 
 
 def run(*arguments):
@@ -22,6 +23,23 @@ def test_all_python_passes_ruff(command):
 
 def test_package_passes_strict_mypy():
     run(sys.executable, "-m", "mypy", "--strict", ROOT / "consumer-sdk/python/tenure")
+
+
+@pytest.mark.parametrize(
+    "checker",
+    [["mypy", "--strict"], ["pyright", "--pythonpath", sys.executable]],
+    ids=["mypy", "pyright"],
+)
+def test_type_checker_rejects_a_before_step_that_contradicts_its_handler(checker):
+    source = (SUITE / "typed.py").read_text()
+    Path("typed.py").write_text(source)
+    checked = subprocess.run(
+        [sys.executable, "-m", *checker, "typed.py"], capture_output=True, text=True
+    )
+
+    reported = {int(line) for line in re.findall(r"typed\.py:(\d+).* error: ", checked.stdout)}
+    wrong = {number for number, line in enumerate(source.split("\n"), 1) if "# wrong" in line}
+    assert reported == wrong, checked.stdout + checked.stderr
 
 
 def test_installed_wheel_is_abi3_and_typed():

@@ -5,7 +5,9 @@ import os
 import socket
 import subprocess
 import sys
+import threading
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 import psycopg
@@ -44,6 +46,19 @@ def cli(command, check=True):
     return ended.stdout
 
 
+@contextmanager
+def running(service):
+    """Runs a service in a thread."""
+    thread = threading.Thread(target=service.run, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        service.stop()
+        thread.join(TIMEOUT)
+    assert not thread.is_alive()
+
+
 class Database:
     """`url` needs TLS and SCRAM, and names a role that can only create tables."""
 
@@ -57,6 +72,9 @@ class Database:
     def sql(self, text):
         cursor = self.connection.execute(text, prepare=False)
         return cursor.fetchall() if cursor.description else None
+
+    def column(self, query):
+        return [row[0] for row in self.sql(query)]
 
     def value(self, query):
         try:
@@ -94,6 +112,10 @@ class Topic:
             "TENURE_COORDINATORS": request("coordinator"),
             "DATABASE_URL": database.url,
         }
+
+    def settings(self, **more):
+        """The keywords of a service that reads this topic."""
+        return {"kafka_config": self.config, "coordinators": request("coordinator"), **more}
 
     def operate(self, command):
         cli(f"{command.replace('@', self.name)} --reason test")

@@ -1,12 +1,27 @@
 """Selects the driver from the type of a handler's transaction, and imports only that one."""
 
-import sqlite3
+import sys
 from functools import partial
 
+from .._log import logger
 from .._native import Settings
 from .._route import Route
 from .base import Driver
 from .sqlite import Sqlite
+
+# Whether each supported class, by package and name, needs an async handler.
+IS_ASYNC = {
+    ("sqlite3", "Connection"): False,
+    ("psycopg", "Connection"): False,
+    ("psycopg", "AsyncConnection"): True,
+    ("asyncpg", "Connection"): True,
+    ("asyncpg", "PoolConnectionProxy"): True,
+    ("sqlalchemy", "Connection"): False,
+    ("sqlalchemy", "Session"): False,
+    ("sqlalchemy", "AsyncConnection"): True,
+    ("sqlalchemy", "AsyncSession"): True,
+    ("django", "BaseDatabaseWrapper"): False,
+}
 
 
 def validate(route: Route) -> None:
@@ -15,38 +30,62 @@ def validate(route: Route) -> None:
     if kind is None:
         return
 
-    class_name = getattr(kind, "__name__", "")
-    is_known = class_name.removeprefix("Async") in ("Connection", "Session")
-    if not is_known or _package(kind) not in ("sqlite3", "psycopg", "sqlalchemy"):
+    if not (known := _known_base(kind)):
         raise TypeError(
             f"annotate the second parameter of {name} as sqlite3.Connection, psycopg.Connection, "
-            "SQLAlchemy's Session or Connection, or one of their Async variants"
+            "asyncpg.Connection, tenure.django.Connection, SQLAlchemy's Session or Connection, "
+            "or one of their Async variants"
         )
 
-    if class_name.startswith("Async") != route.handler.is_async:
+    if IS_ASYNC[known] != route.handler.is_async:
         keyword = "def" if route.handler.is_async else "async def"
-        raise TypeError(f"{name} takes a {_package(kind)} {class_name}: define it with `{keyword}`")
+        raise TypeError(f"{name} takes a {' '.join(known)}: define it with `{keyword}`")
 
 
-def select(route: Route, database: object, settings: Settings) -> Driver:
-    kind, is_async = route.transaction_type, route.handler.is_async
-    if database is not None and kind in (None, sqlite3.Connection):
-        raise TypeError("database= is for handlers that take a psycopg or SQLAlchemy transaction")
+def package_of(route: Route) -> str | None:
+    known = _known_base(route.transaction_type)
+    return known[0] if known else None
 
-    if kind is None:
+
+def select(route: Route, database: object, configured: object, settings: Settings) -> Driver:
+    """`database` is the service's own, which is `configured`, or that of a drill."""
+    package, is_async = package_of(route), route.handler.is_async
+    if package == "django":
+        from . import django
+
+        return django.driver(database)
+
+    if getattr(getattr(sys.modules.get("django.apps"), "apps", None), "ready", False):
+        logger.warning(
+            "Django's ORM is not fenced unless handlers take `tx: tenure.django.Connection`"
+        )
+    if database is not None and package in (None, "sqlite3"):
+        raise TypeError(
+            "database= is for handlers that take a psycopg, asyncpg, SQLAlchemy or Django "
+            "transaction"
+        )
+
+    if route.transaction_type is None:
         return Driver("coordinator", None)
-    if kind is sqlite3.Connection:
+    if package == "sqlite3":
         return Driver("sqlite", partial(Sqlite, settings.sqlite_path()))
 
-    if _package(kind) == "psycopg":
+    if package == "psycopg":
         from . import psycopg
 
         return psycopg.driver(is_async, database, settings)
 
+    if package == "asyncpg":
+        from . import asyncpg
+
+        return asyncpg.driver(database, settings)
+
     from . import sqlalchemy
 
-    return sqlalchemy.driver(kind, is_async, database, settings)
+    return sqlalchemy.driver(route.transaction_type, is_async, database, configured, settings)
 
 
-def _package(kind: type) -> str:
-    return kind.__module__.partition(".")[0]
+def _known_base(kind: object) -> tuple[str, str] | None:
+    bases = getattr(kind, "__mro__", ())
+    names = ((base.__module__.partition(".")[0], base.__name__) for base in bases)
+    return next((name for name in names if name in IS_ASYNC), None)

@@ -1,11 +1,12 @@
 """What a lane needs from a database driver."""
 
-from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from collections.abc import Callable, Coroutine
+from typing import Any, NamedTuple, Protocol
 
 from .._errors import Diagnosis
+from .._wires import Rows
 
-Rows = list[list[str | None]]
+Callback = Callable[[], Coroutine[Any, Any, None]]
 
 
 class Connection(Protocol):
@@ -14,14 +15,20 @@ class Connection(Protocol):
     async def run(self, sql: str) -> Rows:
         """Runs statements and commits."""
 
-    async def begin(self) -> object:
-        """Opens a transaction and returns the handler's second argument."""
+    async def begin(self) -> None:
+        """Opens a transaction at the isolation level that the user has configured."""
 
     async def execute(self, sql: str) -> Rows:
         """Runs statements in the open transaction. Only SQLite must return the rows."""
 
-    async def after_handler(self) -> None:
-        """Sends the writes that the driver has buffered, and fails if the transaction ended."""
+    async def before_handler(self) -> object:
+        """Returns the handler's second argument, which is unusable after the transaction."""
+
+    async def after_handler(self) -> Callback | None:
+        """Sends buffered writes, and fails if the transaction has ended.
+
+        Returns what the user's code wants to run after the commit.
+        """
 
     async def commit(self, sql: str) -> None:
         """Runs statements in the open transaction and commits."""
@@ -31,10 +38,14 @@ class Connection(Protocol):
     async def close(self) -> None: ...
 
     def interrupt(self) -> None:
-        """Makes a running statement fail. Called from another thread."""
+        """Makes a running statement fail. Called from the event loop's thread."""
 
     def diagnose(self, error: BaseException) -> Diagnosis:
         """Finds the database error behind an exception."""
+
+
+async def nothing() -> None:
+    pass
 
 
 class Driver(NamedTuple):
@@ -42,3 +53,9 @@ class Driver(NamedTuple):
     connect: Callable[[], Connection] | None
     pool_size: int | None = None
     """The limit of the user's pool, if it has one."""
+    after_user_code: Callback = nothing
+    """Runs on a lane after decoders, a `before` step or commit callbacks."""
+    after_lane: Callback = nothing
+    """Runs on a lane when it ends."""
+    close: Callback = nothing
+    """Runs after all lanes have ended."""

@@ -1,21 +1,27 @@
 """PostgreSQL through psycopg 3."""
 
 import inspect
-from collections.abc import Callable
-from functools import partial
-from typing import Any
+from collections.abc import Callable, Generator
+from functools import cache, partial
+from typing import Any, NoReturn
 
 import psycopg
-from psycopg.pq import ExecStatus, TransactionStatus
+from psycopg.conninfo import conninfo_to_dict
+from psycopg.pq import ExecStatus
 
 from .._native import Error, Settings
-from .base import Driver, Rows
-from .postgres import Postgres, connection_parameters, enter, resolve
+from .._wires import Rows, resolve
+from .._wires.psycopg import PsycopgWire
+from .base import Driver
+from .layered import Attempt, Guarded, Layered, enter
+from .url import connection_parameters
 
 
-class Psycopg(Postgres):
+class Psycopg(Layered):
+    _wire: PsycopgWire
+
     def __init__(self, acquire: Callable[[], Any], pool: Any = None) -> None:
-        super().__init__(is_borrowed=pool is not None)
+        super().__init__(PsycopgWire, is_borrowed=pool is not None)
         self._acquire = acquire
         self._pool = pool
 
@@ -29,9 +35,20 @@ class Psycopg(Postgres):
             await resolve(connection.set_autocommit(False))
         return connection
 
-    async def _discard(self) -> None:
-        # With a pool's `close_returns`, close() would keep the connection.
-        self._raw.pgconn.finish()
+    async def _configure(self) -> None:
+        if self._pool is None:
+            await self._wire.detect_pooler()
+
+    async def _argument(self, attempt: Attempt) -> object:
+        raw = self._wire.raw
+        kind: Any = type(raw)
+        if not issubclass(type(raw), psycopg.BaseConnection):
+            # The proxy of a tracing library.
+            return Guarded(raw, attempt)
+
+        view: Any = object.__new__(_view_class(kind))
+        view.__dict__, view._tenure_attempt = raw.__dict__, attempt
+        return view
 
     async def _put_back(self, connection: Any, autocommit: bool) -> None:
         try:
@@ -42,54 +59,83 @@ class Psycopg(Postgres):
 
 
 class AsyncPsycopg(Psycopg):
-    async def _begin(self) -> object:
-        # Within this block, psycopg refuses commit() and rollback().
-        await enter(self._transaction, self._raw.transaction())
-        return self._raw
+    async def _begin(self) -> None:
+        await enter(self._transaction, self._wire.raw.transaction())
 
 
 class SyncPsycopg(Psycopg):
     """Sends BEGIN and COMMIT with the fence's statements, which halves their round trips."""
 
     async def execute(self, sql: str) -> Rows:
-        libpq, encoding = self._raw.pgconn, self._raw.info.encoding
-        if libpq.transaction_status == TransactionStatus.IDLE:
-            sql = f"BEGIN; {sql}"
+        raw = self._wire.raw
+        if not self._wire.in_transaction:
+            level = raw.isolation_level
+            mode = f" ISOLATION LEVEL {level.name.replace('_', ' ')}" if level else ""
+            sql = f"BEGIN{mode}; {sql}"
 
-        result = libpq.exec_(sql.encode(encoding))
+        async with self._wire.exclusive() as is_exclusive:
+            if not is_exclusive:
+                raise Error("the handler has left a statement, a stream or a thread running")
+            result = raw.pgconn.exec_(sql.encode(raw.info.encoding))
+
         if result.status not in (ExecStatus.COMMAND_OK, ExecStatus.TUPLES_OK):
-            raise psycopg.errors.error_from_result(result, encoding)
+            raise psycopg.errors.error_from_result(result, raw.info.encoding)
         return []
 
     async def commit(self, sql: str) -> None:
         await super().commit(f"{sql}; COMMIT")
 
-    async def _begin(self) -> object:
-        self._raw.commit = self._raw.rollback = _refuse
-        self._transaction.callback(self._end)
-        return self._raw
+    async def _begin(self) -> None:
+        self._transaction.push(self._end)
 
-    def _end(self) -> None:
-        del self._raw.commit, self._raw.rollback
-        if self._raw.pgconn.transaction_status != TransactionStatus.IDLE:
-            self._raw.rollback()
+    def _end(self, error_type: object, *_: object) -> None:
+        raw = self._wire.raw
+        if self._wire.in_transaction and not raw.closed:
+            raw.rollback() if error_type else raw.commit()
 
 
-def _refuse() -> None:
+@cache
+def _view_class(base: Any) -> Any:
+    """A connection that shares the state of another one, for one attempt.
+
+    Its cursors and transactions refer to it, and all their I/O passes through `wait`.
+    """
+
+    def wait(self: Any, operation: Generator[Any, Any, Any], *rest: Any, **options: Any) -> Any:
+        self._tenure_attempt.check_running()
+        return base.wait(self, operation, *rest, **options)
+
+    members = {"wait": wait, "commit": _refuse, "rollback": _refuse, "close": _refuse}
+    return type(
+        base.__name__,
+        (base,),
+        {"__slots__": ["_tenure_attempt"], "__del__": lambda _: None, **members},
+    )
+
+
+def _refuse(_connection: object) -> NoReturn:
     raise Error(
         "a handler must not end its transaction: use `with tx.transaction()` to undo writes"
     )
+
+
+def libpq_parameters(settings: Settings) -> dict[str, Any]:
+    parameters = connection_parameters(settings, conninfo_to_dict)
+    if psycopg.pq.version() < 140000 and parameters["target_session_attrs"] == "primary":
+        parameters["target_session_attrs"] = "read-write"
+    return parameters
 
 
 def driver(is_async: bool, pool: Any, settings: Settings) -> Driver:
     adapter = AsyncPsycopg if is_async else SyncPsycopg
     if pool is None:
         kind: Any = psycopg.AsyncConnection if is_async else psycopg.Connection
-        connect = partial(kind.connect, **connection_parameters(settings))
+        connect = partial(kind.connect, **libpq_parameters(settings))
         return Driver("postgres", partial(adapter, connect))
 
     if not hasattr(pool, "getconn") or inspect.iscoroutinefunction(pool.getconn) != is_async:
         expected = "AsyncConnectionPool" if is_async else "ConnectionPool"
         raise TypeError(f"database= must be a psycopg_pool.{expected}, not {type(pool).__name__}")
 
-    return Driver("postgres-pool", partial(adapter, pool.getconn, pool), pool.max_size)
+    # A null pool has the size 0 if it is unlimited.
+    return Driver("postgres-pool", partial(adapter, pool.getconn, pool), pool.max_size or None)

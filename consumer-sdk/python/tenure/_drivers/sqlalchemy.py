@@ -1,43 +1,99 @@
-"""PostgreSQL through SQLAlchemy 2 on psycopg 3."""
+"""SQLAlchemy 2 on psycopg, psycopg2, asyncpg or SQLite."""
 
+from collections.abc import Callable
 from functools import partial
+from importlib.util import find_spec
 from typing import Any
 
-from sqlalchemy import NullPool, QueuePool, create_engine
+from sqlalchemy import URL, NullPool, QueuePool, StaticPool, create_engine, event
+from sqlalchemy.orm import Session
 
+from .._log import logger
 from .._native import Error, Settings
-from .base import Driver
-from .postgres import Postgres, connection_parameters, enter, resolve
+from .._wires import Library, Rows, Wire, resolve, wire_of
+from .._wires.sqlite import PRAGMAS
+from .base import Callback, Driver
+from .layered import Attempt, Layered, enter
+from .sqlalchemy_session import CallSession
+from .url import connection_parameters
+
+LIBRARIES: dict[str, Library] = {
+    "psycopg": "psycopg",
+    "psycopg2": "psycopg2",
+    "asyncpg": "asyncpg",
+    "pysqlite": "sqlite",
+    "aiosqlite": "sqlite",
+}
 
 
-class SqlAlchemy(Postgres):
-    def __init__(self, engine: Any, sessions: Any, is_borrowed: bool) -> None:
-        super().__init__(is_borrowed)
+class SqlAlchemy(Layered):
+    """Each attempt checks out a `Connection`, and each handler call gets a `Session`."""
+
+    def __init__(self, engine: Any, sessions: Any, is_own: bool) -> None:
+        super().__init__(wire_of(LIBRARIES[engine.driver]), is_borrowed=True)
+        self._discards_on_rollback = engine.dialect.is_async
         self._engine = engine
         self._sessions = sessions
+        self._is_own = is_own
         self._connection: Any = None
-        self._session: Any = None
+        self._guarded: Attempt | None = None
+        self._open_sessions: list[CallSession] = []
 
-    async def after_handler(self) -> None:
+    @property
+    def _synchronous(self) -> Any:
+        return getattr(self._connection, "sync_connection", self._connection)
+
+    async def after_handler(self) -> Callback | None:
         if not self._connection.in_transaction():
             raise Error("a handler must not end its transaction: use begin_nested() to undo writes")
         await super().after_handler()
+        if self._sessions is None:
+            return None
 
-        if self._session is not None:
-            await resolve(self._session.flush())
-            await self._join()
+        session = self._open_sessions[-1]
+        await self._block(session.prepare)
+        await super().after_handler()
+        if session.awaits_outcome:
+            return partial(self._block, session.finish)
+
+        await self._block(self._open_sessions.pop().finish)
+        return None
+
+    async def commit(self, sql: str) -> None:
+        # A later handler call may have changed an object of an earlier session.
+        for session in self._open_sessions:
+            await self._block(session.flush)
+
+        await super().commit(sql)
+        self._open_sessions = []
 
     async def _connect(self) -> Any:
         self._connection = await enter(self._checkout, self._engine.connect())
-        # Overrides AUTOCOMMIT until the connection is released.
-        await resolve(self._connection.execution_options(isolation_level="READ COMMITTED"))
+        return self._synchronous.connection.driver_connection
 
-        synchronous = getattr(self._connection, "sync_connection", self._connection)
-        return synchronous.connection.driver_connection
+    async def _configure(self) -> None:
+        pooled = self._synchronous.connection
+        if self._wire.store == "postgres" and pooled.dbapi_connection.autocommit:
+            # Overrides AUTOCOMMIT until the connection is released.
+            level = self._connection.default_isolation_level
+            level = "READ COMMITTED" if level in (None, "AUTOCOMMIT") else level
+            await resolve(self._connection.execution_options(isolation_level=level))
 
-    async def _begin(self) -> object:
+        if self._is_own and "tenure" not in pooled.info:
+            await _initialize(self._wire)
+            pooled.info["tenure"] = True
+
+    async def _begin(self) -> None:
         # Within this block, SQLAlchemy refuses to start a second transaction.
         await enter(self._transaction, self._connection.begin())
+        if self._engine.driver == "asyncpg":
+            # SQLAlchemy sends BEGIN with its own first statement.
+            await self._connection.exec_driver_sql("SET TRANSACTION READ WRITE")
+
+    async def _argument(self, attempt: Attempt) -> object:
+        if self._guarded is not attempt:
+            self._guarded = attempt
+            event.listen(self._synchronous, "before_cursor_execute", lambda *_: attempt.check())
         if self._sessions is None:
             return self._connection
 
@@ -45,58 +101,152 @@ class SqlAlchemy(Postgres):
         session = self._sessions(
             bind=self._connection, join_transaction_mode="rollback_only", close_resets_only=False
         )
-        self._session = await enter(self._transaction, session)
-        await self._join()
+        self._open_sessions.append(CallSession(getattr(session, "sync_session", session)))
+        await self._block(self._open_sessions[-1].join)
         return session
 
-    async def _join(self) -> None:
-        """The rollback() of a session that has not joined would drop its rows unnoticed."""
-        await resolve(self._session.connection())
+    async def _unwind(self) -> None:
+        while self._open_sessions:
+            session, is_first = self._open_sessions.pop(), self._connection.in_transaction()
+            try:
+                await self._block(partial(session.roll_back, is_first))
+            except Exception:
+                logger.warning("cannot roll back a session", exc_info=True)
+                await self._discard()
+        await super()._unwind()
 
-    async def _discard(self) -> None:
+    async def _invalidate(self) -> None:
         if not self._connection.closed:
             await resolve(self._connection.invalidate())
 
+    async def execute(self, sql: str) -> Rows:
+        try:
+            return await super().execute(sql)
+        except Exception:
+            # The idle connections have probably failed too.
+            if self._is_own and self._wire.is_closed:
+                await resolve(self._engine.dispose())
+            raise
 
-def driver(kind: type, is_async: bool, database: Any, settings: Settings) -> Driver:
-    sessions = kind if kind.__name__.endswith("Session") else None
+    async def _block(self, function: Callable[[], None]) -> None:
+        if not self._engine.dialect.is_async:
+            return function()
+
+        from sqlalchemy.util import greenlet_spawn
+
+        await greenlet_spawn(function)
+
+
+async def _initialize(wire: Wire) -> None:
+    if wire.store == "sqlite":
+        await wire.query(PRAGMAS)
+    elif detect_pooler := getattr(wire, "detect_pooler", None):
+        await detect_pooler()
+
+
+def driver(
+    kind: type, is_async: bool, database: Any, configured: Any, settings: Settings
+) -> Driver:
+    """`configured` is the service's own `database`, whose sessions a drill keeps."""
+    makers = [each for each in (database, configured) if hasattr(each, "kw")]
+    sessions: Any = None
+    if any(base.__name__ in ("Session", "AsyncSession") for base in kind.__mro__):
+        sessions = next(iter(makers), kind)
+        _validate_sessions(sessions, is_async)
+
     if database is None:
-        own = _create_engine(is_async, settings)
-        return Driver("postgres", partial(SqlAlchemy, own, sessions, is_borrowed=False))
+        engine = _create_engine(is_async, settings)
+    else:
+        engine = database.kw.get("bind") if hasattr(database, "kw") else database
+        _validate_engine(engine, is_async)
 
-    engine = database
-    if sessions and hasattr(database, "kw"):
-        engine, sessions = database.kw.get("bind"), database
-        if database.kw.get("binds"):
-            raise TypeError("a sessionmaker with binds= writes outside the fence: use bind=")
+    async def close() -> None:
+        if database is None:
+            await resolve(engine.dispose())
 
-    _validate(engine, is_async)
-    connect = partial(SqlAlchemy, engine, sessions, is_borrowed=True)
+    # A session applies its options to the connection, which refuses a level within a transaction.
+    bound, options = engine, dict(getattr(sessions, "kw", {}).get("execution_options") or {})
+    if level := options.pop("isolation_level", None):
+        sessions = partial(sessions, execution_options=options)
+        bound = engine.execution_options(isolation_level=level)
+
+    connect = partial(SqlAlchemy, bound, sessions, is_own=database is None)
+    if engine.name == "sqlite":
+        return Driver("sqlite", connect, close=close)
+    if database is None:
+        return Driver("postgres", connect, close=close)
     return Driver("postgres-pool", connect, _pool_size(engine.pool))
 
 
-def _create_engine(is_async: bool, settings: Settings) -> object:
-    url, parameters = "postgresql+psycopg://", connection_parameters(settings)
-    if not is_async:
-        return create_engine(url, poolclass=NullPool, connect_args=parameters)
+def _create_engine(is_async: bool, settings: Settings) -> Any:
+    create: Any = create_engine
+    if is_async:
+        # Needs greenlet.
+        from sqlalchemy.ext.asyncio import create_async_engine as create
 
-    # Needs greenlet.
-    from sqlalchemy.ext.asyncio import create_async_engine
+    if (settings.database_url or "").startswith("sqlite:"):
+        url = URL.create(f"sqlite{'+aiosqlite' * is_async}", database=settings.sqlite_path())
+        return create(url, poolclass=StaticPool, connect_args={"check_same_thread": False})
 
-    return create_async_engine(url, poolclass=NullPool, connect_args=parameters)
+    # Rust limits the number of lanes, so the pool needs no limit.
+    create = partial(create, pool_size=0, pool_use_lifo=True)
+    if not find_spec("psycopg") and is_async and find_spec("asyncpg"):
+        from .asyncpg import connector
+
+        return create("postgresql+asyncpg://", async_creator=connector(settings))
+    if not find_spec("psycopg") and not is_async and find_spec("psycopg2"):
+        return create("postgresql+psycopg2://", connect_args=connection_parameters(settings))
+
+    from .psycopg import libpq_parameters
+
+    return create("postgresql+psycopg://", connect_args=libpq_parameters(settings))
 
 
-def _validate(engine: Any, is_async: bool) -> None:
+def _validate_sessions(sessions: Any, is_async: bool) -> None:
+    options, kind = getattr(sessions, "kw", {}), getattr(sessions, "class_", sessions)
+    if hasattr(kind, "sync_session_class") != is_async:
+        expected = "an async_sessionmaker" if is_async else "a sessionmaker"
+        raise TypeError(f"database= must be an engine or {expected}")
+    if options.get("binds"):
+        raise TypeError("a sessionmaker with binds= writes outside the fence: use bind=")
+    if options.get("twophase"):
+        raise TypeError("a sessionmaker with twophase=True commits outside the fence: remove it")
+
+    if not kind.commit.__module__.startswith("sqlalchemy."):
+        raise TypeError(
+            f"{kind.__name__} overrides commit(), which Tenure does not call: "
+            "use before_commit and after_commit listeners"
+        )
+    if is_async:
+        _validate_sessions(options.get("sync_session_class") or kind.sync_session_class, False)
+    elif kind.get_bind is not Session.get_bind:
+        raise TypeError(
+            f"{kind.__name__} overrides get_bind(), so it can write outside the fence: "
+            "give the service a sessionmaker with the default class"
+        )
+
+
+def _validate_engine(engine: Any, is_async: bool) -> None:
     if not hasattr(engine, "pool") or engine.dialect.is_async != is_async:
         expected = "AsyncEngine" if is_async else "Engine"
         raise TypeError(f"database= must be an {expected}, or a sessionmaker that is bound to one")
-    if engine.driver != "psycopg":
-        raise TypeError(f"the engine uses {engine.driver}: create it with postgresql+psycopg://")
+    if engine.driver not in LIBRARIES or engine.name not in ("postgresql", "sqlite"):
+        raise TypeError(
+            f"the engine uses {engine.name}+{engine.driver}: "
+            "create it with postgresql+psycopg://, +psycopg2:// or +asyncpg://"
+        )
+    if type(engine.pool).__name__ == "SingletonThreadPool":
+        raise TypeError(
+            "each thread would get its own SQLite database: use a file, or create the engine with "
+            'poolclass=StaticPool and connect_args={"check_same_thread": False}, '
+            "or use postgresql+psycopg://"
+        )
 
 
 def _pool_size(pool: object) -> int | None:
     if not isinstance(pool, QueuePool | NullPool):
         raise TypeError(f"{type(pool).__name__} shares connections: use the default pool")
     if isinstance(pool, QueuePool) and (overflow := getattr(pool, "_max_overflow", -1)) >= 0:
-        return pool.size() + overflow
+        # SQLAlchemy sets no limit for a pool of size 0.
+        return pool.size() + overflow if pool.size() else None
     return None

@@ -1,97 +1,77 @@
 """SQLite through the standard library."""
 
 import sqlite3
-from collections.abc import Iterator
-from contextlib import suppress
 
 from .._errors import Diagnosis, causes
 from .._native import Error
-from .base import Connection, Rows
-
-PRAGMAS = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON"
+from .._wires import Rows
+from .._wires.sqlite import PRAGMAS, SqliteWire
+from .base import Connection
 
 
 class Sqlite(Connection):
     def __init__(self, path: str) -> None:
         self._path = path
-        self._opened: sqlite3.Connection | None = None
+        self._opened: SqliteWire | None = None
 
     @property
-    def _connection(self) -> sqlite3.Connection:
+    def _wire(self) -> SqliteWire:
         if self._opened is None:
             # A cached statement would bypass the authorizer.
             connection = sqlite3.connect(self._path, isolation_level=None, cached_statements=0)
             connection.executescript(PRAGMAS)
-            self._opened = connection
+            self._opened = SqliteWire(connection)
         return self._opened
 
     async def run(self, sql: str) -> Rows:
         return await self.execute(sql)
 
-    async def begin(self) -> object:
-        self._connection.execute("BEGIN IMMEDIATE")
-        self._connection.set_authorizer(self._authorize)
-        return self._connection
+    async def begin(self) -> None:
+        self._wire.raw.execute("BEGIN IMMEDIATE")
+        self._wire.raw.set_authorizer(self._authorize)
 
     async def execute(self, sql: str) -> Rows:
-        cursor = self._connection.cursor()
-        cursor.row_factory = None
-        return [list(map(_text, row)) for each in _statements(sql) for row in cursor.execute(each)]
+        return await self._wire.query(sql)
+
+    async def before_handler(self) -> object:
+        return self._wire.raw
 
     async def after_handler(self) -> None:
-        if not self._connection.in_transaction:
+        if not self._wire.in_transaction:
             raise Error("the handler ignored an error that rolled its transaction back")
 
     async def commit(self, sql: str) -> None:
         await self.execute(sql)
-        self._connection.set_authorizer(None)
-        self._connection.execute("COMMIT")
+        await self._wire.unprotect()
+        self._wire.raw.execute("COMMIT")
 
     async def roll_back(self) -> None:
-        self._connection.set_authorizer(None)
-        self._connection.rollback()
+        await self._wire.unprotect()
+        self._wire.raw.rollback()
 
     async def close(self) -> None:
         if self._opened:
-            self._opened.close()
+            self._opened.raw.close()
 
     def interrupt(self) -> None:
         if self._opened:
-            with suppress(sqlite3.ProgrammingError):
-                self._opened.interrupt()
+            self._opened.interrupt()
 
     def diagnose(self, error: BaseException) -> Diagnosis:
         for cause in causes(error):
-            code = getattr(cause, "sqlite_errorname", None)
-            if code == "SQLITE_AUTH":
+            if not (diagnosis := SqliteWire.diagnosis(cause)):
+                continue
+
+            if diagnosis.code == "SQLITE_AUTH":
                 cause.args = (
                     "a handler must not end its transaction: "
                     "remove commit(), rollback(), executescript() or `with tx`",
                 )
-            if code in ("SQLITE_CANTOPEN", "SQLITE_NOTADB"):
+            if diagnosis.code in ("SQLITE_CANTOPEN", "SQLITE_NOTADB"):
                 cause.args = (f"{cause}: {self._path}; check DATABASE_URL",)
-            if code:
-                return Diagnosis(code)
+            return diagnosis
         return Diagnosis()
 
     def _authorize(self, action: int, *_: str | None) -> int:
-        is_fenced = action != sqlite3.SQLITE_TRANSACTION and self._connection.in_transaction
+        is_fenced = action != sqlite3.SQLITE_TRANSACTION and self._wire.in_transaction
         return sqlite3.SQLITE_OK if is_fenced else sqlite3.SQLITE_DENY
-
-
-def _statements(sql: str) -> Iterator[str]:
-    statement = ""
-    for part in sql.split(";"):
-        statement += part + ";"
-        if sqlite3.complete_statement(statement):
-            yield statement
-            statement = ""
-
-    if statement:
-        yield statement
-
-
-def _text(value: object) -> str | None:
-    if isinstance(value, bytes):
-        return value.decode(errors="replace")
-    return None if value is None else str(value)

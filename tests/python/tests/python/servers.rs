@@ -21,8 +21,13 @@ impl Servers {
         kafka::class_path()?;
         let postgres = Postgres::start_secured()?;
         let (pooler, proxy) = (PgBouncer::start(postgres.port())?, Proxy::to_port(postgres.port()));
-        let mut state =
-            State { postgres, pooler, proxy, cluster: LazyCell::new(|| Cluster::start(1)) };
+        let mut state = State {
+            postgres,
+            standby: None,
+            pooler,
+            proxy,
+            cluster: LazyCell::new(|| Cluster::start(1)),
+        };
 
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -43,6 +48,7 @@ impl Drop for Servers {
 
 struct State {
     postgres: Postgres,
+    standby: Option<Postgres>,
     pooler: PgBouncer,
     proxy: Proxy,
     cluster: LazyCell<Cluster>,
@@ -63,6 +69,9 @@ impl State {
             ["coordinator"] => json!(self.cluster.addresses()[0]),
             ["database"] => self.new_database(),
             ["topic", partition_count] => new_topic(partition_count.parse().unwrap()),
+            ["standby"] => {
+                json!(self.standby.insert(self.postgres.start_standby().unwrap()).port())
+            }
             ["restart-database"] => {
                 self.postgres.restart();
                 Value::Null

@@ -1,0 +1,119 @@
+"""The ORM session of one handler call, whose commit has two halves."""
+
+from contextlib import suppress
+from typing import Any
+
+from sqlalchemy import event, inspect
+from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.orm import Session
+
+from .._native import Error
+
+# As in Session.commit().
+FLUSHES_MAX = 100
+
+END_EVENTS = "after_commit", "after_rollback", "after_soft_rollback", "after_transaction_end"
+
+
+class CallSession:
+    """`prepare` runs when the handler returns, and `finish` after the database has committed.
+
+    The methods block, so an `AsyncSession` runs them through `run_sync`.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._is_prepared = False
+        self._has_flushed_again = False
+
+    @property
+    def awaits_outcome(self) -> bool:
+        return any(getattr(self._session.dispatch, name) for name in END_EVENTS)
+
+    def join(self) -> None:
+        """The rollback() of a session that has not joined would drop its rows unnoticed."""
+        self._root = self._session.get_transaction() or self._session.begin()
+        self._session.connection()
+        vars(self._session)["commit"] = self._commit_in_handler
+
+    def prepare(self) -> None:
+        session = self._session
+        if session.get_transaction() is not self._root:
+            raise Error(
+                "a handler must not end its transaction, and its session is permanently closed "
+                "by close() or `with tx`: use begin_nested() to undo writes"
+            )
+
+        if not self._is_prepared or self._has_flushed_again or self._has_changes():
+            self._flush_as_commit()
+        if session.dispatch.after_commit:
+            self._load_expired()
+
+    def flush(self) -> None:
+        for _ in range(FLUSHES_MAX):
+            if not self._has_changes():
+                return
+            self._session.flush()
+        raise Error(f"the session has changes after {FLUSHES_MAX} flushes: check its listeners")
+
+    def finish(self) -> None:
+        # Objects stay readable after the session is closed.
+        self._session.expire_on_commit = False
+        # These listeners have run in `prepare`.
+        self._session.dispatch.before_commit = _ignore  # type: ignore[attr-defined]
+        try:
+            self._root.commit()
+        finally:
+            self._session.close()
+
+    def roll_back(self, is_first: bool) -> None:
+        """Only the first session may roll back the transaction that all of them have joined."""
+        session = self._session
+        try:
+            if is_first:
+                session.rollback()
+            elif session.is_active and (root := session.get_transaction()):
+                session.dispatch.after_rollback(session)
+                session.dispatch.after_soft_rollback(session, root)
+        finally:
+            session.close()
+
+    def _commit_in_handler(self) -> None:
+        if not self._is_prepared:
+            event.listen(self._session, "after_flush", self._note_flush)
+
+        self._flush_as_commit()
+        if self._session.expire_on_commit:
+            self._session.expire_all()
+
+    def _flush_as_commit(self) -> None:
+        session = self._session
+        if self._is_prepared and session.dispatch.before_commit and session.dispatch.after_commit:
+            raise Error(
+                "before_commit would run twice without after_commit in between: "
+                "replace the handler's commit() with flush()"
+            )
+
+        while savepoint := session.get_nested_transaction():
+            savepoint.commit()
+        session.dispatch.before_commit(session)
+        self.flush()
+        self._is_prepared, self._has_flushed_again = True, False
+
+    def _has_changes(self) -> bool:
+        return bool(self._session.new or self._session.dirty or self._session.deleted)
+
+    def _load_expired(self) -> None:
+        """An `after_commit` listener cannot load what the handler's commit() has expired."""
+        for instance in list(self._session):
+            if inspect(instance, raiseerr=True).expired:
+                # A statement may have deleted the row.
+                with suppress(InvalidRequestError):
+                    self._session.refresh(instance)
+
+    def _note_flush(self, *_: object) -> None:
+        self._has_flushed_again = True
+
+
+def _ignore(_session: Any) -> None:
+    pass

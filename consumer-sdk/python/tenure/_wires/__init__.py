@@ -1,0 +1,87 @@
+"""Tenure's own SQL on the connection of each database library, below any ORM."""
+
+import inspect
+import sys
+from abc import ABC, abstractmethod
+from importlib import import_module
+from typing import Any, ClassVar, Literal
+
+from .._errors import Diagnosis, causes
+
+Library = Literal["asyncpg", "psycopg", "psycopg2", "sqlite"]
+Rows = list[list[str | None]]
+
+CONNECTION_FAILURE = "08006"
+
+# Classes of SQLSTATE.
+OUTAGES = "08", "40", "53", "55", "57", "58"
+
+POSTGRES_LIBRARIES: list[Library] = ["asyncpg", "psycopg", "psycopg2"]
+
+
+class Wire(ABC):
+    """With a synchronous library, the coroutines block and never suspend."""
+
+    store: ClassVar[Literal["postgres", "sqlite"]] = "postgres"
+
+    def __init__(self, raw: Any) -> None:
+        self.raw = raw
+        self.is_interrupted = False
+
+    @property
+    @abstractmethod
+    def in_transaction(self) -> bool: ...
+
+    @property
+    @abstractmethod
+    def is_closed(self) -> bool: ...
+
+    @abstractmethod
+    async def query(self, sql: str) -> Rows:
+        """Runs statements, and returns the rows of all of them in the database's text format."""
+
+    async def execute(self, sql: str) -> Rows:
+        """Runs statements. Only SQLite must return the rows."""
+        return await self.query(sql)
+
+    async def protect(self) -> None:  # noqa: B027
+        """Opens the transaction unless the first statement does, and makes `COMMIT` fail."""
+
+    async def unprotect(self) -> None:  # noqa: B027
+        """Allows `COMMIT` again."""
+
+    @abstractmethod
+    def interrupt(self) -> None:
+        """Makes a running statement fail. Called from the event loop's thread."""
+
+    @abstractmethod
+    async def discard(self) -> None:
+        """Ends the transaction, even while another task or thread uses the connection."""
+
+    def detach(self) -> None:  # noqa: B027
+        """Frees what the wire holds beside the connection."""
+
+    @staticmethod
+    @abstractmethod
+    def diagnosis(error: BaseException) -> Diagnosis | None:
+        """Returns the fields of an error of this library."""
+
+
+def wire_of(library: Library) -> type[Wire]:
+    """Imports only that library."""
+    wire: type[Wire] = getattr(import_module(f".{library}", __name__), f"{library.title()}Wire")
+    return wire
+
+
+def diagnose(error: BaseException, store: str) -> Diagnosis | None:
+    """Finds the error of `store` behind an exception, whichever library has raised it."""
+    libraries = [name for name in POSTGRES_LIBRARIES if sys.modules.get(name)]
+    wires = [wire_of("sqlite")] if store == "sqlite" else map(wire_of, libraries)
+
+    found = [each for wire in wires for each in map(wire.diagnosis, causes(error)) if each]
+    # An outage takes precedence, so that it never makes a dead letter.
+    return min(found, key=lambda each: not (each.code or "").startswith(OUTAGES), default=None)
+
+
+async def resolve(result: Any) -> Any:
+    return await result if inspect.isawaitable(result) else result

@@ -1,0 +1,150 @@
+"""asyncpg."""
+
+import io
+import random
+import re
+import socket
+from contextlib import suppress
+from typing import Any
+from urllib.parse import urlencode
+
+import asyncpg
+
+from .._errors import Diagnosis
+from .._native import Error
+from . import Rows, Wire
+from .script import split
+
+COPY_ESCAPES = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
+
+# The parameters of libpq that asyncpg reads from a URL.
+URL_PARAMETERS = {
+    *("user", "password", "passfile", "dbname", "application_name", "options"),
+    *("sslmode", "sslrootcert", "sslcert", "sslkey", "sslnegotiation", "target_session_attrs"),
+}
+SOCKET_OPTIONS = {
+    "keepalives_idle": "TCP_KEEPIDLE",
+    "keepalives_interval": "TCP_KEEPINTVL",
+    "keepalives_count": "TCP_KEEPCNT",
+    "tcp_user_timeout": "TCP_USER_TIMEOUT",
+}
+OWN_PARAMETERS = {"host", "port", "connect_timeout", "load_balance_hosts", "keepalives"}
+
+
+class AsyncpgWire(Wire):
+    @property
+    def in_transaction(self) -> bool:
+        return self.is_closed or self.raw.is_in_transaction()
+
+    @property
+    def is_closed(self) -> bool:
+        # A pool takes a closed connection back, and its proxy then refuses every call.
+        with suppress(asyncpg.InterfaceError):
+            return bool(self.raw.is_closed())
+        return True
+
+    async def query(self, sql: str) -> Rows:
+        rows: Rows = []
+        for part in split(sql):
+            # An unnamed statement also works behind a pooler.
+            described = part.may_return_rows and await self.raw.prepare(part.sql, name="")
+            if described and described.get_attributes():
+                rows += await self._copy(part.sql)
+            else:
+                await self.raw.execute(part.sql)
+        return rows
+
+    async def execute(self, sql: str) -> Rows:
+        # asyncpg fails on a script without statements.
+        if sql.strip():
+            await self.raw.execute(sql)
+        return []
+
+    def interrupt(self) -> None:
+        self.is_interrupted = True
+        if not self.is_closed:
+            self.raw.terminate()
+
+    async def discard(self) -> None:
+        self.interrupt()
+
+    @staticmethod
+    def diagnosis(error: BaseException) -> Diagnosis | None:
+        if not isinstance(error, asyncpg.PostgresError):
+            return None
+        return Diagnosis(
+            *(getattr(error, name) for name in ("sqlstate", "detail", "server_source_function"))
+        )
+
+    async def _copy(self, query: str) -> Rows:
+        """`COPY` is the only way to get the text format from asyncpg."""
+        output = io.BytesIO()
+
+        async def write(data: bytes) -> None:
+            output.write(data)
+
+        await self.raw.copy_from_query(query, output=write)
+        lines = output.getvalue().decode().split("\n")[:-1]
+        return [list(map(_copied_value, line.split("\t"))) for line in lines]
+
+
+def _copied_value(text: str) -> str | None:
+    if text == r"\N":
+        return None
+    return re.sub(r"\\(.)", lambda escape: COPY_ESCAPES.get(escape[1], escape[1]), text)
+
+
+def check_parameters(parameters: dict[str, str]) -> None:
+    unsupported = parameters.keys() - URL_PARAMETERS - SOCKET_OPTIONS.keys() - OWN_PARAMETERS
+    if parameters.get("channel_binding") != "require":
+        unsupported.discard("channel_binding")
+
+    if unsupported:
+        names = ", ".join(sorted(unsupported))
+        raise Error(f"asyncpg does not support {names}: change DATABASE_URL, or use psycopg")
+
+
+async def connect(parameters: dict[str, str]) -> Any:
+    """Tries each host under its own timeout, as libpq does."""
+    hosts, ports = (parameters.get(name, "").split(",") for name in ("host", "port"))
+    addresses = list(zip(hosts, ports * len(hosts) if len(ports) == 1 else ports, strict=True))
+    if parameters.get("load_balance_hosts") == "random":
+        random.shuffle(addresses)
+
+    unavailable = OSError, asyncpg.CannotConnectNowError, asyncpg.TargetServerAttributeNotMatched
+    for address in addresses[:-1]:
+        with suppress(*unavailable):
+            return await _connect_to(*address, parameters)
+    return await _connect_to(*addresses[-1], parameters)
+
+
+async def _connect_to(host: str, port: str, parameters: dict[str, str]) -> Any:
+    url = "postgres://?" + urlencode(
+        {name: value for name, value in parameters.items() if name in URL_PARAMETERS}
+    )
+    options: dict[str, Any] = {
+        "host": host or None,
+        "port": int(port) if port else None,
+        "timeout": int(parameters["connect_timeout"]) or None,
+    }
+    connection = await asyncpg.connect(url, **options)
+
+    # A pooler invents the process ID, and may not support prepared statements.
+    is_direct = f"SELECT WHERE pg_backend_pid() = {connection.get_server_pid()}"
+    if await connection.execute(is_direct) != "SELECT 1":
+        await connection.close()
+        connection = await asyncpg.connect(url, statement_cache_size=0, **options)
+
+    _set_socket_options(connection, parameters)
+    return connection
+
+
+def _set_socket_options(connection: Any, parameters: dict[str, str]) -> None:
+    endpoint = connection._transport.get_extra_info("socket")
+    if endpoint.family == socket.AF_UNIX:
+        return
+
+    endpoint.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, parameters.get("keepalives") != "0")
+    for name, option in SOCKET_OPTIONS.items():
+        if (value := int(parameters.get(name, 0))) and hasattr(socket, option):
+            endpoint.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)

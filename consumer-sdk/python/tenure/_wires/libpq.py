@@ -1,0 +1,52 @@
+"""What the libraries on libpq have in common."""
+
+import os
+import re
+import socket
+import threading
+from contextlib import suppress
+from typing import Any
+
+from .._errors import Diagnosis
+from . import CONNECTION_FAILURE, Wire
+
+# libpq reports no SQLSTATE for a refused login.
+LOGIN_ERRORS = {
+    "authentication failed|no password supplied": "28P01",
+    'pg_hba.conf|role ".*" does not exist|certificate': "28000",
+    'database ".*" does not exist': "3D000",
+}
+
+
+class LibpqWire(Wire):
+    def __init__(self, raw: Any) -> None:
+        super().__init__(raw)
+        self._socket_lock = threading.Lock()
+
+        # A duplicate, because libpq may close its descriptor at any time.
+        self._socket: socket.socket | None = None
+        if not raw.closed:
+            self._socket = socket.socket(fileno=os.dup(raw.fileno()))
+            # socket.setdefaulttimeout() must not change the mode that libpq has set.
+            self._socket.setblocking(False)
+
+    @property
+    def is_closed(self) -> bool:
+        return bool(self.raw.closed)
+
+    def interrupt(self) -> None:
+        with self._socket_lock, suppress(OSError):
+            if self._socket:
+                self.is_interrupted = True
+                self._socket.shutdown(socket.SHUT_RDWR)
+
+    def detach(self) -> None:
+        with self._socket_lock:
+            if self._socket:
+                self._socket.close()
+            self._socket = None
+
+
+def connection_failure(error: BaseException) -> Diagnosis:
+    codes = (code for text, code in LOGIN_ERRORS.items() if re.search(text, str(error)))
+    return Diagnosis(next(codes, CONNECTION_FAILURE))

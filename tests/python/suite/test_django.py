@@ -1,0 +1,230 @@
+"""Django's ORM."""
+
+import subprocess
+import sys
+from contextlib import suppress
+
+import django
+import psycopg
+import pytest
+import tenure.django
+from django.conf import settings
+from django.core.management import CommandError, call_command
+from django.db import DatabaseError, connections, models, transaction
+from django.db.models.signals import post_save
+from psycopg.conninfo import conninfo_to_dict
+from tenure import Reject, Service
+from tenure.testing import Drill
+
+from stacks import AUDIT, BILLS, SCHEMA
+from world import SUITE, Topic, running
+
+SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "file:a?mode=memory&cache=shared"}
+settings.configure(INSTALLED_APPS=["tenure.django"], DATABASES={"default": SQLITE})
+django.setup()
+
+
+class Bill(models.Model):
+    id = models.IntegerField(primary_key=True)
+
+    class Meta:
+        app_label, db_table = "shop", "bills"
+
+
+class Audit(models.Model):
+    id = models.IntegerField(primary_key=True)
+
+    class Meta:
+        app_label, db_table = "shop", "audit"
+
+
+def audit(instance, **_):
+    Audit.objects.create(id=instance.id)
+
+
+post_save.connect(audit, Bill)
+
+
+def configure(**databases):
+    for connection in connections.all(initialized_only=True):
+        getattr(connection, "close_pool", connection.close)()
+        del connections[connection.alias]
+    connections.settings = connections.configure_settings(databases)
+
+
+@pytest.fixture(autouse=True)
+def close_connections():
+    yield
+    configure(default=SQLITE)
+
+
+def postgres(url, **more):
+    options = conninfo_to_dict(url)
+    name = options.pop("dbname")
+    return {"ENGINE": "django.db.backends.postgresql", "NAME": name, "OPTIONS": options | more}
+
+
+def service_of(body, topic="orders", before=None, **keywords):
+    service = Service(topic, **keywords)
+    service.schema(SCHEMA)
+
+    @service.on(topic, before=before)
+    def handler(order, tx: tenure.django.Connection):
+        body(order)
+
+    return service
+
+
+def check_orm(database):
+    configure(default=database)
+    published = []
+
+    def publish(number):
+        published.append((number, transaction.get_autocommit(), Bill.objects.count()))
+
+    def body(order):
+        Bill.objects.create(id=order.value)
+        transaction.on_commit(lambda: publish(order.value))
+
+        with suppress(KeyError), transaction.atomic():
+            Bill.objects.create(id=-1)
+            transaction.on_commit(lambda: publish(-1))
+            raise KeyError
+        if order.value == 2:
+            raise Reject("invalid")
+
+    drill = Drill("default").send("orders", 1).send("orders", 2).send("orders", 3)
+    report = drill.expect(BILLS, "1\n3").expect(AUDIT, "1\n3").run(service_of(body))
+    assert published == [(1, True, 1), (3, True, 2)]
+    assert "late writes refused: 3" in report.summary
+
+
+@pytest.mark.parametrize("options", [{}, {"pool": True}], ids=["connections", "pool"])
+def test_rows_signals_savepoints_and_callbacks_apply_once(db, options):
+    check_orm(postgres(db.url, **options))
+
+
+def test_handler_is_drilled_on_sqlite():
+    check_orm(SQLITE)
+
+
+ON_PSYCOPG2 = """
+import sys, psycopg, stacks, test_django
+for name in [name for name in sys.modules if name.startswith("django.db.backends.postgresql")]:
+    del sys.modules[name]
+sys.modules["psycopg"] = None
+test_django.check_orm(test_django.postgres(sys.argv[1]))
+assert test_django.connections["default"].Database.__name__ == "psycopg2"
+"""
+
+
+def test_psycopg2_works_too(db):
+    subprocess.run([sys.executable, "-c", ON_PSYCOPG2, db.url], cwd=SUITE, check=True)
+
+
+def test_isolation_level_of_the_settings_is_used(db):
+    configure(default=postgres(db.url, isolation_level=psycopg.IsolationLevel.SERIALIZABLE))
+
+    def body(_):
+        with connections["default"].cursor() as cursor:
+            assert cursor.execute("SHOW transaction_isolation").fetchone() == ("serializable",)
+
+    assert Drill("default").send("orders", 1).run(service_of(body)).committed == 1
+
+
+def ignore_error():
+    with suppress(DatabaseError):
+        Bill.objects.create(id=2**40)
+
+
+def commit_durably():
+    with transaction.atomic(durable=True):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("fault", "error"),
+    [
+        (lambda: transaction.set_rollback(True), "must not end its transaction"),
+        (lambda: connections["default"].close(), "must not end its transaction"),
+        (ignore_error, r"nested atomic\(\) block"),
+        (transaction.commit, "forbidden when an 'atomic' block is active"),
+        (commit_durably, "durable atomic block cannot be nested"),
+        (lambda: connections["default"].cursor().execute("COMMIT"), "must not send COMMIT"),
+        (lambda: Bill.objects.using("other").create(id=1), "writes to the database 'other'"),
+    ],
+)
+def test_faulty_handler_commits_nothing_and_runs_no_callback(db, fault, error):
+    configure(default=postgres(db.url), other=SQLITE)
+    published = []
+
+    def body(_):
+        Bill.objects.create(id=1)
+        transaction.on_commit(lambda: published.append(1))
+        fault()
+
+    with pytest.raises(AssertionError, match=error):
+        Drill("default").send("orders", 1).run(service_of(body))
+    assert db.sql(BILLS) == published == []
+    assert db.value("SELECT next_offset FROM tenure_fence") == 0
+
+
+def test_handler_and_before_step_reconnect(db):
+    configure(default=postgres(db.url, application_name="service"))
+    topic = Topic()
+    service = service_of(
+        lambda order: Bill.objects.create(id=order.before),
+        topic.name,
+        lambda _: Bill.objects.count(),
+        **topic.settings(),
+    )
+
+    with running(service):
+        for count in 1, 2:
+            topic.produce([0])
+            db.has_committed(count)
+            db.sql(
+                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
+                "WHERE application_name = 'service'"
+            )
+    assert db.column(BILLS) == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("database", "alias", "error"),
+    [
+        (SQLITE | {"AUTOCOMMIT": False}, "default", "AUTOCOMMIT to False"),
+        (SQLITE, "sqlite::memory:", "pass one of 'default'"),
+        ({"ENGINE": "django.db.backends.dummy"}, "default", "use PostgreSQL or SQLite"),
+    ],
+)
+def test_unusable_database_is_refused_at_startup(database, alias, error):
+    configure(default=database)
+    with pytest.raises(TypeError, match=error):
+        Drill(alias).send("orders", 1).run(service_of(print))
+
+
+def test_orm_beside_another_driver_is_reported_as_unfenced(db, caplog):
+    service = Service("billing")
+
+    @service.on("orders")
+    def handler(_, tx: psycopg.Connection): ...
+
+    Drill(db.url).send("orders", 1).run(service)
+    assert "Django's ORM is not fenced" in caplog.text
+
+
+without_brokers = service_of(print)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ([], "set TENURE_SERVICE"),
+        (["test_django.SQLITE"], "not a tenure.Service"),
+        (["test_django.without_brokers"], "set KAFKA_BOOTSTRAP"),
+    ],
+)
+def test_command_reports_why_it_cannot_run(arguments, error):
+    with pytest.raises(CommandError, match=error):
+        call_command("runconsumer", *arguments)

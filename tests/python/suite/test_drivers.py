@@ -1,0 +1,408 @@
+"""Flush, commit, rollback, cancellation and reconnection on each database library."""
+
+import asyncio
+import sqlite3
+import subprocess
+import sys
+from contextlib import suppress
+
+import psycopg
+import pytest
+import sqlalchemy
+from psycopg_pool import NullConnectionPool
+from sqlalchemy import StaticPool, create_engine, event, text
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session, sessionmaker
+from tenure import Message, Reject, Service
+from tenure.testing import Drill
+
+import stacks
+from stacks import AUDIT, BILLS, SCHEMA, Audit, Base, Bill, consuming, resolve
+from world import Topic
+
+NEW = [stacks.ASYNCPG, stacks.ASYNCPG_POOL, stacks.SESSIONS[1], stacks.SESSIONS[3]]
+
+
+def drill(db, stack, body, values=(1,), expect=None, isolation=None, prepare=lambda _: None):
+    async def main():
+        async with stack.database(db, isolation) as database:
+            prepare(database)
+            drill = Drill(database)
+            for value in values:
+                drill.send("orders", value)
+            for query, rows in (expect or {}).items():
+                drill.expect(query, rows)
+            return await drill.run_async(stack.service(body))
+
+    return asyncio.run(main())
+
+
+def listened(sessions):
+    """Returns what listeners are attached to, as SQLAlchemy's documentation does."""
+    if isinstance(sessions, sessionmaker):
+        return sessions
+    sessions.configure(sync_session_class=(synchronous := sessionmaker()))
+    return synchronous
+
+
+@pytest.mark.parametrize("stack", NEW, ids=repr)
+def test_records_apply_once_and_rows_arrive_in_the_text_format(db, stack):
+    async def body(order, tx):
+        await stack.sql(tx, f"INSERT INTO bills VALUES ({order.value})")
+        if order.value < 0:
+            raise Reject("it's 100% negative;\t'\\'")
+
+    script = r"""
+        SELECT true, NULL, 1.50, '{1}'::int[], '\x00'::bytea, E'a;\t\\N\'' /* ; /* ; */ ' */;
+        CREATE FUNCTION f() RETURNS int
+            BEGIN ATOMIC SELECT 1; SELECT CASE WHEN true THEN 2 END; END;
+        SELECT $a$;$$'$a$ AS "x;" INTO TEMP t; -- ; '
+        UPDATE t SET "x;" = "x;" || f() RETURNING *;"""
+    expect = {BILLS: "1\n3", script: "t|NULL|1.50|{1}|\\x00|a;\t\\N'\n;$$'2"}
+    report = drill(db, stack, body, [1, -2, 3], expect)
+
+    assert [letter.reason for letter in report.dead_letters] == ["it's 100% negative; '\\'"]
+    assert "late writes refused: 3" in report.summary
+
+
+@pytest.mark.parametrize("stack", NEW, ids=repr)
+@pytest.mark.parametrize(
+    ("statements", "error"),
+    [
+        (["COMMIT"], "must not send COMMIT"),
+        (["ROLLBACK", "INSERT INTO bills VALUES (2)"], "must not end its transaction"),
+        (["SET LOCAL statement_timeout = 1", "SELECT pg_sleep(10)"], "57014"),
+        (["SELECT pg_terminate_backend(pg_backend_pid())"], r"\((57P01|08...)\)"),
+    ],
+    ids=["commit", "rollback", "timeout", "disconnect"],
+)
+def test_ended_transaction_commits_nothing(db, stack, statements, error):
+    async def body(_, tx):
+        try:
+            for statement in ["INSERT INTO bills VALUES (1)", *statements]:
+                await stack.sql(tx, statement)
+        except Exception:
+            if "pg_" in statement:
+                raise Reject("an outage must not make a dead letter") from None
+            raise
+
+    with pytest.raises(AssertionError, match=error):
+        drill(db, stack, body)
+    assert db.sql(BILLS) == db.sql("SELECT * FROM tenure_dead_letter") == []
+    assert db.value("SELECT next_offset FROM tenure_fence") == 0
+
+
+@pytest.mark.parametrize("stack", [stacks.ASYNCPG, *stacks.SESSIONS], ids=repr)
+def test_nested_transaction_is_a_savepoint(db, stack):
+    async def body(_, tx):
+        for number, end in (1, "commit"), (2, "rollback"):
+            savepoint = await resolve(tx.begin_nested()) if stack.is_alchemy else tx.transaction()
+            if not stack.is_alchemy:
+                await savepoint.start()
+            await stack.sql(tx, f"INSERT INTO bills VALUES ({number})")
+            await resolve(getattr(savepoint, end)())
+
+    drill(db, stack, body, expect={BILLS: "1"})
+
+
+def test_asyncpg_prepares_nothing_behind_a_pooler(db):
+    async def body(_, tx):
+        await tx.execute("INSERT INTO bills VALUES ($1)", 1)
+        assert await tx.fetchval("SELECT count(*) FROM pg_prepared_statements") == 0
+
+    Drill(db.pooler_url).send("orders", 1).expect(BILLS, "1").run(stacks.ASYNCPG.service(body))
+
+
+@pytest.mark.parametrize("stack", stacks.POOLS, ids=repr)
+def test_handler_runs_at_the_configured_isolation_level_and_tenure_does_not(db, stack):
+    level = "current_setting('transaction_isolation')"
+
+    async def body(_, tx):
+        await stack.sql(tx, f"INSERT INTO bills SELECT 1 WHERE {level} = 'repeatable read'")
+
+    expect = {BILLS: "1", f"SELECT {level}": "read committed"}
+    drill(db, stack, body, expect=expect, isolation="REPEATABLE READ")
+
+
+@pytest.mark.parametrize("stack", stacks.SESSIONS[1::2], ids=repr)
+def test_autocommit_engine_is_overridden(db, stack):
+    async def body(order, tx):
+        tx.add(Bill(id=order.value))
+
+    drill(db, stack, body, expect={BILLS: "1"}, isolation="AUTOCOMMIT")
+
+
+def test_serializable_engine_loses_no_update_and_blames_no_record(db):
+    topic, stack = Topic(4), stacks.SESSIONS[0]
+    topic.produce(range(60))
+    db.sql(f"{SCHEMA}; INSERT INTO bills VALUES (0)")
+
+    async def body(_, tx):
+        try:
+            balance = tx.scalar(text("SELECT id FROM bills, pg_sleep(0.002)"))
+            tx.execute(text(f"UPDATE bills SET id = {balance + 1}"))
+        except sqlalchemy.exc.DBAPIError as error:
+            raise Reject("any error") from error
+
+    async def main():
+        settings = topic.settings(shared_transactions="off", batch_records=5)
+        async with (
+            stack.database(db, "SERIALIZABLE") as database,
+            consuming(stack.service(body, database, topic.name, **settings)),
+        ):
+            await asyncio.to_thread(db.has_committed, 60)
+
+    asyncio.run(main())
+    assert (db.column(BILLS), db.sql("SELECT * FROM tenure_dead_letter")) == ([60], [])
+
+
+def test_drivers_resume_after_a_lost_connection_and_a_cancelled_statement(db):
+    """The partitions of each stack meet both faults in the first attempts of one record."""
+    faults = ["SELECT pg_terminate_backend(pg_backend_pid())", "SELECT pg_sleep(600)"]
+    sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+
+    async def consume(number, stack, topic):
+        pending = iter(faults)
+
+        async def body(_, tx):
+            await stack.sql(tx, f"INSERT INTO bills VALUES ({number})")
+            await stack.sql(tx, "SET LOCAL statement_timeout = 0")
+            await stack.sql(tx, next(pending, "SELECT 1"))
+
+        async with (
+            stack.database(db) as database,
+            consuming(stack.service(body, database, topic.name, **topic.settings())),
+        ):
+            await finished.wait()
+
+    def interrupt_and_wait():
+        db.reaches(f"{sleepers} AND datname = current_database()", len(NEW))
+        for topic in topics:
+            holder = f"SELECT holder FROM tenure_fence WHERE resource LIKE '{topic.name}/%'"
+            topic.operate(f"evict @ {db.value(holder)}")
+        db.has_committed(len(NEW))
+
+    async def main():
+        tasks = asyncio.gather(*map(consume, range(len(NEW)), NEW, topics))
+        try:
+            await asyncio.to_thread(interrupt_and_wait)
+        finally:
+            finished.set()
+            await tasks
+
+    topics, finished = [Topic() for _ in NEW], asyncio.Event()
+    for topic in topics:
+        topic.produce([0])
+    asyncio.run(main())
+    assert db.column(BILLS) == list(range(len(NEW)))
+
+
+@pytest.mark.parametrize("stack", stacks.SESSIONS, ids=repr)
+@pytest.mark.parametrize("commits", [False, True], ids=["returns", "commits"])
+def test_listeners_fire_once_per_record_and_after_commit_follows_the_commit(db, stack, commits):
+    published, rollbacks = [], []
+
+    def listen(sessions):
+        target = listened(sessions)
+        event.listen(target, "after_rollback", rollbacks.append)
+        event.listen(target, "after_transaction_end", forget)
+
+        @event.listens_for(target, "before_commit")
+        def write_outbox(session):
+            [session.info["bill"]] = session.new
+            session.add(Audit(id=session.info["bill"].id))
+
+        @event.listens_for(target, "after_flush")
+        def write_audit(session, _):
+            session.add_all([Audit(id=-each.id) for each in session.new if type(each) is Bill])
+
+        @event.listens_for(target, "after_commit")
+        def publish(session):
+            published.append((session.info["bill"].id, db.column(BILLS)))
+
+    def forget(session, transaction):
+        if transaction.parent is None:
+            session.info.clear()
+
+    async def body(order, tx):
+        tx.add(Bill(id=order.value))
+        if commits:
+            await resolve(tx.commit())
+        if order.value == 2:
+            raise Reject("invalid")
+
+    drill(db, stack, body, [1, 2, 3], {BILLS: "1\n3", AUDIT: "-3\n-1\n1\n3"}, prepare=listen)
+    assert published == [(1, [1]), (3, [1, 3])]
+    # Two killed owners and one rejection.
+    assert len(rollbacks) == 3
+
+
+def test_each_message_of_a_transaction_has_its_own_session_and_callback(db, caplog, recwarn):
+    topic, stack, published = Topic(), stacks.SESSIONS[0], []
+    topic.produce(range(6))
+    sessions = sessionmaker(stack.engine(db))
+    event.listen(sessions, "before_commit", lambda tx: tx.add(Audit(id=tx.info["id"])))
+    event.listen(sessions, "after_commit", lambda tx: published.append(6 // tx.info["id"]))
+
+    async def body(order, tx):
+        assert tx.info.setdefault("id", order.value) == order.value
+        if order.value == 4:
+            raise Reject("invalid")
+
+    async def main():
+        settings = topic.settings(batch_wait="500ms")
+        async with consuming(stack.service(body, sessions, topic.name, **settings)):
+            await asyncio.to_thread(db.has_committed, 6)
+
+    asyncio.run(main())
+    assert (db.column(AUDIT), published) == ([0, 1, 2, 3, 5], [6, 3, 2, 1])
+    assert "a commit callback failed, and is not retried: ZeroDivisionError" in caplog.text
+    assert not [each for each in recwarn if each.category is sqlalchemy.exc.SAWarning]
+
+
+def test_second_commit_is_refused_where_listeners_would_repeat_a_write(db):
+    def listen(sessions):
+        for name in "before_commit", "after_commit":
+            event.listen(sessions, name, lambda _: None)
+
+    async def body(_, tx):
+        tx.commit()
+        tx.commit()
+
+    with pytest.raises(AssertionError, match=r"replace the handler's commit\(\) with flush"):
+        drill(db, stacks.SESSIONS[0], body, prepare=listen)
+
+
+class Routing(Session):
+    def get_bind(self, *_, **__): ...
+
+
+class Publishing(Session):
+    def commit(self): ...
+
+
+@pytest.mark.parametrize(
+    ("options", "name"),
+    [
+        ({"binds": {Bill: None}}, "binds="),
+        ({"twophase": True}, "twophase=True"),
+        ({"class_": Routing}, r"Routing overrides get_bind\(\)"),
+        ({"class_": Publishing}, r"Publishing overrides commit\(\)"),
+    ],
+)
+def test_session_that_would_lose_writes_is_refused_at_startup(options, name):
+    sessions = sessionmaker(create_engine("postgresql+psycopg://"), **options)
+    with pytest.raises(TypeError, match=name):
+        stacks.SESSIONS[0].service(None, sessions).run()
+
+
+def test_outage_that_a_before_step_rejects_makes_no_dead_letter(db):
+    service = Service("billing")
+
+    def look_up(_):
+        try:
+            db.sql("SET LOCAL statement_timeout = 1; SELECT pg_sleep(10)")
+        except psycopg.Error as error:
+            raise Reject("any error") from error
+
+    @service.on("orders", before=look_up)
+    def store(_, tx: psycopg.Connection): ...
+
+    with pytest.raises(AssertionError, match="57014"):
+        Drill(db.url).send("orders", 1).run(service)
+
+
+def test_unlimited_null_pool_is_accepted(db):
+    async def body(_, tx):
+        tx.execute("INSERT INTO bills VALUES (1)")
+
+    with NullConnectionPool(db.url) as pool:
+        Drill(pool).send("orders", 1).expect(BILLS, "1").run(stacks.PSYCOPG.service(body))
+
+
+WITHOUT_PSYCOPG = """
+import sys
+sys.modules["psycopg"] = None
+import tenure
+from sqlalchemy import text
+from sqlalchemy.ext.asyncio import AsyncSession
+from sqlalchemy.orm import Session
+from tenure.testing import Drill
+
+def blocking(_, tx: Session): print(tx.bind.engine.driver)
+async def awaiting(_, tx: AsyncSession): print(tx.bind.engine.driver)
+
+for handler in blocking, awaiting:
+    service = tenure.Service("billing")
+    service.on("orders")(handler)
+    Drill(sys.argv[1]).send("orders", 1).run(service)
+"""
+
+
+def test_sqlalchemy_uses_the_library_that_is_installed(db):
+    output = subprocess.check_output([sys.executable, "-c", WITHOUT_PSYCOPG, db.url], text=True)
+    assert set(output.split()) == {"psycopg2", "asyncpg"}
+
+
+def charge(_):
+    raise AssertionError("the payment provider was called")
+
+
+@pytest.mark.parametrize("kind", [Session, AsyncSession])
+@pytest.mark.parametrize("place", ["url", "engine"])
+def test_session_is_drilled_on_sqlite_with_its_listeners_and_a_fake_step(kind, place):
+    production = stacks.Stack("", kind, "psycopg")
+    maker = sqlalchemy.ext.asyncio.async_sessionmaker if production.is_async else sessionmaker
+    service = Service("billing", database=(sessions := maker()))
+    event.listen(listened(sessions), "before_commit", lambda tx: tx.add(Audit(id=7)))
+
+    def blocking(order: Message[int, int], tx: Session):
+        tx.add(Bill(id=order.before))
+        if order.value < 0:
+            tx.flush()
+            raise Reject("negative")
+
+    async def awaiting(order: Message[int, int], tx: AsyncSession):
+        await tx.run_sync(lambda session: blocking(order, session))
+
+    service.on("orders", before=charge)(awaiting if production.is_async else blocking)
+
+    async def main():
+        database = "sqlite::memory:"
+        if place == "url":
+            service.schema(SCHEMA)
+        elif production.is_async:
+            database = create_async_engine("sqlite+aiosqlite://")
+            async with database.begin() as connection:
+                await connection.run_sync(Base.metadata.create_all)
+        else:
+            options = {"poolclass": StaticPool, "connect_args": {"check_same_thread": False}}
+            Base.metadata.create_all(database := create_engine("sqlite://", **options))
+
+        drill = Drill(database).replace_before("orders", lambda order: order.value * 10)
+        drill.send("orders", -1).send("orders", 2).expect(BILLS, "20").expect(AUDIT, "7")
+        try:
+            return await drill.run_async(service)
+        finally:
+            with suppress(AttributeError):
+                await resolve(database.dispose())
+
+    assert len(asyncio.run(main()).dead_letters) == 1
+
+
+def test_session_on_sqlite_cannot_commit_and_keeps_the_error_code(tmp_path):
+    for statement, error in ("COMMIT", "SQLITE_AUTH"), ("SELECT * FROM absent", "SQLITE_ERROR"):
+
+        async def body(_, tx, statement=statement):
+            tx.execute(text("INSERT INTO bills VALUES (1)"))
+            tx.execute(text(statement))
+
+        with pytest.raises(AssertionError, match=error):
+            drill = Drill(f"sqlite:{tmp_path}/db").send("orders", 1)
+            drill.run(stacks.SESSIONS[0].service(body))
+    assert sqlite3.connect(tmp_path / "db").execute(BILLS).fetchall() == []
+
+
+def test_replacing_a_missing_step_is_an_error():
+    with pytest.raises(ValueError, match="no `before` step for topic orders"):
+        Drill().replace_before("orders", print).run(stacks.CORE.service(None))

@@ -1,5 +1,7 @@
 """Runs every Python block of the README and the manual, services against the playground."""
 
+import importlib
+import inspect
 import os
 import re
 import sqlite3
@@ -20,11 +22,14 @@ def blocks(page):
     return re.findall(r"^```(?:python|py)\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL)
 
 
-BLOCKS = [
+ALL_BLOCKS = [
     pytest.param(page, block, id=f"{page.name}-{index}")
     for page in PAGES
     for index, block in enumerate(blocks(page))
 ]
+# An excerpt begins with the name of its file, which test_examples.py runs.
+EXCERPTS = [each for each in ALL_BLOCKS if each.values[1].startswith("# examples/")]
+BLOCKS = [each for each in ALL_BLOCKS if each not in EXCERPTS]
 
 
 @pytest.fixture
@@ -50,6 +55,30 @@ def test_readme_has_an_example_and_no_page_installs_from_an_index():
         assert not re.search(r"""(pip install|uv add) ['"]?tenure(?!\S* @)""", page.read_text()), (
             page
         )
+
+
+@pytest.mark.parametrize(("page", "block"), EXCERPTS)
+def test_excerpt_is_in_its_example(page, block):
+    name, code = block.removeprefix("# ").split("\n", 1)
+    for definition in code.split("\n\n\n"):
+        assert definition in (ROOT / name).read_text()
+
+
+@pytest.mark.parametrize("module", ["tenure", "tenure.testing", "tenure.alembic", "tenure.django"])
+def test_reference_lists_every_public_name_and_member(module):
+    page, imported = (
+        (ROOT / "docs/reference/python.md").read_text(),
+        importlib.import_module(module),
+    )
+    for name in imported.__all__:
+        assert f"`{module}.{name}" in page
+
+        item = getattr(imported, name)
+        if inspect.isclass(item) and item.__module__.startswith("tenure"):
+            members = {*vars(item), *getattr(item, "__dataclass_fields__", ())}
+            table = page.partition(f"| Member of `{module}.{name}` |")[2].partition("\n\n")[0]
+            listed = set(re.findall(r"`(\w+)", table))
+            assert {each for each in members if not each.startswith("_")} <= listed
 
 
 @pytest.mark.parametrize(("page", "block"), BLOCKS)

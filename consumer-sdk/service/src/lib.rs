@@ -31,6 +31,8 @@ mod rejection;
 mod route;
 mod service;
 mod settings;
+#[cfg(test)]
+mod simulation;
 mod startup;
 pub mod testing;
 mod topic;

@@ -116,10 +116,8 @@ impl<X: Transaction> Worker<X> {
             is_urgent: true,
         };
 
-        let _owned = self.owned.enter();
-        let _shares_permits = owner.topic.permits.as_ref().map(|all| all.partitions.enter());
-
-        let (mut limits, mut idle_max) = (self.limits(&self.owned), GAP_CHECKS[0]);
+        let _counted = self.count_partition(owner.topic);
+        let (mut limits, mut idle_max) = (self.limits(false), GAP_CHECKS[0]);
         loop {
             let Ok(batch) = timeout(idle_max, input.next_batch(&limits)).await else {
                 if self.letters.is_some() && input.position() > owner.committed {
@@ -138,9 +136,7 @@ impl<X: Transaction> Worker<X> {
                 return Ok(());
             }
 
-            // A partition that waits for records may get them together with all others.
-            let has_more = input.lag().is_some_and(|lag| lag > 0);
-            limits = self.limits(if has_more { &self.busy } else { &self.owned });
+            limits = self.limits(input.lag().is_some_and(|lag| lag > 0));
             (owner.is_urgent, idle_max) = (false, GAP_CHECKS[0]);
         }
     }
@@ -152,11 +148,20 @@ impl<X: Transaction> Worker<X> {
         self.last_letters.of(grant, &self.home, table).await
     }
 
-    fn limits(&self, competitors: &Gauge) -> Limits {
-        if self.shares_transactions {
-            return batch::shared_limits(self.limits, competitors.current());
+    /// Counts a partition as owned until the result is dropped.
+    pub(crate) fn count_partition<'a>(&'a self, topic: &'a Subscription<X>) -> impl Send + 'a {
+        (self.owned.enter(), topic.permits.as_ref().map(|permits| permits.partitions.enter()))
+    }
+
+    /// The limits of a partition's next batch.
+    pub(crate) fn limits(&self, has_backlog: bool) -> Limits {
+        if !self.shares_transactions {
+            return self.limits;
         }
-        self.limits
+
+        // A partition that waits for records may get them together with all others.
+        let competitors = if has_backlog { &self.busy } else { &self.owned };
+        batch::shared_limits(self.limits, competitors.current())
     }
 }
 

@@ -12,8 +12,7 @@ pub use tenure_sdk::sink::rows::{Columns, Rows, fence_row};
 use tenure_sdk::sink::rows::{leader_epoch, text};
 use tenure_sdk::sink::{ErrorClass, FenceRow, SinkError, StoredLeaderEpoch};
 
-pub(crate) use self::many::{Lock, Move};
-pub(crate) use self::session::SESSION_CHANGED;
+pub(crate) use self::many::{CHECK_FAILED, Lock, Move};
 pub use self::session::Session;
 use crate::settings::PostgresSettings;
 use crate::sql::{self, identifier, quoted};

@@ -9,8 +9,8 @@
 //! | Failed, or slow | Its partitions write alone until a quick write passes the failed one |
 //! | Timed out, several partitions | The same, and the topic's transactions shrink |
 //! | Timed out, one partition | The partition waits for an unbounded transaction |
-//! | Conflict | The topic becomes serial, and its other transactions are interrupted |
-//! | Lock timeout | The topic runs without the lock for [`SHARED_MAX`] |
+//! | Conflict, also in another process | The topic becomes serial, and its other transactions are interrupted |
+//! | Stalled lock | The topic runs without the lock for [`SHARED_MAX`] |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -68,8 +68,10 @@ pub(super) enum End {
     TimedOut,
     /// A deadlock or a serialization failure.
     Conflict,
-    /// The topic's lock was not available.
-    LockTimeout,
+    /// Another process has announced a conflict of the topic.
+    ConflictElsewhere,
+    /// The topic's lock was not available, and its holder does nothing.
+    StalledLock,
     /// For a reason that concerns none of its partitions.
     Withdrawn,
 }
@@ -92,8 +94,10 @@ struct Waiting<J> {
 struct Topic<J> {
     waiting: [VecDeque<Waiting<J>>; 3],
     records_max: usize,
-    /// The end of serial mode, and its duration.
+    /// The end of serial mode after a conflict of this process, and its duration.
     serial: Option<(Instant, Duration)>,
+    /// The end of serial mode after a conflict of another. It is not announced, or it would never end.
+    follows_until: Option<Instant>,
     unlocked_until: Option<Instant>,
 }
 
@@ -129,6 +133,7 @@ impl<J> Scheduler<J> {
             waiting: Default::default(),
             records_max: self.limits.records_max,
             serial: None,
+            follows_until: None,
             unlocked_until: None,
         });
 
@@ -191,10 +196,10 @@ impl<J> Scheduler<J> {
         }
 
         // The server resolves one deadlock per second, and these would run into the next.
-        let is_rival = |other: &Running| other.topic == ended.topic && !other.is_serial;
-        let rivals =
-            self.running.iter().filter(|(_, other)| end == End::Conflict && is_rival(other));
-        rivals.map(|(id, _)| *id).collect()
+        let is_conflict = matches!(end, End::Conflict | End::ConflictElsewhere);
+        let is_rival =
+            |other: &Running| is_conflict && other.topic == ended.topic && !other.is_serial;
+        self.running.iter().filter(|(_, other)| is_rival(other)).map(|(id, _)| *id).collect()
     }
 
     /// The next time at which [`Scheduler::start`] may succeed without another event.
@@ -268,7 +273,7 @@ fn next_mode(ended: &Running, end: End, has_caught_up: bool) -> Mode {
         // A conflict that serial mode does not prevent may be one partition's.
         End::Conflict if ended.is_serial && !is_alone => Mode::Alone,
         End::Committed(_) | End::Failed(_) | End::TimedOut => Mode::Alone,
-        End::Conflict | End::LockTimeout | End::Withdrawn => ended.mode,
+        End::Conflict | End::ConflictElsewhere | End::StalledLock | End::Withdrawn => ended.mode,
     }
 }
 
@@ -307,7 +312,8 @@ impl<J> Topic<J> {
                 self.records_max = ended.record_count.div_ceil(2).clamp(1, self.records_max);
             }
             End::Conflict => self.serial = Some(self.serial_after_conflict(now)),
-            End::LockTimeout => self.unlocked_until = Some(now + SHARED_MAX),
+            End::ConflictElsewhere => self.follows_until = Some(now + SERIAL_FOR[0]),
+            End::StalledLock => self.unlocked_until = Some(now + SHARED_MAX),
             End::Committed(_) | End::TimedOut | End::Failed(_) | End::Withdrawn => {}
         }
 
@@ -328,15 +334,23 @@ impl<J> Topic<J> {
         (now + duration, duration)
     }
 
-    fn is_serial(&self, now: Instant) -> bool {
+    fn has_conflicts(&self, now: Instant) -> bool {
         self.serial.is_some_and(|(until, _)| now < until)
     }
 
+    fn is_serial(&self, now: Instant) -> bool {
+        self.has_conflicts(now) || self.follows_until > Some(now)
+    }
+
     fn lock(&self, now: Instant) -> Lock {
-        match (self.unlocked_until > Some(now), self.is_serial(now)) {
-            (true, _) => Lock::None,
-            (false, true) => Lock::Exclusive,
-            (false, false) => Lock::Shared,
+        if self.unlocked_until > Some(now) {
+            Lock::None
+        } else if self.has_conflicts(now) {
+            Lock::Announcing
+        } else if self.is_serial(now) {
+            Lock::Serial
+        } else {
+            Lock::Parallel
         }
     }
 }

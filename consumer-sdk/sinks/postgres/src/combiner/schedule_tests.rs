@@ -46,14 +46,15 @@ impl Script {
         self
     }
 
-    /// `*` marks an unbounded transaction, `!` an exclusive lock and `?` none.
+    /// `*` marks an unbounded transaction, `~` a serial one, `!` one that announces it, and `?` one without a lock.
     #[track_caller]
     fn starts(&mut self, expected: &str) -> &mut Self {
         let mut started = Vec::new();
         while let Some((attempt, jobs)) = self.scheduler.start(self.now) {
             let lock = match attempt.lock {
-                Lock::Shared => "",
-                Lock::Exclusive => "!",
+                Lock::Parallel => "",
+                Lock::Serial => "~",
+                Lock::Announcing => "!",
                 Lock::None => "?",
             };
             started.push(format!(
@@ -125,7 +126,7 @@ fn conflict_interrupts_and_serializes_only_its_topic() {
     script.attempts.remove(0);
     script.end(End::Withdrawn).end(End::Committed(QUICK));
     script.submit("a1 a2 b1", 100, WAIT).starts("a1*! b1*");
-    script.end(End::LockTimeout).starts("a2*?");
+    script.end(End::StalledLock).starts("a2*?");
     script.urgent("a1").after(SHARED_MAX).starts("a1*!");
 }
 
@@ -135,5 +136,13 @@ fn serial_mode_lasts_twice_as_long_after_a_relapse() {
     script.urgent("a1").starts("a1*").end(End::Conflict).after(SERIAL_FOR[0]);
     script.urgent("a1").starts("a1*").end(End::Conflict).after(SERIAL_FOR[0]);
     script.urgent("a1").starts("a1*!").end(End::Committed(QUICK)).after(SERIAL_FOR[0]);
+    script.urgent("a1").starts("a1*");
+}
+
+#[test]
+fn conflict_of_another_process_is_followed_but_not_announced() {
+    let mut script = Script::new(14);
+    script.urgent("a1").starts("a1*").end(End::ConflictElsewhere);
+    script.urgent("a1").starts("a1*~").end(End::Committed(QUICK)).after(SERIAL_FOR[0]);
     script.urgent("a1").starts("a1*");
 }

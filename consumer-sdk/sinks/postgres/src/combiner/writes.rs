@@ -16,10 +16,12 @@ use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
 use super::schedule::{End, Limits, Request, SHARED_MAX};
 use super::{CombinerSettings, Handler, Part};
 use crate::driver::Driver;
-use crate::statements::{Lock, Move, SESSION_CHANGED};
+use crate::statements::{CHECK_FAILED, Lock, Move, Statements};
 
 /// A write that meets this many conflicts alone reports the last one.
 const CONFLICTS_MAX: u32 = 10;
+
+const QUERY_CANCELED: &str = "57014";
 
 struct Write<T> {
     part: Arc<Part<T>>,
@@ -154,16 +156,15 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
     ) -> Result<(), SinkError> {
         let (statements, lock) = (self.driver.statements(), ticket.attempt.lock);
         let limit = ticket.attempt.is_bounded.then_some(SHARED_MAX);
-        let (begin, end) = statements.begin_and_end(grant, moves, lock, SHARED_MAX, limit);
+        let (begin, end) = statements.begin_and_end(grant, moves, lock, limit);
 
-        let begun = self.driver.begin_with(grant, &begin).await;
-        let mut transaction = begun.inspect_err(|error| {
-            if lock != Lock::None && Self::sqlstate(error) == Some("57014") {
-                ticket.end = End::LockTimeout;
-            } else if Self::is_conflict(error) {
-                ticket.end = End::Conflict;
+        let mut transaction = match self.driver.begin_with(grant, &begin).await {
+            Ok(transaction) => transaction,
+            Err(error) => {
+                ticket.end = self.end_before_handler(grant, lock, &error).await;
+                return Err(error);
             }
-        })?;
+        };
 
         let started = Instant::now();
         let handled = tokio::select! {
@@ -195,7 +196,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             Err(SinkError::Unknown(cause)) if Self::is_conflict(&*cause) => {
                 (End::Conflict, Err(SinkError::transient(cause)))
             }
-            Err(error) if end.checks_session && Self::sqlstate(&error) == Some(SESSION_CHANGED) => {
+            Err(error) if end.checks_session && Self::sqlstate(&error) == Some(CHECK_FAILED) => {
                 statements.session().note_change();
                 (End::Withdrawn, Err(error))
             }
@@ -203,6 +204,24 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         };
         ticket.end = end;
         result
+    }
+
+    async fn end_before_handler(&self, grant: &Grant, lock: Lock, error: &SinkError) -> End {
+        match (lock, Self::sqlstate(error)) {
+            _ if Self::is_conflict(error) => End::Conflict,
+            (Lock::Parallel, Some(CHECK_FAILED)) => End::ConflictElsewhere,
+            (Lock::Serial | Lock::Announcing, Some(QUERY_CANCELED)) => {
+                // Behind a queue that moves, a transaction without the lock would only deadlock.
+                let active =
+                    self.driver.run(grant, &Statements::select_active_holders(grant)).await;
+                if active.is_ok_and(|rows| !rows.is_empty()) {
+                    End::Withdrawn
+                } else {
+                    End::StalledLock
+                }
+            }
+            _ => End::Failed(Duration::ZERO),
+        }
     }
 
     fn sqlstate<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e str> {

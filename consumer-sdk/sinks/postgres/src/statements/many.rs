@@ -18,14 +18,23 @@ pub(crate) struct Move<'a> {
     pub(crate) next: NextOffset,
 }
 
-/// The advisory lock of a topic, which serializes its transactions across processes after a conflict.
+/// The SQLSTATE of the checks in [`Statements::begin_and_end`]. They cast their message to an integer, which raises an
+/// error without the cost of a procedure.
+pub(crate) const CHECK_FAILED: &str = "22P02";
+
+/// Longest wait for a serial [`Lock`]. Its holder may be in a deadlock, which takes a second to resolve.
+const LOCK_WAIT_MS: u32 = 1500;
+
+/// The advisory locks that serialize a topic's transactions across processes after a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lock {
     None,
-    /// Waits only for serial transactions.
-    Shared,
-    /// Also waits for the group's other serial topics, with which the conflict may have been.
-    Exclusive,
+    /// Never waits. Fails with [`CHECK_FAILED`] beside a transaction with [`Lock::Announcing`].
+    Parallel,
+    /// Waits for the group's other serial transactions. The conflict may have been with another topic.
+    Serial,
+    /// The same, and excludes the topic's parallel transactions, so that their processes learn of the conflict.
+    Announcing,
 }
 
 impl Statements {
@@ -38,34 +47,42 @@ impl Statements {
         grant: &Grant,
         moves: &[Move<'_>],
         lock: Lock,
-        lock_wait: Duration,
         limit: Option<Duration>,
     ) -> (String, Ending) {
-        let key = |name: &str| {
-            format!(
-                "hashtextextended({}, 0)",
-                quoted(&format!("tenure_serial/{}/{name}", grant.group))
-            )
-        };
-        let (group, topic) = (key(""), key(grant.topic.as_str()));
+        let [group, topic] = serial_keys(grant);
+        let serial = format!(
+            "SET LOCAL statement_timeout = {LOCK_WAIT_MS}; SELECT pg_advisory_xact_lock({group}),"
+        );
         let lock = match lock {
-            Lock::None => String::new(),
-            Lock::Shared => format!("pg_advisory_xact_lock_shared({topic}), "),
-            Lock::Exclusive => {
-                format!("pg_advisory_xact_lock({group}), pg_advisory_xact_lock({topic}), ")
-            }
+            Lock::None => "SELECT".into(),
+            Lock::Parallel => format!(
+                "SELECT (CASE WHEN pg_try_advisory_xact_lock_shared({topic}) THEN '0' \
+                 ELSE 'another process runs this topic serially' END)::int,"
+            ),
+            Lock::Serial => serial,
+            Lock::Announcing => format!("{serial} pg_advisory_xact_lock({topic}),"),
         };
 
         let (session, mut end) = self.session.frame();
-        let (bounds, update) =
-            (self.settings.bounds_within(&grant.lease, limit), self.move_only(moves));
-        let (lock_wait, deallocate) = (lock_wait.as_millis(), self.deallocate());
-        let begin = format!(
-            "SET LOCAL statement_timeout = {lock_wait}; SELECT {lock}{session}; {bounds}; {update}; {FORBID_COMMIT}; {deallocate}"
-        );
+        let bounds = self.settings.bounds_within(&grant.lease, limit);
+        let (update, deallocate) = (self.move_only(moves), self.deallocate());
+        let begin = format!("{lock} {session}; {bounds}; {update}; {FORBID_COMMIT}; {deallocate}");
 
         end.text = format!("{ALLOW_COMMIT}; {}; {deallocate}", end.text);
         (begin, end)
+    }
+
+    /// Returns a row if the [`Lock`] of `grant` has holders, and each has recently begun or ended a statement.
+    ///
+    /// The holder of another role is not visible, and counts as stalled.
+    pub(crate) fn select_active_holders(grant: &Grant) -> String {
+        let [group, topic] = serial_keys(grant);
+        format!(
+            "SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) \
+             WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database() \
+             AND (classid::bigint << 32 | objid::bigint) IN ({group}, {topic}) \
+             HAVING bool_and((state_change > clock_timestamp() - interval '1.2 s' OR wait_event = 'advisory') IS TRUE)"
+        )
     }
 
     /// A whole write without data, as one query.
@@ -93,6 +110,12 @@ impl Statements {
     fn deallocate(&self) -> &'static str {
         if self.is_pooled() { sql::DEALLOCATE } else { "" }
     }
+}
+
+/// The keys of the group's and the topic's lock.
+fn serial_keys(grant: &Grant) -> [String; 2] {
+    let name = |topic| quoted(&format!("tenure_serial/{}/{topic}", grant.group));
+    ["", grant.topic.as_str()].map(|topic| format!("hashtextextended({}, 0)", name(topic)))
 }
 
 /// The arrays of resources and epochs. A resource contains no quote or backslash.

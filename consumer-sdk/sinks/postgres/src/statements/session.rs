@@ -6,9 +6,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The SQLSTATE of a failed check.
-pub(crate) const SESSION_CHANGED: &str = "22P02";
-
 /// Sets equivalent values, so that the check also notices a later `RESET`.
 const MARK: &str = "set_config('tenure.session', set_config('role', current_user, true) \
     || set_config('search_path', rtrim(current_setting('search_path')) || ' ', true), true)";

@@ -1,0 +1,288 @@
+//! A model of PostgreSQL that interprets the statements which a service sends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tenure_sdk::sink::rows::{Columns, Rows};
+use tokio::time::{Instant, sleep};
+
+use super::locks::{Locks, Mode, TransactionId};
+
+/// How long a registration waits before it ends the previous owner's transaction.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+const ACTIVE_FOR: Duration = Duration::from_millis(1200);
+
+#[derive(Debug, thiserror::Error)]
+#[error("SQLSTATE {code}")]
+pub(super) struct SqlError {
+    pub(super) code: &'static str,
+    pub(super) detail: Option<String>,
+}
+
+impl From<&'static str> for SqlError {
+    fn from(code: &'static str) -> Self {
+        Self { code, detail: None }
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Fence {
+    epoch: u64,
+    holder: String,
+    pub(super) next_offset: Option<u64>,
+    sequence: u64,
+}
+
+/// What a transaction leaves for one record.
+#[derive(Clone, Debug)]
+pub(super) struct Effect {
+    /// The record's idempotency key.
+    pub(super) id: String,
+    pub(super) is_dead_letter: bool,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) fences: BTreeMap<String, Fence>,
+    /// In the order of their commits.
+    pub(super) effects: Vec<(Effect, Instant)>,
+    /// How often each SQLSTATE was raised, and other events.
+    pub(super) counts: BTreeMap<&'static str, usize>,
+    last_statements: BTreeMap<TransactionId, Instant>,
+    terminated: BTreeSet<TransactionId>,
+    last_id: TransactionId,
+}
+
+pub(super) struct Database {
+    pub(super) state: Mutex<State>,
+    locks: Locks,
+    rng: Mutex<StdRng>,
+}
+
+impl Database {
+    pub(super) fn new(seed: u64) -> Arc<Self> {
+        let rng = Mutex::new(StdRng::seed_from_u64(seed));
+        Arc::new(Self { state: Mutex::default(), locks: Locks::default(), rng })
+    }
+
+    pub(super) fn begin(self: &Arc<Self>) -> Transaction {
+        let mut state = self.state.lock();
+        state.last_id += 1;
+        Transaction {
+            database: Arc::clone(self),
+            id: state.last_id,
+            statement_timeout: Duration::from_secs(3600),
+            fences: BTreeMap::new(),
+            effects: Vec::new(),
+        }
+    }
+
+    pub(super) fn happens(&self, probability: f64) -> bool {
+        self.rng.lock().random_bool(probability)
+    }
+
+    pub(super) fn count(&self, event: &'static str) {
+        *self.state.lock().counts.entry(event).or_default() += 1;
+    }
+}
+
+/// Rolls back when dropped.
+pub(super) struct Transaction {
+    pub(super) database: Arc<Database>,
+    id: TransactionId,
+    statement_timeout: Duration,
+    fences: BTreeMap<String, Fence>,
+    pub(super) effects: Vec<Effect>,
+}
+
+impl Transaction {
+    /// One round trip of 1 or 2 ms.
+    pub(super) async fn run(&mut self, text: &str) -> Result<Rows, SqlError> {
+        sleep(Duration::from_millis(1 + u64::from(self.database.happens(0.3)))).await;
+        self.check_open()?;
+
+        self.database.state.lock().last_statements.insert(self.id, Instant::now());
+
+        let mut rows = Rows::new();
+        for statement in text.split("; ").map(str::trim).filter(|text| !text.is_empty()) {
+            let row = self.statement(statement).await;
+            let row = row.inspect_err(|error| self.database.count(error.code))?;
+            let number = statement.strip_prefix("SELECT *, ").map(|rest| between(rest, "", " "));
+            rows.extend(
+                row.map(|row| row.into_iter().chain(number.map(|n| Some(n.into()))).collect()),
+            );
+        }
+        self.database.state.lock().last_statements.insert(self.id, Instant::now());
+        Ok(rows)
+    }
+
+    pub(super) async fn lock(&self, name: &str, mode: Mode) -> Result<(), SqlError> {
+        let locks = &self.database.locks;
+        if let Err(code) = locks.acquire(self.id, name, mode, self.statement_timeout).await {
+            self.database.count(code);
+            self.terminate(self.id);
+            return Err(code.into());
+        }
+        self.check_open()
+    }
+
+    /// As `idle_in_transaction_session_timeout` does.
+    pub(super) fn end_at_the_server(&self) {
+        self.terminate(self.id);
+    }
+
+    pub(super) fn commit(mut self) -> Result<(), SqlError> {
+        self.check_open()?;
+        if !self.effects.is_empty() {
+            self.database.count("commit");
+        }
+
+        let mut state = self.database.state.lock();
+        state.fences.append(&mut self.fences);
+        state.effects.extend(self.effects.drain(..).map(|effect| (effect, Instant::now())));
+        Ok(())
+    }
+
+    async fn statement(&mut self, text: &str) -> Result<Option<Columns>, SqlError> {
+        let quoted: Vec<_> = text.split('\'').skip(1).step_by(2).collect();
+        if let Some(limit) = text.strip_prefix("SET LOCAL statement_timeout = ") {
+            self.statement_timeout = Duration::from_millis(limit.parse().unwrap());
+        } else if text.contains("pg_try_advisory_xact_lock_shared") {
+            let locks = &self.database.locks;
+            locks
+                .acquire(self.id, quoted[0], Mode::Shared, Duration::ZERO)
+                .await
+                .map_err(|_| "22P02")?;
+        } else if text.contains("pg_advisory_xact_lock") {
+            for call in text.split("pg_advisory_xact_lock").skip(1) {
+                self.lock(between(call, "'", "'"), Mode::Exclusive).await?;
+            }
+        } else if text.contains("pg_stat_activity") {
+            return Ok(self.has_active_holders(&quoted[1..3]).then(Columns::new));
+        } else if text.contains("tenure_fence_register(") {
+            self.register(quoted[0], between(text, "', ", ",").parse().unwrap(), quoted[1]).await?;
+            return Ok(self.row(quoted[0]));
+        } else if text.contains("tenure_fence_begin_many(") {
+            self.move_offsets(&quoted).await?;
+        } else if text.contains("tenure_fence_begin(") {
+            self.lock_fence(quoted[0], between(text, "', ", ")").parse().unwrap()).await?;
+        } else if text.contains("SET sequence = sequence + 2") {
+            let sequence: u64 = text.rsplit(' ').next().unwrap().parse().unwrap();
+            let fence = self.fences.get_mut(quoted[0]).unwrap();
+            fence.sequence += 2 * u64::from(fence.sequence == sequence);
+        } else if text.contains("FROM tenure_fence WHERE resource") {
+            let is_skipped =
+                text.contains("SKIP LOCKED") && self.database.locks.holder(quoted[0]).is_some();
+            return Ok(self.row(quoted[0]).filter(|_| !is_skipped));
+        } else if text.starts_with("INSERT INTO tenure_dead_letter") {
+            // The literals are the group and the ID, each with its format and encoding.
+            let id = String::from_utf8(hex::decode(quoted[3]).unwrap()).unwrap();
+            self.effects.push(Effect { id, is_dead_letter: true });
+        } else {
+            let ignored = [
+                "SET LOCAL idle",
+                "DECLARE",
+                "CLOSE",
+                "DELETE",
+                "SELECT set_config",
+                "SELECT ('a handler",
+            ];
+            assert!(ignored.iter().any(|start| text.starts_with(start)), "not modelled: {text}");
+        }
+        Ok(None)
+    }
+
+    async fn register(&mut self, resource: &str, epoch: u64, holder: &str) -> Result<(), SqlError> {
+        let locks = &self.database.locks;
+        while locks.acquire(self.id, resource, Mode::Exclusive, PATIENCE).await.is_err() {
+            self.terminate(locks.holder(resource).unwrap());
+        }
+
+        let mut fence = self.fence(resource).unwrap_or_default();
+        if fence.epoch > epoch {
+            return Err(SqlError { code: "TN002", detail: Some(fence.epoch.to_string()) });
+        }
+        (fence.epoch, fence.holder) = (epoch, holder.to_owned());
+        self.fences.insert(resource.to_owned(), fence);
+        Ok(())
+    }
+
+    async fn move_offsets(&mut self, arrays: &[&str]) -> Result<(), SqlError> {
+        let [resources, epochs, sequences, offsets] = [0, 1, 2, 3].map(|at| {
+            Vec::from_iter(
+                between(arrays[at], "{", "}").split(',').map(|text| text.trim_matches('"')),
+            )
+        });
+
+        for (at, resource) in resources.into_iter().enumerate() {
+            let fence = self.lock_fence(resource, epochs[at].parse().unwrap()).await?;
+            if fence.sequence.to_string() != sequences[at] {
+                return Err("TN003".into());
+            }
+            (fence.next_offset, fence.sequence) = (offsets[at].parse().ok(), fence.sequence + 1);
+        }
+        Ok(())
+    }
+
+    async fn lock_fence(&mut self, resource: &str, epoch: u64) -> Result<&mut Fence, SqlError> {
+        self.lock(resource, Mode::Exclusive).await?;
+        let fence = self.fence(resource).unwrap();
+        if fence.epoch != epoch {
+            return Err(SqlError { code: "TN002", detail: Some(fence.epoch.to_string()) });
+        }
+        Ok(self.fences.entry(resource.to_owned()).or_insert(fence))
+    }
+
+    fn has_active_holders(&self, locks: &[&str]) -> bool {
+        let state = self.database.state.lock();
+        let is_active = |id: &TransactionId| {
+            state.last_statements.get(id).is_some_and(|at| at.elapsed() < ACTIVE_FOR)
+                || locks.iter().any(|name| self.database.locks.is_waiting(*id, name))
+        };
+        let holders =
+            Vec::from_iter(locks.iter().filter_map(|name| self.database.locks.holder(name)));
+        !holders.is_empty() && holders.iter().all(is_active)
+    }
+
+    fn fence(&self, resource: &str) -> Option<Fence> {
+        let committed = || self.database.state.lock().fences.get(resource).cloned();
+        self.fences.get(resource).cloned().or_else(committed)
+    }
+
+    fn row(&self, resource: &str) -> Option<Columns> {
+        let Fence { epoch, holder, next_offset, sequence } = self.fence(resource)?;
+        let next_offset = next_offset.map(|offset| offset.to_string());
+        Some(vec![
+            Some(epoch.to_string()),
+            Some(holder),
+            next_offset,
+            Some(sequence.to_string()),
+            None,
+        ])
+    }
+
+    fn terminate(&self, id: TransactionId) {
+        self.database.state.lock().terminated.insert(id);
+        self.database.locks.release_all(id);
+    }
+
+    fn check_open(&self) -> Result<(), SqlError> {
+        let is_terminated = self.database.state.lock().terminated.contains(&self.id);
+        if is_terminated { Err("57P01".into()) } else { Ok(()) }
+    }
+}
+
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        self.database.locks.release_all(self.id);
+    }
+}
+
+fn between<'t>(text: &'t str, start: &str, end: &str) -> &'t str {
+    text.split_once(start).unwrap().1.split_once(end).unwrap().0
+}

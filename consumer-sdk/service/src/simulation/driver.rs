@@ -1,0 +1,110 @@
+//! A driver over the modelled database, with a pool and an unreliable network.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::rows::Rows;
+use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sink_postgres::statements::Statements;
+use tenure_sink_postgres::{Driver, Meaning, PostgresUrl, refusal};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use super::database::{self, Database, SqlError};
+use crate::home::Transaction;
+use crate::homes::combined::{Combined, postgres_settings};
+use crate::settings::Settings;
+
+pub(super) struct Pool {
+    database: Arc<Database>,
+    statements: Arc<Statements>,
+    connections: Arc<Semaphore>,
+    /// The probability with which a commit's request, and its response, is lost.
+    loss: f64,
+}
+
+pub(super) struct Tx {
+    pub(super) open: database::Transaction,
+    _connection: OwnedSemaphorePermit,
+}
+
+impl Transaction for Tx {
+    type Sink = Pool;
+    type Home = Combined<Pool>;
+}
+
+impl Pool {
+    pub(super) fn new(database: &Arc<Database>, settings: &Settings, loss: f64) -> Self {
+        Self {
+            database: Arc::clone(database),
+            statements: Statements::new(postgres_settings(settings), &PostgresUrl::default())
+                .unwrap(),
+            connections: Arc::new(Semaphore::new(settings.connections_max.into())),
+            loss,
+        }
+    }
+
+    async fn begin(&self, grant: &Grant, text: &str) -> Result<(Tx, Rows), SinkError> {
+        let connection = Arc::clone(&self.connections).acquire_owned();
+        let Ok(connection) = timeout(self.statements.settings().connect_timeout, connection).await
+        else {
+            self.database.count("pool timeout");
+            return Err(SinkError::transient("the pool is exhausted"));
+        };
+
+        let mut tx = Tx { open: self.database.begin(), _connection: connection.unwrap() };
+        let rows = tx.open.run(text).await.map_err(|error| sink_error(error, grant))?;
+        Ok((tx, rows))
+    }
+
+    fn lose(&self, what: &'static str) -> Result<(), SinkError> {
+        if !self.database.happens(self.loss) {
+            return Ok(());
+        }
+        self.database.count(what);
+        Err(SinkError::Unknown(what.into()))
+    }
+}
+
+impl Driver for Pool {
+    type Transaction = Tx;
+
+    fn statements(&self) -> &Statements {
+        &self.statements
+    }
+
+    async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
+        let (tx, rows) = self.begin(grant, text).await?;
+        tx.open.commit().map_err(SinkError::transient)?;
+        Ok(rows)
+    }
+
+    async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
+        Ok(self.begin(grant, text).await?.0)
+    }
+
+    async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
+        tx.open.run(text).await.map(drop).map_err(SinkError::transient)
+    }
+
+    async fn commit_with(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
+        self.lose("lost request")?;
+        Self::execute_in(&mut tx, text).await.map_err(SinkError::in_doubt)?;
+        tx.open.commit().map_err(|error| SinkError::Unknown(error.into()))?;
+        self.lose("lost response")
+    }
+
+    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        Some(Meaning::of(Self::sqlstate(error)?).into())
+    }
+
+    fn sqlstate<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e str> {
+        Some(error.downcast_ref::<SqlError>()?.code)
+    }
+}
+
+fn sink_error(error: SqlError, grant: &Grant) -> SinkError {
+    let refused = refusal(grant.epoch, error.code, "refused", error.detail.as_deref());
+    refused.unwrap_or_else(|| SinkError::transient(error))
+}

@@ -1,0 +1,94 @@
+//! PostgreSQL's lock manager: first come, first served, with one deadlock check after a second.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) type TransactionId = u64;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Shared,
+    Exclusive,
+}
+
+#[derive(Default)]
+pub(super) struct Locks {
+    /// The holders of each lock, followed by its waiters.
+    queues: Mutex<BTreeMap<String, Vec<(TransactionId, Mode)>>>,
+    released: Notify,
+}
+
+impl Locks {
+    /// Fails with a SQLSTATE.
+    pub(super) async fn acquire(
+        &self,
+        id: TransactionId,
+        name: &str,
+        mode: Mode,
+        limit: Duration,
+    ) -> Result<(), &'static str> {
+        self.queues.lock().entry(name.to_owned()).or_default().push((id, mode));
+
+        let granted = async {
+            loop {
+                let released = self.released.notified();
+                if blockers(self.queues.lock().get(name).map_or(&[], Vec::as_slice), id).is_empty()
+                {
+                    return;
+                }
+                released.await;
+            }
+        };
+        let deadlocked = async {
+            sleep(DEADLOCK_TIMEOUT).await;
+            if !self.is_in_cycle(id) {
+                std::future::pending::<()>().await;
+            }
+        };
+
+        tokio::select! {
+            biased;
+            granted = timeout(limit, granted) => granted.map_err(|_| "57014"),
+            () = deadlocked => Err("40P01"),
+        }
+    }
+
+    pub(super) fn release_all(&self, id: TransactionId) {
+        self.queues.lock().retain(|_, queue| {
+            queue.retain(|(other, _)| *other != id);
+            !queue.is_empty()
+        });
+        self.released.notify_waiters();
+    }
+
+    pub(super) fn holder(&self, name: &str) -> Option<TransactionId> {
+        Some(self.queues.lock().get(name)?.first()?.0)
+    }
+
+    pub(super) fn is_waiting(&self, id: TransactionId, name: &str) -> bool {
+        self.queues.lock().get(name).is_some_and(|queue| !blockers(queue, id).is_empty())
+    }
+
+    fn is_in_cycle(&self, id: TransactionId) -> bool {
+        let queues = self.queues.lock();
+        let (mut reached, mut open) = (BTreeSet::new(), vec![id]);
+        while let Some(waiter) = open.pop() {
+            let next = queues.values().flat_map(|queue| blockers(queue, waiter));
+            open.extend(next.filter(|blocker| reached.insert(*blocker)));
+        }
+        reached.contains(&id)
+    }
+}
+
+/// The transactions ahead of the first request of `id` that conflict with it.
+fn blockers(queue: &[(TransactionId, Mode)], id: TransactionId) -> Vec<TransactionId> {
+    let Some(at) = queue.iter().position(|(other, _)| *other == id) else { return Vec::new() };
+    let conflicts = |mode| mode == Mode::Exclusive || queue[at].1 == Mode::Exclusive;
+    queue[..at].iter().filter(|(_, mode)| conflicts(*mode)).map(|(other, _)| *other).collect()
+}

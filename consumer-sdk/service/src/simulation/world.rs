@@ -1,0 +1,238 @@
+//! Topics, processes and the audit. It stands in for Kafka, the coordinator and `Consumer`.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use parking_lot::Mutex;
+use tenure_sdk::grant::{Grant, Resource};
+use tenure_sdk::lease::{Lease, LeaseCheck};
+use tenure_sdk::model::{Clock, Epoch, NextOffset, Partition, PartitionIndex, Tick, TopicId};
+use tenure_sdk::sink::{BoxError, ErrorClass, FencedSink, FencedWriter, Verified, describe};
+use tenure_sdk::source::Record;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::application::{Application, Kinds};
+use super::database::Database;
+use super::driver::{Pool, Tx};
+use crate::home::{Home, placeholder};
+use crate::homes::combined::Combined;
+use crate::route::Route;
+use crate::settings::Settings;
+use crate::worker::{Owner, Worker};
+
+const RESTART_PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Clone)]
+pub(super) struct Topic {
+    pub(super) name: &'static str,
+    pub(super) partition_count: u32,
+    /// In each partition.
+    pub(super) record_count: u64,
+    /// Between two records of a partition; zero for a backlog.
+    pub(super) interval: Duration,
+    pub(super) kinds: Kinds,
+    pub(super) concurrency: Option<usize>,
+}
+
+pub(super) struct World {
+    pub(super) database: Arc<Database>,
+    topics: Vec<Topic>,
+    workers: Vec<Worker<Tx>>,
+    started: Instant,
+    last_epoch: Mutex<u64>,
+    /// The last error of each partition.
+    errors: Mutex<BTreeMap<(&'static str, u32), String>>,
+}
+
+/// What became of one partition.
+#[derive(Debug)]
+pub(super) struct Progress {
+    pub(super) committed: u64,
+    /// The longest time from a record's arrival to its commit, or until now.
+    pub(super) delay_max: Duration,
+    pub(super) last_error: Option<String>,
+}
+
+impl Clock for World {
+    fn now(&self) -> Tick {
+        Tick(0).after(self.started.elapsed())
+    }
+}
+
+impl World {
+    /// Starts the processes, and deals the partitions out to them.
+    pub(super) fn start(
+        seed: u64,
+        process_count: usize,
+        loss: f64,
+        topics: Vec<Topic>,
+    ) -> Arc<Self> {
+        let (database, settings) = (Database::new(seed), Settings::new("simulated").unwrap());
+        let workers = (0..process_count).map(|_| {
+            let routes =
+                topics.iter().cloned().map(|Topic { name, kinds, concurrency, .. }| {
+                    (
+                        name.parse().unwrap(),
+                        Arc::new(Application { kinds, concurrency }) as Arc<dyn Route<Tx>>,
+                    )
+                });
+            let home = Combined::<Pool>::open(Pool::new(&database, &settings, loss), &settings);
+            Worker::new(home.unwrap(), routes.collect(), &settings)
+        });
+
+        let (workers, started) = (workers.collect(), Instant::now());
+        let (last_epoch, errors) = (Mutex::new(0), Mutex::default());
+        let world = Arc::new(Self { database, topics, workers, started, last_epoch, errors });
+        for topic in &world.topics {
+            for index in 0..topic.partition_count {
+                world.grant(topic.name, index, index as usize % process_count);
+            }
+        }
+        world
+    }
+
+    /// Gives a partition to a process. The previous owner is not notified, and its lease never ends.
+    pub(super) fn grant(self: &Arc<Self>, name: &'static str, index: u32, process: usize) {
+        let mut epoch = self.last_epoch.lock();
+        *epoch += 1;
+
+        let partition = partition(name, index);
+        let grant = Grant {
+            member: format!("process-{process}").parse().unwrap(),
+            topic: name.parse().unwrap(),
+            partition,
+            epoch: Epoch::new(*epoch).unwrap(),
+            resource: Resource::of_partition(&self.workers[process].group, partition),
+            ..placeholder()
+        };
+        tokio::spawn(Arc::clone(self).own(name, process, grant));
+    }
+
+    async fn own(self: Arc<Self>, name: &'static str, process: usize, mut grant: Grant) {
+        loop {
+            grant.lease = Lease::new(Arc::clone(&self) as _, Tick(u64::MAX), LeaseCheck::On);
+            let worker = &self.workers[process];
+            let Err(error) = Box::pin(self.run(self.topic(name), worker, &grant)).await else {
+                return;
+            };
+            if ErrorClass::of(&*error, |_| None) == ErrorClass::Fenced {
+                return;
+            }
+
+            self.errors.lock().insert((name, grant.partition.index.get()), describe(&*error));
+            sleep(RESTART_PAUSE).await;
+        }
+    }
+
+    async fn run(&self, topic: &Topic, worker: &Worker<Tx>, grant: &Grant) -> Result<(), BoxError> {
+        let mut writer = worker.home.register(grant).await?.writer;
+        let committed = match writer.resume(&Verified::without_coordinator(false)).await? {
+            Some(committed) => committed,
+            None => writer.initialise(NextOffset::ZERO).await?,
+        };
+        let mut owner = Owner {
+            worker,
+            topic: worker.topic(&grant.topic)?,
+            grant,
+            writer: &mut writer,
+            committed,
+            last_letter: None,
+            is_urgent: true,
+        };
+
+        let (_counted, ending) = (worker.count_partition(owner.topic), pending().boxed().shared());
+        let index = grant.partition.index.get();
+        while owner.committed.get() < topic.record_count {
+            let first = owner.committed.get();
+            sleep_until(self.arrival(topic, index, first)).await;
+
+            let has_arrived = |offset: &u64| self.arrival(topic, index, *offset) <= Instant::now();
+            let mut offsets = (first..topic.record_count).take_while(has_arrived);
+            let batch = offsets.by_ref().take(worker.limits(false).records);
+            let records: Vec<_> = batch.map(|offset| record(topic.name, index, offset)).collect();
+            owner.is_urgent = offsets.next().is_some();
+
+            let next = records.last().unwrap().next();
+            owner.process(records, next, &ending).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that each record before a partition's offset has exactly its effect, in order, and that no other has one.
+    pub(super) fn audit(&self, name: &'static str) -> Vec<Progress> {
+        let (topic, state) = (self.topic(name), self.database.state.lock());
+        let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+        for (effect, at) in &state.effects {
+            let (prefix, offset) = effect.id.rsplit_once('/').unwrap();
+            by_partition.entry(prefix).or_default().push((
+                offset.parse::<u64>().unwrap(),
+                effect.is_dead_letter,
+                *at,
+            ));
+        }
+
+        let audit_partition = |index| {
+            let resource = Resource::of_partition(&self.workers[0].group, partition(name, index));
+            let committed = state.fences[resource.as_str()].next_offset.unwrap();
+            let key = record(name, index, 0).idempotency_key();
+            let mut effects = by_partition
+                .remove(key.trim_end_matches("0").trim_end_matches('/'))
+                .unwrap_or_default();
+
+            let rows = effects.iter().filter(|(_, is_dead_letter, _)| !is_dead_letter);
+            assert!(rows.is_sorted_by_key(|(offset, ..)| *offset), "order of {name}/{index}");
+            effects.sort_unstable();
+            let expected = (0..committed)
+                .map(|offset| (offset, (topic.kinds)(index, offset).is_dead_letter()));
+            let found =
+                effects.iter().map(|(offset, is_dead_letter, _)| (*offset, *is_dead_letter));
+            assert_eq!(
+                Vec::from_iter(found),
+                Vec::from_iter(expected),
+                "effects of {name}/{index}"
+            );
+
+            let waiting =
+                (committed < topic.record_count).then(|| (committed, false, Instant::now()));
+            let delays = effects
+                .into_iter()
+                .chain(waiting)
+                .map(|(offset, _, at)| at - self.arrival(topic, index, offset));
+            let last_error = self.errors.lock().get(&(name, index)).cloned();
+            Progress { committed, delay_max: delays.max().unwrap_or_default(), last_error }
+        };
+        (0..topic.partition_count).map(audit_partition).collect()
+    }
+
+    pub(super) fn count(&self, event: &str) -> usize {
+        self.database.state.lock().counts.get(event).copied().unwrap_or_default()
+    }
+
+    fn topic(&self, name: &str) -> &Topic {
+        self.topics.iter().find(|topic| topic.name == name).unwrap()
+    }
+
+    fn arrival(&self, topic: &Topic, index: u32, offset: u64) -> Instant {
+        let phase = topic.interval * index / topic.partition_count;
+        self.started + phase + topic.interval * u32::try_from(offset).unwrap()
+    }
+}
+
+fn partition(topic: &str, index: u32) -> Partition {
+    Partition { topic_id: TopicId::of_text(topic), index: PartitionIndex::new(index).unwrap() }
+}
+
+fn record(topic: &str, index: u32, offset: u64) -> Record {
+    Record {
+        partition: partition(topic, index),
+        topic: topic.parse().unwrap(),
+        offset: NextOffset::new(offset).unwrap(),
+        timestamp_ms: None,
+        key: None,
+        value: None,
+        headers: Vec::new(),
+    }
+}

@@ -10,6 +10,7 @@ use rand::{Rng, SeedableRng};
 use tenure_sdk::sink::rows::{Columns, Rows};
 use tokio::time::{Instant, sleep};
 
+use super::controls::Protection;
 use super::locks::{Locks, Mode, TransactionId};
 
 /// How long a registration waits before it ends the previous owner's transaction.
@@ -152,6 +153,8 @@ impl Transaction {
         let quoted: Vec<_> = text.split('\'').skip(1).step_by(2).collect();
         if let Some(limit) = text.strip_prefix("SET LOCAL statement_timeout = ") {
             self.statement_timeout = Duration::from_millis(limit.parse().unwrap());
+        } else if text.contains("_advisory_xact_lock") && Protection::SerialLock.is_removed() {
+            self.database.count("lock ignored");
         } else if text.contains("pg_try_advisory_xact_lock_shared") {
             let locks = &self.database.locks;
             locks
@@ -159,6 +162,9 @@ impl Transaction {
                 .await
                 .map_err(|_| "22P02")?;
         } else if text.contains("pg_advisory_xact_lock") {
+            if Protection::LockWait.is_removed() {
+                self.statement_timeout = Duration::from_secs(3600);
+            }
             for call in text.split("pg_advisory_xact_lock").skip(1) {
                 self.lock(between(call, "'", "'"), Mode::Exclusive).await?;
             }
@@ -221,7 +227,7 @@ impl Transaction {
 
         for (at, resource) in resources.into_iter().enumerate() {
             let fence = self.lock_fence(resource, epochs[at].parse().unwrap()).await?;
-            if fence.sequence.to_string() != sequences[at] {
+            if fence.sequence.to_string() != sequences[at] && !Protection::Fence.is_removed() {
                 return Err("TN003".into());
             }
             (fence.next_offset, fence.sequence) = (offsets[at].parse().ok(), fence.sequence + 1);
@@ -232,7 +238,7 @@ impl Transaction {
     async fn lock_fence(&mut self, resource: &str, epoch: u64) -> Result<&mut Fence, SqlError> {
         self.lock(resource, Mode::Exclusive).await?;
         let fence = self.fence(resource).unwrap();
-        if fence.epoch != epoch {
+        if fence.epoch != epoch && !Protection::Fence.is_removed() {
             return Err(SqlError { code: "TN002", detail: Some(fence.epoch.to_string()) });
         }
         Ok(self.fences.entry(resource.to_owned()).or_insert(fence))

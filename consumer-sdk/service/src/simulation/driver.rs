@@ -11,6 +11,7 @@ use tenure_sink_postgres::{Driver, Meaning, PostgresUrl, refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use super::controls::Protection;
 use super::database::{self, Database, SqlError};
 use crate::home::Transaction;
 use crate::homes::combined::{Combined, postgres_settings};
@@ -74,6 +75,14 @@ impl Driver for Pool {
         &self.statements
     }
 
+    fn connections_max(&self) -> usize {
+        if Protection::Isolation.is_removed() {
+            1000
+        } else {
+            self.statements.settings().connections_max
+        }
+    }
+
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
         let (tx, rows) = self.begin(grant, text).await?;
         tx.open.commit().map_err(SinkError::transient)?;
@@ -97,6 +106,7 @@ impl Driver for Pool {
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         Some(Meaning::of(Self::sqlstate(error)?).into())
+            .filter(|_| !Protection::Classifier.is_removed())
     }
 
     fn sqlstate<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e str> {

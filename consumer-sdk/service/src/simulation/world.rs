@@ -15,6 +15,7 @@ use tenure_sdk::source::Record;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::application::{Application, Kinds};
+use super::controls::Protection;
 use super::database::Database;
 use super::driver::{Pool, Tx};
 use crate::home::{Home, placeholder};
@@ -70,7 +71,12 @@ impl World {
         loss: f64,
         topics: Vec<Topic>,
     ) -> Arc<Self> {
-        let (database, settings) = (Database::new(seed), Settings::new("simulated").unwrap());
+        let (database, mut settings) = (Database::new(seed), Settings::new("simulated").unwrap());
+        settings.shared_transactions = !Protection::Grouping.is_removed();
+        if Protection::Streak.is_removed() {
+            settings.dead_letters_in_a_row = u32::MAX;
+        }
+
         let workers = (0..process_count).map(|_| {
             let routes =
                 topics.iter().cloned().map(|Topic { name, kinds, concurrency, .. }| {
@@ -143,7 +149,10 @@ impl World {
             is_urgent: true,
         };
 
-        let (_counted, ending) = (worker.count_partition(owner.topic), pending().boxed().shared());
+        let is_counted =
+            !Protection::Batching.is_removed() && !Protection::PermitShare.is_removed();
+        let _counted = is_counted.then(|| worker.count_partition(owner.topic));
+        let ending = pending().boxed().shared();
         let index = grant.partition.index.get();
         while owner.committed.get() < topic.record_count {
             let first = owner.committed.get();

@@ -1,0 +1,67 @@
+//! Removes one protection at a time, and expects a scenario to fail.
+//!
+//! The product has no switch for this: the model changes what goes into it, or ignores what comes out.
+
+use std::cell::Cell;
+
+use super::scenarios;
+
+thread_local! {
+    static REMOVED: Cell<Option<Protection>> = const { Cell::new(None) };
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protection {
+    /// The database compares the epoch and the sequence of a write.
+    Fence,
+    /// A rejection that an outage caused is not a dead letter.
+    Classifier,
+    /// Batches shrink with the number of partitions.
+    Batching,
+    /// A partition stops after too many dead letters in a row.
+    Streak,
+    /// Partitions share transactions.
+    Grouping,
+    /// Blocked partitions keep to a part of the pool.
+    Isolation,
+    /// One partition leaves `before` permits to the others.
+    PermitShare,
+    /// After a conflict, processes take turns.
+    SerialLock,
+    /// The wait for that turn is bounded.
+    LockWait,
+}
+
+impl Protection {
+    pub(super) fn is_removed(self) -> bool {
+        REMOVED.get() == Some(self)
+    }
+
+    #[track_caller]
+    fn is_missed_by(self, scenario: fn()) {
+        REMOVED.set(Some(self));
+        let result = std::panic::catch_unwind(scenario);
+        REMOVED.set(None);
+        assert!(result.is_err(), "the scenario passes without {self:?}");
+    }
+}
+
+#[test]
+fn safety_needs_each_protection() {
+    for protection in [Protection::Fence, Protection::Classifier] {
+        protection.is_missed_by(scenarios::each_record_has_one_effect_in_order_under_all_faults);
+    }
+    Protection::Streak.is_missed_by(scenarios::partition_stops_after_ten_dead_letters_in_a_row);
+}
+
+#[test]
+fn progress_needs_each_protection() {
+    Protection::Batching.is_missed_by(scenarios::every_partition_of_a_wide_backlog_gets_a_turn);
+    Protection::Grouping.is_missed_by(scenarios::quiet_partitions_share_transactions);
+    Protection::Isolation.is_missed_by(scenarios::locked_table_delays_no_other_topic);
+    Protection::PermitShare.is_missed_by(scenarios::hanging_step_delays_no_other_partition);
+    Protection::SerialLock.is_missed_by(scenarios::three_processes_keep_up_on_shared_rows);
+    Protection::LockWait.is_missed_by(
+        scenarios::suspended_holder_of_the_serial_lock_delays_its_topic_briefly_and_no_other,
+    );
+}

@@ -1,0 +1,287 @@
+//! The faults, and what must hold under each.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::application::Kind;
+use super::locks::Mode;
+use super::world::{Progress, Topic, World};
+
+/// How long a fault of one partition may delay another.
+const DELAY_MAX: Duration = Duration::from_secs(3);
+
+fn simulate(scenario: impl AsyncFn(u64)) {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let is_full = std::env::var("TENURE_TEST_TIER").is_ok_and(|tier| tier == "full");
+    let first = number("TENURE_SEED").unwrap_or_default();
+
+    for seed in first..first + number("TENURE_SEEDS").unwrap_or(if is_full { 50 } else { 2 }) {
+        println!("TENURE_SEED={seed} TENURE_SEEDS=1");
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_time().start_paused(true).build().unwrap().block_on(scenario(seed));
+    }
+}
+
+/// A number below `limit` that depends only on `input`.
+fn draw(input: impl Hash, limit: u32) -> u32 {
+    let mut hasher = DefaultHasher::new();
+    input.hash(&mut hasher);
+    u32::try_from(hasher.finish() % u64::from(limit)).unwrap()
+}
+
+/// Each partition receives a record every `interval_ms`, for `seconds`.
+fn stream(name: &'static str, partition_count: u32, interval_ms: u64, seconds: u64) -> Topic {
+    let interval = Duration::from_millis(interval_ms);
+    Topic { interval, ..backlog(name, partition_count, seconds * 1000 / interval_ms) }
+}
+
+fn backlog(name: &'static str, partition_count: u32, record_count: u64) -> Topic {
+    let kinds = Arc::new(|_, _| Kind::Plain);
+    Topic {
+        name,
+        partition_count,
+        record_count,
+        interval: Duration::ZERO,
+        kinds,
+        concurrency: None,
+    }
+}
+
+fn with(topic: Topic, kinds: impl Fn(u32, u64) -> Kind + Send + Sync + 'static) -> Topic {
+    Topic { kinds: Arc::new(kinds), ..topic }
+}
+
+fn counters(seed: u64, topic: Topic) -> Topic {
+    let name = topic.name;
+    with(topic, move |index, offset| Kind::Counter(draw((seed, name, index, offset), 100)))
+}
+
+async fn pass(seconds: u64) {
+    sleep(Duration::from_secs(seconds)).await;
+}
+
+async fn hold(world: &World, lock: &str, seconds: u64) {
+    let transaction = world.database.begin();
+    transaction.lock(lock, Mode::Exclusive).await.unwrap();
+    pass(seconds).await;
+}
+
+#[track_caller]
+fn assert_within(partitions: &[Progress], limit: Duration) {
+    let slowest = partitions.iter().max_by_key(|partition| partition.delay_max).unwrap();
+    println!("{slowest:?}");
+    assert!(slowest.delay_max <= limit);
+}
+
+#[track_caller]
+fn assert_committed(partitions: &[Progress], offset: u64) {
+    assert!(partitions.iter().all(|partition| partition.committed == offset), "{partitions:?}");
+}
+
+async fn run_all_faults(seed: u64) -> Arc<World> {
+    let kinds = move |index, offset| match draw((seed, index, offset), 200) {
+        0 => Kind::Undecodable,
+        1 | 2 => Kind::RejectedByHandler,
+        3 => Kind::Slow(Duration::from_millis(draw((seed, offset), 2500).into())),
+        4..60 => Kind::Counter(draw((seed, offset, index), 10)),
+        _ => Kind::Plain,
+    };
+    let with_step =
+        with(stream("b", 4, 100, 20), move |index, offset| match kinds(index + 100, offset) {
+            Kind::Undecodable => Kind::RejectedBefore,
+            other => other,
+        });
+    let topics =
+        vec![with(stream("a", 12, 100, 20), kinds), Topic { concurrency: Some(4), ..with_step }];
+
+    let world = World::start(seed, 3, 0.02, topics);
+    for round in 0..40 {
+        sleep(Duration::from_millis(500)).await;
+        world.grant("a", draw((seed, round), 12), draw((round, seed), 3) as usize);
+    }
+    pass(120).await;
+    world
+}
+
+#[test]
+pub(super) fn each_record_has_one_effect_in_order_under_all_faults() {
+    simulate(async |seed| {
+        let world = run_all_faults(seed).await;
+        for topic in ["a", "b"] {
+            assert_committed(&world.audit(topic), 200);
+        }
+        for fault in ["lost request", "lost response", "TN002", "40P01"] {
+            assert!(world.count(fault) > 0, "no {fault}");
+        }
+    });
+}
+
+#[test]
+pub(super) fn same_seed_gives_the_same_run() {
+    let run = || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        runtime.block_on(async { format!("{:?}", run_all_faults(7).await.audit("a")) })
+    };
+    assert_eq!(run(), run());
+}
+
+#[test]
+pub(super) fn locked_table_delays_no_other_topic() {
+    simulate(async |seed| {
+        let rejects =
+            |_, offset| if offset % 20 == 7 { Kind::RejectedByHandler } else { Kind::Plain };
+        let topics = vec![stream("locked", 24, 500, 50), with(stream("free", 4, 200, 50), rejects)];
+        let world = World::start(seed, 1, 0.0, topics);
+        pass(2).await;
+        hold(&world, "table locked", 45).await;
+        pass(15).await;
+
+        assert_within(&world.audit("free"), DELAY_MAX);
+        assert_committed(&world.audit("locked"), 100);
+        assert_eq!(world.count("pool timeout"), 0);
+    });
+}
+
+#[test]
+pub(super) fn slow_partition_delays_no_other() {
+    simulate(async |seed| {
+        let kinds =
+            |index, _| if index == 0 { Kind::Slow(Duration::from_secs(5)) } else { Kind::Plain };
+        let world = World::start(seed, 1, 0.0, vec![with(stream("a", 12, 100, 10), kinds)]);
+        pass(20).await;
+
+        assert_within(&world.audit("a")[1..], DELAY_MAX);
+    });
+}
+
+#[test]
+pub(super) fn slow_handler_on_a_backlog_meets_no_outage() {
+    simulate(async |seed| {
+        let topic = with(backlog("a", 48, 300), |_, _| Kind::Slow(Duration::from_millis(20)));
+        let world = World::start(seed, 1, 0.0, vec![topic]);
+        pass(60).await;
+
+        let partitions = world.audit("a");
+        assert_committed(&partitions, 300);
+        assert!(partitions.iter().all(|partition| partition.last_error.is_none()));
+    });
+}
+
+#[test]
+pub(super) fn hanging_step_delays_no_other_partition() {
+    simulate(async |seed| {
+        let kinds =
+            |index, offset| if index == 0 && offset > 0 { Kind::HangsBefore } else { Kind::Plain };
+        let topic = Topic { concurrency: Some(8), ..with(stream("a", 4, 100, 45), kinds) };
+        let world = World::start(seed, 1, 0.0, vec![topic]);
+        pass(50).await;
+
+        assert_within(&world.audit("a")[1..], DELAY_MAX);
+    });
+}
+
+#[test]
+pub(super) fn three_processes_keep_up_on_shared_rows() {
+    simulate(async |seed| {
+        let world = World::start(seed, 3, 0.0, vec![counters(seed, stream("a", 12, 60, 40))]);
+        // The batches that build up meanwhile deadlock.
+        pass(2).await;
+        hold(&world, "table a", 1).await;
+        pass(45).await;
+
+        assert_within(&world.audit("a"), DELAY_MAX + Duration::from_secs(1));
+        assert!(world.count("40P01") > 0);
+    });
+}
+
+#[test]
+pub(super) fn topics_that_share_rows_stop_deadlocking_on_a_backlog() {
+    simulate(async |seed| {
+        let topics = ["a", "b"].map(|name| counters(seed, backlog(name, 12, 500)));
+        let world = World::start(seed, 3, 0.0, topics.into());
+        pass(45).await;
+
+        for topic in ["a", "b"] {
+            assert_committed(&world.audit(topic), 500);
+        }
+    });
+}
+
+#[test]
+pub(super) fn suspended_holder_of_the_serial_lock_delays_its_topic_briefly_and_no_other() {
+    simulate(async |seed| {
+        let topics = vec![stream("a", 4, 100, 25), stream("b", 4, 100, 25)];
+        let world = World::start(seed, 2, 0.0, topics);
+        pass(2).await;
+        tokio::join!(
+            hold(&world, "tenure_serial/external/", 20),
+            hold(&world, "tenure_serial/external/a", 20)
+        );
+        pass(5).await;
+
+        assert!(world.count("57014") > 0);
+        assert_within(&world.audit("a"), DELAY_MAX);
+        assert_within(&world.audit("b"), Duration::from_millis(100));
+    });
+}
+
+#[test]
+pub(super) fn partition_stops_after_ten_dead_letters_in_a_row() {
+    simulate(async |seed| {
+        let kinds = |index, offset| match (index, offset) {
+            (0, 20..) | (1, 20..30) => Kind::RejectedByHandler,
+            _ => Kind::Plain,
+        };
+        let world = World::start(seed, 1, 0.02, vec![with(backlog("a", 3, 60), kinds)]);
+        pass(10).await;
+
+        let partitions = world.audit("a");
+        assert_committed(&partitions[..1], 30);
+        assert_committed(&partitions[1..], 60);
+    });
+}
+
+#[test]
+pub(super) fn record_that_keeps_failing_is_named_and_never_skipped() {
+    simulate(async |seed| {
+        for kind in [Kind::Fails("42804"), Kind::Fails("57014"), Kind::HangsInHandler] {
+            let kinds =
+                move |index, offset| if (index, offset) == (0, 37) { kind } else { Kind::Plain };
+            let world = World::start(seed, 1, 0.0, vec![with(backlog("a", 3, 60), kinds)]);
+            pass(90).await;
+
+            let partitions = world.audit("a");
+            assert_committed(&partitions[..1], 37);
+            assert!(
+                partitions[0].last_error.as_ref().unwrap().starts_with("record 37:"),
+                "{kind:?}"
+            );
+            assert_committed(&partitions[1..], 60);
+        }
+    });
+}
+
+#[test]
+pub(super) fn quiet_partitions_share_transactions() {
+    simulate(async |seed| {
+        let world = World::start(seed, 1, 0.0, vec![stream("a", 200, 500, 3)]);
+        pass(4).await;
+
+        assert_within(&world.audit("a"), Duration::from_millis(200));
+        assert!(world.count("commit") < 200 * 6 / 4, "{}", world.count("commit"));
+    });
+}
+
+#[test]
+pub(super) fn every_partition_of_a_wide_backlog_gets_a_turn() {
+    simulate(async |seed| {
+        let world = World::start(seed, 1, 0.0, vec![backlog("a", 128, 1000)]);
+        pass(5).await;
+
+        assert!(world.audit("a").iter().all(|partition| partition.committed > 0));
+    });
+}

@@ -88,7 +88,7 @@ const LAYERS: &[Layer] = &[
         package: "tenure-sink-postgres",
         ours: &["tenure-model", "tenure-sdk", "tenure-text"],
         others: &[
-            "deadpool-postgres", "futures", "parking_lot", "percent-encoding", "rustls", "rustls-native-certs",
+            "deadpool-postgres", "futures", "percent-encoding", "rustls", "rustls-native-certs",
             "thiserror", "tokio", "tokio-postgres", "tokio-postgres-rustls", "tracing",
         ],
     },

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Connection, PgConnection, PgTransaction, Postgres, Row};
+use sqlx::{AssertSqlSafe, Connection, Execute, PgConnection, PgTransaction, Postgres, Row};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{Recorder, SinkError, answer_within};
-use tenure_sink_postgres::statements::{Columns, Rows};
+use tenure_sink_postgres::statements::{Columns, Rows, check_statement};
 
 use crate::error::{classify, of_call};
 
@@ -41,6 +41,7 @@ impl SqlxTransaction {
         &mut self,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<u64, SinkError> {
+        let query = self.recorder.record(checked(query))?;
         let result = answer_within(self.limit, query.execute(self.connection()), classify).await;
         Ok(self.recorder.record(result)?.rows_affected())
     }
@@ -54,6 +55,7 @@ impl SqlxTransaction {
         &mut self,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, SinkError> {
+        let query = self.recorder.record(checked(query))?;
         let result = answer_within(self.limit, query.fetch_all(self.connection()), classify).await;
         self.recorder.record(result)
     }
@@ -96,6 +98,19 @@ impl Drop for SqlxTransaction {
             drop(tokio::time::timeout(limit, transaction.clear_cached_statements()).await);
         }));
     }
+}
+
+/// Returns `query` unless it ends the transaction.
+fn checked(
+    mut query: Query<'_, Postgres, PgArguments>,
+) -> Result<Query<'_, Postgres, PgArguments>, SinkError> {
+    // Reading the text consumes the query.
+    let is_persistent = Execute::persistent(&query);
+    let arguments = query.take_arguments().map_err(|error| classify(sqlx::Error::Encode(error)))?;
+    let sql = query.sql();
+
+    check_statement(sql.as_str())?;
+    Ok(sqlx::query_with(sql, arguments.unwrap_or_default()).persistent(is_persistent))
 }
 
 pub(crate) fn decode(row: &PgRow) -> Result<Columns, SinkError> {

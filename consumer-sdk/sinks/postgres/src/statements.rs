@@ -159,6 +159,25 @@ impl Statements {
     }
 }
 
+/// Refuses a handler's statement that ends its transaction. The statements after it would commit without the fence.
+pub fn check_statement(statement: &str) -> Result<(), SinkError> {
+    let words =
+        statement.split(|c: char| c.is_whitespace() || c == ';').filter(|word| !word.is_empty());
+    let is = |word: &str, keywords: &[&str]| {
+        keywords.iter().any(|known| word.eq_ignore_ascii_case(known))
+    };
+
+    let mut words = words.take(3);
+    let is_end =
+        words.next().is_some_and(|first| is(first, &["ROLLBACK", "ABORT", "COMMIT", "END"]));
+    if is_end && !words.any(|word| is(word, &["TO"])) {
+        let problem =
+            "a handler must not send COMMIT or ROLLBACK: return an error, or use a savepoint";
+        return Err(SinkError::Misconfigured(problem.into()));
+    }
+    Ok(())
+}
+
 /// The error for a refused login, with its fix; `None` for other errors.
 pub fn refused_login(code: &str, message: &str) -> Option<SinkError> {
     // PgBouncer reports everything as a protocol violation.
@@ -190,4 +209,19 @@ impl From<Meaning> for ErrorClass {
 
 fn is_true(columns: &Columns, at: usize) -> bool {
     text(columns, at) == Some("t")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_statements_that_end_the_transaction_are_refused() {
+        for statement in ["ROLLBACK", " rollback work;", "abort", "COMMIT AND CHAIN", "end;"] {
+            assert!(check_statement(statement).is_err(), "{statement}");
+        }
+        for statement in ["ROLLBACK TO a", "rollback work to savepoint a", "SELECT 'COMMIT'", ""] {
+            check_statement(statement).unwrap();
+        }
+    }
 }

@@ -15,7 +15,7 @@ use crate::error::{classify, no_connection, of_call};
 use crate::settings::PostgresSettings;
 use crate::sql;
 use crate::sqlstate::is_stale_session;
-use crate::statements::{Columns, Rows};
+use crate::statements::{Columns, Rows, check_statement};
 
 /// Longest wait for a rollback; after it the connection is closed, which the server takes as one.
 const ROLLBACK_MAX: Duration = Duration::from_secs(2);
@@ -168,6 +168,7 @@ impl PgTransaction {
     ///
     /// As [`PgTransaction::execute`].
     pub async fn prepare(&self, statement: &str) -> Result<tokio_postgres::Statement, SinkError> {
+        self.recorder.record(check_statement(statement))?;
         if self.pooled().statement_cache.size() >= PREPARED_MAX {
             self.forget_statements();
         }

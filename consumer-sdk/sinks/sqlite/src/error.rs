@@ -21,7 +21,9 @@ pub(crate) fn classify(error: Error) -> SinkError {
 
 /// The class of one link of a handler's error chain, if it comes from the driver.
 pub(crate) fn class_of(error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
-    error.downcast_ref().map(class)
+    // `anyhow` hides the driver's error, but not its source.
+    let of_source = |source: &ffi::Error| class_of_code(source.extended_code, None);
+    error.downcast_ref().map(class).or_else(|| error.downcast_ref().map(of_source))
 }
 
 /// The primary result codes that are not [`ErrorClass::Misconfigured`].

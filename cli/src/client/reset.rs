@@ -33,6 +33,8 @@ pub(crate) struct Reset<'a> {
     pub(crate) names: &'a [String],
     /// Empty: revert the last reset of `names`, or of the group.
     pub(crate) targets: Targets,
+    /// Set if the owners are to move each offset by this much. `targets` are then estimates.
+    pub(crate) shift: Option<i64>,
 }
 
 /// The targets that an earlier request with the same ID set. A retry sends the same ones, although the offsets have moved.
@@ -45,11 +47,6 @@ pub(crate) fn earlier_targets(group: &Group, operator: &OperatorArgs) -> Targets
         Some((info.partition.clone()?, to))
     });
     moved.collect()
-}
-
-/// The committed offset. Where a sink stores it, the offset that the owner last reported.
-pub(crate) fn current_offset(info: &v1::PartitionInfo) -> Option<u64> {
-    info.committed.or(info.position)
 }
 
 impl Reset<'_> {
@@ -94,7 +91,7 @@ impl Reset<'_> {
     }
 
     fn common_target(&self) -> Option<OffsetTarget> {
-        let first = *self.targets.values().next()?;
+        let first = *self.targets.values().next().filter(|_| self.shift.is_none())?;
         self.targets.values().all(|to| *to == first).then_some(first)
     }
 
@@ -138,6 +135,7 @@ impl Reset<'_> {
             partitions: partitions.to_vec(),
             to: None,
             each: targets.copied().map(offset_target_to_wire).collect(),
+            shift: self.shift,
         };
         self.cluster.change(Operator::reset_offsets, request).await
     }
@@ -269,14 +267,13 @@ impl Reset<'_> {
         resolved: &HashMap<v1::Partition, u64>,
     ) -> Option<Planned<'a>> {
         let partition = info.partition.as_ref()?;
-        let at = current_offset(info);
+        let at = info.committed;
         let to = self.targets.get(partition).copied().or_else(|| undo_target(info));
 
         let estimate = match to {
             None => at,
-            Some(OffsetTarget::At(to) | OffsetTarget::BackTo(to)) => {
-                Some(to.get().min(info.end_offset.unwrap_or(u64::MAX)))
-            }
+            Some(OffsetTarget::At(to)) => Some(to.get().min(info.end_offset.unwrap_or(u64::MAX))),
+            Some(OffsetTarget::BackTo(to)) => Some(to.get().min(at.unwrap_or(u64::MAX))),
             Some(OffsetTarget::Past(record)) => Some(record.get() + 1),
             Some(OffsetTarget::Latest) => info.end_offset,
             Some(OffsetTarget::Earliest | OffsetTarget::Since(_)) => None,

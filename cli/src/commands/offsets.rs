@@ -1,5 +1,6 @@
 //! Offsets of a group: where they are, and where an operator wants them.
 
+mod export;
 mod targets;
 
 use std::collections::{HashMap, HashSet};
@@ -15,18 +16,19 @@ use tenure_proto::convert::partition;
 use tenure_proto::v1;
 use tenure_sdk::source::{RecordSource as _, find_offset};
 
+use self::export::ExportArgs;
 use self::targets::TargetArgs;
 use crate::client::kafka::kafka_settings;
 use crate::client::operator::OperatorArgs;
 use crate::client::reset::{Reset, Targets, earlier_targets};
 use crate::client::{Cluster, QueryArgs};
 use crate::error::Failure;
-use crate::input::offset::offset;
+use crate::input::offset::{Place, offset};
 use crate::input::offset_file;
 use crate::render::refresh::repeat;
 use crate::render::reset::reset_state;
-use crate::render::tables::{home, lag_cells, name_of, partition_name, reset_json, stands_still};
-use crate::render::{Table, complain, line, optional, or_dash, shown, some_of, when};
+use crate::render::tables::{lag_cells, partition_name, reset_json, stands_still};
+use crate::render::{Table, line, optional, or_dash, shown, when};
 
 /// Show and change the offsets of a group.
 #[derive(Debug, Subcommand)]
@@ -59,7 +61,14 @@ Examples:
     #[command(after_help = "Examples:\n  tenure offsets undo billing -r 'wrong time'")]
     Undo(UndoArgs),
     /// Print offsets as CSV for `offsets reset --from-file` and `kafka-consumer-groups --from-file`.
-    #[command(after_help = "Examples:\n  tenure offsets export billing > offsets.csv")]
+    #[command(after_help = "\
+The export is exact if the coordinator stores the offsets, with --sink, and after the owners have released their \
+partitions, as in a paused group. Otherwise it holds the offsets that the owners last reported as committed, and \
+the command warns that a reset to them may process records again.
+
+Examples:
+  tenure offsets export billing > offsets.csv
+  tenure offsets export billing --sink-file database.url > offsets.csv")]
     Export(ExportArgs),
 }
 
@@ -124,24 +133,13 @@ pub(crate) struct UndoArgs {
 /// How long closing the Kafka client may take.
 const CLOSE: Duration = Duration::from_secs(5);
 
-#[derive(Debug, Args)]
-pub(crate) struct ExportArgs {
-    /// Name of the group.
-    group: String,
-    /// Partitions, as TOPIC/INDEX, or whole topics. Default: the whole group.
-    #[arg(value_name = "TOPIC[/INDEX]")]
-    partitions: Vec<String>,
-    #[command(flatten)]
-    query: QueryArgs,
-}
-
 pub(crate) async fn run(command: &OffsetsCommand) -> Result<(), Failure> {
     match command {
         OffsetsCommand::Show(args) => repeat(args.watch, || show(args)).await,
         OffsetsCommand::Reset(args) => reset(args).await,
         OffsetsCommand::Skip(args) => skip(args).await,
         OffsetsCommand::Undo(args) => undo(args).await,
-        OffsetsCommand::Export(args) => export(args).await,
+        OffsetsCommand::Export(args) => export::run(args).await,
     }
 }
 
@@ -152,6 +150,7 @@ async fn show(args: &ShowArgs) -> Result<(), Failure> {
         json!({
             "partition": partition_name(info.partition.as_ref(), &info.topic),
             "committed": info.committed,
+            "committed_may_be_behind": info.committed_may_be_behind,
             "position": info.position,
             "end_offset": info.end_offset,
             "lag": info.lag.map(|lag| lag.records),
@@ -195,48 +194,6 @@ fn told(reset: &v1::OffsetReset, wide: bool) -> String {
     format!("{}, {}{by}", reset_state(reset), when(reset.asked_unix_ms, wide))
 }
 
-async fn export(args: &ExportArgs) -> Result<(), Failure> {
-    let cluster = Cluster::new(&args.query);
-    let group = cluster.describe_named(&args.group, &args.partitions).await?;
-    let current = group.partitions.iter().filter(|info| !info.replaced);
-
-    let (mut offsets, mut unknown) = (Vec::new(), Vec::new());
-    for info in current.clone() {
-        match info.partition.as_ref().zip(targets::reliable_offset(info)) {
-            Some((partition, offset)) => offsets.push((&info.topic, partition.index, offset)),
-            None => unknown.push(name_of(info)),
-        }
-    }
-
-    // Where the coordinator stores the offsets, a partition without one has nothing to export.
-    let is_home =
-        home(group.summary.as_ref().and_then(|summary| summary.settings.as_ref())) == "coordinator";
-    if !unknown.is_empty() {
-        if !is_home || offsets.is_empty() {
-            return Err(targets::unknown_offsets(&some_of(unknown)));
-        }
-        complain(format_args!("warning: no offset is committed for {}", some_of(unknown)));
-    }
-    targets::warn_of_positions(current);
-
-    let rows = offsets
-        .iter()
-        .map(|(topic, index, offset)| json!({ "topic": topic, "index": index, "offset": offset }));
-    let mut written = Ok(());
-    cluster.print_rows(json!({ "revision": group.revision }), "offsets", rows, || {
-        written = write_csv(&offsets)
-    });
-    written.map_err(|error| Failure::failed(format!("the export is incomplete: {error}")))
-}
-
-fn write_csv(offsets: &[(&String, u32, u64)]) -> csv::Result<()> {
-    let mut writer = csv::Writer::from_writer(std::io::stdout().lock());
-    for row in offsets {
-        writer.serialize(row)?;
-    }
-    Ok(writer.flush()?)
-}
-
 async fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let ResetArgs { group, target, operator, .. } = args;
     let file = target.from_file.as_ref().map(|path| offset_file::read(path, group)).transpose()?;
@@ -246,9 +203,12 @@ async fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&operator.query);
     let before = cluster.describe_named(group, &names).await?;
     let targets = match target.place() {
-        Some(place) => {
-            targets::of_place(place, &before.partitions, &earlier_targets(&before, operator))?
-        }
+        Some(place) => targets::of_place(
+            place,
+            group,
+            &before.partitions,
+            &earlier_targets(&before, operator),
+        )?,
         None => targets::of_file(
             &file.unwrap_or_default(),
             group,
@@ -264,7 +224,8 @@ async fn reset(args: &ResetArgs) -> Result<(), Failure> {
         Some(kafka) => find_in_kafka(args, kafka, &before, &targets).await?,
         None => HashMap::new(),
     };
-    Reset { cluster: &cluster, operator, group, names: &names, targets }
+    let shift = if let Some(Place::Shift(shift)) = target.place() { Some(shift) } else { None };
+    Reset { cluster: &cluster, operator, group, names: &names, targets, shift }
         .run(&before, &resolved)
         .await
 }
@@ -319,7 +280,9 @@ async fn skip(args: &SkipArgs) -> Result<(), Failure> {
     };
 
     let (names, targets) = (std::slice::from_ref(name), Targets::from([(partition, to)]));
-    Reset { cluster: &cluster, operator, group, names, targets }.run(&before, &HashMap::new()).await
+    Reset { cluster: &cluster, operator, group, names, targets, shift: None }
+        .run(&before, &HashMap::new())
+        .await
 }
 
 /// The record at which a partition is stalled.
@@ -329,6 +292,14 @@ fn failing_record(
     name: &str,
 ) -> Result<NextOffset, Failure> {
     let fault = info.fault.unwrap_or_default();
+    if let (v1::FaultKind::Sink, Some(record)) = (fault.kind(), fault.offset) {
+        return Err(Failure::failed(format!(
+            "{name} keeps failing at offset {record}, with an error that an outage could cause too"
+        ))
+        .next(format!(
+            "`tenure why {group} {name}` shows the error; if the record is at fault, repeat with --at {record}"
+        )));
+    }
     if !matches!(fault.kind(), v1::FaultKind::Handler | v1::FaultKind::Unspecified) {
         return Err(Failure::failed(format!(
             "{name} is stopped by its sink or source, not by a record"
@@ -357,7 +328,7 @@ async fn undo(args: &UndoArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&operator.query);
     let before = cluster.describe_named(group, names).await?;
 
-    Reset { cluster: &cluster, operator, group, names, targets: Targets::new() }
+    Reset { cluster: &cluster, operator, group, names, targets: Targets::new(), shift: None }
         .run(&before, &HashMap::new())
         .await
 }

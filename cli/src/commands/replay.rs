@@ -102,6 +102,7 @@ pub(crate) async fn run(args: &ReplayArgs) -> Result<(), Failure> {
             line(format_args!("replaying the records of {}", shown(&meant(&args.owners))));
         }
         let reset = Reset {
+            shift: None,
             cluster: &cluster,
             operator: &args.operator,
             group: &args.group,

@@ -211,11 +211,11 @@ async fn look(
     Ok(looks.buffer_unordered(READS_MAX).collect().await)
 }
 
-/// Where the group reads next: by its owner or the coordinator, else as it was last known.
+/// The committed offset, else the position of an owner that does not report it, else the last one that was known.
 fn position(info: &v1::PartitionInfo, before: Option<&Look>) -> Option<u64> {
     // What the coordinator remembers from an earlier reporter.
     let reported = || Some(info.end_offset?.saturating_sub(info.lag?.records));
-    let known = info.position.or(info.committed).or_else(reported);
+    let known = info.committed.or(info.position).or_else(reported);
     known.or_else(|| before?.position)
 }
 

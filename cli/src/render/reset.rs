@@ -21,6 +21,10 @@ pub(crate) fn target_text(to: OffsetTarget) -> String {
 
 /// `120 to 80`, or the target of a pending reset.
 pub(crate) fn reset_state(reset: &v1::OffsetReset) -> String {
+    if let Some(shift) = reset.shift.filter(|_| !reset.done) {
+        return format!("pending: by {shift:+}");
+    }
+
     match reset.found.filter(|_| reset.done) {
         Some(v1::OffsetMove { from: Some(from), to }) => format!("{from} to {to}"),
         Some(v1::OffsetMove { from: None, to }) => format!("none to {to}"),

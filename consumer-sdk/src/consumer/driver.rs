@@ -154,7 +154,9 @@ impl Driver {
             && failure.class.is_outage()
             && scope.control.holds_records()
         {
-            return Some(FaultKind::Sink.with(failure.message));
+            let known = self.machine.fault().map(|fault| fault.kind);
+            let named = known.filter(|kind| matches!(kind, FaultKind::SinkAt { .. }));
+            return Some(named.unwrap_or(FaultKind::Sink).with(failure.message));
         }
 
         let trouble = scope.running.parts.source.trouble();
@@ -371,7 +373,7 @@ impl Driver {
     }
 
     /// Reports what goes with the release: the final offset, the fault, and a write that a sink refused.
-    fn report_end(&mut self, end: &End, next_offset: Option<NextOffset>) {
+    fn report_end(&mut self, end: &End, failure: &Failure, next_offset: Option<NextOffset>) {
         let scope = Arc::clone(&self.scope);
         let committed = next_offset.or_else(|| scope.committed()).or(self.status.committed);
         let truncation = committed.and_then(|committed| scope.pending_truncation(committed));
@@ -379,7 +381,14 @@ impl Driver {
         if let Some(Fault { kind: FaultKind::Sink | FaultKind::Source, .. }) = fault {
             scope.running.parts.setup.recheck();
         }
-        self.send_status(scope.status(committed, fault));
+
+        let mut status = scope.status(committed, fault);
+        // An aborted or failed handler may have left a commit in flight.
+        status.is_final = end.may_commit()
+            && failure.error.is_empty()
+            && scope.committed().is_some()
+            && scope.journal().in_doubt().is_none();
+        self.send_status(status);
 
         let recorded = scope.journal().failure().filter(|failure| failure.is_refused_by_sink);
         let seen_epoch = match (end, recorded) {
@@ -419,7 +428,7 @@ impl Driver {
         // From here on nothing more becomes done: the release carries the last word.
         parts.offsets.forget(partition, epoch);
         let next_offset = tracker.and_then(|tracker| tracker.low_water());
-        self.report_end(&end, next_offset);
+        self.report_end(&end, &failure, next_offset);
         if reason == ReleaseReason::Revoked {
             parts.counters.add_handoffs(1);
             if let Some(since) = self.draining_since {

@@ -151,7 +151,7 @@ fn end_after(failure: Failure) -> HandlerEnd {
         (ErrorClass::Fenced, _) => HandlerEnd::Lost { cause: LostCause::LeaseEnded, error },
         (_, Some(length)) => HandlerEnd::Paused { length, reason: error },
         (ErrorClass::Transient | ErrorClass::Misconfigured | ErrorClass::Unknown, None) => {
-            HandlerEnd::Outage { error, retry_after }
+            HandlerEnd::Outage { error, record, retry_after }
         }
         (ErrorClass::Data, None) => HandlerEnd::Failed { error, record },
     }

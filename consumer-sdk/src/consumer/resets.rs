@@ -16,6 +16,15 @@ const CALL_MAX: Duration = Duration::from_secs(5);
 /// How long the record is waited for that is to be left out.
 const RECORD_MAX: Duration = Duration::from_secs(5);
 
+/// The target that is `shift` records from `at`.
+fn shifted(at: NextOffset, shift: i64) -> OffsetTarget {
+    match NextOffset::new(at.get().saturating_add_signed(shift)) {
+        Ok(to) if shift < 0 => OffsetTarget::BackTo(to),
+        Ok(to) => OffsetTarget::At(to),
+        Err(_beyond_any_log) => OffsetTarget::Latest,
+    }
+}
+
 impl Scope {
     /// Finds the offset that an operator means, with the home `at` an offset.
     pub(super) async fn find_reset(
@@ -25,6 +34,8 @@ impl Scope {
         tools: &mut Tools,
     ) -> Result<NextOffset, StepError> {
         let (source, Grant { topic, partition, .. }) = (&self.running.parts.source, &self.grant);
+        let shift = tools.verified.and_then(|verified| verified.shift());
+        let to = at.zip(shift).map_or(to, |(at, shift)| shifted(at, shift));
         let OffsetTarget::Past(record) = to else {
             let found = find_offset(&**source, topic, *partition, to).await?;
             let goes_back_only = matches!(to, OffsetTarget::BackTo(_));

@@ -48,6 +48,14 @@ struct Failure {
     delivered: NextOffset,
 }
 
+impl Failure {
+    /// The offset after the uncommitted record that the handler named.
+    fn after_named_record(&self, resume: NextOffset) -> Option<NextOffset> {
+        let record = self.record.filter(|record| (resume..self.delivered).contains(record))?;
+        NextOffset::new(record.get() + 1).ok()
+    }
+}
+
 /// The failures of one grant.
 #[derive(Debug)]
 pub(super) struct Failures {
@@ -166,7 +174,10 @@ impl Failures {
         self.in_a_row = self.in_a_row.saturating_add(1);
         self.at = Some(resume);
         self.skipped = self.skipped.split_off(&resume);
-        self.singly_before = self.singly_before.max(failure.delivered);
+        self.singly_before = match failure.after_named_record(resume) {
+            Some(after) => after,
+            None => self.singly_before.max(failure.delivered),
+        };
         let error = failure.error.clone();
         if self.in_a_row <= self.policy.retries {
             (self.open, self.is_retry) = (None, true);
@@ -262,7 +273,7 @@ impl Failures {
         self.shown = Some((error, now.after(ERROR_SHOWN)));
     }
 
-    /// The last error, until the handler has all the records that the failed run had, and a while longer.
+    /// The last error, until the handler is past the records that may have caused it, and a while longer.
     pub(super) fn shown(&self, position: NextOffset, now: Tick) -> Option<&str> {
         let (error, until) = self.shown.as_ref()?;
         (position < self.singly_before || now < *until).then_some(error)

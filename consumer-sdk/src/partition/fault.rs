@@ -18,6 +18,11 @@ pub struct Fault {
 pub enum FaultKind {
     /// A sink is unavailable or misconfigured.
     Sink,
+    /// The write of one record keeps failing with an error that an outage could cause too.
+    SinkAt {
+        /// That record.
+        record: NextOffset,
+    },
     /// The source is unavailable or misconfigured.
     Source,
     /// The handler failed, or a sink rejected its data.

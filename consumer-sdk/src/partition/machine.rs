@@ -493,8 +493,8 @@ impl Machine {
                 self.pause = Some((length, reason));
                 self.begin(Step::Settle, now, out);
             }
-            HandlerEnd::Outage { error, retry_after } => {
-                let lasted = self.stall.sink_failed(&error, position, now);
+            HandlerEnd::Outage { error, record, retry_after } => {
+                let lasted = self.stall.sink_failed(&error, record, position, now);
                 // A sink that requests a pause is reachable, and another owner would not observe the pause.
                 if lasted >= self.settings.acquire_deadline && retry_after.is_none() {
                     return self.release(LostCause::Sink(error.clone()), error, out);

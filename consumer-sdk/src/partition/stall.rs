@@ -63,10 +63,17 @@ impl Stall {
     pub(super) fn sink_failed(
         &mut self,
         error: &str,
+        record: Option<NextOffset>,
         delivered: NextOffset,
         now: Tick,
     ) -> Duration {
-        (self.fault, self.delivered) = (Some(FaultKind::Sink.with(error)), delivered);
+        // A retry may fail on a whole batch before it gets to the record again.
+        let earlier = self.fault.as_ref().map(|fault| fault.kind);
+        let earlier = earlier.filter(|kind| matches!(kind, FaultKind::SinkAt { .. }));
+        let kind = record.map(|record| FaultKind::SinkAt { record }).or(earlier);
+
+        (self.fault, self.delivered) =
+            (Some(kind.unwrap_or(FaultKind::Sink).with(error)), delivered);
         now.since(*self.outage_since.get_or_insert(now))
     }
 

@@ -250,10 +250,12 @@ pub enum HandlerEnd {
         /// The record that it blames.
         record: Option<NextOffset>,
     },
-    /// A sink is unavailable or misconfigured. No record is at fault.
+    /// A sink is unavailable or misconfigured. The error policy does not apply.
     Outage {
         /// For people.
         error: String,
+        /// The one record that the handler failed on, which may be the cause instead.
+        record: Option<NextOffset>,
         /// Least pause that a sink asks for.
         retry_after: Option<Duration>,
     },

@@ -62,6 +62,10 @@ fn input(line: &str) -> Input {
             let how = HandlerEnd::Failed { error, record: offset };
             Input::HandlerEnded { how, position: at("9"), last: None }
         }
+        "outage" => {
+            let how = HandlerEnd::Outage { error, record: offset, retry_after: None };
+            Input::HandlerEnded { how, position: at("9"), last: None }
+        }
         "paused" => {
             let length = Duration::from_secs(number.unwrap());
             let how = HandlerEnd::Paused { length, reason: error };
@@ -488,6 +492,41 @@ fn failed_handler_runs_again_where_the_home_is_and_counts_anew_once_it_got_furth
 }
 
 #[test]
+fn records_after_a_named_one_are_not_delivered_singly() {
+    let retry = |failure: &str| {
+        let script = format!("{failure}\nsettled\n{}wake\nopened", acquired(6));
+        last(AfterRetries::Release, 1, &script)
+    };
+    assert!(retry("failed at 6").ends_with("singly to 7, without []"));
+    assert!(retry("failed").ends_with("singly to 9, without []"));
+    assert!(retry("failed at 2").ends_with("singly to 9, without []"));
+}
+
+#[test]
+fn record_of_an_outage_stays_named_until_there_is_progress_and_is_no_dead_letter() {
+    let mut machine = Machine::new(Arc::new(settings(AfterRetries::DeadLetter, 0)), 7);
+    let mut now = Now { at: Tick(0), lease_is_live: true };
+    let mut feed = |input| {
+        now.at = now.at.after(Duration::from_millis(500));
+        let outputs = machine.handle(input, now);
+        assert!(!outputs.iter().any(|one| matches!(one, Output::Begin(Step::DeadLetter(_)))));
+        machine.fault().map(|fault| fault.kind)
+    };
+
+    let (named, again) = (FaultKind::SinkAt { record: at("5") }, format!("tick\n{}", acquired(5)));
+    for (script, expected) in [
+        (format!("{again}outage"), FaultKind::Sink),
+        (format!("settled\n{again}outage at 5"), named),
+        (format!("settled\n{again}outage"), named),
+        (format!("settled\ntick\n{again}"), named),
+    ] {
+        let faults: Vec<_> = script.lines().map(|line| feed(input(line))).collect();
+        assert_eq!(faults.last(), Some(&Some(expected)), "{script}");
+    }
+    assert_eq!(feed(Input::Progress { committed: at("6"), idle_at: None }), None);
+}
+
+#[test]
 fn pause_is_no_failure_however_often_it_is_asked_for() {
     let pause = format!("paused 60 said rate limit\nsettled\nwake\n{}", acquired(5));
     let line = last(AfterRetries::Release, 0, &pause.repeat(20));
@@ -503,7 +542,7 @@ fn dead_letter_is_skipped_once_it_was_taken() {
     assert_eq!(line, "put at 6 said full -> Running (dead letter 6: full)");
     let put = format!("{failed}put at 6 said full\nwake\nput at 6\n");
     let line = last(AfterRetries::DeadLetter, 0, &put);
-    assert_eq!(line, "put at 6 -> dead lettered 6; Running; run from 5, singly to 9, without [6]");
+    assert_eq!(line, "put at 6 -> dead lettered 6; Running; run from 5, singly to 7, without [6]");
     // It is not blamed twice, and forgotten once the offset is past it.
     let line = last(AfterRetries::DeadLetter, 0, &format!("{put}{failed}"));
     assert_eq!(line, "opened -> dead letter None after 1");

@@ -107,6 +107,8 @@ pub struct VerifyOk {
 pub(crate) struct Verdict {
     pub(crate) ok: VerifyOk,
     pub(crate) position: Option<(NextOffset, i32)>,
+    /// Set if the pending reset is relative to the home's offset.
+    pub(crate) shift: Option<i64>,
 }
 
 /// A committed offset.

@@ -122,6 +122,7 @@ pub(super) fn verify_verdict(
     if let Some(error) = wire.error {
         return Ok(Err(refused(&error)));
     }
+    let shift = wire.reset.as_ref().and_then(|reset| reset.shift);
     let ok = VerifyOk {
         next_offset: optional_offset("verdict.next_offset", wire.next_offset)?,
         reset: wire.reset.map(pending_reset).transpose()?,
@@ -129,7 +130,7 @@ pub(super) fn verify_verdict(
         starts_at_earliest: wire.starts_at_earliest,
         fence_holds: wire.fence_holds,
     };
-    Ok(Ok(Verdict { ok, position: wire.position.map(log_position).transpose()? }))
+    Ok(Ok(Verdict { ok, position: wire.position.map(log_position).transpose()?, shift }))
 }
 
 fn log_position(wire: v1::LogPosition) -> Result<(NextOffset, i32), Malformed> {
@@ -139,6 +140,7 @@ fn log_position(wire: v1::LogPosition) -> Result<(NextOffset, i32), Malformed> {
 pub(super) fn fault(fault: &Fault) -> v1::Fault {
     let (kind, offset) = match fault.kind {
         FaultKind::Sink => (v1::FaultKind::Sink, None),
+        FaultKind::SinkAt { record } => (v1::FaultKind::Sink, Some(record)),
         FaultKind::Source => (v1::FaultKind::Source, None),
         FaultKind::Handler { record } => (v1::FaultKind::Handler, record),
         FaultKind::LogDiverged { at } => (v1::FaultKind::LogDiverged, at),

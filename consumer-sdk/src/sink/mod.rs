@@ -88,6 +88,7 @@ pub struct Verified {
     starts_at_earliest: bool,
     fence_holds: bool,
     position: Option<(NextOffset, i32)>,
+    shift: Option<i64>,
 }
 
 impl Verified {
@@ -98,6 +99,7 @@ impl Verified {
             starts_at_earliest: false,
             fence_holds: false,
             position: None,
+            shift: None,
         }
     }
 
@@ -111,6 +113,15 @@ impl Verified {
 
     pub(crate) const fn with_position(self, position: Option<(NextOffset, i32)>) -> Self {
         Self { position, ..self }
+    }
+
+    pub(crate) const fn with_shift(self, shift: Option<i64>) -> Self {
+        Self { shift, ..self }
+    }
+
+    /// How far the pending reset moves the home's offset, if it is relative.
+    pub(crate) const fn shift(&self) -> Option<i64> {
+        self.shift
     }
 
     /// The offset and leader epoch that the coordinator has stored.

@@ -11,6 +11,7 @@ use tenure_model::{
 };
 
 use crate::fault::{Fault, LogPosition, Observation};
+use crate::home_offset::HomeOffset;
 use crate::intent::{IntentId, Scope};
 use crate::lineage::ClusterId;
 
@@ -215,6 +216,9 @@ pub struct Release {
     /// The final offset with its leader epoch, from feature level 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<LogPosition>,
+    /// The offset that a sink has committed, from feature level 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home_offset: Option<HomeOffset>,
 }
 
 /// What went wrong with a partition at its owner.
@@ -304,6 +308,9 @@ pub struct ResetOffsets {
     /// Where each partition is to go, sorted by partition. Nothing: where it was before its last reset. No partition: all that
     /// the last reset of the group has moved go back.
     pub partitions: Vec<(Partition, Option<OffsetTarget>)>,
+    /// See [`crate::reset::OffsetReset::shift`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shift: Option<i64>,
 }
 
 /// See [`Command::AdvanceReset`].

@@ -13,6 +13,7 @@ use crate::command::{Failure, GrantRef};
 use crate::decide::Draft;
 use crate::decide::ownership::{free, revoke_and_back_off};
 use crate::event::FreeCause;
+use crate::fault::Fault;
 use crate::intent::lift;
 use crate::shared_map::{SharedMap, SharedSet};
 use crate::state::{Group, Member, Ownership, PartitionState};
@@ -44,6 +45,8 @@ pub enum Deadline {
     Retention,
     /// Operators want something for a limited time. At the end the first of these intents is lifted.
     Intents,
+    /// Suspects of a crash loop are on trial. At the end they are cleared, or the trial is extended.
+    Trial,
 }
 
 impl Deadline {
@@ -55,7 +58,11 @@ impl Deadline {
             | Self::Acquire(partition)
             | Self::Prepare(partition)
             | Self::Backoff(partition) => Some(*partition),
-            Self::Return(_) | Self::FormerLeases | Self::Retention | Self::Intents => None,
+            Self::Return(_)
+            | Self::FormerLeases
+            | Self::Retention
+            | Self::Intents
+            | Self::Trial => None,
         }
     }
 }
@@ -187,9 +194,8 @@ impl Group {
                 let factor = 1_u64.checked_shl(doublings).unwrap_or(u64::MAX);
                 let length_ms =
                     settings.backoff_ms.saturating_mul(factor).min(settings.backoff_max_ms);
-                if timing.caps_outage_backoff
-                    && !state.is_some_and(PartitionState::has_failing_handler)
-                {
+                let fault = failed.and_then(|failed| failed.last.fault);
+                if timing.caps_outage_backoff && !matches!(fault, Some(Fault::Handler { .. })) {
                     return length_ms.min(OUTAGE_BACKOFF_MS_MAX.max(settings.backoff_ms));
                 }
                 length_ms
@@ -202,6 +208,7 @@ impl Group {
             Deadline::Retention => settings.group_retention_ms,
             // Each intent names its own end.
             Deadline::Intents => 0,
+            Deadline::Trial => self.bisection.as_ref().map_or(0, |bisection| bisection.trial_ms),
         }
     }
 
@@ -238,14 +245,14 @@ impl State {
         });
         let mut draft = Draft::default();
         for (id, group, deadline) in due.take(ENDED_AT_ONCE_MAX) {
-            end((id, group), deadline, self.time, &mut draft);
+            end(self, (id, group), deadline, &mut draft);
         }
         (Reply::Done, draft.finish(self))
     }
 }
 
 /// What happens at the end of a deadline.
-fn end((id, group): (&GroupId, &Group), deadline: &Deadline, now: ClusterTime, draft: &mut Draft) {
+fn end(state: &State, (id, group): (&GroupId, &Group), deadline: &Deadline, draft: &mut Draft) {
     match deadline {
         Deadline::Drain(partition) => {
             if let Some((grant, owner)) = group.grant(id, *partition) {
@@ -283,8 +290,9 @@ fn end((id, group): (&GroupId, &Group), deadline: &Deadline, now: ClusterTime, d
         Deadline::FormerLeases => draft.push(Event::FormerLeasesEnded { group: id.clone() }),
         Deadline::Retention => draft.push(Event::GroupRemoved { group: id.clone() }),
         Deadline::Intents => {
-            lift(id, group, &group.intents_until(now), draft);
+            lift(id, group, &group.intents_until(state.time), draft);
             draft.replan(id);
         }
+        Deadline::Trial => state.check_trial(id, group, draft),
     }
 }

@@ -9,9 +9,11 @@ use tenure_model::{
     ReplicaRacks, RequestId, SecretHash, TopicId, TopicName,
 };
 
+use crate::bisection::Bisection;
 use crate::command::{Failure, OffsetCommit, ReleaseReason, TargetChange};
 use crate::fault::{Divergence, LogPosition};
 use crate::history::ChangeKind;
+use crate::home_offset::HomeOffset;
 use crate::intent::{Intent, IntentId};
 use crate::lineage::ClusterId;
 use crate::reply::PlannedMove;
@@ -211,6 +213,26 @@ pub enum Event {
         group: GroupId,
         partition: Partition,
         position: LogPosition,
+    },
+    HomeOffsetStored {
+        group: GroupId,
+        partition: Partition,
+        offset: HomeOffset,
+    },
+    /// A trial begins. `None`: the search has ended.
+    BisectionChanged {
+        group: GroupId,
+        bisection: Option<Box<Bisection>>,
+    },
+    TrialExtended {
+        group: GroupId,
+        until: ClusterTime,
+    },
+    /// The partition is quarantined for the `count`th time in a row since a bisection found it.
+    PartitionBlamed {
+        group: GroupId,
+        partition: Partition,
+        count: u32,
     },
     /// A member reports another ID for a topic than the group reads. `None`: it agrees again.
     TopicDisputed {
@@ -431,6 +453,10 @@ impl Event {
             | Self::PartitionStopped { group, .. }
             | Self::PartitionProgressed { group, .. }
             | Self::PositionStored { group, .. }
+            | Self::HomeOffsetStored { group, .. }
+            | Self::BisectionChanged { group, .. }
+            | Self::TrialExtended { group, .. }
+            | Self::PartitionBlamed { group, .. }
             | Self::TopicDisputed { group, .. }
             | Self::TopicIdentified { group, .. }
             | Self::TopicReinstated { group, .. }
@@ -500,6 +526,7 @@ impl Event {
                 ..
             }
             | Self::GroupResumed { .. }
+            | Self::BisectionChanged { .. }
             | Self::GroupWeighed { .. }
             | Self::TopicReinstated { .. }
             | Self::FormerLeasesEnded { .. } => {
@@ -520,6 +547,9 @@ impl Event {
             | Self::PartitionStopped { .. }
             | Self::PartitionProgressed { .. }
             | Self::PositionStored { .. }
+            | Self::HomeOffsetStored { .. }
+            | Self::TrialExtended { .. }
+            | Self::PartitionBlamed { .. }
             | Self::TopicDisputed { .. }
             | Self::TopicIdentified { .. }
             | Self::OffsetCommitted { .. }

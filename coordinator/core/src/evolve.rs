@@ -194,6 +194,7 @@ impl State {
                     state.home_initialised |= home_initialised;
                     if let Some(resume) = resume {
                         state.begin_records(*resume, incarnation);
+                        state.home_offset = None;
                     }
                     if let Ownership::Held { acquired, .. } = &mut state.ownership {
                         *acquired = true;
@@ -220,6 +221,8 @@ impl State {
                     state.end_grant((ended, *cause), label_set, past_max);
                     state.ownership = Ownership::Free;
                     state.freed_by = Some(*cause);
+                    state.blame_count = 0;
+                    state.doubt_home_offset(*cause);
                     // A handler that drained in order has stopped failing.
                     let has_recovered = cause.is_orderly()
                         && state.has_failing_handler()
@@ -248,7 +251,11 @@ impl State {
             Event::OffsetResetChanged { group, partition, reset } => {
                 let home = self.groups.get(group).map(|group| group.settings.home);
                 let incarnation = self.incarnation;
+                let keeps_home_offset = self.keeps_home_offsets(group);
                 self.change_partition(group, *partition, |state| {
+                    if let Some(reset) = reset.as_ref().filter(|_| keeps_home_offset) {
+                        state.reset_home_offset(reset.stage);
+                    }
                     state.set_reset(reset.as_ref(), home.unwrap_or_default(), incarnation);
                 });
             }
@@ -264,6 +271,25 @@ impl State {
                 self.change_partition(group, *partition, |state| {
                     state.position = Some(Box::new(*position))
                 });
+            }
+            Event::HomeOffsetStored { group, partition, offset } => {
+                self.change_partition(group, *partition, |state| state.home_offset = Some(*offset));
+            }
+            Event::BisectionChanged { group, bisection } => {
+                self.change_group(group, |group, timing| {
+                    group.bisection.clone_from(bisection);
+                    group.deadlines.clear(&Deadline::Trial);
+                    let trial = bisection.as_ref().map(|_| Deadline::Trial);
+                    group.follow_deadlines([None], [trial], timing);
+                    Ok(())
+                });
+            }
+            Event::TrialExtended { group, until } => self.change_group(group, |group, _| {
+                group.deadlines.set(Deadline::Trial, *until);
+                Ok(())
+            }),
+            Event::PartitionBlamed { group, partition, count } => {
+                self.change_partition(group, *partition, |state| state.blame_count = *count);
             }
             Event::TopicDisputed { group, member, topic, topic_id } => {
                 self.change_member(group, member, |member| {

@@ -3,6 +3,7 @@
 //! | fault        | back-off                        | ends with                      |
 //! |--------------|---------------------------------|--------------------------------|
 //! | sink, source | doubles, up to 5 s              | the next successful acquire    |
+//! | sink at      | doubles, up to 5 s              | committed progress, or a reset |
 //! | handler      | doubles, up to `backoff_max_ms` | committed progress, or a reset |
 //! | log diverged | no grant at all                 | an offset reset                |
 
@@ -20,6 +21,8 @@ pub enum Fault {
     Handler { record: Option<NextOffset> },
     /// The log was truncated below the committed offset.
     LogDiverged(Divergence),
+    /// The write of one record keeps failing with an error that an outage could cause too. From feature level 3.
+    SinkAt { record: NextOffset },
 }
 
 impl Fault {
@@ -66,4 +69,6 @@ pub enum Observation {
     Diverged(Divergence),
     /// The owner committed this offset in a sink.
     Committed { next_offset: NextOffset, leader_epoch: Option<i32> },
+    /// The owner was lost, and this is the last offset that it reported as committed in a sink. From feature level 3.
+    LostAt(NextOffset),
 }

@@ -1,7 +1,7 @@
 //! What was: the past grants of each partition, and the newest changes of the whole cluster.
 //!
 //! Both are bounded, both are part of the state, so every replica remembers and forgets the same. Nothing decides by
-//! them but the pause of a partition that ends its owners (`decide/quarantine.rs`).
+//! them but the pause of a partition that ends its owners (`decide/quarantine.rs`), and [`crate::home_offset`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -124,7 +124,8 @@ fn check_deadlines(group: &Group) -> Result<(), String> {
     let of_partitions = of_partitions.flat_map(|(partition, state)| state.deadlines(*partition));
     let of_members = group.members.iter().map(|(name, member)| member.deadline(name));
     let has_end = group.intents.values().any(|intent| intent.until.is_some());
-    let of_group = [group.retention(), has_end.then_some(Deadline::Intents)];
+    let trial = group.bisection.as_ref().map(|_| Deadline::Trial);
+    let of_group = [group.retention(), has_end.then_some(Deadline::Intents), trial];
     let running = of_partitions.chain(of_members).chain(of_group);
     let wanted: BTreeSet<Deadline> = running.flatten().collect();
     let found: BTreeSet<Deadline> =

@@ -16,7 +16,7 @@ use crate::decide::Decided;
 use crate::{Event, Rejection, Reply, State};
 
 /// The highest level whose rules this build knows.
-pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 3 } else { 2 });
+pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 4 } else { 3 });
 
 /// A rule that is not what it was at the first level.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +34,12 @@ pub(crate) enum Rule {
     GrowingQuarantine,
     /// A full history drops grants without records first.
     SparseHistory,
+    /// The offsets that owners commit in a sink are kept while nobody reads the partition, and a reset can be relative.
+    HomeOffsets,
+    /// The record at which a write to a sink keeps failing is stored.
+    SuspectRecords,
+    /// Of several partitions that may crash their owners, half is granted at a time. Static members count as lost owners.
+    Bisection,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -49,8 +55,9 @@ impl Rule {
             | Self::TopicIdentity
             | Self::GrowingQuarantine
             | Self::SparseHistory => FeatureLevel(2),
+            Self::HomeOffsets | Self::SuspectRecords | Self::Bisection => FeatureLevel(3),
             #[cfg(feature = "next-level")]
-            Self::KeptMetadata => FeatureLevel(3),
+            Self::KeptMetadata => FeatureLevel(4),
         }
     }
 }

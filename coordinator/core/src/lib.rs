@@ -10,11 +10,13 @@
 
 #![doc(hidden)]
 
+pub mod bisection;
 pub mod command;
 pub mod deadline;
 pub mod event;
 pub mod fault;
 pub mod history;
+pub mod home_offset;
 pub mod intent;
 pub mod legacy;
 pub mod level;

@@ -3,7 +3,7 @@
 //! | owned by        | target        | step                                                         |
 //! |-----------------|---------------|--------------------------------------------------------------|
 //! | nobody          | none          | wait for a plan                                              |
-//! | nobody          | m             | grant to m at the next epoch, which it has acquired where it runs at once; wait while it backs off, is stopped or is shut by a fence, or m may not own it, is absent, or is full, or leases from before a restore may last, or another has a part of its unit |
+//! | nobody          | m             | grant to m at the next epoch, which it has acquired where it runs at once; wait while it backs off, is stopped, withheld or is shut by a fence, or m may not own it, is absent, or is full, or leases from before a restore may last, or another has a part of its unit |
 //! | a               | a             | nothing                                                      |
 //! | a               | none          | revoke                                                       |
 //! | a               | m             | revoke; wait while m may not own it, is absent, or is full   |
@@ -142,7 +142,7 @@ fn step(
             if is_stopped || state.is_backing_off() || group.is_shut(state) || !may {
                 return None;
             }
-            if group.is_too_old(member, state) {
+            if group.is_too_old(member, state) || group.is_withheld(partition) {
                 return None;
             }
             let room = units.room(partition, member)?;

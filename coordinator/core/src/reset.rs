@@ -29,6 +29,9 @@ pub struct OffsetReset {
     pub stage: ResetStage,
     /// What had come of the one before it, for whoever takes this one back.
     pub before: Option<ResetStage>,
+    /// The offset moves by this much from where the owner finds it, and `to` is an estimate. From feature level 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shift: Option<i64>,
 }
 
 /// How far a reset has come.

@@ -61,7 +61,10 @@ impl State {
             state.offset_reset.as_ref().is_some_and(|reset| reset.is_pending())
         };
         for group in self.groups.values_mut() {
-            if !group.partitions.values().any(|state| is_pending(state) || state.is_registered()) {
+            let is_outdated = |state: &PartitionState| {
+                is_pending(state) || state.is_registered() || state.home_offset.is_some()
+            };
+            if !group.partitions.values().any(is_outdated) {
                 continue;
             }
             for state in Arc::make_mut(group).partitions.values_mut() {
@@ -69,6 +72,7 @@ impl State {
                     state.offset_reset = None;
                 }
                 state.forget_registration();
+                state.home_offset = None;
             }
         }
     }

@@ -11,11 +11,13 @@ use tenure_model::{
 };
 
 use crate::Rejection;
+use crate::bisection::Bisection;
 use crate::command::{Failure, ReleaseReason, TargetChange};
 use crate::deadline::{Deadline, Deadlines, Timing};
 use crate::event::{FreeCause, OperatorAction};
 use crate::fault::{Divergence, Fault, LogPosition};
 use crate::history::{Changes, Moment, PastGrants};
+use crate::home_offset::HomeOffset;
 use crate::intent::{Intent, IntentId};
 use crate::lineage::Lineage;
 use crate::records::{LabelSetId, LabelSets, Labels, Records};
@@ -88,6 +90,9 @@ pub struct Group {
     pub halt: Option<Halt>,
     /// Labels of members, also of some that are gone.
     pub label_sets: LabelSets,
+    /// Set while the partition that crashes members is searched for, from feature level 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bisection: Option<Box<Bisection>>,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,
@@ -219,6 +224,17 @@ pub struct PartitionState {
     /// Set from the report of a truncated log until an offset reset is done.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub divergence: Option<Box<Divergence>>,
+    /// From feature level 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home_offset: Option<HomeOffset>,
+    /// Consecutive quarantines since a bisection blamed it. Lasts until the next grant ends.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub blame_count: u32,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+const fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 /// Who may write to a partition.
@@ -596,7 +612,7 @@ impl PartitionState {
     #[must_use]
     pub fn has_failing_handler(&self) -> bool {
         let fault = self.failed_acquires.as_ref().and_then(|failed| failed.last.fault);
-        matches!(fault, Some(Fault::Handler { .. }))
+        matches!(fault, Some(Fault::Handler { .. } | Fault::SinkAt { .. }))
     }
 
     /// Whether a commit of `next_offset` by the owner shows that a failing handler works again.

@@ -47,6 +47,7 @@ fn release() -> Release {
             fault: None,
         },
         position: None,
+        home_offset: None,
     }
 }
 
@@ -255,7 +256,7 @@ fn intents() -> Vec<ChangeIntent> {
 
 fn reset(to: Option<OffsetTarget>) -> Command {
     let (group, partitions) = ("g".parse().unwrap(), vec![(partition(), to)]);
-    Command::ResetOffsets(ResetOffsets { operator: operator(), group, partitions })
+    Command::ResetOffsets(ResetOffsets { shift: None, operator: operator(), group, partitions })
 }
 
 fn advance(found: Option<OffsetMove>) -> Command {
@@ -479,6 +480,7 @@ pub(super) fn busy_commands() -> Vec<Command> {
             group: "locks".parse().unwrap(),
         },
         Command::ResetOffsets(ResetOffsets {
+            shift: None,
             operator: OperatorContext { request: "r-6".parse().unwrap(), ..operator() },
             group: group(),
             partitions: [0, 1, 3].map(|one| (at(one), Some(OffsetTarget::Earliest))).into(),

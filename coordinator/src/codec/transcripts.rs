@@ -404,7 +404,15 @@ impl Dice {
             _ => (ReleaseReason::Revoked, Failure::default()),
         };
         let next_offset = (self.roll(2) == 0).then(|| NextOffset::new(self.roll(2_000)).unwrap());
-        Release { partition, epoch, next_offset, reason, failure, position: None }
+        Release {
+            partition,
+            epoch,
+            next_offset,
+            reason,
+            failure,
+            position: None,
+            home_offset: None,
+        }
     }
 
     /// Some live member, if there is one.

@@ -127,6 +127,7 @@ impl v1::leases_server::Leases for Services {
             reason: ReleaseReason::Shutdown,
             failure: Failure::default(),
             position: None,
+            home_offset: None,
         });
         let leave = Command::LeaveGroup(LeaveGroup {
             group: named.group.clone(),

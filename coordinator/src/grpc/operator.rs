@@ -96,10 +96,12 @@ impl v1::operator_server::Operator for Services {
     async fn reset_offsets(&self, request: Request<v1::ResetOffsetsRequest>) -> Answer {
         let wire = request.get_ref();
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let stores_shifts = self.0.raft.with_machine(|machine| machine.state().stores_shifts());
         let reset = ResetOffsets {
             operator,
             group: name("group", &wire.group)?,
             partitions: resets(wire)?,
+            shift: wire.shift.filter(|_| stores_shifts),
         };
         let group = reset.group.clone();
         Ok(self
@@ -400,6 +402,9 @@ fn resets(
     let v1::ResetOffsetsRequest { partitions: named, to, each, .. } = wire;
     if named.is_empty() && (to.is_some() || !each.is_empty()) {
         return Err(Malformed::new("partitions", "is empty: name at least one partition"));
+    }
+    if wire.shift.is_some() && to.is_none() && each.is_empty() {
+        return Err(Malformed::new("shift", "requires an estimate in `to` or `each`"));
     }
     at_most("partitions", named.len(), REQUEST_PARTITIONS_MAX)?;
     if !each.is_empty() && (to.is_some() || each.len() != named.len()) {

@@ -45,6 +45,10 @@ impl Leader {
                 let what = with_topic_names(state, group, &id.to_string());
                 tracing::warn!(%group, reason = intent.reason, "{what} by itself");
             }
+            if let Event::BisectionChanged { group, bisection: Some(bisection) } = event {
+                let (on_trial, withheld) = (bisection.on_trial.len(), bisection.withheld.len());
+                tracing::warn!(%group, on_trial, withheld, "searching for the partition that crashes members");
+            }
             if let Event::TargetInstalled { group, changes, .. } = event {
                 self.note_moves(group, changes.len());
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_core::State;
 use tenure_core::command::MemberRef;
 use tenure_core::fault::Fault;
-use tenure_model::{Epoch, GroupId, MemberId, Partition};
+use tenure_model::{Epoch, GroupId, MemberId, NextOffset, Partition};
 
 use super::health::Concern;
 use super::reported_ends::ReportedEnd;
@@ -66,9 +66,16 @@ pub struct Held {
     pub end_offset: Option<u64>,
     /// The class of `error`, if the member reports it.
     pub fault: Option<Fault>,
+    /// The offset that the home has committed, if the member reports it.
+    pub committed: Option<NextOffset>,
 }
 
 impl Held {
+    /// The offset that lag and throughput are measured at. The position stands in for an unknown committed offset.
+    pub fn progress(&self) -> u64 {
+        self.committed.map_or(self.position, NextOffset::get)
+    }
+
     /// Whether it should advance, and its position has not changed for `bound_ms`.
     pub const fn is_stalled(&self, bound_ms: u64) -> bool {
         self.phase.should_advance() && self.still_ms >= bound_ms

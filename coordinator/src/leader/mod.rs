@@ -394,7 +394,9 @@ impl Leader {
         self.static_members.forget(member);
         self.unreported.forget(member);
         self.health.forget(&member.group, &member.member);
-        self.statuses.remove(member);
+        if let Some(status) = self.statuses.remove(member) {
+            self.observations.add_lost(member, &status.held);
+        }
         if let Some(session) = self.sessions.id(member) {
             self.end_session(session);
             out.push(if has_left { Output::LetGo { session } } else { ended(session, member) });

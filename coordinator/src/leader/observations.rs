@@ -46,6 +46,14 @@ impl Observations {
         }
     }
 
+    /// Takes the last heartbeat of a member that is gone. The state decides which of its offsets are still of use.
+    pub(super) fn add_lost(&mut self, from: &MemberRef, held: &[Held]) {
+        for &Held { partition, epoch, committed, .. } in held {
+            let grant = GrantRef { group: from.group.clone(), partition, epoch };
+            self.pending.extend(committed.map(|committed| (grant, Observation::LostAt(committed))));
+        }
+    }
+
     /// Returns the observations to propose at `now`.
     pub(super) fn next_batch(
         &mut self,

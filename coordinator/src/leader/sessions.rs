@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_core::command::MemberRef;
 use tenure_core::fault::Observation;
 use tenure_core::queries::Assignment;
-use tenure_model::{ClusterTime, Epoch, Index, Partition, Tick};
+use tenure_model::{ClusterTime, Epoch, Index, NextOffset, Partition, Tick};
 
 use super::leases::LeaseId;
 use super::member_status::{Held, MemberStatus, Phase};
@@ -38,7 +38,7 @@ pub enum Report {
     /// One by one.
     List(Vec<Held>),
     /// All of the list of this version that went down the stream, running; positions in the list's order.
-    AsListed { version: Index, positions: Vec<u64>, lags: Vec<u64> },
+    AsListed { version: Index, positions: Vec<u64>, lags: Vec<u64>, uncommitted: Vec<u64> },
 }
 
 /// What a heartbeat named, as far as its answer depends on it.
@@ -106,7 +106,7 @@ impl Session {
                 let is_newest = takes_as_held && self.sent.is_held(&status.held);
                 if is_newest { Named::AsListed(self.sent.version) } else { Named::Other }
             }
-            Report::AsListed { version, positions, lags } => match &self.sent.grants {
+            Report::AsListed { version, positions, lags, uncommitted } => match &self.sent.grants {
                 Some(grants) if self.sent.version == version && grants.len() == positions.len() => {
                     status.has_reported = true;
                     if Arc::get_mut(&mut status.held).is_none() {
@@ -115,7 +115,7 @@ impl Session {
                     }
                     let held = Arc::make_mut(&mut status.held);
                     held.clear();
-                    held.extend(running(grants, &positions, &lags));
+                    held.extend(running(grants, &positions, &lags, &uncommitted));
                     Named::AsListed(version)
                 }
                 Some(_) | None => Named::Outdated,
@@ -128,9 +128,12 @@ fn running<'a>(
     grants: &'a [(Partition, Epoch)],
     positions: &'a [u64],
     lags: &'a [u64],
+    uncommitted: &'a [u64],
 ) -> impl Iterator<Item = Held> + 'a {
     let lags = lags.iter().copied().chain(std::iter::repeat(0));
-    grants.iter().zip(positions).zip(lags).map(|(((partition, epoch), position), lag)| Held {
+    let distances = lags.zip(uncommitted.iter().copied().chain(std::iter::repeat(0)));
+    let listed = grants.iter().zip(positions).zip(distances);
+    listed.map(|(((partition, epoch), position), (lag, uncommitted))| Held {
         partition: *partition,
         epoch: *epoch,
         phase: Phase::Running,
@@ -141,6 +144,9 @@ fn running<'a>(
         still_ms: 0,
         end_offset: lag.checked_sub(1).map(|lag| position.saturating_add(lag)),
         fault: None,
+        committed: uncommitted
+            .checked_sub(1)
+            .and_then(|count| NextOffset::new(position.checked_sub(count)?).ok()),
     })
 }
 

@@ -42,12 +42,11 @@ impl Action {
             racks::omit_known(state, &report.group, &mut report.topics);
         }
 
-        if !state.stores_faults()
-            && let Command::ReleasePartitions(ReleasePartitions { partitions, .. })
-            | Command::LeaveGroup(LeaveGroup { partitions, .. }) = &mut command
+        if let Command::ReleasePartitions(ReleasePartitions { group, partitions, .. })
+        | Command::LeaveGroup(LeaveGroup { group, partitions, .. }) = &mut command
         {
             for release in partitions {
-                (release.position, release.failure.fault) = (None, None);
+                state.fit_release(group, release);
             }
         }
         command

@@ -8,6 +8,7 @@ use tenure_core::command::{
     ReleasePartitions, ReleaseReason, ReportTopics, TopicReport,
 };
 use tenure_core::fault::{Divergence, Fault, LogPosition, Observation};
+use tenure_core::home_offset::HomeOffset;
 use tenure_model::limits::{
     ERROR_TEXT_BYTES_MAX, LABELS_MAX, NAME_BYTES_MAX, RACK_SETS_MAX, REASON_BYTES_MAX,
     REPLICA_RACKS_MAX, REQUEST_PARTITIONS_MAX, RETURNING_WITHIN_MS_MAX, SECRET_BYTES,
@@ -154,7 +155,7 @@ pub fn report_topics(
 /// Reads what a heartbeat says is held.
 pub fn report(beat: v1::Heartbeat) -> Result<Report, Malformed> {
     const FIELD: &str = "heartbeat.as_listed";
-    let Some(v1::HeldAsListed { version, positions, lags }) = beat.as_listed else {
+    let Some(v1::HeldAsListed { version, positions, lags, uncommitted }) = beat.as_listed else {
         return held(&beat.held).map(Report::List);
     };
     if !beat.held.is_empty() {
@@ -168,7 +169,12 @@ pub fn report(beat: v1::Heartbeat) -> Result<Report, Malformed> {
         let problem = format!("has {} lags for {} positions", lags.len(), positions.len());
         return Err(Malformed::new(FIELD, problem));
     }
-    Ok(Report::AsListed { version: Index(version), positions, lags })
+    if !uncommitted.is_empty() && uncommitted.len() != positions.len() {
+        let (count, expected) = (uncommitted.len(), positions.len());
+        let problem = format!("has {count} uncommitted counts for {expected} positions");
+        return Err(Malformed::new(FIELD, problem));
+    }
+    Ok(Report::AsListed { version: Index(version), positions, lags, uncommitted })
 }
 
 fn held(wire: &[v1::HeldPartition]) -> Result<Vec<Held>, Malformed> {
@@ -199,6 +205,7 @@ fn held(wire: &[v1::HeldPartition]) -> Result<Vec<Held>, Malformed> {
                 error: text(FIELD, &held.error, ERROR_TEXT_BYTES_MAX)?,
                 still_ms: held.still_ms,
                 fault: fault(FIELD, held.fault)?,
+                committed: held.committed.map(|next| next_offset(FIELD, next)).transpose()?,
                 end_offset: match held.end_offset {
                     Some(end) => Some(next_offset(FIELD, end)?.get()),
                     None => None,
@@ -271,6 +278,7 @@ fn releases(field: &'static str, wire: &[v1::Released]) -> Result<Vec<Release>, 
                 next_offset: offset.transpose()?,
                 reason: release_reason(field, released.reason)?,
                 position: released.position.map(|wire| position(field, wire)).transpose()?,
+                home_offset: home_offset(field, released)?,
                 failure: Failure {
                     fault: fault(field, released.fault)?,
                     error: text(field, &released.error, ERROR_TEXT_BYTES_MAX)?,
@@ -294,11 +302,17 @@ fn fault(field: &'static str, wire: Option<v1::Fault>) -> Result<Option<Fault>, 
     let offset = wire.offset.map(|offset| next_offset(field, offset)).transpose()?;
     Ok(match wire.kind() {
         v1::FaultKind::Unspecified => None,
-        v1::FaultKind::Sink => Some(Fault::Sink),
+        v1::FaultKind::Sink => Some(offset.map_or(Fault::Sink, |record| Fault::SinkAt { record })),
         v1::FaultKind::Source => Some(Fault::Source),
         v1::FaultKind::Handler => Some(Fault::Handler { record: offset }),
         v1::FaultKind::LogDiverged => Some(Fault::LogDiverged(Divergence { offset })),
     })
+}
+
+fn home_offset(field: &'static str, wire: &v1::Released) -> Result<Option<HomeOffset>, Malformed> {
+    let Some(committed) = wire.committed else { return Ok(None) };
+    let next_offset = next_offset(field, committed)?;
+    Ok(Some(HomeOffset { next_offset, is_final: wire.committed_is_final }))
 }
 
 fn position(field: &'static str, wire: v1::LogPosition) -> Result<LogPosition, Malformed> {
@@ -423,6 +437,7 @@ mod tests {
             seen_epoch: 0,
             fault: None,
             position: None,
+            ..v1::Released::default()
         };
         assert!(releases("leave.partitions", &[released(1), released(2)]).is_ok());
         let twice = releases("leave.partitions", &[released(1), released(1)]).unwrap_err();

@@ -17,7 +17,7 @@ use tenure_proto::convert::{
 use tenure_proto::v1;
 
 use super::diagnosis::{Diagnosis, Known, is_sink_unreachable};
-use super::heard::{Heard, held_by};
+use super::heard::{self, Heard, held_by};
 use super::history::operated;
 use super::lag::Lags;
 use super::wire::{count, fault_to_wire, label, labels_to_wire};
@@ -292,6 +292,7 @@ fn partition_info(
     let target = group.target.get(&partition);
     let text = |member: Option<&MemberId>| member.map_or_else(String::new, ToString::to_string);
     let (error, fault) = error(found, held.as_ref(), heard);
+    let committed = heard::committed(found, held.as_ref());
     let unreachable = match is_sink_unreachable(group, partition, found) {
         true => "sink unreachable; ",
         false => "",
@@ -302,7 +303,10 @@ fn partition_info(
         state: state.into(),
         member: text(owner),
         epoch: found.epoch.map_or(0, tenure_model::Epoch::get),
-        committed: found.committed.as_ref().map(|committed| committed.next_offset.get()),
+        committed,
+        committed_may_be_behind: committed.is_some()
+            && found.committed.is_none()
+            && !found.has_exact_home_offset(),
         target_member: text(target),
         acquired,
         since_unix_ms: found.changed_time.0,
@@ -364,6 +368,7 @@ fn reset_info(state: &State, reset: &OffsetReset) -> v1::OffsetReset {
         done: !reset.is_pending(),
         actor,
         reason,
+        shift: reset.shift,
     }
 }
 
@@ -379,7 +384,7 @@ fn error(found: &PartitionState, held: Option<&Held>, heard: Heard<'_>) -> (Stri
         return ("the log was truncated".to_owned(), Some(Fault::LogDiverged(**divergence)));
     }
     if let Some(held) = held.filter(|held| !held.error.is_empty()) {
-        return (held.error.clone(), held.fault);
+        return (held.error.clone(), heard::fault(found, held));
     }
     heard
         .failure(found, held)

@@ -208,8 +208,10 @@ impl Known<'_> {
         };
         let mut diagnosis = diagnosis.into_iter().chain(self.of_lost_owners(&name, found)).min()?;
         if let Some(reset) = found.offset_reset.as_ref().filter(|reset| reset.is_pending()) {
-            diagnosis.cause +=
-                &format!("; its next owner resets its offset to {}", target_text(reset.to));
+            diagnosis.cause += &match reset.shift {
+                Some(shift) => format!("; its next owner shifts its offset by {shift}"),
+                None => format!("; its next owner resets its offset to {}", target_text(reset.to)),
+            };
             diagnosis.next +=
                 &format!("; {} cancels the reset", self.change("offsets undo", Some(&name), &[]));
         }
@@ -307,6 +309,18 @@ impl Known<'_> {
             let undrain = self.undrain(first).map(|undrain| format!(", or {undrain}"));
             let next = format!("start another{}", undrain.unwrap_or_default());
             return diagnosis(Problem::AllDrained, why, next);
+        }
+        if let Some(bisection) = group.bisection.as_ref().filter(|_| group.is_withheld(partition)) {
+            let (on_trial, withheld) = (bisection.on_trial.len(), bisection.withheld.len());
+            let why = format!(
+                "it is withheld to find the partition that crashes members; {on_trial} of {} suspects are granted",
+                on_trial + withheld
+            );
+            let next = format!(
+                "check why their processes exited; it is granted again once the others have run for {}",
+                seconds(bisection.trial_ms)
+            );
+            return diagnosis(Problem::Quarantined, why, next);
         }
         if let Some(wait) = self.until(&Deadline::FormerLeases) {
             let why = format!("leases from before the restore may last {wait}");

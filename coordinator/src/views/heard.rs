@@ -2,8 +2,9 @@
 
 use tenure_core::State;
 use tenure_core::command::Failure;
+use tenure_core::fault::Fault;
 use tenure_core::state::{Group, PartitionState};
-use tenure_model::{GroupId, MemberId, Partition, Timestamp};
+use tenure_model::{GroupId, MemberId, NextOffset, Partition, Timestamp};
 
 use super::wire::count;
 use crate::leader::member_status::{
@@ -112,6 +113,22 @@ pub(super) fn held_by(
     let place = report.held.binary_search_by_key(&partition, |held| held.partition);
     let held = place.ok().and_then(|place| report.held.get(place)).filter(same);
     held.or_else(|| report.held.iter().find(same)).cloned()
+}
+
+/// The committed offset: the coordinator's own, or the last that an owner has reported of a sink.
+pub(super) fn committed(found: &PartitionState, held: Option<&Held>) -> Option<u64> {
+    let own = found.committed.as_ref().map(|committed| committed.next_offset);
+    let kept = found.home_offset.map(|offset| offset.next_offset);
+    own.or(held.and_then(|held| held.committed)).or(kept).map(NextOffset::get)
+}
+
+/// The fault that an owner reports, with the record that an earlier owner has found if nothing was committed since.
+pub(super) fn fault(found: &PartitionState, held: &Held) -> Option<Fault> {
+    let earlier = found.failed_acquires.as_ref().and_then(|failed| failed.last.fault);
+    match (held.fault, earlier) {
+        (Some(Fault::Sink), Some(Fault::SinkAt { .. })) => earlier,
+        (fault, _) => fault,
+    }
 }
 
 /// Whether the position of a partition in this phase means something.

@@ -8,7 +8,7 @@ use tenure_model::{GroupId, Partition};
 use tenure_proto::convert::{Malformed, at_most, name, next_offset, partition};
 use tenure_proto::v1;
 
-use super::heard::{Heard, held_by, is_reading};
+use super::heard::{Heard, committed, held_by, is_reading};
 use crate::leader::member_status::Held;
 use crate::leader::reported_ends::ReportedEnd;
 
@@ -123,8 +123,7 @@ fn lag(
     held: Option<&Held>,
     reported: Option<&ReportedEnd>,
 ) -> Option<v1::Lag> {
-    let committed = found.committed.as_ref().map(|committed| committed.next_offset.get());
-    let position = held.map(|held| held.position).or(committed);
+    let position = held.map(Held::progress).or_else(|| committed(found, None));
     let position = position.or_else(|| reported?.position)?;
     let end = held.and_then(|held| held.end_offset);
     let (end, age_ms) = match (end, reported) {
@@ -168,6 +167,7 @@ mod tests {
             still_ms: 0,
             end_offset: Some(100),
             fault: None,
+            committed: None,
         }
     }
 
@@ -235,6 +235,13 @@ mod tests {
         check(held(Epoch::FIRST), &[], [Some(of_owner), None, None], Some(sum));
         // A heartbeat of an earlier grant says nothing of this one.
         check(held(Epoch::FIRST.next().unwrap()), &[], [None; 3], None);
+    }
+
+    #[test]
+    fn lag_counts_records_that_are_read_and_not_committed() {
+        let held = Held { committed: NextOffset::new(60).ok(), ..held(Epoch::FIRST) };
+        let of_owner = lag(40, None, 0);
+        check(held, &[], [Some(of_owner), None, None], Some(v1::Lag { unknown: 2, ..of_owner }));
     }
 
     #[test]

@@ -25,6 +25,7 @@ pub(crate) struct MemberProgress {
 pub(crate) struct GrantProgress {
     pub(crate) partition: Partition,
     pub(crate) epoch: Epoch,
+    /// See [`Held::progress`].
     pub(crate) position: u64,
     pub(crate) lag: Option<u64>,
 }
@@ -34,7 +35,7 @@ pub(crate) fn of_group(id: &GroupId, group: &Group, heard: Heard<'_>) -> GroupPr
     let progress = |held: &Held| GrantProgress {
         partition: held.partition,
         epoch: held.epoch,
-        position: held.position,
+        position: held.progress(),
         lag: lags.of(held.partition).map(|lag| lag.records),
     };
 

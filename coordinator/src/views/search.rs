@@ -138,7 +138,7 @@ impl<'a> Keys<'a> {
             PartitionOrder::Epoch => row.found.epoch.map(Epoch::get)?,
             PartitionOrder::Position => match self.held.get(&row.partition) {
                 Some(held) => held.position,
-                None => row.found.committed.as_ref()?.next_offset.get(),
+                None => super::heard::committed(row.found, None)?,
             },
             PartitionOrder::Lag => self.lags.as_ref()?.of(row.partition)?.records,
             PartitionOrder::Changed => row.found.changed_at.0,

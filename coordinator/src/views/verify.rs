@@ -40,6 +40,7 @@ pub fn verify(
                     request: reset.request.to_string(),
                     to: Some(offset_target_to_wire(reset.wanted())),
                     found: reset.stage.found().map(|found| found.to.get()),
+                    shift: reset.shift,
                 }),
                 fence_holds: known.is_fenced(),
                 position: found.position.as_deref().map(position_to_wire),

@@ -24,6 +24,7 @@ pub(super) fn position_to_wire(position: &LogPosition) -> v1::LogPosition {
 pub(super) fn fault_to_wire(fault: Fault) -> v1::Fault {
     let (kind, offset) = match fault {
         Fault::Sink => (v1::FaultKind::Sink, None),
+        Fault::SinkAt { record } => (v1::FaultKind::Sink, Some(record)),
         Fault::Source => (v1::FaultKind::Source, None),
         Fault::Handler { record } => (v1::FaultKind::Handler, record),
         Fault::LogDiverged(divergence) => (v1::FaultKind::LogDiverged, divergence.offset),

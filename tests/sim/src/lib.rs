@@ -44,8 +44,17 @@ pub struct Plan {
     pub is_warm: bool,
     /// Whether the only fault is a member that crashes at its first write and is restarted.
     pub is_crash_loop: bool,
+    /// Whether the only fault is a partition whose first record crashes the group's only member.
+    pub has_crashing_record: bool,
     /// Whether each step is printed.
     pub prints: bool,
+}
+
+impl Plan {
+    /// Whether the run has the default settings and no fault but crashes.
+    pub(crate) const fn has_only_crashes(self) -> bool {
+        self.is_crash_loop || self.has_crashing_record
+    }
 }
 
 /// How a run went.
@@ -102,5 +111,7 @@ pub fn replay(plan: Plan) -> String {
         plan.without.map_or_else(String::new, |gone| format!(" --without {}", gone.as_str()));
     let warm = if plan.is_warm { " --warm" } else { "" };
     let crash_loop = if plan.is_crash_loop { " --crash-loop" } else { "" };
-    format!("cargo run -p tenure-sim --bin sim -- --seed {}{without}{warm}{crash_loop}", plan.seed)
+    let record = if plan.has_crashing_record { " --crashing-record" } else { "" };
+    let options = format!("{without}{warm}{crash_loop}{record}");
+    format!("cargo run -p tenure-sim --bin sim -- --seed {}{options}", plan.seed)
 }

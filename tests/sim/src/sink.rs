@@ -203,7 +203,7 @@ impl World {
         // A first offset is set once in the life of a partition, while hardly anything goes wrong yet.
         let is_rare = matches!(ask, Ask::SetOffset(_) | Ask::MoveOffset(..));
         let lost_one_in = if is_rare { 8 } else { 200 };
-        let is_reliable = self.plan.is_crash_loop;
+        let is_reliable = self.plan.has_only_crashes();
         if !self.network.is_cut(from, to) && (is_reliable || self.rng.below(lost_one_in) > 0) {
             let delay = self.network.delay(from, to, &mut self.rng);
             self.after(delay, Event::SinkAnswer { member, boot, grant, id, answer });

@@ -105,7 +105,11 @@ impl World {
         let sinks = vec![SinkSetting { name: "sink".to_owned(), enforces_epoch: true }];
         let topic_id = TopicId::from_bits(1);
         let partition_count = u32::try_from(rng.within(3, 6)).expect("a small number");
-        let member_count = if plan.is_crash_loop { 3 } else { rng.within(3, 5) };
+        let member_count = match (plan.has_crashing_record, plan.is_crash_loop) {
+            (true, _) => 1,
+            (false, true) => 3,
+            (false, false) => rng.within(3, 5),
+        };
         let mut settings = node_settings(&mut rng, plan.is_warm);
         if plan.without == Some(Protection::DrainOutlastsLease) {
             settings.cluster_settings.drain_deadline_ms = LEASE.ttl_ms;
@@ -113,7 +117,7 @@ impl World {
             settings.cluster_settings.fence_grace_most = 0;
             settings.cluster_settings.acquire_deadline_ms = 60_000;
         }
-        if plan.is_crash_loop {
+        if plan.has_only_crashes() {
             settings.cluster_settings = ClusterSettings::default();
         }
         let settings = Arc::new(settings);
@@ -175,7 +179,7 @@ impl World {
         // Some runs begin under the rules of the first release.
         let upgrade_at = if self.rng.chance(15) { self.rng.millis(0, HEALED_AT_MS) } else { 0 };
         self.after(upgrade_at, Event::Mend { fault: Fault::Upgrade });
-        if self.plan.is_crash_loop {
+        if self.plan.has_only_crashes() {
             return self.start_crash_loop();
         }
 
@@ -271,7 +275,9 @@ impl World {
             Event::Work { member, boot, grant, id, input } => {
                 self.work_on(member, boot, grant, id, input);
             }
-            Event::Send { member, boot, ask, .. } if self.crashes_at(member, boot, ask) => {
+            Event::Send { member, boot, grant, ask, .. }
+                if self.crashes_at(member, boot, grant, ask) =>
+            {
                 self.crash_and_restart(member)
             }
             Event::Send { member, boot, grant, id, ask } => {
@@ -373,7 +379,10 @@ impl World {
             .collect();
         let healed_at = self.healed_at.unwrap_or(0);
         let state = Arc::clone(&self.log.state);
-        self.fact(&Fact::Ended { state: &state, healed_at, progress: &progress });
+        match self.crashing_partition() {
+            Some(bad) => self.fact(&Fact::EndedWithCrashes { bad, progress: &progress }),
+            None => self.fact(&Fact::Ended { state: &state, healed_at, progress: &progress }),
+        }
     }
 }
 

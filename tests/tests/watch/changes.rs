@@ -158,6 +158,10 @@ fn what(event: &Event) -> Option<String> {
         | Event::PartitionStopped { .. }
         | Event::PartitionProgressed { .. }
         | Event::PositionStored { .. }
+        | Event::HomeOffsetStored { .. }
+        | Event::BisectionChanged { .. }
+        | Event::TrialExtended { .. }
+        | Event::PartitionBlamed { .. }
         | Event::TopicDisputed { .. }
         | Event::TopicIdentified { .. }
         | Event::TopicReinstated { .. }
@@ -373,6 +377,7 @@ impl Driver {
                     reason: ReleaseReason::Revoked,
                     failure: Failure::default(),
                     position: None,
+                    home_offset: None,
                 }],
             }),
         })

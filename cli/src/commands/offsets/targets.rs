@@ -8,13 +8,12 @@ use tenure_model::{NextOffset, OffsetTarget, Timestamp};
 use tenure_proto::v1;
 
 use crate::client::lookup::only_partition;
-use crate::client::reset::{Targets, current_offset};
+use crate::client::reset::Targets;
 use crate::error::Failure;
 use crate::input::offset::{Place, check_number, offset, place};
 use crate::input::offset_file::FileOffsets;
 use crate::input::time::{ago_unix_ms, utc_unix_ms};
-use crate::render::complain;
-use crate::render::tables::{name_of, stands_still};
+use crate::render::tables::name_of;
 
 const TARGET: &str = "Target (choose one)";
 
@@ -25,7 +24,7 @@ pub(super) struct TargetArgs {
     /// '3 hours ago' or @UNIX_TIME.
     #[arg(long, help_heading = TARGET, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
     to: Option<Place>,
-    /// Move forward by this many records, or back if negative, from the offset at which the command finds each partition.
+    /// Move forward by this many records, or back if negative, from the committed offset of each partition.
     #[arg(long, help_heading = TARGET, value_name = "N", allow_negative_numbers = true)]
     shift_by: Option<i64>,
     /// File with lines of TOPIC,PARTITION,OFFSET, from `tenure offsets export` or `kafka-consumer-groups --export`.
@@ -76,18 +75,17 @@ pub(super) fn topic_names(text: &str) -> Vec<String> {
 /// The target of each partition. A retried shift keeps its `earlier` targets.
 pub(super) fn of_place(
     place: Place,
+    group: &str,
     partitions: &[v1::PartitionInfo],
     earlier: &Targets,
 ) -> Result<Targets, Failure> {
     if let Place::Number(number) = place {
-        let reached =
-            partitions.iter().filter_map(|info| info.end_offset.max(current_offset(info))).max();
+        let reached = partitions
+            .iter()
+            .filter_map(|info| info.end_offset.max(info.committed).max(info.position))
+            .max();
         let end = reached.filter(|_| partitions.iter().all(|info| info.end_offset.is_some()));
         check_number(number, reached, end).map_err(Failure::usage)?;
-    }
-
-    if matches!(place, Place::Shift(_)) {
-        warn_of_positions(partitions.iter());
     }
 
     let mut targets = Targets::new();
@@ -97,7 +95,7 @@ pub(super) fn of_place(
             (Place::Shift(0..), Some(to @ OffsetTarget::At(_)))
             | (Place::Shift(..0), Some(to @ OffsetTarget::BackTo(_))) => to,
             (Place::Shift(_), _) if info.replaced => continue,
-            (Place::Shift(shift), _) => shifted(info, shift)?,
+            (Place::Shift(shift), _) => shifted(group, info, shift)?,
             (Place::Target(to), _) => to,
             (Place::Number(number), _) => OffsetTarget::At(number),
         };
@@ -106,30 +104,21 @@ pub(super) fn of_place(
     Ok(targets)
 }
 
-fn shifted(info: &v1::PartitionInfo, shift: i64) -> Result<OffsetTarget, Failure> {
-    let Some(from) = reliable_offset(info) else {
-        return Err(unknown_offsets(&name_of(info)));
+fn shifted(group: &str, info: &v1::PartitionInfo, shift: i64) -> Result<OffsetTarget, Failure> {
+    let Some(from) = info.committed else {
+        return Err(unknown_offsets(group, &name_of(info)));
     };
     let to = NextOffset::new(from.saturating_add_signed(shift)).map_err(Failure::usage)?;
     Ok(if shift < 0 { OffsetTarget::BackTo(to) } else { OffsetTarget::At(to) })
 }
 
-/// The current offset, but not the read position of a stalled owner: it may never write the records before that.
-pub(super) fn reliable_offset(info: &v1::PartitionInfo) -> Option<u64> {
-    if stands_still(info) { info.committed } else { current_offset(info) }
-}
-
-pub(super) fn warn_of_positions<'a>(mut partitions: impl Iterator<Item = &'a v1::PartitionInfo>) {
-    if partitions.any(|info| info.committed.is_none() && reliable_offset(info).is_some()) {
-        complain(
-            "warning: using the read positions from the last heartbeats, which can differ from the offsets in the sink",
-        );
-    }
-}
-
-pub(super) fn unknown_offsets(names: &str) -> Failure {
-    Failure::failed(format!("the offset of {names} is unknown: none is committed, or a sink stores it and no healthy owner reports it"))
-        .next("start a consumer of the group, or name only the other partitions")
+pub(super) fn unknown_offsets(group: &str, names: &str) -> Failure {
+    Failure::failed(format!(
+        "the offset of {names} is unknown: none is committed, or a sink stores it and no owner has reported it"
+    ))
+    .next(format!(
+        "`tenure offsets export {group} --sink URL` reads the offsets from the database; or name only the other partitions"
+    ))
 }
 
 /// The targets that a file lists. Unless the user `selected` partitions, every line must match one.

@@ -71,6 +71,8 @@ impl Release {
             seen_epoch: self.failure.seen_epoch.map_or(0, Epoch::get),
             fault: self.status.fault.as_ref().map(wire::fault),
             position: self.status.position(),
+            committed: self.status.committed.map(NextOffset::get),
+            committed_is_final: self.status.is_final,
         }
     }
 }
@@ -148,7 +150,8 @@ impl Acts {
             partition: Some(partition_to_wire(release.partition)),
             epoch: release.epoch.get(),
             phase: wire::phase(Phase::Draining),
-            position: release.next_offset.map_or(0, NextOffset::get),
+            position: release.next_offset.or(release.status.committed).map_or(0, NextOffset::get),
+            committed: release.status.committed.map(NextOffset::get),
             ..v1::HeldPartition::default()
         })
     }

@@ -219,15 +219,20 @@ impl Grants {
         };
         let version = self.complete.filter(|_| self.held.values().all(runs))?.0;
         let positions = self.held.values().map(|held| held.position.get()).collect();
-        let lag = |held: &Held| {
-            let end = held.end_offset?;
-            Some(end.get().saturating_sub(held.position.get()).saturating_add(1))
-        };
-        let lags = match self.held.values().any(|held| held.end_offset.is_some()) {
-            true => self.held.values().map(|held| lag(held).unwrap_or(0)).collect(),
-            false => Vec::new(),
-        };
-        Some(v1::HeldAsListed { version, positions, lags })
+        let lags = self.distances(|held| Some((held.position, held.end_offset?)));
+        let uncommitted = self.distances(|held| Some((held.status.committed?, held.position)));
+        Some(v1::HeldAsListed { version, positions, lags, uncommitted })
+    }
+
+    /// The length of each grant's `range` plus 1, or 0 where it is unknown. Empty if all are unknown.
+    fn distances(&self, range: impl Fn(&Held) -> Option<(NextOffset, NextOffset)>) -> Vec<u64> {
+        if self.held.values().all(|held| range(held).is_none()) {
+            return Vec::new();
+        }
+
+        let distance =
+            |(from, to): (NextOffset, NextOffset)| to.get().saturating_sub(from.get()) + 1;
+        self.held.values().map(|held| range(held).map_or(0, distance)).collect()
     }
 
     /// Notes how a grant gets on.
@@ -270,6 +275,7 @@ impl Grants {
             },
             end_offset: held.end_offset.map(NextOffset::get),
             fault: held.status.fault.as_ref().map(wire::fault),
+            committed: held.status.committed.map(NextOffset::get),
         });
         v1::Heartbeat {
             sequence,

@@ -17,13 +17,15 @@ pub struct Status {
     pub leader_epoch: Option<i32>,
     /// What keeps the grant from making progress.
     pub fault: Option<Fault>,
+    /// The grant has ended with no write in flight or in doubt, so the home stays at `committed`.
+    pub is_final: bool,
 }
 
 impl Status {
     /// A status without a leader epoch.
     #[must_use]
     pub const fn new(committed: Option<NextOffset>, fault: Option<Fault>) -> Self {
-        Self { committed, leader_epoch: None, fault }
+        Self { committed, leader_epoch: None, fault, is_final: false }
     }
 
     pub(super) fn position(&self) -> Option<v1::LogPosition> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use tenure_model::GroupId;
+use tenure_model::{GroupId, Home, NextOffset};
 
 use super::operator::{Wish, acted, check_operator};
 use super::{Decided, Draft};
 use crate::command::{Failure, GrantRef, Release, ReleaseReason, RetryPartitions};
 use crate::event::OperatorAction;
 use crate::fault::{Fault, LogPosition, Observation};
+use crate::home_offset::HomeOffset;
 use crate::intent::Scope;
 use crate::level::Rule;
 use crate::reply::PlannedMove;
@@ -20,6 +21,33 @@ impl State {
     #[must_use]
     pub fn stores_faults(&self) -> bool {
         self.follows(Rule::Faults)
+    }
+
+    /// Whether the feature level allows relative resets in the log.
+    #[must_use]
+    pub fn stores_shifts(&self) -> bool {
+        self.follows(Rule::HomeOffsets)
+    }
+
+    /// Whether the offsets that the owners in `group` commit in a sink are stored.
+    pub(crate) fn keeps_home_offsets(&self, group: &GroupId) -> bool {
+        self.follows(Rule::HomeOffsets)
+            && self.groups.get(group).is_some_and(|group| group.settings.home != Home::Coordinator)
+    }
+
+    /// Removes from a release what nodes of the current feature level could not read, and what would not be stored.
+    pub fn fit_release(&self, group: &GroupId, release: &mut Release) {
+        if !self.keeps_home_offsets(group) {
+            release.home_offset = None;
+        }
+        if !self.follows(Rule::SuspectRecords)
+            && let Some(fault @ Fault::SinkAt { .. }) = &mut release.failure.fault
+        {
+            *fault = Fault::Sink;
+        }
+        if !self.stores_faults() {
+            (release.position, release.failure.fault) = (None, None);
+        }
     }
 
     /// Whether recording an observation would change the state.
@@ -42,6 +70,10 @@ impl State {
     }
 
     fn observe(&self, grant: &GrantRef, observation: Observation) -> Vec<Event> {
+        if let Observation::LostAt(next_offset) = observation {
+            return self.observe_loss(grant, next_offset).into_iter().collect();
+        }
+
         let mut events = Vec::new();
         let Some(state) = self.last_granted(grant) else { return events };
         let GrantRef { group, partition, epoch } = grant.clone();
@@ -77,9 +109,19 @@ impl State {
                     events.push(Event::PositionStored { group, partition, position });
                 }
             }
-            Observation::Diverged(_) | Observation::Committed { .. } => {}
+            Observation::Diverged(_) | Observation::Committed { .. } | Observation::LostAt(_) => {}
         }
         events
+    }
+
+    fn observe_loss(&self, grant: &GrantRef, next_offset: NextOffset) -> Option<Event> {
+        let GrantRef { group, partition, epoch } = grant.clone();
+        let found = self.groups.get(&group).filter(|group| group.halt.is_none())?;
+        let is_wanted = self.keeps_home_offsets(&group)
+            && found.partitions.get(&partition)?.lacks_home_offset_of(epoch);
+
+        let offset = HomeOffset { next_offset, is_final: false };
+        is_wanted.then_some(Event::HomeOffsetStored { group, partition, offset })
     }
 
     /// The partition of a grant, unless it has a later grant or its group is halted.

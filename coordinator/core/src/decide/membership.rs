@@ -11,6 +11,7 @@ use tenure_model::{GroupId, GroupSettings, MemberEpoch, MemberId, Partition, Top
 use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{JoinGroup, LeaveGroup, MemberRef, ReportTopics, SilentMember, TopicReport};
 use crate::event::{FreeCause, MemberJoined};
+use crate::level::Rule;
 use crate::state::{Group, Member};
 use crate::{Context, Event, Rejection, Reply, State};
 
@@ -187,6 +188,9 @@ impl State {
             check_return_length(returning_within_ms)?;
             let all = member.owned.iter();
             free_all((&named.group, group), &named.member, all, FreeCause::Expired, draft);
+            if self.follows(Rule::Bisection) {
+                self.quarantine(named, (group, member), draft);
+            }
             keep_place((&named.group, group), &named.member, member, returning_within_ms, draft);
             Ok(())
         })

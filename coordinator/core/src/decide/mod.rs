@@ -1,5 +1,6 @@
 //! From a command to events, or to a refusal. Reads only.
 
+mod bisection;
 mod cluster;
 mod deletion;
 mod faults;

@@ -90,6 +90,9 @@ impl State {
                     .then(|| self.failure_of(id, release));
                 self.record_release(&grant, release, draft);
                 free(&grant, member, cause, failure, draft);
+                if let Some(offset) = release.home_offset.filter(|_| self.keeps_home_offsets(id)) {
+                    draft.push(Event::HomeOffsetStored { group: id.clone(), partition, offset });
+                }
                 Ok(())
             })
             .collect();

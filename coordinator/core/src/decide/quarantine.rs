@@ -3,7 +3,9 @@
 //! A record that ends whoever reads it would go round and end all members. Where a handler only fails, the back-off is
 //! enough: nobody is lost.
 
-use tenure_model::{MemberId, Partition};
+use std::collections::BTreeSet;
+
+use tenure_model::{GroupId, MemberId, Partition};
 
 use super::Draft;
 use super::intents::set_intent;
@@ -22,7 +24,7 @@ impl State {
     /// Pauses the partition that may be what ends its owners, of whom `last` is lost now: the last few members of the group
     /// that ended were all lost with it.
     ///
-    /// Where that is so of several partitions, members may end for another cause, and nothing is paused.
+    /// Where that is so of several partitions, [`crate::bisection`] searches among them.
     pub(super) fn quarantine(
         &self,
         last: &MemberRef,
@@ -31,30 +33,49 @@ impl State {
     ) {
         let owners = usize::try_from(self.settings.quarantine_owners).unwrap_or(usize::MAX);
         let Some(before) = owners.checked_sub(1) else { return };
+        if self.continue_bisection(last, (group, member), draft) {
+            return;
+        }
+
         let ended: Vec<&MemberId> = group.tombstones.iter().rev().take(before).collect();
-        let mut suspects = member.owned.iter().copied().filter(|partition| {
+        let suspects = member.owned.iter().copied().filter(|partition| {
             let state = group.partitions.get(partition);
             ended.len() == before && state.is_some_and(|state| self.has_ended(state, &ended))
         });
-        let Some(suspect) = suspects.next() else { return };
-        // What is read together has one owner.
-        let is_alone = suspects.all(|other| group.is_unit(suspect, other));
-        if !is_alone || !is_paused_by_itself(group, suspect) {
-            return;
+        let mut suspects: BTreeSet<Partition> = suspects.collect();
+        let bisects = self.follows(Rule::Bisection);
+        if bisects {
+            suspects.retain(|suspect| is_paused_by_itself(group, *suspect));
         }
-        let last_name = &last.member;
-        let intent = Intent {
-            to: None,
-            most: None,
-            actor: String::new(),
-            reason: format!(
-                "the last {owners} members that were lost all had it, {last_name} last"
-            ),
-            until: Some(self.time.after(self.quarantine_ms(&group.partitions[&suspect], before))),
-        };
+
+        let Some(&suspect) = suspects.first() else { return };
+        if !is_one_unit(group, &suspects) {
+            if bisects {
+                self.start_bisection(&last.group, (group, member), suspects, draft);
+            }
+        } else if is_paused_by_itself(group, suspect) {
+            let last_name = &last.member;
+            let reason =
+                format!("the last {owners} members that were lost all had it, {last_name} last");
+            let duration_ms = self.quarantine_ms(&group.partitions[&suspect], before);
+            self.pause_suspect((&last.group, group), suspect, reason, duration_ms, draft);
+        }
+    }
+
+    pub(super) fn pause_suspect(
+        &self,
+        (id, group): (&GroupId, &Group),
+        suspect: Partition,
+        reason: String,
+        duration_ms: u64,
+        draft: &mut Draft,
+    ) {
+        let until = Some(self.time.after(duration_ms));
+        let intent = Intent { to: None, most: None, actor: String::new(), reason, until };
         let pause = IntentId::Pause(Scope::Partition(suspect));
         // A group with as many intents as it may have is no reason to keep a member that is lost.
-        let _set = set_intent((&last.group, group), pause, intent, draft);
+        let _set = set_intent((id, group), pause, intent, draft);
+        draft.replan(id);
     }
 
     /// Whether the owners of a partition before the present one were these, the last one first, and all were lost with it not
@@ -84,7 +105,11 @@ impl State {
             grant.cause == FreeCause::Expired
                 && duration_ms(grant) <= self.settings.quarantine_window_ms
         });
-        let retries = lost.count().saturating_sub(threshold);
+        self.doubled_quarantine_ms(lost.count().saturating_sub(threshold))
+    }
+
+    /// The duration of a quarantine that follows `retries` others.
+    pub(super) fn doubled_quarantine_ms(&self, retries: usize) -> u64 {
         (self.settings.quarantine_ms >> DOUBLINGS.saturating_sub(retries)).max(1)
     }
 }
@@ -93,8 +118,14 @@ const fn duration_ms(grant: &PastGrant) -> u64 {
     grant.ended.time.0.saturating_sub(grant.granted.time.0)
 }
 
+/// Whether all of `partitions` have one owner, because their topics are co-partitioned.
+pub(super) fn is_one_unit(group: &Group, partitions: &BTreeSet<Partition>) -> bool {
+    let mut others = partitions.iter();
+    others.next().is_none_or(|first| others.all(|other| group.is_unit(*first, *other)))
+}
+
 /// Locks and schedules have no records that could end anybody. What an operator has paused stays as he wants it.
-fn is_paused_by_itself(group: &Group, partition: Partition) -> bool {
+pub(super) fn is_paused_by_itself(group: &Group, partition: Partition) -> bool {
     let topic = group.topics.get(&partition.topic_id);
     topic.is_some_and(|topic| topic.frozen_by.is_none() && !topic.is_resource(partition.topic_id))
         && !group.is_fenced()

@@ -10,6 +10,7 @@ use super::ownership::find_partition;
 use super::{Decided, Draft, check_limit};
 use crate::command::{AdvanceReset, ResetOffsets};
 use crate::event::OperatorAction;
+use crate::level::Rule;
 use crate::reply::PlannedMove;
 use crate::reset::{OffsetReset, ResetStage};
 use crate::state::{Group, Ownership, PartitionState};
@@ -17,7 +18,7 @@ use crate::{Event, Rejection, Reply, State};
 
 impl State {
     pub(super) fn reset_offsets(&self, reset: &ResetOffsets) -> Decided {
-        let ResetOffsets { operator, group: id, partitions } = reset;
+        let ResetOffsets { operator, group: id, partitions, shift } = reset;
         let wish = Wish {
             action: OperatorAction::ResetOffsets,
             group: Some(id),
@@ -27,6 +28,9 @@ impl State {
             return decided;
         }
         check_operator(operator)?;
+        if shift.is_some() {
+            self.require(Rule::HomeOffsets)?;
+        }
         let group = self.group(id)?;
         check_limit("partitions in one request", partitions.len(), REQUEST_PARTITIONS_MAX)?;
         let last = if partitions.is_empty() { last_reset(id, group)? } else { Vec::new() };
@@ -62,6 +66,7 @@ impl State {
                 asked: self.moment(),
                 stage,
                 before,
+                shift: shift.filter(|_| stage == ResetStage::Waiting),
             };
             let reset = match to {
                 Some(to) => Some(reset(to, ResetStage::Waiting, before)),

@@ -127,6 +127,7 @@ fn skip_undone_reset_and_fence_do_not_end_a_stop() {
     let mut run = stopped();
     let reset = |request, to| {
         Command::ResetOffsets(ResetOffsets {
+            shift: None,
             operator: operator(request),
             group: group(),
             partitions: vec![(partition("0"), to)],

@@ -3,11 +3,13 @@
 //! The group is `g`, the topic `t` unless another is named; `7` is its partition 7, `u/7` that of the topic u, and
 //! `t#2/7` that of a second life of t; `lock/0` is a named resource. The first entry has index 1.
 
+mod bisection;
 mod deadlines;
 mod deletion;
 mod faults;
 mod frozen;
 mod history;
+mod home_offsets;
 mod intents;
 mod legacy;
 mod membership;
@@ -192,6 +194,7 @@ impl Run {
                 Deadline::FormerLeases => ("former leases", "the group".to_owned()),
                 Deadline::Retention => ("retention", "of the group".to_owned()),
                 Deadline::Intents => ("intents", "of operators".to_owned()),
+                Deadline::Trial => ("trial", "of suspects".to_owned()),
             };
             format!("{what} {of} within {}ms", end.since(state.time))
         }));
@@ -283,6 +286,7 @@ impl Run {
                 request: RequestId::new(request).unwrap(),
             }),
             ["reset", request, to, rest @ ..] => Command::ResetOffsets(ResetOffsets {
+                shift: None,
                 operator: operator(request),
                 group,
                 partitions: rest.iter().map(|text| place(text, to)).collect(),
@@ -489,6 +493,7 @@ fn releases(words: &[&str]) -> Vec<Release> {
                     reason: ReleaseReason::Revoked,
                     failure: Failure::of("sink is away"),
                     position: None,
+                    home_offset: None,
                 });
                 continue;
             }

@@ -511,6 +511,7 @@ fn release(partition: Partition, epoch: Epoch, reason: ReleaseReason) -> Release
         reason,
         failure: Failure::default(),
         position: None,
+        home_offset: None,
     }
 }
 

@@ -1,9 +1,10 @@
-//! Commands that cause the events of feature level 2.
+//! Commands that cause the events of faults and of offsets in a sink.
 
-use tenure_core::command::RetryPartitions;
+use tenure_core::command::{ResetOffsets, RetryPartitions};
 use tenure_core::fault::{Divergence, Fault, LogPosition, Observation};
+use tenure_core::home_offset::HomeOffset;
 use tenure_core::lineage::ClusterId;
-use tenure_model::{ClusterSettings, GroupId};
+use tenure_model::{ClusterSettings, GroupId, OffsetTarget, SinkSetting};
 
 use super::*;
 use crate::codec::{decode_snapshot, encode_snapshot};
@@ -27,7 +28,56 @@ pub(super) fn commands() -> Vec<Command> {
         report("a", "orders", first),
         report("b", "orders", first),
     ]);
+    commands.extend(sink_offsets());
     commands
+}
+
+/// In a group whose home is a sink, an owner fails on one record, and the offset is shifted.
+fn sink_offsets() -> Vec<Command> {
+    let Command::JoinGroup(mut join) = busy_commands().remove(0) else { panic!("not a join") };
+    join.group = "in-sink".parse().unwrap();
+    join.settings.home = tenure_model::Home::Sink;
+    join.settings.sinks = vec![SinkSetting { name: "rows".into(), enforces_epoch: true }];
+
+    let (group, member) = (join.group.clone(), join.member.clone());
+    let partition =
+        Partition { topic_id: TopicId::from_bits(7), index: PartitionIndex::new(0).unwrap() };
+    let install = InstallTarget {
+        group: group.clone(),
+        group_epoch: GroupEpoch(1),
+        builds_on: GroupEpoch(0),
+        changes: vec![(partition, Some(member.clone()))],
+        continues: false,
+        partial: true,
+    };
+
+    let record = NextOffset::new(3).unwrap();
+    let release = Release {
+        partition,
+        epoch: Epoch::new(6).unwrap(),
+        next_offset: None,
+        reason: ReleaseReason::HandlerFailed,
+        failure: Failure { fault: Some(Fault::SinkAt { record }), ..Failure::of("timeout") },
+        position: None,
+        home_offset: Some(HomeOffset { next_offset: record, is_final: true }),
+    };
+    let reset = ResetOffsets {
+        operator: OperatorContext {
+            request: "shift".parse().unwrap(),
+            reason: "again".into(),
+            actor: "ops".into(),
+        },
+        group: group.clone(),
+        partitions: vec![(partition, Some(OffsetTarget::BackTo(NextOffset::ZERO)))],
+        shift: Some(-3),
+    };
+
+    vec![
+        Command::JoinGroup(join),
+        Command::InstallTarget(install),
+        Command::ReleasePartitions(ReleasePartitions { group, member, partitions: vec![release] }),
+        Command::ResetOffsets(reset),
+    ]
 }
 
 /// A handler fails and is retried, commits, and then finds its log truncated.
@@ -47,6 +97,7 @@ fn failures() -> Vec<Command> {
             ..Failure::of("bad row")
         },
         position: Some(LogPosition { next_offset: failed, leader_epoch: 1 }),
+        home_offset: None,
     };
     let operator = OperatorContext {
         request: "r".parse().unwrap(),
@@ -94,7 +145,7 @@ fn report(member: &str, topic: &str, topic_id: TopicId) -> Command {
 }
 
 #[test]
-fn commands_and_states_of_level_2_read_back_unchanged() {
+fn commands_and_states_of_the_newest_level_read_back_unchanged() {
     let mut play = Play::new(NEWEST);
     for command in commands() {
         play.step(&command);

@@ -157,6 +157,7 @@ fn first_heartbeat(
         still_ms: 0,
         end_offset: None,
         fault: None,
+        committed: None,
     };
     Heartbeat {
         session,

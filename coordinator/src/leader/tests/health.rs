@@ -45,6 +45,7 @@ fn successor(rig: &mut Rig) -> String {
         reason: ReleaseReason::HandlerFailed,
         failure,
         position: None,
+        home_offset: None,
     };
     rig.apply(&Command::ReleasePartitions(ReleasePartitions {
         group: group(),

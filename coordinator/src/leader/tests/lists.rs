@@ -14,6 +14,7 @@ pub(super) fn running(partition: Partition, epoch: Epoch) -> Held {
         still_ms: 0,
         end_offset: None,
         fault: None,
+        committed: None,
     }
 }
 
@@ -52,7 +53,7 @@ fn cases(held: &[Held], version: u64) -> Vec<(&'static str, Report, bool, bool)>
     };
     let as_listed = |version, positions| {
         let lags = vec![];
-        Report::AsListed { version: Index(version), positions, lags }
+        Report::AsListed { version: Index(version), positions, lags, uncommitted: vec![] }
     };
     let here = (partition(), Epoch::FIRST);
     vec![
@@ -170,13 +171,22 @@ fn heartbeat_names_its_grants_in_one_form_and_only_offsets_that_can_be() {
     let said = |held: usize, positions: Vec<u64>| {
         let beat = v1::Heartbeat {
             held: vec![v1::HeldPartition::default(); held],
-            as_listed: Some(v1::HeldAsListed { version: 5, positions, lags: vec![] }),
+            as_listed: Some(v1::HeldAsListed {
+                version: 5,
+                positions,
+                lags: vec![],
+                uncommitted: vec![],
+            }),
             ..v1::Heartbeat::default()
         };
         crate::session::validate::report(beat).map_err(|malformed| malformed.to_string())
     };
-    let short =
-        Report::AsListed { version: Index(5), positions: vec![1, u64::MAX >> 1], lags: vec![] };
+    let short = Report::AsListed {
+        version: Index(5),
+        positions: vec![1, u64::MAX >> 1],
+        lags: vec![],
+        uncommitted: vec![],
+    };
     assert_eq!(said(0, vec![1, u64::MAX >> 1]), Ok(short));
     let both = said(1, vec![1]).unwrap_err();
     assert_eq!(both, "heartbeat.as_listed: conflicts with heartbeat.held: give one of them");

@@ -90,8 +90,15 @@ fn acquire_all(rig: &mut Rig) {
         let Ownership::Revoking { member } = &found.ownership else { continue };
         let (partition, member, epoch) = (*partition, member.clone(), found.epoch.unwrap());
         let (reason, failure) = (ReleaseReason::Revoked, Failure::default());
-        let release =
-            Release { partition, epoch, next_offset: None, reason, failure, position: None };
+        let release = Release {
+            partition,
+            epoch,
+            next_offset: None,
+            reason,
+            failure,
+            position: None,
+            home_offset: None,
+        };
         let release = ReleasePartitions { group: group(), member, partitions: vec![release] };
         assert!(rig.apply(&Command::ReleasePartitions(release)).result.is_ok());
     }

@@ -495,6 +495,7 @@ fn machine_looks_at_the_whole_state_where_changes_are_missing() {
             reason: tenure_core::command::ReleaseReason::Revoked,
             failure: tenure_core::command::Failure::default(),
             position: None,
+            home_offset: None,
         }],
     };
     rig.apply(&Command::ReleasePartitions(released));

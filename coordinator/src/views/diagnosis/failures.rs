@@ -58,6 +58,14 @@ impl Known<'_> {
                 "a sink is unavailable".to_owned(),
                 "fix the sink".to_owned(),
             ),
+            Fault::SinkAt { record } => (
+                Problem::SinkUnreachable,
+                format!("the record at offset {record} keeps failing, or a sink is unavailable"),
+                format!(
+                    "fix the sink or the handler; if the record is at fault, skip it with {}",
+                    self.skip(name, record)
+                ),
+            ),
             Fault::Source => (
                 Problem::SourceUnreachable,
                 "its source is unavailable".to_owned(),
@@ -78,8 +86,11 @@ impl Known<'_> {
 
     pub(super) fn fix_handler(&self, name: &str, record: Option<NextOffset>) -> String {
         let Some(record) = record else { return "fix the cause of the error".to_owned() };
-        let skip = self.change("offsets skip", Some(name), &[("--at", &record.to_string())]);
-        format!("fix the handler, or skip that record with {skip}")
+        format!("fix the handler, or skip that record with {}", self.skip(name, record))
+    }
+
+    fn skip(&self, name: &str, record: NextOffset) -> String {
+        self.change("offsets skip", Some(name), &[("--at", &record.to_string())])
     }
 
     pub(super) fn of_divergence(&self, name: &str, Divergence { offset }: Divergence) -> Diagnosis {

@@ -8,7 +8,7 @@ use tenure_model::{MemberId, Partition};
 use super::failures::at_offset;
 use super::{Diagnosis, Known, Problem, seconds};
 use crate::leader::member_status::{Held, Phase};
-use crate::views::heard::held_by;
+use crate::views::heard::{fault, held_by};
 
 impl Known<'_> {
     pub(super) fn of_owned(
@@ -29,7 +29,7 @@ impl Known<'_> {
             return Some(self.of_releasing(name, owner, partition, held));
         }
 
-        if let Some(blocked) = held.and_then(|held| self.of_blocked(name, owner, held)) {
+        if let Some(blocked) = held.and_then(|held| self.of_blocked(name, owner, found, held)) {
             return Some(blocked);
         }
         if self.heard.failure(found, held).is_some()
@@ -53,9 +53,15 @@ impl Known<'_> {
     }
 
     /// What the owner reports as the reason for not processing records.
-    fn of_blocked(&self, name: &str, owner: &MemberId, held: &Held) -> Option<Diagnosis> {
+    fn of_blocked(
+        &self,
+        name: &str,
+        owner: &MemberId,
+        found: &PartitionState,
+        held: &Held,
+    ) -> Option<Diagnosis> {
         let error = suffix(&held.error);
-        match (held.phase, held.fault) {
+        match (held.phase, fault(found, held)) {
             (_, Some(Fault::LogDiverged(divergence))) => Some(self.of_divergence(name, divergence)),
             (Phase::Parked, fault) => {
                 let record =

@@ -98,6 +98,7 @@ impl Scene {
             still_ms: 0,
             end_offset: None,
             fault: None,
+            committed: None,
         };
         Self {
             group,
@@ -602,6 +603,25 @@ fn skip_is_advised_only_for_one_known_record() {
                 "{next}"
             );
         }
+    }
+}
+
+#[test]
+fn record_that_fails_like_an_outage_is_named_together_with_the_outage() {
+    let fault = Fault::SinkAt { record: NextOffset::new(41).unwrap() };
+    let [mut retrying, mut released, mut moved] = [(); 3].map(|()| Scene::new());
+    retrying.report(fault);
+    released.free();
+    moved.report(Fault::Sink);
+    for scene in [&mut released, &mut moved] {
+        scene.fail(1, Failure { fault: Some(fault), ..Failure::of("refused") });
+    }
+
+    for scene in [retrying, released, moved] {
+        let v1::Diagnosis { problem, cause, next, .. } = scene.diagnosis().unwrap();
+        assert_eq!(problem, "sink-unreachable");
+        assert!(cause.contains("offset 41 keeps failing, or a sink is unavailable"), "{cause}");
+        assert!(next.contains("offsets skip billing orders/0 --at 41 "), "{next}");
     }
 }
 

@@ -133,7 +133,7 @@ async function plan(group, filter, to) {
  */
 function preview(partitions, to) {
   const rows = partitions.map((info) => {
-    const from = info.committed ?? info.position;
+    const from = info.committed;
     const offset = to.earliest ? 0 : to.latest ? info.end_offset : to.at;
     return { info, from, offset, shift: (offset ?? NaN) - (from ?? NaN) };
   });

@@ -187,8 +187,12 @@ impl Session {
         };
         if self.is_short {
             let positions = self.positions.clone();
-            beat.as_listed =
-                Some(v1::HeldAsListed { version: self.version, positions, lags: vec![] });
+            beat.as_listed = Some(v1::HeldAsListed {
+                version: self.version,
+                positions,
+                lags: vec![],
+                uncommitted: vec![],
+            });
         } else {
             let held = self.held.values().zip(&self.positions);
             let held = held
@@ -242,6 +246,7 @@ impl Session {
                 still_ms: 0,
                 end_offset: None,
                 fault: None,
+                committed: None,
             };
             self.held.insert(key, held);
         }

@@ -8,5 +8,6 @@ mod dead_letters;
 mod drill;
 mod faults;
 mod messages;
+mod operating;
 mod startup;
 mod world;

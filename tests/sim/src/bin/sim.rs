@@ -30,6 +30,9 @@ struct Options {
     /// The only fault is a member that crashes at its first write and is restarted.
     #[arg(long)]
     crash_loop: bool,
+    /// The only fault is a record that crashes the group's only member.
+    #[arg(long)]
+    crashing_record: bool,
 }
 
 fn protection(name: &str) -> Result<Protection, String> {
@@ -39,10 +42,17 @@ fn protection(name: &str) -> Result<Protection, String> {
 }
 
 fn main() -> ExitCode {
-    let Options { seeds, first, seed, without, warm: is_warm, crash_loop: is_crash_loop } =
+    let Options { seeds, first, seed, without, warm, crash_loop, crashing_record } =
         Options::parse();
+    let plan = Plan {
+        without,
+        is_warm: warm,
+        is_crash_loop: crash_loop,
+        has_crashing_record: crashing_record,
+        ..Plan::default()
+    };
     if let Some(seed) = seed {
-        let report = sim::run(Plan { seed, without, is_warm, is_crash_loop, prints: true });
+        let report = sim::run(Plan { seed, prints: true, ..plan });
         println!("{:?} trace {:016x}", report.violation, report.trace);
         return if report.violation.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
@@ -51,7 +61,7 @@ fn main() -> ExitCode {
     let (mut entries, mut events, mut handoffs, mut faults, mut broken) = (0, 0, 0, 0, 0_u64);
     let mut fewest = (usize::MAX, usize::MAX);
     for seed in first..first + seeds {
-        let plan = Plan { seed, without, is_warm, is_crash_loop, prints: false };
+        let plan = Plan { seed, ..plan };
         let report = sim::run(plan);
         if let Some(violation) = &report.violation {
             broken += 1;

@@ -223,7 +223,7 @@ impl World {
         let places: Vec<_> =
             partitions.into_iter().map(|partition| (partition, self.place(partition))).collect();
         let (operator, group) = (self.operator(), self.group.clone());
-        let reset = ResetOffsets { operator, group, partitions: places };
+        let reset = ResetOffsets { shift: None, operator, group, partitions: places };
         self.submit(node, Command::ResetOffsets(reset), Waiter::Nobody);
         true
     }

@@ -79,8 +79,12 @@ impl World {
             partitions.push((*partition, offset.map(OffsetTarget::At)));
         }
         if !partitions.is_empty() {
-            let reset =
-                ResetOffsets { operator: self.operator(), group: self.group.clone(), partitions };
+            let reset = ResetOffsets {
+                shift: None,
+                operator: self.operator(),
+                group: self.group.clone(),
+                partitions,
+            };
             self.submit(node, Command::ResetOffsets(reset), Waiter::Nobody);
         }
     }

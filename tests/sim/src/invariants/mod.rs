@@ -3,6 +3,7 @@
 pub mod acknowledged_offset_kept;
 pub mod acquired_after_resume;
 pub mod crash_loop_contained;
+pub mod crashing_record_isolated;
 pub mod effects_in_order;
 pub mod epochs_rise;
 pub mod freed_in_time;
@@ -64,6 +65,8 @@ pub enum Fact<'a> {
     LogRestored { partition: Partition },
     /// The run is over, long enough after everything was healed.
     Ended { state: &'a State, healed_at: u64, progress: &'a [(Partition, u64)] },
+    /// The run is over, and the first record of `bad` still crashes its owner.
+    EndedWithCrashes { bad: Partition, progress: &'a [(Partition, u64)] },
 }
 
 /// What is true around a fact.
@@ -132,6 +135,7 @@ pub fn all() -> Vec<Box<dyn Property>> {
         Box::new(replicas_equal::ReplicasEqual),
         Box::new(freed_in_time::FreedInTime::default()),
         Box::new(crash_loop_contained::CrashLoopContained::default()),
+        Box::new(crashing_record_isolated::CrashingRecordIsolated::default()),
         Box::new(stop_holds::StopHolds::default()),
         Box::new(owned_again::OwnedAgain),
         Box::new(records_remembered::RecordsRemembered::default()),

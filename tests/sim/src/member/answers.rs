@@ -105,7 +105,11 @@ impl World {
             // Some handlers return the error, and others repeat the write.
             (_, SinkAnswer::Refused(SinkRefusal::Transient)) if epoch.get().is_multiple_of(3) => {
                 let error = "no connection".to_owned();
-                self.end_handler(member, grant, HandlerEnd::Outage { error, retry_after: None });
+                self.end_handler(
+                    member,
+                    grant,
+                    HandlerEnd::Outage { error, record: None, retry_after: None },
+                );
             }
             (_, SinkAnswer::Refused(SinkRefusal::Transient)) => self.again(member, grant, ask),
             (_, SinkAnswer::Registered(_) | SinkAnswer::Written | SinkAnswer::Offset(_)) => {}

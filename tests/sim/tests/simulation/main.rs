@@ -125,6 +125,15 @@ fn member_that_crashes_in_a_loop_stalls_no_partition() {
 }
 
 #[test]
+fn record_that_crashes_the_only_member_is_isolated() {
+    for position in 0..tier::seed_count(SEEDS_FULL / 10).div_ceil(10) as u64 {
+        let seed = tier::seed().wrapping_add(position);
+        let plan = Plan { seed, has_crashing_record: true, ..Plan::default() };
+        assert_eq!(sim::run(plan).violation, None, "{}", sim::replay(plan));
+    }
+}
+
+#[test]
 fn same_seed_plays_the_same() {
     let first = tier::seed();
     println!("seeds from {first} (TENURE_SEED)");

@@ -23,6 +23,7 @@ impl World {
             }
         };
         Command::ResetOffsets(ResetOffsets {
+            shift: None,
             operator: self.operator(c),
             group: group(),
             partitions: partitions.into_iter().map(|one| (one, to(one))).collect(),

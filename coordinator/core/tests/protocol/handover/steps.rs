@@ -62,6 +62,7 @@ impl Handover {
             reason: ReleaseReason::Revoked,
             failure: Failure::default(),
             position: None,
+            home_offset: None,
         };
         let command =
             ReleasePartitions { group: group(), member: member(owner), partitions: vec![release] };

@@ -1,0 +1,207 @@
+//! What operators see of a service's process, and what the cluster does about one that crashes.
+
+use std::ops::RangeInclusive;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+use tenure_harness::cluster::Cluster;
+use tenure_harness::process::{Process, tenure_bin};
+
+use crate::world::{BILLS, TIMEOUT, World, eventually};
+
+const STORED_OFFSET: &str = "SELECT next_offset FROM tenure_fence";
+
+struct Billing {
+    world: World,
+    cluster: Arc<Cluster>,
+}
+
+impl Billing {
+    fn new(partition_count: u16) -> Option<Self> {
+        let world = World::new(partition_count)?;
+        Some(Self { cluster: Arc::clone(&world.cluster), world })
+    }
+
+    fn start(&self, variables: &[(&str, &str)]) -> Process {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_amount-service"));
+        command.envs(self.world.variables()).env("TOPIC", &self.world.name);
+        command.env("TENURE_COORDINATORS", self.cluster.addresses().join(","));
+        command.env("TENURE_LEASE_TTL", "4s").envs(variables.iter().copied());
+        Process::spawn("amounts", &mut command)
+    }
+
+    fn produce(&self, partition: i32, amounts: RangeInclusive<u32>) {
+        amounts.for_each(|amount| self.world.send(partition, "key", Some(&amount.to_string())));
+        self.world.flush();
+    }
+
+    #[track_caller]
+    fn stores_once(&self, amounts: RangeInclusive<u32>) {
+        let expected = Vec::from_iter(amounts.map(|amount| amount.to_string())).join(" ");
+        self.world.db.reaches(BILLS, &expected);
+    }
+
+    /// The output and the warnings of a command in which `@` stands for the group and the topic.
+    fn run(&self, command: &str) -> (String, String) {
+        let words = command.split(' ').map(|word| match word.strip_prefix('@') {
+            Some(rest) => format!("{}{rest}", self.world.name),
+            None => word.to_owned(),
+        });
+        let words = Vec::from_iter(words);
+        let output = self.cluster.tenure(&Vec::from_iter(words.iter().map(String::as_str)));
+        (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+    }
+
+    fn json(&self, command: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{command} -o json")).0).unwrap_or_default()
+    }
+
+    #[track_caller]
+    fn until_shown(&self, holds: impl Fn(&Value) -> bool) -> Value {
+        let read = || {
+            std::thread::sleep(Duration::from_millis(200));
+            self.json("offsets show @")["offsets"][0].clone()
+        };
+        eventually(read, holds)
+    }
+
+    /// Exports the offsets, which must be those in the database, and returns the file.
+    #[track_caller]
+    fn export(&self, options: &str, is_exact: bool) -> String {
+        let (csv, warnings) = self.run(&format!("offsets export @{options}"));
+        let expected = format!("{},0,{}\n", self.world.name, self.world.db.sql(STORED_OFFSET));
+        assert_eq!(csv, expected, "{warnings}");
+        assert_eq!(warnings.contains("may process records again"), !is_exact, "{warnings}");
+
+        let file = self.cluster.folder().join(format!("{}.csv", self.world.name));
+        std::fs::write(&file, csv).unwrap();
+        file.display().to_string()
+    }
+
+    /// Resets to an export once the old process is gone, and starts a new one.
+    fn restore(&self, file: &str) -> Process {
+        self.until_shown(|shown| shown["member"] == "");
+        self.world.operate(&format!("offsets reset @ --from-file {file}"));
+        self.start(&[])
+    }
+
+    #[track_caller]
+    fn until_reset_moved_nothing(&self) {
+        let reset = self.until_shown(|shown| shown["reset"]["done"] == true)["reset"].clone();
+        assert!(
+            reset["to_offset"].is_u64() && reset["from_offset"] == reset["to_offset"],
+            "{reset}"
+        );
+    }
+}
+
+#[test]
+fn export_under_a_backlog_and_after_a_kill_skips_nothing() {
+    let Some(billing) = Billing::new(1) else { return };
+    let mut service = billing.start(&[("HANG_AT", "11")]);
+    billing.produce(0, 1..=10);
+    billing.stores_once(1..=10);
+    billing.produce(0, 11..=30);
+
+    let shown = billing.until_shown(|shown| {
+        shown["position"].as_u64() > Some(10)
+            && shown["end_offset"] == 30
+            && shown["committed"] == 10
+    });
+    assert_eq!(shown["lag"], 20);
+    billing.export(&format!(" --sink {}", billing.world.db.url), true);
+    let file = billing.export("", false);
+
+    service.kill();
+    billing.until_shown(|shown| shown["member"] == "" && shown["committed"] == 10);
+    billing.export("", false);
+
+    let mut report = Command::new(tenure_bin());
+    report.args(["report-lag", "--kafka", billing.world.kafka.bootstrap(), "--interval-ms", "1s"]);
+    report.args(["--coordinators", &billing.cluster.addresses().join(",")]);
+    let reporter = Process::spawn("reporter", &mut report);
+    billing.until_shown(|shown| shown["lag"] == 20);
+    drop(reporter);
+
+    let _service = billing.restore(&file);
+    billing.until_reset_moved_nothing();
+    billing.stores_once(1..=30);
+}
+
+#[test]
+fn export_of_a_paused_fenced_or_stopped_group_is_exact() {
+    let Some(billing) = Billing::new(1) else { return };
+    let mut service = billing.start(&[]);
+
+    for (round, (stop, resume)) in
+        (1..).zip([("pause @", "resume @"), ("fence @ --wait", "unfence @")])
+    {
+        let stored = round * 20 - 10;
+        billing.produce(0, stored - 9..=stored);
+        billing.stores_once(1..=stored);
+        billing.world.operate(stop);
+        billing.until_shown(|shown| shown["member"] == "");
+        billing.produce(0, stored + 1..=stored + 10);
+
+        let file = billing.export("", true);
+        service.kill();
+        eventually(|| billing.json("members @")["members"].clone(), |all| all[0].is_null());
+        service = billing.restore(&file);
+        billing.world.operate(resume);
+        billing.until_reset_moved_nothing();
+        billing.stores_once(1..=stored + 10);
+    }
+
+    service.terminate();
+    assert!(service.wait(TIMEOUT).unwrap().success());
+    billing.export("", true);
+}
+
+#[test]
+fn shift_starts_from_the_database_and_equals_its_dry_run() {
+    let Some(billing) = Billing::new(1) else { return };
+    // Heartbeats are rare, so the reported offset is old when the second shift starts.
+    let _service = billing.start(&[("TENURE_LEASE_TTL", "20s")]);
+    billing.produce(0, 1..=20);
+    billing.until_shown(|shown| shown["committed"] == 20);
+
+    let shift = "offsets reset @ --shift-by -5 --reason test --timeout-ms 60s";
+    let preview = billing.json(&format!("{shift} --dry-run"));
+    assert_eq!(preview["records"]["reprocessed"], 5, "{preview}");
+    assert_eq!(billing.json(shift)["records"], preview["records"]);
+
+    billing.until_shown(|shown| shown["committed"] == 20 && shown["lag"] == 0);
+    billing.produce(0, 21..=40);
+    billing.world.db.reaches(STORED_OFFSET, "40");
+    let result = billing.json(shift);
+    assert_eq!(result["partitions"][0]["reset"]["to_offset"], 35, "{result}");
+}
+
+#[test]
+fn record_that_crashes_the_only_member_is_quarantined_and_the_others_finish() {
+    let Some(mut billing) = Billing::new(3) else { return };
+    let settings = "[cluster_settings]\nquarantine_owners = 2\nquarantine_ms = 19200000";
+    billing.cluster = Arc::new(Cluster::start_with(1, settings));
+    billing.produce(0, 1..=10);
+    billing.produce(1, 11..=20);
+    billing.produce(2, 0..=0);
+
+    let service = std::cell::RefCell::new(billing.start(&[("EXIT_AT", "0")]));
+    let supervise = || {
+        if service.borrow_mut().wait(Duration::from_millis(400)).is_some() {
+            service.replace(billing.start(&[("EXIT_AT", "0")]));
+        }
+        billing.run("why @").0
+    };
+    let why = eventually(supervise, |why| why.contains("members crash only when they own it"));
+    assert!(why.contains(&format!("{}/2 has no owner", billing.world.name)), "{why}");
+
+    billing.produce(1, 21..=30);
+    eventually(
+        || (supervise(), billing.world.db.sql("SELECT count(*) FROM bills")).1,
+        |n| n == "30",
+    );
+    billing.stores_once(1..=30);
+}

@@ -10,11 +10,18 @@ pub(crate) struct Failure {
     /// The cause, followed by the next step if there is one.
     pub(crate) message: String,
     pub(crate) exit: u8,
+    /// Set if the request was refused with a code, by a node or by this program.
+    pub(crate) code: Option<ErrorCode>,
 }
 
 impl Failure {
     pub(crate) fn new(exit: u8, message: impl Display) -> Self {
-        Self { message: message.to_string(), exit }
+        Self { message: message.to_string(), exit, code: None }
+    }
+
+    /// The request was refused with `code`, which starts the message.
+    pub(crate) fn refused(code: ErrorCode, message: impl Display) -> Self {
+        Self { code: Some(code), ..Self::failed(format_args!("{code}: {message}")) }
     }
 
     /// The request was refused or failed, and nothing changed.
@@ -32,14 +39,14 @@ impl Failure {
         Self::new(exit::UNKNOWN, message)
     }
 
-    /// Whether the coordinator refused the request with `code`.
+    /// Whether the request was refused with `code`.
     pub(crate) fn has_code(&self, code: ErrorCode) -> bool {
-        self.message.split_once(':').is_some_and(|(first, _)| first == code.as_str())
+        self.code == Some(code)
     }
 
     /// Adds the step that the user should take.
     pub(crate) fn next(self, step: impl Display) -> Self {
-        Self::new(self.exit, format_args!("{}\nnext: {step}", self.message))
+        Self { message: format!("{}\nnext: {step}", self.message), ..self }
     }
 }
 
@@ -83,4 +90,17 @@ pub(crate) mod exit {
     pub(crate) const COMMAND_NOT_STARTED: u8 = 126;
     /// `tenure lock`: there is no such command.
     pub(crate) const COMMAND_NOT_FOUND: u8 = 127;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn code_is_a_field_and_not_read_from_the_message() {
+        let refused = Failure::refused(ErrorCode::UnknownGroup, "no such group").next("list them");
+        assert_eq!(refused.message, "UNKNOWN_GROUP: no such group\nnext: list them");
+        assert!(refused.has_code(ErrorCode::UnknownGroup));
+        assert!(!Failure::failed(refused.message).has_code(ErrorCode::UnknownGroup));
+    }
 }

@@ -127,12 +127,10 @@ impl Cluster {
 
     fn failure(&self, error: &CallError, is_read: bool) -> Failure {
         match error {
-            CallError::Refused(refused) => Failure::failed(format!(
-                "{}: {}{}",
+            CallError::Refused(refused) => Failure::refused(
                 refused.code,
-                refused.message,
-                next_step(refused.code)
-            )),
+                format!("{}{}", refused.message, next_step(refused.code)),
+            ),
             CallError::Unknown { .. } if is_read => Failure::failed(format!("UNKNOWN: {error}")),
             CallError::Unknown { .. } => Failure::unknown(format!(
                 "UNKNOWN: {error}\nnext: the request may have been applied; check with `tenure describe`, or repeat it with the same \

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
 use tenure_identity::{Connector, Credentials, FileError, expires_at, read_certificates};
+use tenure_model::ErrorCode;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::codegen::Service as _;
 
@@ -48,15 +49,18 @@ async fn handshake(address: &str, credentials: &Credentials) -> io::Result<()> {
 
 fn explain(error: &io::Error) -> Failure {
     let Some(file) = error.get_ref().and_then(|cause| cause.downcast_ref::<FileError>()) else {
-        return Failure::failed(format!("UNAUTHENTICATED: {error}"))
+        return Failure::refused(ErrorCode::Unauthenticated, error)
             .next("inspect the certificates with `tenure certs show FILE`");
     };
 
     let expiry = read_certificates(&file.path).ok().and_then(|chain| expires_at(&chain[0]));
     if expiry.is_some_and(|end| end <= SystemTime::now()) {
         let path = file.path.display();
-        return Failure::failed(format!("UNAUTHENTICATED: {path}: the certificate has expired"))
-            .next("renew it with `tenure certs client NAME`");
+        return Failure::refused(
+            ErrorCode::Unauthenticated,
+            format!("{path}: the certificate has expired"),
+        )
+        .next("renew it with `tenure certs client NAME`");
     }
     Failure::usage(file)
 }

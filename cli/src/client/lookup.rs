@@ -166,10 +166,10 @@ pub(crate) fn only_partition<'a>(
 ) -> Result<&'a v1::PartitionInfo, Failure> {
     match found {
         [one] => Ok(one),
-        [] => Err(Failure::failed(format!(
-            "UNKNOWN_PARTITION: the group has no partition {}",
-            shown(name)
-        ))
+        [] => Err(Failure::refused(
+            ErrorCode::UnknownPartition,
+            format!("the group has no partition {}", shown(name)),
+        )
         .next(list_partitions(group))),
         several => {
             let ids = several
@@ -197,8 +197,11 @@ pub(crate) fn unknown_member(group: &str, name: &str, members: &[v1::MemberInfo]
         names => format!("; did you mean {names}?"),
     };
 
-    Failure::failed(format!("UNKNOWN_MEMBER: the group has no member {}{hint}", shown(name)))
-        .next(format!("`tenure members {group}` lists the members"))
+    Failure::refused(
+        ErrorCode::UnknownMember,
+        format!("the group has no member {}{hint}", shown(name)),
+    )
+    .next(format!("`tenure members {group}` lists the members"))
 }
 
 pub(crate) fn has_label(member: &v1::MemberInfo, label: &v1::Label) -> bool {

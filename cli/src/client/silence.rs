@@ -63,7 +63,7 @@ pub(crate) fn failure(problem: &str, addresses: &[String]) -> Failure {
          TENURE_COORDINATORS); `tenure cluster` shows which are down, `tenure serve --dev` starts one to try things on",
         addresses.join(",")
     );
-    Failure::failed(format!("NO_LEADER: {problem}")).next(next)
+    Failure::refused(ErrorCode::NoLeader, problem).next(next)
 }
 
 async fn look(cluster: &Cluster, address: &str) -> Found {

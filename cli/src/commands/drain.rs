@@ -10,7 +10,7 @@ use tenure_proto::v1;
 use tokio::time::Instant;
 
 use crate::client::Cluster;
-use crate::client::intent::{change, of, remaining};
+use crate::client::intent::{Kind, change, of, remaining};
 use crate::client::lookup::has_label;
 use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::error::Failure;
@@ -131,7 +131,7 @@ struct SelectorArgs {
 }
 
 impl SelectorArgs {
-    fn request(&self, group: &str, kind: &str, lift: bool) -> v1::ChangeIntentRequest {
+    fn request(&self, group: &str, kind: Kind, lift: bool) -> v1::ChangeIntentRequest {
         v1::ChangeIntentRequest {
             member: self.member.clone().unwrap_or_default(),
             instance_id: self.instance.clone().unwrap_or_default(),
@@ -151,7 +151,7 @@ impl SelectorArgs {
     }
 
     /// The outcome of an intent on these members, with the names of those that match.
-    fn outcome(&self, kind: &str, state: &str, group: &v1::DescribeGroupResponse) -> Outcome {
+    fn outcome(&self, kind: Kind, state: &str, group: &v1::DescribeGroupResponse) -> Outcome {
         let names: Vec<&String> =
             self.matching(group).into_iter().map(|info| &info.member).collect();
 
@@ -178,39 +178,39 @@ impl fmt::Display for SelectorArgs {
 pub(crate) async fn drain(args: &DrainArgs) -> Result<(), Failure> {
     match args.wait_ms.filter(|_| !args.members.operator.dry_run) {
         Some(wait_ms) => drain_and_wait(&args.members, Duration::from_millis(wait_ms)).await,
-        None => set("drain", 0, &args.members).await,
+        None => set(Kind::Drain, 0, &args.members).await,
     }
 }
 
 pub(crate) async fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
-    lift("drain", &args.members).await
+    lift(Kind::Drain, &args.members).await
 }
 
 pub(crate) async fn cordon(args: &CordonArgs) -> Result<(), Failure> {
-    set("cordon", 0, &args.members).await
+    set(Kind::Cordon, 0, &args.members).await
 }
 
 pub(crate) async fn uncordon(args: &UncordonArgs) -> Result<(), Failure> {
-    lift("cordon", &args.members).await
+    lift(Kind::Cordon, &args.members).await
 }
 
 pub(crate) async fn cap(args: &CapArgs) -> Result<(), Failure> {
-    set("cap", args.most, &args.members).await
+    set(Kind::Cap, args.most, &args.members).await
 }
 
 pub(crate) async fn uncap(args: &UncapArgs) -> Result<(), Failure> {
-    lift("cap", &args.members).await
+    lift(Kind::Cap, &args.members).await
 }
 
 /// `most` is the limit of a cap, and 0 for other kinds.
-async fn set(kind: &str, most: u32, args: &MembersArgs) -> Result<(), Failure> {
+async fn set(kind: Kind, most: u32, args: &MembersArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
     let before = cluster.overview(&args.group).await?;
     let response = send(&cluster, kind, most, args).await?;
 
     let state = if most == 0 { "active".to_owned() } else { count(most, "partition") };
     let mut outcome = args.members.outcome(kind, &state, &before).lasting(args.lasts_ms);
-    if kind == "drain" && !args.operator.dry_run && !response.moves.is_empty() {
+    if kind == Kind::Drain && !args.operator.dry_run && !response.moves.is_empty() {
         outcome.notes.push(
             "the handoffs may still be in progress: repeat with --wait to wait for them".to_owned(),
         );
@@ -221,7 +221,7 @@ async fn set(kind: &str, most: u32, args: &MembersArgs) -> Result<(), Failure> {
 
 async fn send(
     cluster: &Cluster,
-    kind: &str,
+    kind: Kind,
     most: u32,
     args: &MembersArgs,
 ) -> Result<v1::OperatorResponse, Failure> {
@@ -234,7 +234,7 @@ async fn send(
     cluster.suggest_member(response, &args.group, &args.members.to_string()).await
 }
 
-async fn lift(kind: &str, args: &LiftMembersArgs) -> Result<(), Failure> {
+async fn lift(kind: Kind, args: &LiftMembersArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
     let before = cluster.overview(&args.group).await?;
     let response =
@@ -242,7 +242,8 @@ async fn lift(kind: &str, args: &LiftMembersArgs) -> Result<(), Failure> {
 
     let mut outcome = args.members.outcome(kind, "removed", &before);
     outcome.notes.extend(
-        remaining(&cluster, &args.operator, &args.group, &["drain", "cordon", "cap"]).await,
+        remaining(&cluster, &args.operator, &args.group, &[Kind::Drain, Kind::Cordon, Kind::Cap])
+            .await,
     );
     outcome.print(&cluster, &args.operator, &response);
     Ok(())
@@ -265,7 +266,7 @@ async fn drain_and_wait(args: &MembersArgs, wait: Duration) -> Result<(), Failur
         ));
     }
 
-    let response = match send(&cluster, "drain", 0, args).await {
+    let response = match send(&cluster, Kind::Drain, 0, args).await {
         Err(failure) if failure.has_code(ErrorCode::NothingToDo) => v1::OperatorResponse {
             request_id: context(&args.operator).request_id,
             group_epoch: before.summary.as_ref().map_or(0, |summary| summary.group_epoch),
@@ -278,7 +279,7 @@ async fn drain_and_wait(args: &MembersArgs, wait: Duration) -> Result<(), Failur
         wait_until_drained(&cluster, args, owned(members, &before), response.index, wait).await?;
 
     let lasts_ms = active_drain(args, &after).and_then(|drain| drain.ends_in_ms);
-    let mut outcome = members.outcome("drain", "active", &before).lasting(lasts_ms);
+    let mut outcome = members.outcome(Kind::Drain, "active", &before).lasting(lasts_ms);
     outcome.notes.push("drained: the matched members own no partitions".to_owned());
     let unowned = after.summary.map_or(0, |summary| summary.unowned);
     outcome.json["unowned"] = json!(unowned);
@@ -339,9 +340,9 @@ fn active_drain<'a>(
     args: &MembersArgs,
     group: &'a v1::DescribeGroupResponse,
 ) -> Option<&'a v1::Intent> {
-    let wanted = args.members.request(&args.group, "drain", false);
+    let wanted = args.members.request(&args.group, Kind::Drain, false);
     group.intents.iter().find(|intent| {
-        intent.kind == wanted.kind
+        Kind::Drain.is_of(intent)
             && intent.member == wanted.member
             && intent.instance_id == wanted.instance_id
             && intent.label == wanted.label

@@ -12,6 +12,7 @@ use tenure_proto::v1;
 use tokio::time::Instant;
 
 use self::member::FencingMember;
+use crate::client::intent::{self, Kind};
 use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::client::{Cluster, Operator};
 use crate::error::{Failure, exit};
@@ -76,9 +77,7 @@ pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
     if args.operator.dry_run || is_again || fence_of(&group).is_none() {
         let request = v1::ChangeIntentRequest {
             context: Some(context(&args.operator)),
-            group: args.group.clone(),
-            kind: "fence".to_owned(),
-            ..v1::ChangeIntentRequest::default()
+            ..intent::of(&args.group, Kind::Fence, false)
         };
         let response = cluster.change(Operator::change_intent, request).await?;
         if args.operator.dry_run {

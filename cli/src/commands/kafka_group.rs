@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_kafka::{GroupError, KafkaGroup, KafkaSettings, KafkaSource};
-use tenure_model::{GroupId, NextOffset, TopicName};
+use tenure_model::{ErrorCode, GroupId, NextOffset, TopicName};
 use tenure_proto::v1;
 use tenure_sdk::source::{RecordSource, SourceError, TopicInfo};
 
+use crate::client::intent::Kind;
 use crate::client::{Cluster, QueryArgs};
 use crate::error::Failure;
 
@@ -113,7 +114,7 @@ async fn describe_idle_group(
 ) -> Result<Option<v1::DescribeGroupResponse>, Failure> {
     let found = match Cluster::new(query).describe(group.as_str()).await {
         Ok(found) => found,
-        Err(failure) if failure.message.starts_with("UNKNOWN_GROUP") => return Ok(None),
+        Err(failure) if failure.has_code(ErrorCode::UnknownGroup) => return Ok(None),
         Err(failure) => return Err(failure),
     };
 
@@ -124,7 +125,7 @@ async fn describe_idle_group(
         )));
     }
     if let Some(intent) =
-        found.intents.iter().find(|intent| ["fence", "pause"].contains(&intent.kind.as_str()))
+        found.intents.iter().find(|intent| Kind::Fence.is_of(intent) || Kind::Pause.is_of(intent))
     {
         return Err(Failure::failed(format!(
             "a {} of group {group} by {} ({}) keeps partitions from this process: lift it first",

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use futures::future::try_join_all;
 use serde_json::json;
 use tenure_kafka::KafkaSource;
-use tenure_model::{NextOffset, OffsetTarget, TopicName};
+use tenure_model::{ErrorCode, NextOffset, OffsetTarget, TopicName};
 use tenure_proto::convert::partition;
 use tenure_proto::v1;
 use tenure_sdk::source::{RecordSource as _, find_offset};
@@ -217,7 +217,7 @@ async fn reset(args: &ResetArgs) -> Result<(), Failure> {
         )?,
     };
     if targets.is_empty() {
-        return Err(Failure::failed("NOTHING_TO_DO: the reset selects no partition"));
+        return Err(Failure::refused(ErrorCode::NothingToDo, "the reset selects no partition"));
     }
 
     let resolved = match args.kafka.as_deref().or(args.kafka_config.as_ref().map(|_| "")) {

@@ -4,7 +4,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use tenure_proto::v1;
 
-use crate::client::intent::{change, of, remaining};
+use crate::client::intent::{Kind, change, of, remaining};
 use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
@@ -70,22 +70,22 @@ struct LiftPartitionsArgs {
 }
 
 pub(crate) async fn pause(args: &PauseArgs) -> Result<(), Failure> {
-    set("pause", "paused", &args.partitions).await
+    set(Kind::Pause, "paused", &args.partitions).await
 }
 
 pub(crate) async fn resume(args: &ResumeArgs) -> Result<(), Failure> {
-    lift("pause", "resumed", &args.partitions).await
+    lift(Kind::Pause, "resumed", &args.partitions).await
 }
 
 pub(crate) async fn freeze(args: &FreezeArgs) -> Result<(), Failure> {
-    set("freeze", "frozen", &args.partitions).await
+    set(Kind::Freeze, "frozen", &args.partitions).await
 }
 
 pub(crate) async fn unfreeze(args: &UnfreezeArgs) -> Result<(), Failure> {
-    lift("freeze", "unfrozen", &args.partitions).await
+    lift(Kind::Freeze, "unfrozen", &args.partitions).await
 }
 
-async fn set(kind: &str, state: &str, args: &PartitionsArgs) -> Result<(), Failure> {
+async fn set(kind: Kind, state: &str, args: &PartitionsArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
     let subject = args.subject.as_deref();
     let request = v1::ChangeIntentRequest {
@@ -99,10 +99,10 @@ async fn set(kind: &str, state: &str, args: &PartitionsArgs) -> Result<(), Failu
     Ok(())
 }
 
-async fn lift(kind: &str, state: &str, args: &LiftPartitionsArgs) -> Result<(), Failure> {
+async fn lift(kind: Kind, state: &str, args: &LiftPartitionsArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
     let subject = args.subject.as_deref();
-    let response = if kind == "pause" && subject.is_none() {
+    let response = if kind == Kind::Pause && subject.is_none() {
         // This call also resumes a halted group.
         let request = v1::ResumeGroupRequest {
             context: Some(context(&args.operator)),
@@ -115,7 +115,9 @@ async fn lift(kind: &str, state: &str, args: &LiftPartitionsArgs) -> Result<(), 
     };
 
     let mut outcome = Outcome::new(subject_text(&args.group, subject), state);
-    outcome.notes.extend(remaining(&cluster, &args.operator, &args.group, &[kind, "fence"]).await);
+    outcome
+        .notes
+        .extend(remaining(&cluster, &args.operator, &args.group, &[kind, Kind::Fence]).await);
     outcome.print(&cluster, &args.operator, &response);
     Ok(())
 }

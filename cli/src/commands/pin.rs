@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 use tenure_proto::v1;
 
-use crate::client::intent::{change, of};
+use crate::client::intent::{Kind, change, of};
 use crate::client::operator::{OperatorArgs, Outcome, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
@@ -103,7 +103,7 @@ async fn pin_to(
 pub(crate) async fn unpin(args: &UnpinArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
     let partition = cluster.partition(&args.group, &args.partition).await?.partition;
-    let request = v1::ChangeIntentRequest { partition, ..of(&args.group, "pin", true) };
+    let request = v1::ChangeIntentRequest { partition, ..of(&args.group, Kind::Pin, true) };
     let response = change(&cluster, &args.operator, request).await?;
 
     Outcome::new(&args.partition, "unpinned").print(&cluster, &args.operator, &response);

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use clap::Args;
 use serde_json::{Value, json};
 use tenure_model::OffsetTarget;
+use tenure_model::ErrorCode;
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
 use tenure_proto::convert::next_offset;
 use tenure_proto::v1;
@@ -76,13 +77,13 @@ pub(crate) async fn run(args: &ReplayArgs) -> Result<(), Failure> {
     let found = if is_whole { Vec::new() } else { find(&cluster, args).await? };
     if found.is_empty() && places.is_empty() {
         let message = format!(
-            "NOTHING_TO_DO: {} handled no records, or all of them are reprocessed or pending already\n\
+            "{} handled no records, or all of them are reprocessed or pending already\n\
              next: `tenure offsets show {group}` shows offsets that were moved; `tenure history {group} TOPIC/INDEX \
              --wide` shows who handled what, with which labels",
             meant(&args.owners),
             group = args.group
         );
-        return Err(Failure::failed(message));
+        return Err(Failure::refused(ErrorCode::NothingToDo, message));
     }
     warn_of_running(args, &group);
     if args.operator.dry_run {
@@ -269,7 +270,7 @@ mod tests {
             ..v1::HandledRecords::default()
         };
         assert!(too_short(&[found(0, 0), found(1, 0)]).is_none());
-        let Failure { message, exit } =
+        let Failure { message, exit, .. } =
             too_short(&[found(0, 1_000), found(1, 0), found(2, 2_000)]).unwrap();
         assert!(message.starts_with("the history of orders/0, orders/2 is too short"), "{message}");
         assert!(message.contains("--since 1970-01-01T00:00:02.000Z"), "{message}");

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::client::Cluster;
-use crate::client::intent::{change, of, remaining};
+use crate::client::intent::{Kind, change, of, remaining};
 use crate::client::operator::{OperatorArgs, Outcome};
 use crate::error::Failure;
 
@@ -19,10 +19,10 @@ pub(crate) struct UnfenceArgs {
 
 pub(crate) async fn run(args: &UnfenceArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
-    let response = change(&cluster, &args.operator, of(&args.group, "fence", true)).await?;
+    let response = change(&cluster, &args.operator, of(&args.group, Kind::Fence, true)).await?;
 
     let mut outcome = Outcome::new(&args.group, "unfenced");
-    outcome.notes.extend(remaining(&cluster, &args.operator, &args.group, &["pause"]).await);
+    outcome.notes.extend(remaining(&cluster, &args.operator, &args.group, &[Kind::Pause]).await);
     outcome.print(&cluster, &args.operator, &response);
     Ok(())
 }

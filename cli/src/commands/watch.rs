@@ -188,12 +188,15 @@ impl Follower {
         } else {
             format!("tenure describe {}", self.group)
         };
-        Failure::failed(format!(
-            "COMPACTED: changes up to revision {list_from} are not retained, so the watch cannot \
+        Failure::refused(
+            ErrorCode::Compacted,
+            format!(
+                "changes up to revision {list_from} are not retained, so the watch cannot \
                  start at {}\nnext: run `{list} --output json`, then resume with --from and the \
                  revision in it + 1",
-            self.from
-        ))
+                self.from
+            ),
+        )
     }
 
     #[allow(clippy::unused_self, reason = "the one place where a watch prints")]

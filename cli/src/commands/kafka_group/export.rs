@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use tenure_model::{GroupId, NextOffset};
+use tenure_model::{ErrorCode, GroupId, NextOffset};
 
 use super::home::{Home, HomeArgs};
 use super::member::Member;
@@ -48,8 +48,11 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<(), Failure> {
     let kafka_group = args.kafka_group.as_deref().unwrap_or(&args.group);
 
     let Some(existing) = describe_idle_group(&args.query, &group).await? else {
-        return Err(Failure::failed(format!("UNKNOWN_GROUP: group {group} does not exist"))
-            .next("`tenure groups` lists the groups"));
+        return Err(Failure::refused(
+            ErrorCode::UnknownGroup,
+            format!("group {group} does not exist"),
+        )
+        .next("`tenure groups` lists the groups"));
     };
     let known: Vec<&String> = existing.topics.iter().map(|info| &info.topic).collect();
     if let Some(unknown) = args.topics.iter().find(|topic| !known.contains(topic)) {

@@ -15,56 +15,19 @@ use tenure_model::{
 use tokio::sync::watch;
 
 use super::home::letters_at_home;
+use super::hook::AcquireStep;
+use super::parts::{Parts, Settings};
 use super::prepare::Preparations;
-use super::run::{Parts, Settings};
 use super::{Consumer, Counters, DeadLetter, ErrorPolicy, Member, Then, TruncationPolicy};
 use crate::grant::Grant;
 use crate::lease::LeaseCheck;
 use crate::metrics::Metrics;
 use crate::offsets::{COMMIT_INTERVAL, CoordinatorOffsets, OffsetMirror};
-use crate::partition::{self, Step};
+use crate::partition;
 use crate::predecessor::{GuardedMirror, Predecessor};
 use crate::session::{Credentials, SessionConfig};
 use crate::sink::{BoxError, Enforcement, FencedSink, RegisterOnly};
 use crate::source::{ReadAhead, RecordSource, ResetPolicy};
-
-/// Step of an acquire, before which the hook runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AcquireStep {
-    /// Before the epoch is registered at the first sink.
-    Register,
-    /// Registered at every sink; before the grant is verified.
-    Verify,
-    /// Verified; before the resume point is read.
-    Resume,
-    /// Before the first record is read.
-    Open,
-}
-
-impl AcquireStep {
-    /// The one that begins with a step of the partition's machine.
-    pub(super) const fn of(step: &Step) -> Option<Self> {
-        match step {
-            Step::Register { .. } => Some(Self::Register),
-            Step::Verify => Some(Self::Verify),
-            Step::ReadOffset => Some(Self::Resume),
-            Step::Open { .. } => Some(Self::Open),
-            Step::FindStart
-            | Step::SetOffset { .. }
-            | Step::FindReset { .. }
-            | Step::NoteReset { .. }
-            | Step::FinishReset { .. }
-            | Step::Resolve { .. }
-            | Step::Run(_)
-            | Step::Settle
-            | Step::DeadLetter(_) => None,
-        }
-    }
-}
-
-/// Runs before each step of each acquire. The acquire waits for it, within its deadline.
-pub(crate) type AcquireHook =
-    Arc<dyn Fn(AcquireStep, Grant) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Settings that contradict each other, or one out of range.
 #[derive(Debug, thiserror::Error)]

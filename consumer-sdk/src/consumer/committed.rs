@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_model::NextOffset;
 
-use super::steps::Scope;
+use super::scope::Scope;
 use crate::failure::{Failure, describe};
 use crate::grant::Grant;
 use crate::offsets::MirroredOffset;

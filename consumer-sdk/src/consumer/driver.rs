@@ -14,8 +14,10 @@ use super::control::Control;
 use super::errors::cause_of;
 use super::inspect::Unread;
 use super::lifecycle::Lifecycle;
-use super::run::Running;
-use super::steps::{Closed, Scope, Tools};
+use super::owned::AnyHandler;
+use super::parts::Running;
+use super::scope::Scope;
+use super::tools::{Closed, Tools};
 use crate::grant::Grant;
 use crate::metrics;
 use crate::offsets::{CommitError, Tracker};
@@ -41,8 +43,14 @@ const MANY_PARTITIONS: usize = 64;
 const END_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Takes a grant from its acquire to its release.
-pub(super) async fn serve(running: Arc<Running>, grant: Grant, control: Arc<Control>) {
+pub(super) async fn serve(
+    running: Arc<Running>,
+    handler: AnyHandler,
+    grant: Grant,
+    control: Arc<Control>,
+) {
     let driver = Driver {
+        handler,
         machine: Machine::new(Arc::clone(&running.parts.partition), rand::random()),
         endings: control.endings(),
         tools: Tools::of(running.parts.preparations.take(grant.partition)),
@@ -74,6 +82,7 @@ pub(super) async fn serve(running: Arc<Running>, grant: Grant, control: Arc<Cont
 
 struct Driver {
     scope: Arc<Scope>,
+    handler: AnyHandler,
     machine: Machine,
     endings: watch::Receiver<Option<End>>,
     /// What the steps hand on to each other, while none is under way.
@@ -313,8 +322,9 @@ impl Driver {
         } else if let Step::Settle = &step {
             tools.closed = Some(self.close());
         }
+        let handler = Arc::clone(&self.handler);
         self.step = Some(Box::pin(async move {
-            let done = scope.take_step(step, &mut tools).await;
+            let done = scope.take_step(step, handler, &mut tools).await;
             (done.unwrap_or_else(Input::Failed), tools)
         }));
     }
@@ -455,18 +465,6 @@ impl Driver {
 }
 
 impl Scope {
-    /// Tells coordinator and inspectors how far the grant is.
-    pub(super) fn report(&self, phase: Phase, error: Option<String>) {
-        // Loading is not standing still.
-        let is_loading = phase == Phase::Running && self.control.is_loading();
-        let phase = if is_loading { Phase::Resuming } else { phase };
-        self.running.parts.grants.note(&self.grant, phase, error.as_ref());
-        let (Grant { partition, epoch, .. }, position) = (&self.grant, self.control.position());
-        let (partition, epoch) = (*partition, *epoch);
-        let act = Act::Phase { partition, epoch, phase, position, error };
-        self.running.coordinator.act(act);
-    }
-
     fn tell_progress(&self, end_offset: Option<NextOffset>, is_idle: bool) {
         let (position, is_loading) = (self.control.position(), self.control.is_loading());
         let goes_on =

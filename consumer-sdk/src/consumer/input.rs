@@ -8,9 +8,9 @@ use tenure_model::{NextOffset, Tick};
 use tokio::time::Instant;
 
 use super::buffer::{Buffer, Room};
-use super::run::Parts;
-use super::steps::Scope;
-use super::truncation::MISMATCH;
+use super::log_state::MISMATCH;
+use super::parts::Parts;
+use super::scope::Scope;
 use crate::journal::Journal;
 use crate::offsets::Tracker;
 use crate::partition::{End, LostCause, Phase, Ramp};

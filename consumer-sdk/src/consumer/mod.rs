@@ -10,20 +10,25 @@ mod control;
 mod driver;
 mod errors;
 mod home;
+mod hook;
 mod input;
 mod inspect;
 mod lifecycle;
+mod log_state;
 mod owned;
+mod parts;
 mod policy;
 mod prepare;
 mod probe;
 mod publish;
 mod resets;
 mod run;
+mod scope;
 mod setup;
 mod steps;
 mod stream;
 mod succession;
+mod tools;
 mod topics;
 mod truncation;
 
@@ -39,23 +44,23 @@ use regex::Regex;
 use tenure_model::{Clock, GroupId, TopicName};
 use tokio::sync::{mpsc, watch};
 
-pub use self::builder::{AcquireStep, BuildError, ConsumerBuilder};
+pub use self::builder::{BuildError, ConsumerBuilder};
+pub use self::hook::AcquireStep;
 pub use self::input::{Batch, HandlerPhase, Input, Limits};
 pub use self::inspect::Inspector;
 use self::inspect::{Grants, Unread};
 pub use self::lifecycle::{LIFECYCLE_EVENTS_MAX, Lifecycle, LifecycleEvents};
+pub use self::log_state::TruncationPolicy;
 pub(crate) use self::owned::Handler;
 pub use self::owned::Owned;
 use self::owned::{AnyHandler, any_handler};
+use self::parts::{Parts, Running, Setup};
 pub use self::policy::{DeadLetter, DeadLetterSink, ErrorPolicy, Then};
 pub use self::prepare::Preparation;
 use self::prepare::Preparations;
 pub use self::probe::Probe;
-use self::run::{Parts, Running};
-use self::setup::Setup;
 pub use self::stream::{Finish, Ownership, OwnershipStream, Work};
 use self::topics::Subscription;
-pub use self::truncation::TruncationPolicy;
 pub use crate::backoff::Backoff;
 use crate::coordinator::{Coordinator, SessionCoordinator};
 pub use crate::counters::Counters;
@@ -279,8 +284,8 @@ impl Member {
         let Self { parts, session, pattern: _, stop, coordinator: shown } = self;
         shown.send_replace(Some(Arc::downgrade(&coordinator)));
         let clock: Arc<dyn Clock> = Arc::clone(&session.clock);
-        Running { parts, coordinator, handler, clock, topics }
-            .run(session.group, events, stop.subscribe())
+        Running { parts, coordinator, clock, topics }
+            .run(handler, session.group, events, stop.subscribe())
             .await
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::setup::Setup;
+use super::parts::Setup;
 use super::{Grants, Unread};
 use crate::coordinator::Coordinator;
 use crate::counters::Counters;

@@ -1,14 +1,15 @@
-//! The steps of an acquire that move an offset as an operator wants it.
+//! The steps of an acquire that set a first offset, or move one as an operator wants it.
 
 use std::time::Duration;
 
 use tenure_model::{NextOffset, OffsetMove, OffsetTarget};
 
-use super::steps::{Scope, Tools};
+use super::scope::Scope;
+use super::tools::Tools;
 use crate::grant::Grant;
 use crate::partition::{Input, PendingReset, StepError};
-use crate::sink::SinkError;
-use crate::source::{Fetched, ReadAhead, SourceError, find_offset};
+use crate::sink::{SinkError, Verified};
+use crate::source::{Fetched, ReadAhead, ResetPolicy, SourceError, find_offset};
 
 /// Longest single call; the machine repeats it.
 const CALL_MAX: Duration = Duration::from_secs(5);
@@ -26,6 +27,24 @@ fn shifted(at: NextOffset, shift: i64) -> OffsetTarget {
 }
 
 impl Scope {
+    /// Finds where a partition without an offset starts.
+    pub(super) async fn find_start(
+        &self,
+        verified: Option<Verified>,
+    ) -> Result<NextOffset, StepError> {
+        let is_new = verified.is_some_and(|verified| verified.starts_at_earliest());
+        let (parts, topic) = (&self.running.parts, &self.grant.topic);
+        let policy = match is_new || self.running.topics.is_late(topic) {
+            true => ResetPolicy::Earliest,
+            false => parts.settings.reset,
+        };
+        if policy == ResetPolicy::Fail {
+            let error = "the home has no offset and the reset policy is none: `tenure offsets reset` sets one";
+            return Err(StepError::Frozen { error: error.to_owned() });
+        }
+        Ok(parts.source.start(topic, self.grant.partition, policy).await?)
+    }
+
     /// Finds the offset that an operator means, with the home `at` an offset.
     pub(super) async fn find_reset(
         &self,

@@ -5,32 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use tenure_model::{Clock, Epoch, GroupId, Partition};
+use tenure_model::{Epoch, GroupId, Partition};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use super::builder::AcquireHook;
 use super::control::Control;
-use super::home::{AnyHome, LettersAtHome};
 use super::lifecycle::{EventSender, Lifecycle};
 use super::owned::AnyHandler;
-use super::prepare::Preparations;
-use super::setup::{self, Setup};
-use super::topics::Subscription;
-use super::truncation::TruncationPolicy;
-use super::{ConsumerError, Counters, ErrorPolicy, Grants, Stopped, driver, publish, topics};
+use super::parts::Running;
+use super::{ConsumerError, Stopped, driver, publish, setup, topics};
 use crate::coordinator::Coordinator;
 use crate::grant::Grant;
-use crate::metrics::{self, Metrics};
-use crate::offsets::{CoordinatorOffsets, OffsetMirror};
-use crate::partition::{self, End, LostCause, ReleaseReason};
-use crate::predecessor::Predecessor;
-use crate::session::machine::Act;
+use crate::metrics;
+use crate::offsets::CoordinatorOffsets;
+use crate::partition::{End, LostCause, ReleaseReason};
 use crate::session::{EndCause, SessionEvent};
-use crate::sink::RegisterOnly;
-use crate::source::{ReadAhead, RecordSource, ResetPolicy};
 
 /// Share of a shutdown's deadline that is kept for leaving and for the source.
 const LEAVE_SHARE: u32 = 4;
@@ -42,54 +33,6 @@ const RETURN_SHARE: u32 = 50;
 const RETURN_MAX: Duration = Duration::from_millis(50);
 /// How long grants are waited for after the membership has ended, beyond the grace of a lost one.
 const LOST_EXTRA: Duration = Duration::from_secs(5);
-
-/// Settings of the run loop, beside those of a partition's life.
-#[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    pub(crate) reset: ResetPolicy,
-    pub(crate) read_ahead: ReadAhead,
-    pub(crate) topics_interval: Duration,
-    pub(crate) on_error: ErrorPolicy,
-    pub(crate) on_truncation: TruncationPolicy,
-    pub(crate) idle_check_interval: Duration,
-}
-
-/// What a consumer is made of.
-pub(crate) struct Parts {
-    pub(crate) home: Arc<dyn AnyHome>,
-    pub(crate) offsets: CoordinatorOffsets,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) metrics: Metrics,
-    pub(crate) also: Vec<Arc<dyn RegisterOnly>>,
-    pub(crate) source: Arc<dyn RecordSource>,
-    pub(crate) settings: Settings,
-    pub(crate) partition: Arc<partition::Settings>,
-    pub(crate) hook: Option<AcquireHook>,
-    pub(crate) events: Arc<EventSender>,
-    pub(crate) grants: Arc<Grants>,
-    pub(crate) setup: Arc<Setup>,
-    pub(crate) preparations: Preparations,
-    pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
-    pub(crate) mirror: Option<Arc<dyn OffsetMirror>>,
-    pub(crate) letters: Option<LettersAtHome>,
-}
-
-impl Parts {
-    /// The secondary sinks and the home.
-    pub(super) fn sinks(&self) -> Vec<&dyn RegisterOnly> {
-        let home: &dyn RegisterOnly = &*self.home;
-        self.also.iter().map(Arc::as_ref).chain([home]).collect()
-    }
-}
-
-/// A consumer at work.
-pub(crate) struct Running {
-    pub(crate) parts: Parts,
-    pub(crate) coordinator: Arc<dyn Coordinator>,
-    pub(crate) handler: AnyHandler,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) topics: Arc<Subscription>,
-}
 
 /// Ends the membership when the run ends or is dropped, whatever still holds the link: a commit in the background, or
 /// what a handler has left behind.
@@ -115,14 +58,9 @@ impl Drop for Bound {
 }
 
 impl Running {
-    /// Gives a grant back that no driver has in hand.
-    fn give_back(&self, partition: Partition, epoch: Epoch, reason: ReleaseReason, error: &str) {
-        let (next_offset, failure) = (None, error.to_owned().into());
-        self.coordinator.act(Act::Release { partition, epoch, next_offset, reason, failure });
-    }
-
     pub(crate) async fn run(
         self,
+        handler: AnyHandler,
         group: GroupId,
         mut events: mpsc::UnboundedReceiver<SessionEvent>,
         mut stop: watch::Receiver<Option<Duration>>,
@@ -151,7 +89,7 @@ impl Running {
             Arc::clone(&running.parts.setup),
             Arc::downgrade(&running.coordinator),
         ));
-        let mut slots = Slots::new(Arc::clone(&running));
+        let mut slots = Slots::new(Arc::clone(&running), handler);
         loop {
             tokio::select! {
                 biased;
@@ -204,6 +142,7 @@ struct Slot {
 /// Tasks of all grants. Every action names the epoch that it is for; one for another epoch does nothing.
 struct Slots {
     running: Arc<Running>,
+    handler: AnyHandler,
     slots: BTreeMap<Partition, Slot>,
     tasks: JoinSet<()>,
     grants: HashMap<Id, Grant>,
@@ -212,9 +151,10 @@ struct Slots {
 }
 
 impl Slots {
-    fn new(running: Arc<Running>) -> Self {
+    fn new(running: Arc<Running>, handler: AnyHandler) -> Self {
         Self {
             running,
+            handler,
             slots: BTreeMap::new(),
             tasks: JoinSet::new(),
             grants: HashMap::new(),
@@ -319,7 +259,8 @@ impl Slots {
         );
         self.running.parts.grants.begin(&grant, &control);
         self.show_count();
-        let serve = driver::serve(Arc::clone(&self.running), grant.clone(), control);
+        let (running, handler) = (Arc::clone(&self.running), Arc::clone(&self.handler));
+        let serve = driver::serve(running, handler, grant.clone(), control);
         let task = self.tasks.spawn(serve.instrument(span));
         self.grants.insert(task.id(), grant);
     }

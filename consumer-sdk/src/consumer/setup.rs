@@ -2,14 +2,12 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_model::{Epoch, GroupId, TopicName};
-use tokio::sync::Notify;
 
-use super::run::Running;
+use super::parts::Running;
 use crate::backoff::Backoff;
 use crate::failure::describe;
 use crate::grant::{Grant, Resource};
@@ -23,34 +21,15 @@ const CHECK_MAX: Duration = Duration::from_secs(8);
 /// Pauses between checks that fail.
 const RETRIES: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(3) };
 
-/// Result of the checks so far.
-#[derive(Debug, Default)]
-pub(crate) struct Setup {
-    has_passed: AtomicBool,
-    recheck: Notify,
-}
-
-impl Setup {
-    /// Whether the checks have passed once. A later outage does not change this.
-    pub(super) fn has_passed(&self) -> bool {
-        self.has_passed.load(Ordering::SeqCst)
-    }
-
-    /// Requests another round of checks, so that the coordinator learns of a member that is cut off.
-    pub(super) fn recheck(&self) {
-        self.recheck.notify_one();
-    }
-}
-
 /// Checks at the start and on request; never returns.
 pub(super) async fn watch(running: Arc<Running>, group: GroupId) {
     let grant = placeholder(group, running.topics.names().into_iter().next());
     loop {
         check_until_passed(&running, &grant).await;
-        running.parts.setup.has_passed.store(true, Ordering::SeqCst);
+        running.parts.setup.pass();
 
         tokio::time::sleep(RETRIES.max).await;
-        running.parts.setup.recheck.notified().await;
+        running.parts.setup.recheck_requested().await;
     }
 }
 

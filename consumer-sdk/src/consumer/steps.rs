@@ -1,33 +1,26 @@
 //! The steps of one grant: what each of them does with sinks, source, coordinator and handler.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, Shared};
-use parking_lot::Mutex;
 use tenure_model::NextOffset;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::buffer::Buffer;
-use super::builder::AcquireStep;
-use super::control::Control;
 use super::errors::{handler_end, panic_text};
-use super::home::AnyWriter;
+use super::hook::AcquireStep;
 use super::input::Input as Records;
-use super::owned::OwnedParts;
+use super::log_state::MISMATCH;
+use super::owned::{AnyHandler, OwnedParts};
 use super::policy::{self, Then};
-use super::prepare::{Early, Loaded, Preparation, Preparer, ReadEarly, Task, load};
-use super::run::Running;
-use super::truncation::{LogState, MISMATCH};
+use super::prepare::{Loaded, Preparation, Preparer, Task, load};
+use super::scope::Scope;
+use super::tools::Tools;
 use crate::grant::Grant;
 use crate::journal::Journal;
-use crate::offsets::Tracker;
-use crate::partition::{Blame, DeadLetter, HandlerEnd, Input, PendingReset, Run, Step, StepError};
-use crate::sink::Verified;
-use crate::source::{Record, RecordStream, ResetPolicy};
+use crate::partition::{Blame, DeadLetter, HandlerEnd, Input, Run, Step, StepError};
+use crate::source::Record;
 
 /// Longest single verify; a node that does not answer is left for another in time.
 const VERIFY_CALL_MAX: Duration = Duration::from_secs(5);
@@ -35,70 +28,11 @@ const VERIFY_CALL_MAX: Duration = Duration::from_secs(5);
 /// Pause before a partition is reopened whose offset the source has refused.
 const MISMATCH_PAUSE: Duration = Duration::from_millis(100);
 
-/// One grant, and all that is done under it.
-pub(super) struct Scope {
-    pub(super) running: Arc<Running>,
-    pub(super) grant: Grant,
-    pub(super) control: Arc<Control>,
-    /// The handler is to be aborted.
-    pub(super) abort: Notify,
-    /// The grant has started to wait for the predecessor.
-    pub(super) first_wait: Once,
-    /// Of the current run, or of the one that is being acquired.
-    pub(super) journal: Mutex<Arc<Journal>>,
-    pub(super) log: Mutex<LogState>,
-}
-
-/// The source has closed the partition.
-pub(super) type Closed = Shared<BoxFuture<'static, ()>>;
-
-/// What the steps hand on to each other.
-#[derive(Default)]
-pub(super) struct Tools {
-    /// Loaded for the handler before the partition was owned.
-    state: Option<Task<Result<Loaded, String>>>,
-    /// Read before the partition was owned.
-    pub(super) ahead: Option<ReadEarly>,
-    writer: Option<Box<dyn AnyWriter>>,
-    pub(super) verified: Option<Verified>,
-    /// What an operator wants done with the offset first.
-    pub(super) reset: Option<PendingReset>,
-    pub(super) stream: Option<RecordStream>,
-    /// Taken from the stream already.
-    pub(super) buffer: Buffer,
-    /// To be waited for before the partition is opened anew.
-    pub(super) closed: Option<Closed>,
-    hooked: Option<AcquireStep>,
-}
-
-impl Tools {
-    pub(super) fn of(early: Option<Early>) -> Self {
-        let (state, ahead) = early.map(|early| (early.state, early.ahead)).unzip();
-        Self { state, ahead, ..Self::default() }
-    }
-
-    pub(super) fn writer(&mut self) -> &mut dyn AnyWriter {
-        &mut **self.writer.as_mut().expect("the home is registered at before it is used")
-    }
-}
-
 impl Scope {
-    pub(super) fn tracker(&self) -> Option<Arc<Tracker>> {
-        self.running.parts.offsets.tracker(self.grant.partition, self.grant.epoch)
-    }
-
-    pub(super) fn journal(&self) -> Arc<Journal> {
-        Arc::clone(&self.journal.lock())
-    }
-
-    /// The grant for the current run: its writers record in that run's journal.
-    pub(super) fn run_grant(&self) -> Grant {
-        Grant { lease: self.grant.lease.with_journal(self.journal()), ..self.grant.clone() }
-    }
-
     pub(super) async fn take_step(
         self: &Arc<Self>,
         step: Step,
+        handler: AnyHandler,
         tools: &mut Tools,
     ) -> Result<Input, StepError> {
         let (parts, grant) = (&self.running.parts, &self.grant);
@@ -170,7 +104,7 @@ impl Scope {
                 Ok(Input::Opened)
             }
             Step::Run(run) => {
-                let how = self.run_handler(run, std::mem::take(tools)).await;
+                let how = self.run_handler(handler, run, std::mem::take(tools)).await;
                 Ok(Input::HandlerEnded {
                     how,
                     position: self.control.position(),
@@ -199,24 +133,12 @@ impl Scope {
         }
     }
 
-    pub(super) async fn find_start(
-        &self,
-        verified: Option<Verified>,
-    ) -> Result<NextOffset, StepError> {
-        let is_new = verified.is_some_and(|verified| verified.starts_at_earliest());
-        let (parts, topic) = (&self.running.parts, &self.grant.topic);
-        let policy = match is_new || self.running.topics.is_late(topic) {
-            true => ResetPolicy::Earliest,
-            false => parts.settings.reset,
-        };
-        if policy == ResetPolicy::Fail {
-            let error = "the home has no offset and the reset policy is none: `tenure offsets reset` sets one";
-            return Err(StepError::Frozen { error: error.to_owned() });
-        }
-        Ok(parts.source.start(topic, self.grant.partition, policy).await?)
-    }
-
-    async fn run_handler(self: &Arc<Self>, run: Run, mut tools: Tools) -> HandlerEnd {
+    async fn run_handler(
+        self: &Arc<Self>,
+        handler: AnyHandler,
+        run: Run,
+        mut tools: Tools,
+    ) -> HandlerEnd {
         let (scope, state) = (Arc::clone(self), tools.state.take());
         let mut owned = self.owned(run, tools);
         // The calls themselves are inside the task, so that their panics are contained too.
@@ -230,7 +152,7 @@ impl Scope {
                 scope.control.set_loading(false);
                 owned.loaded = Some(loaded.map_err(|error| format!("prepare: {error}"))?);
             }
-            (scope.running.handler)(owned).await
+            handler(owned).await
         }));
         let journal = self.journal();
         let result = tokio::select! {

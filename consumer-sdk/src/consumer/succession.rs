@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tenure_model::NextOffset;
 
-use super::steps::{Scope, Tools};
+use super::scope::Scope;
+use super::tools::Tools;
 use crate::partition::{HandlerEnd, StepError};
 use crate::sink::BoxError;
 

@@ -3,50 +3,13 @@
 use tenure_model::{NextOffset, RequestId};
 
 use super::buffer::Buffer;
-use super::steps::{Scope, Tools};
+use super::log_state::{LogState, Mismatch, TruncationPolicy};
+use super::scope::Scope;
+use super::tools::Tools;
 use crate::grant::Grant;
 use crate::partition::{Fault, FaultKind, StepError};
 use crate::sink::{StoredLeaderEpoch, Verified};
 use crate::source::{ResetPolicy, SourceError};
-
-/// Why a run was interrupted by a [`Mismatch`].
-pub(super) const MISMATCH: &str = "the offset is not in the source's log";
-
-/// What a consumer does when the source has lost records that were already processed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum TruncationPolicy {
-    /// Stop the partition until an operator runs `tenure offsets reset`.
-    #[default]
-    Stop,
-    /// Move the offset back to where the logs diverge, and continue. If the source cannot tell where that is, stop.
-    ///
-    /// The effects of the lost records remain, and new records reuse their offsets and idempotency keys.
-    Rewind,
-}
-
-/// What a grant knows about the source's log.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LogState {
-    /// The last committed offset whose leader epoch is known.
-    pub(super) position: Option<(NextOffset, i32)>,
-    /// Whether the home stores leader epochs. If not, the coordinator does.
-    pub(super) is_stored_at_home: bool,
-    pub(super) mismatch: Option<Mismatch>,
-}
-
-impl LogState {
-    pub(super) fn leader_epoch(&self, next: NextOffset) -> Option<i32> {
-        self.position.filter(|(offset, _)| *offset == next).map(|(_, epoch)| epoch)
-    }
-}
-
-/// The source's report that an offset is not in its log.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Mismatch {
-    OutOfRange { wanted: NextOffset },
-    Truncated { divergence: Option<NextOffset> },
-}
 
 impl Scope {
     /// Finds the leader epoch that was stored with `resume`.
@@ -67,23 +30,6 @@ impl Scope {
         log.is_stored_at_home = stored != StoredLeaderEpoch::Unsupported;
         log.position = position.filter(|(offset, _)| Some(*offset) == resume).or(log.position);
         Ok(())
-    }
-
-    /// Keeps an error for the next [`Scope::open`] to judge; `false` if it is not about the offset.
-    pub(super) fn note_mismatch(&self, error: &SourceError) -> bool {
-        let mismatch = match error {
-            SourceError::OutOfRange { wanted, .. } => Mismatch::OutOfRange { wanted: *wanted },
-            SourceError::Truncated { .. } => {
-                let divergence = self.running.parts.source.divergence(self.grant.partition);
-                Mismatch::Truncated { divergence }
-            }
-            SourceError::UnknownPartition { .. }
-            | SourceError::OtherTopicId { .. }
-            | SourceError::Transient(_)
-            | SourceError::Fatal(_) => return false,
-        };
-        self.log.lock().mismatch = Some(mismatch);
-        true
     }
 
     /// Continues with the records that were read early, if they follow `from` in the same log. Otherwise opens the source.

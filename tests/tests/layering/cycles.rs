@@ -10,6 +10,7 @@ use super::root;
 const CHECKED: &[(&str, &[&str])] = &[
     ("cli/src/main.rs", &[]),
     ("consumer-sdk/src/lib.rs", &[]),
+    ("consumer-sdk/src/lib.rs", &["consumer"]),
     ("consumer-sdk/src/lib.rs", &["partition"]),
     ("coordinator/src/lib.rs", &[]),
     ("coordinator/src/lib.rs", &["leader"]),

@@ -1,0 +1,74 @@
+//! The state of one grant that its driver, its steps and its input share.
+
+use std::sync::{Arc, Once};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::control::Control;
+use super::log_state::{LogState, Mismatch};
+use super::parts::Running;
+use crate::grant::Grant;
+use crate::journal::Journal;
+use crate::offsets::Tracker;
+use crate::partition::Phase;
+use crate::session::machine::Act;
+use crate::source::SourceError;
+
+/// One grant, and all that is done under it.
+pub(super) struct Scope {
+    pub(super) running: Arc<Running>,
+    pub(super) grant: Grant,
+    pub(super) control: Arc<Control>,
+    /// The handler is to be aborted.
+    pub(super) abort: Notify,
+    /// The grant has started to wait for the predecessor.
+    pub(super) first_wait: Once,
+    /// Of the current run, or of the one that is being acquired.
+    pub(super) journal: Mutex<Arc<Journal>>,
+    pub(super) log: Mutex<LogState>,
+}
+
+impl Scope {
+    pub(super) fn tracker(&self) -> Option<Arc<Tracker>> {
+        self.running.parts.offsets.tracker(self.grant.partition, self.grant.epoch)
+    }
+
+    pub(super) fn journal(&self) -> Arc<Journal> {
+        Arc::clone(&self.journal.lock())
+    }
+
+    /// The grant for the current run: its writers record in that run's journal.
+    pub(super) fn run_grant(&self) -> Grant {
+        Grant { lease: self.grant.lease.with_journal(self.journal()), ..self.grant.clone() }
+    }
+
+    /// Tells coordinator and inspectors how far the grant is.
+    pub(super) fn report(&self, phase: Phase, error: Option<String>) {
+        // Loading is not standing still.
+        let is_loading = phase == Phase::Running && self.control.is_loading();
+        let phase = if is_loading { Phase::Resuming } else { phase };
+        self.running.parts.grants.note(&self.grant, phase, error.as_ref());
+        let (Grant { partition, epoch, .. }, position) = (&self.grant, self.control.position());
+        let (partition, epoch) = (*partition, *epoch);
+        let act = Act::Phase { partition, epoch, phase, position, error };
+        self.running.coordinator.act(act);
+    }
+
+    /// Keeps an error for the next open of the partition to judge; `false` if it is not about the offset.
+    pub(super) fn note_mismatch(&self, error: &SourceError) -> bool {
+        let mismatch = match error {
+            SourceError::OutOfRange { wanted, .. } => Mismatch::OutOfRange { wanted: *wanted },
+            SourceError::Truncated { .. } => {
+                let divergence = self.running.parts.source.divergence(self.grant.partition);
+                Mismatch::Truncated { divergence }
+            }
+            SourceError::UnknownPartition { .. }
+            | SourceError::OtherTopicId { .. }
+            | SourceError::Transient(_)
+            | SourceError::Fatal(_) => return false,
+        };
+        self.log.lock().mismatch = Some(mismatch);
+        true
+    }
+}

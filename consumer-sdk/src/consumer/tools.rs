@@ -1,0 +1,44 @@
+//! What one step of a grant leaves for the next.
+
+use futures::future::{BoxFuture, Shared};
+
+use super::buffer::Buffer;
+use super::home::AnyWriter;
+use super::hook::AcquireStep;
+use super::prepare::{Early, Loaded, ReadEarly, Task};
+use crate::partition::PendingReset;
+use crate::sink::Verified;
+use crate::source::RecordStream;
+
+/// The source has closed the partition.
+pub(super) type Closed = Shared<BoxFuture<'static, ()>>;
+
+/// What the steps hand on to each other.
+#[derive(Default)]
+pub(super) struct Tools {
+    /// Loaded for the handler before the partition was owned.
+    pub(super) state: Option<Task<Result<Loaded, String>>>,
+    /// Read before the partition was owned.
+    pub(super) ahead: Option<ReadEarly>,
+    pub(super) writer: Option<Box<dyn AnyWriter>>,
+    pub(super) verified: Option<Verified>,
+    /// What an operator wants done with the offset first.
+    pub(super) reset: Option<PendingReset>,
+    pub(super) stream: Option<RecordStream>,
+    /// Taken from the stream already.
+    pub(super) buffer: Buffer,
+    /// To be waited for before the partition is opened anew.
+    pub(super) closed: Option<Closed>,
+    pub(super) hooked: Option<AcquireStep>,
+}
+
+impl Tools {
+    pub(super) fn of(early: Option<Early>) -> Self {
+        let (state, ahead) = early.map(|early| (early.state, early.ahead)).unzip();
+        Self { state, ahead, ..Self::default() }
+    }
+
+    pub(super) fn writer(&mut self) -> &mut dyn AnyWriter {
+        &mut **self.writer.as_mut().expect("the home is registered at before it is used")
+    }
+}

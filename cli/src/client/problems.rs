@@ -1,6 +1,6 @@
 //! What makes a cluster unhealthy. `docs/reference/nodes.md` lists the kinds.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use tenure_proto::v1::{ClusterNode, ClusterStatusResponse, Disk};
@@ -10,6 +10,9 @@ use crate::render::length;
 
 /// How long a node may lack an entry, or wait for its disk.
 const STALLED_AFTER_MS: u64 = 5_000;
+
+/// How long a node is reported after its log went backwards.
+const REVERSION_SHOWN_MS: u64 = 3_600_000;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Problem {
@@ -34,6 +37,7 @@ pub(crate) fn find(survey: &Survey, down: &BTreeSet<u64>) -> Vec<Problem> {
             found.check_client_address(node);
         }
     }
+    found.check_same_access();
     found.problems
 }
 
@@ -76,6 +80,28 @@ impl Findings<'_> {
                      e{epoch_counter}, so it has lost history"
                 ),
                 &format!("`tenure raise-epoch-floor {epoch_seen} --reason TEXT`"),
+            );
+        }
+    }
+
+    /// Reports the nodes whose access rules differ from the most common ones.
+    fn check_same_access(&mut self) {
+        let mut nodes_by_digest = BTreeMap::<u64, Vec<u64>>::new();
+        for status in self.survey.members() {
+            if let Some(digest) = status.health.as_ref().and_then(|health| health.access_digest) {
+                nodes_by_digest.entry(digest).or_default().push(status.node);
+            }
+        }
+
+        let mut groups = Vec::from_iter(nodes_by_digest.into_values());
+        groups.sort_by_key(Vec::len);
+        let Some(common) = groups.pop() else { return };
+        for id in groups.concat() {
+            self.add(
+                "access_differs",
+                id,
+                format!("the access rules of node {id} differ from those of node {}", common[0]),
+                "copy the current access file to every node: until then, a revoked client can use a node that lacks it",
             );
         }
     }
@@ -128,6 +154,15 @@ impl Findings<'_> {
                 id,
                 format!("node {id} is not catching up: it is {lag} entries and {duration} behind"),
                 "check its log, disk and network, and do not restart another node meanwhile",
+            );
+        }
+        if let Some(ago_ms) = node.log_reverted_ago_ms.filter(|ago| *ago < REVERSION_SHOWN_MS) {
+            self.add(
+                "log_reverted",
+                id,
+                format!("node {id} lost entries that it had acknowledged, {} ago", length(ago_ms)),
+                "the leader sends them again; find the restored volume, the second copy of its data directory or the \
+                 disk that ignores fsync, because a second such loss can lose data",
             );
         }
         if let Some(skew_ms) = node.clock_skew_ms {

@@ -2,6 +2,7 @@
 
 mod args;
 mod migrate;
+mod owner;
 mod recovery;
 mod status;
 

@@ -257,7 +257,7 @@ async fn drain_and_wait(args: &MembersArgs, wait: Duration) -> Result<(), Failur
     // A script that waits is about to stop a host, so a mistyped label must not pass for a finished drain.
     if members.member.is_none()
         && members.matching(&before).is_empty()
-        && active_drain(args, &before).is_none()
+        && active_drain(args, &before).is_none_or(|drain| drain.never_matched)
     {
         return Err(Failure::failed(format!("0 members matched {members}; nothing changed")).next(
             format!(

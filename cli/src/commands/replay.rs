@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use clap::Args;
 use serde_json::{Value, json};
-use tenure_model::OffsetTarget;
 use tenure_model::ErrorCode;
+use tenure_model::OffsetTarget;
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
 use tenure_proto::convert::next_offset;
 use tenure_proto::v1;

@@ -30,6 +30,7 @@ use crate::{Event, State};
 impl State {
     pub(crate) fn evolve(&mut self, event: &Event) {
         self.record_change(event);
+        let notes_unmatched = self.follows(Rule::UnmatchedDrains);
         match event {
             Event::GroupCreated { group, settings } => {
                 let created = Group { settings: settings.clone(), ..Group::default() };
@@ -142,6 +143,9 @@ impl State {
             }
             Event::IntentSet { group, id, intent } => self.change_group(group, |group, timing| {
                 let before = group.retention();
+                if notes_unmatched {
+                    group.note_if_unmatched(id);
+                }
                 group.intents.insert(id.clone(), intent.clone());
                 group.follow_intents();
                 group.follow_deadlines([before], [group.retention()], timing);
@@ -161,6 +165,9 @@ impl State {
             Event::IntentLifted { group, id } => self.change_group(group, |group, timing| {
                 let before = group.retention();
                 let lifted = group.intents.remove(id);
+                if let IntentId::Drain(selector) = id {
+                    group.unmatched_drains.remove(selector);
+                }
                 if lifted.is_some_and(|intent| intent.until.is_some()) {
                     group.follow_intents();
                 }
@@ -367,6 +374,9 @@ impl State {
             let before = group.retention();
             member.label_set = group.label_set(&member.labels, member.assignment_version);
             group.members.insert(joined.member.clone(), member);
+            for selector in joined.selectors() {
+                group.unmatched_drains.remove(&selector);
+            }
             group.follow_deadlines([before], [group.retention()], timing);
             Ok(())
         });

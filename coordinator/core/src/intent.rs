@@ -475,6 +475,15 @@ impl Group {
         }
     }
 
+    /// Notes an intent that is about to be set, if it is a new drain that matches no member.
+    pub(crate) fn note_if_unmatched(&mut self, id: &IntentId) {
+        let IntentId::Drain(selector) = id else { return };
+        let mut selectors = self.members.iter().flat_map(|(name, member)| member.selectors(name));
+        if !self.intents.contains_key(id) && !selectors.any(|known| known == *selector) {
+            self.unmatched_drains.insert(selector.clone());
+        }
+    }
+
     /// Begins or ends the deadline of the intents after they have changed.
     pub(crate) fn follow_intents(&mut self) {
         match self.intents.values().filter_map(|intent| intent.until).min() {

@@ -40,6 +40,8 @@ pub(crate) enum Rule {
     SuspectRecords,
     /// Of several partitions that may crash their owners, half is granted at a time. Static members count as lost owners.
     Bisection,
+    /// A group remembers which of its drains have never matched a member.
+    UnmatchedDrains,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -55,7 +57,9 @@ impl Rule {
             | Self::TopicIdentity
             | Self::GrowingQuarantine
             | Self::SparseHistory => FeatureLevel(2),
-            Self::HomeOffsets | Self::SuspectRecords | Self::Bisection => FeatureLevel(3),
+            Self::HomeOffsets | Self::SuspectRecords | Self::Bisection | Self::UnmatchedDrains => {
+                FeatureLevel(3)
+            }
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(4),
         }

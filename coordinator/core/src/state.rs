@@ -18,7 +18,7 @@ use crate::event::{FreeCause, OperatorAction};
 use crate::fault::{Divergence, Fault, LogPosition};
 use crate::history::{Changes, Moment, PastGrants};
 use crate::home_offset::HomeOffset;
-use crate::intent::{Intent, IntentId};
+use crate::intent::{Intent, IntentId, Selector};
 use crate::lineage::Lineage;
 use crate::records::{LabelSetId, LabelSets, Labels, Records};
 use crate::reply::PlannedMove;
@@ -93,6 +93,9 @@ pub struct Group {
     /// Set while the partition that crashes members is searched for, from feature level 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bisection: Option<Box<Bisection>>,
+    /// The drains among `intents` that have never matched a member, from feature level 3.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmatched_drains: BTreeSet<Selector>,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,

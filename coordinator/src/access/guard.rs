@@ -168,6 +168,13 @@ impl Call {
         errors.iter().map(|error| format!("{}: see the node's log", error.path.display())).collect()
     }
 
+    /// The digest of the access rules in effect; `None` without an access file.
+    #[must_use]
+    pub(crate) fn access_digest(&self) -> Option<u64> {
+        let access = self.caller.0.access.as_ref().filter(|access| access.0.files.is_some())?;
+        Some(access.current().table.digest())
+    }
+
     /// What identities have taken of this node: an admin sees all, others see themselves.
     #[must_use]
     pub(crate) fn usages(&self) -> Vec<(String, Arc<Usage>)> {

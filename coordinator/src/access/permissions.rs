@@ -1,12 +1,13 @@
 //! The table of permissions: which role a call needs, and who has which role in which groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use sha2::{Digest as _, Sha256};
 use tenure_identity::{Holder, fingerprint};
 use tenure_model::{ErrorCode, GroupId};
 use tenure_proto::Rpc;
@@ -214,12 +215,27 @@ struct Entry {
     _revoked: IgnoredAny,
 }
 
+impl Entry {
+    /// One line for each thing that it grants.
+    fn rules(&self) -> impl Iterator<Item = String> {
+        let Self { name, role, groups, tokens, .. } = self;
+        let subjects = groups.iter().chain(tokens).map(String::as_str).chain([""]);
+        subjects.map(move |subject| format!("{name} {role} {subject}"))
+    }
+}
+
+fn hash_lines(lines: impl IntoIterator<Item = String>) -> Sha256 {
+    lines.into_iter().fold(Sha256::new(), |hash, line| hash.chain_update(line + "\n"))
+}
+
 /// Who may do what, by name and by token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     clients: BTreeMap<String, Arc<Identity>>,
     tokens: BTreeMap<String, String>,
     revoked: Revoked,
+    /// Hash of the roles and tokens.
+    clients_hash: [u8; 32],
 }
 
 impl Table {
@@ -233,6 +249,8 @@ impl Table {
             toml::from_str(text).map_err(|error| tenure_text::excerpt(&error.to_string()))?;
         let mut table = Self::default();
         let mut grants: BTreeMap<String, Vec<Grant>> = BTreeMap::new();
+        let rules: BTreeSet<String> = client.iter().flat_map(Entry::rules).collect();
+        table.clients_hash = hash_lines(rules).finalize().into();
         for Entry { name, role, groups, tokens, .. } in client {
             if !Holder::is_client_name(&name) {
                 return Err(format!(
@@ -266,6 +284,12 @@ impl Table {
     /// Adds the `revoked` entries of an access file, and returns an error for each that is not understood.
     pub(crate) fn revoke(&mut self, text: &str, cluster: &str) -> Vec<String> {
         self.revoked.extend_from(text, cluster, |name| self.clients.contains_key(name))
+    }
+
+    /// Equal on nodes with the same rules, whatever the layout of their files. It has 48 bits, so that a gauge holds it.
+    pub(super) fn digest(&self) -> u64 {
+        let hash = hash_lines(self.revoked.lines()).chain_update(self.clients_hash).finalize();
+        hash.iter().take(6).fold(0, |digest, byte| digest << 8 | u64::from(*byte))
     }
 
     /// Who holds a certificate, which the authority has signed for him.

@@ -36,6 +36,11 @@ impl Revoked {
         errors
     }
 
+    /// One line for each entry, in a fixed order.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        self.holders.iter().map(ToString::to_string).chain(self.fingerprints.iter().cloned())
+    }
+
     pub(super) fn covers(&self, holder: &Holder, fingerprint: &str) -> bool {
         self.holders.contains(holder) || self.fingerprints.contains(fingerprint)
     }

@@ -143,6 +143,7 @@ impl Services {
         wire.health = Some(v1::NodeHealth {
             disk_wait_ms: millis(raft.disk_wait()),
             access_errors: call.access_errors(),
+            access_digest: call.access_digest(),
             last_backup_unix_ms: self.0.last_backup.unix_ms(),
             log_lines_dropped: log_lines_dropped(),
             configured_raft_address: raft.configured_addresses().raft_address.clone(),
@@ -262,6 +263,7 @@ fn node_to_wire(node: &NodeStatus, last_log: Option<u64>) -> v1::ClusterNode {
         clock_skew_ms: None,
         behind_for_ms: None,
         unreachable: None,
+        log_reverted_ago_ms: last_log.and(node.log_reverted_ago).map(millis),
     }
 }
 

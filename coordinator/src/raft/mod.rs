@@ -133,6 +133,8 @@ pub struct NodeStatus {
     pub matched: Option<Index>,
     /// How long ago it last answered; only on the leader, and not of itself.
     pub acked_ago: Option<Duration>,
+    /// How long ago it lacked entries that it had acknowledged to this node.
+    pub log_reverted_ago: Option<Duration>,
 }
 
 /// Numbers of this node.
@@ -416,6 +418,7 @@ impl<M: Machine> RaftNode<M> {
             node: *node,
             addresses: addresses.clone(),
             is_voter: voters.contains(node),
+            log_reverted_ago: self.0.network.log_reverted_ago(*node),
             matched: matched.get(node).copied().flatten().map(|id| Index(id.index)),
             acked_ago: acked
                 .get(node)

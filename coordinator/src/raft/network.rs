@@ -27,6 +27,7 @@ use openraft::{OptionalSend, RPCTypes};
 use parking_lot::Mutex;
 use tenure_proto::raft::Packet;
 use tenure_proto::raft::raft_client::RaftClient;
+use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
@@ -35,7 +36,7 @@ use super::ancestry::Ancestry;
 use super::incarnation::KnownIncarnation;
 use super::messages::SnapshotAnnouncement;
 use super::settings::RaftTuning;
-use super::types::{NodeAddresses, NodeId, Snapshot, TypeConfig, Vote};
+use super::types::{LogId, NodeAddresses, NodeId, Snapshot, TypeConfig, Vote};
 use super::wire::{Introduction, MESSAGE_BYTES_MAX, Message, Wire};
 pub use crate::net::Dial;
 
@@ -78,13 +79,15 @@ pub(crate) struct Network {
     channels: Arc<Mutex<BTreeMap<(String, Lane), Channel>>>,
     /// Where each node is found now. The raft library keeps its clients when only an address changes.
     addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
+    /// When each node last lacked entries that it had acknowledged.
+    reversions: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
     dial: Option<Dial>,
 }
 
 impl Network {
     pub(crate) fn new(wire: Wire, tuning: RaftTuning) -> Self {
-        let (channels, addresses) = Default::default();
-        Self { wire, tuning, channels, addresses, dial: None }
+        let (channels, addresses, reversions) = Default::default();
+        Self { wire, tuning, channels, addresses, reversions, dial: None }
     }
 
     pub(crate) fn dialling(self, dial: Option<Dial>) -> Self {
@@ -98,6 +101,11 @@ impl Network {
     /// All calls to `node` go to `address` from now on.
     pub(crate) fn found_at(&self, node: NodeId, address: &str) {
         self.addresses.lock().insert(node, address.to_owned());
+    }
+
+    /// How long ago `node` lacked entries that it had acknowledged to this one.
+    pub(crate) fn log_reverted_ago(&self, node: NodeId) -> Option<Duration> {
+        self.reversions.lock().get(&node).map(Instant::elapsed)
     }
 
     fn address_of(&self, node: NodeId) -> String {
@@ -160,7 +168,14 @@ impl Network {
 
     fn peer(&self, target: NodeId, node: &NodeAddresses, lane: Lane) -> Peer {
         self.found_at(target, &node.raft_address);
-        Peer { network: self.clone(), target, lane, refused: false, appending: Mutex::default() }
+        Peer {
+            network: self.clone(),
+            target,
+            lane,
+            refused: false,
+            acknowledged: None,
+            appending: Mutex::default(),
+        }
     }
 
     fn client(&self, address: &str, lane: Lane) -> Result<RaftClient<Channel>, Status> {
@@ -253,6 +268,8 @@ pub(crate) struct Peer {
     lane: Lane,
     /// Whether the peer's refusal was logged; it would repeat with every heartbeat.
     refused: bool,
+    /// The last entry that the peer has acknowledged to this task.
+    acknowledged: Option<LogId>,
     /// The call for entries or heartbeats, while nothing goes through it. A mutex only because the raft library wants
     /// peers to be `Sync`; nobody contends for it.
     appending: Mutex<Option<AppendCall>>,

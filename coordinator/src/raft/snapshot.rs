@@ -43,6 +43,14 @@ impl SnapshotStore {
     /// Opens or makes `folder` and removes files that were never finished.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
+        // The first snapshot may come days after the start. Other errors, such as a full disk, can pass before then.
+        if let Err(error) = fs::File::create(folder.join("probe.tmp"))
+            && error.kind() == io::ErrorKind::PermissionDenied
+        {
+            let folder = folder.display();
+            let message = format!("cannot write to {folder}: give it to the user of the node");
+            return Err(io::Error::new(error.kind(), message));
+        }
         for file in list(folder, "tmp")? {
             fs::remove_file(file)?;
         }

@@ -216,6 +216,7 @@ fn intent_info(state: &State, group: &Group, id: &IntentId, intent: &Intent) -> 
         reason: intent.reason.clone(),
         ends_in_ms: intent.until.map(|until| until.since(state.time)),
         most: intent.most.unwrap_or(0),
+        never_matched: matches!(id, IntentId::Drain(of) if group.unmatched_drains.contains(of)),
         ..v1::Intent::default()
     };
     let mut name_partition = |partition: Partition| {

@@ -66,7 +66,7 @@ pub(super) async fn scrape(services: &Services, call: &Call) -> Result<Vec<u8>, 
 /// A gauge of this node; absent where it does not apply.
 type OfNode = (&'static str, &'static str, fn(&v1::ClusterStatusResponse) -> Option<f64>);
 
-const OF_NODE: [OfNode; 3] = [
+const OF_NODE: [OfNode; 4] = [
     (
         "tenure_certificate_expiry_timestamp_seconds",
         "When the certificate of this node expires",
@@ -79,6 +79,9 @@ const OF_NODE: [OfNode; 3] = [
     ),
     ("tenure_access_errors", "Errors in the access and TLS files of this node", |status| {
         Some(number(status.health.as_ref()?.access_errors.len() as u64))
+    }),
+    ("tenure_access_digest", "Hash of the access rules in effect at this node", |status| {
+        status.health.as_ref()?.access_digest.map(number)
     }),
 ];
 

@@ -60,6 +60,7 @@ fn follower_whose_disk_is_rolled_back_does_not_stop_the_leader() {
     site.kill(node);
     shell(site.folder(), &format!("cp -a node-{node}/log earlier"));
     site.run(node);
+    let term = site.status().unwrap().term;
     site.write();
     site.until_replicated();
 
@@ -70,6 +71,11 @@ fn follower_whose_disk_is_rolled_back_does_not_stop_the_leader() {
 
     site.until_replicated();
     site.assert_intact();
+
+    // Only the leader that received the acknowledgement can know, and a busy machine causes elections.
+    if site.status().unwrap().term == term {
+        site.until_problem("log_reverted", node);
+    }
 }
 
 #[test]

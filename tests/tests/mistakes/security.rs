@@ -67,6 +67,22 @@ impl Secured {
 }
 
 #[test]
+fn revocation_that_misses_a_node_is_a_problem_of_that_node() {
+    let mut site = Secured::start();
+    site.0.kill(3);
+    shell(site.0.folder(), "(echo '# a copy'; cat access.toml) > copy.toml");
+    site.0.edit(3, "access.toml", "copy.toml");
+    site.0.run(3);
+    eventually(&mut site.run_as("root", "cluster"), 0, "");
+
+    site.set_access("revoked = ['client/ann']", "");
+    eventually(&mut site.run_as("root", "cluster"), 4, "the access rules of node 3 differ");
+
+    shell(site.0.folder(), "cp access.toml copy.toml");
+    eventually(&mut site.run_as("root", "cluster"), 0, "");
+}
+
+#[test]
 fn output_of_our_tools_and_of_openssl_revokes_a_certificate() {
     let site = Secured::start();
     let openssl = |name, flags| {

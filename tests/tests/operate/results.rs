@@ -28,6 +28,7 @@ fn drain_counts_its_members_and_waits_until_they_own_nothing() {
         &["0 members matched", "nothing changed"],
     );
     scene.expect("tenure drain $G --label zone=b -r test", 0, &["0 members matched"]);
+    scene.expect("tenure drain $G --label zone=b --wait -r test", 1, &["0 members matched"]);
     scene.expect("tenure drain $G ann -r test", 1, &["did you mean ann-1?"]);
     scene.expect(
         "tenure drain $G --label zone=a --wait 300ms -r test",

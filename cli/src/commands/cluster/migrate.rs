@@ -35,6 +35,7 @@ pub(super) async fn run(cluster: &Cluster, args: &MigrateArgs) -> Result<(), Fai
     let settings = files::read_settings(&args.config)?;
     let migrated = migrate(&args.file, &settings).await;
     let migrated = migrated.map_err(|error| Failure::failed(error.to_string()))?;
+    super::owner::hand_over(&settings.data_dir)?;
 
     let (revision, epoch_counter) = (migrated.revision.0, migrated.epoch_counter);
     let (groups, members) = (migrated.group_count, migrated.member_count);

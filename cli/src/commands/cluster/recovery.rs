@@ -9,6 +9,7 @@ use tenure_coordinator::recovery::{self, RecoveryError, Restored, Summary};
 use tenure_proto::v1;
 
 use super::args::ConfigArgs;
+use super::owner::hand_over;
 use crate::client::{Cluster, Nodes};
 use crate::error::Failure;
 use crate::render::{line, time};
@@ -52,6 +53,7 @@ pub(crate) async fn restore(
 ) -> Result<(), Failure> {
     let settings = config.settings()?;
     let restored = recovery::restore(file, &settings).await.map_err(|error| refused(&error))?;
+    hand_over(&settings.data_dir)?;
     begun(cluster, &restored, config);
     Ok(())
 }
@@ -60,6 +62,7 @@ pub(crate) async fn restore(
 pub(crate) async fn recover(cluster: &Cluster, config: &ConfigArgs) -> Result<(), Failure> {
     let settings = config.settings()?;
     let recovered = recovery::recover(&settings).await.map_err(|error| refused(&error))?;
+    hand_over(&settings.data_dir)?;
     begun(cluster, &recovered, config);
     Ok(())
 }
@@ -67,6 +70,7 @@ pub(crate) async fn recover(cluster: &Cluster, config: &ConfigArgs) -> Result<()
 pub(crate) async fn confirm_move(cluster: &Cluster, config: &ConfigArgs) -> Result<(), Failure> {
     let settings = config.settings()?;
     let was_copy = recovery::confirm_move(&settings).await.map_err(Failure::failed)?;
+    hand_over(&settings.data_dir)?;
 
     let (node, directory) = (settings.node, settings.data_dir.display());
     cluster.print(json!({ "node": node, "changed": was_copy }), || {

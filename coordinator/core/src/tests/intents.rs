@@ -306,3 +306,22 @@ fn nothing_is_paused_by_itself_where_it_is_no_partition_that_ends_the_owners() {
         );
     }
 }
+
+#[test]
+fn drain_is_unmatched_until_a_member_has_had_its_label() {
+    let is_unmatched = |run: &Run| !run.state.groups[&group()].unmatched_drains.is_empty();
+    let start = "join ann sees t=1; drain r1 label host=h1";
+    assert!(!is_unmatched(&Run::at_level(2, start)));
+
+    for (script, expected) in [
+        ("join bob label host=h2", true),
+        ("join bob label host=h1; leave bob", false),
+        ("undrain r2 label host=h1", false),
+    ] {
+        assert_eq!(
+            is_unmatched(&Run::at_level(3, &format!("{start}; {script}"))),
+            expected,
+            "{script}"
+        );
+    }
+}

@@ -149,7 +149,31 @@ where
         });
         let answer = read.map_err(|status| self.peer.refused_by(&status))?;
         self.peer.refused = false;
+        self.watch_for_reversion(&answer, previous, last);
         Ok(answer.into_stream_result(previous, last))
+    }
+
+    /// A conflict at an entry that the peer has acknowledged means that its log went backwards.
+    fn watch_for_reversion(
+        &mut self,
+        answer: &AppendEntriesResponse<TypeConfig>,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) {
+        let peer = &mut *self.peer;
+        match answer {
+            AppendEntriesResponse::Success => peer.acknowledged = peer.acknowledged.max(last),
+            AppendEntriesResponse::Conflict
+                if previous.is_some() && previous <= peer.acknowledged =>
+            {
+                peer.acknowledged = None;
+                peer.network.reversions.lock().insert(peer.target, Instant::now());
+                tracing::error!(node = %peer.target, "a node has lost entries that it had acknowledged");
+            }
+            AppendEntriesResponse::Conflict
+            | AppendEntriesResponse::PartialSuccess(_)
+            | AppendEntriesResponse::HigherVote(_) => {}
+        }
     }
 }
 

@@ -58,9 +58,16 @@ pub(crate) async fn look_around(cluster: &Cluster) -> Result<String, Failure> {
 
 /// No node answers, and nothing happened.
 pub(crate) fn failure(problem: &str, addresses: &[String]) -> Failure {
+    let is_local =
+        |address: &String| ["127.", "localhost:"].iter().any(|host| address.starts_with(host));
+    let trial = if addresses.iter().all(is_local) {
+        "; `tenure serve --dev` starts one for a trial"
+    } else {
+        ""
+    };
     let next = format!(
         "check that {} are client addresses of running nodes (--coordinators, \
-         TENURE_COORDINATORS); `tenure cluster` shows which are down, `tenure serve --dev` starts one to try things on",
+         TENURE_COORDINATORS); start the nodes that are down{trial}",
         addresses.join(",")
     );
     Failure::refused(ErrorCode::NoLeader, problem).next(next)

@@ -10,7 +10,7 @@ use super::time::{is_number, unix_ms, unix_time};
 const LIKELY_UNIX_SECONDS: Range<i64> = 1_262_304_000..2_524_608_000;
 
 /// How far a log may plausibly have grown since its end was reported, in records.
-const END_MARGIN: u64 = 1_000_000;
+pub(crate) const END_MARGIN: u64 = 1_000_000;
 
 /// Where a reset moves offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ pub(crate) fn check_number(
     }
 }
 
-fn likely_time(number: u64) -> Option<jiff::Timestamp> {
+pub(crate) fn likely_time(number: u64) -> Option<jiff::Timestamp> {
     unix_time(&number.to_string()).filter(|time| LIKELY_UNIX_SECONDS.contains(&time.as_second()))
 }
 

@@ -16,7 +16,9 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 pub(crate) type FileOffsets = BTreeMap<(String, u32), NextOffset>;
 
 /// Reads the offsets of `group`. An export of several groups has the group name in an extra first column.
+/// A header may name the columns, and the path `-` is the standard input.
 pub(crate) fn read(path: &Path, group: &str) -> Result<FileOffsets, Failure> {
+    let path = if path == "-" { Path::new("/dev/stdin") } else { path };
     let text = tenure_text::Reader::new().limit_bytes(FILE_BYTES_MAX).read(path)?;
     parse(&text, group).map_err(|problem| Failure::usage(format!("{}: {problem}", path.display())))
 }
@@ -40,15 +42,23 @@ fn parse(text: &str, group: &str) -> Result<FileOffsets, String> {
         .into_records();
 
     let mut offsets = FileOffsets::new();
-    let mut columns = None;
+    let (mut columns, mut order) = (None, None);
     for (number, record) in numbers.into_iter().zip(records) {
         let record = record.map_err(|error| format!("line {number}: {error}"))?;
-        let fields: Vec<&str> =
+        let mut fields: Vec<&str> =
             record.iter().filter(|field| delimiter != b' ' || !field.is_empty()).collect();
         if *columns.get_or_insert(fields.len()) != fields.len() {
             return Err(format!(
                 "line {number}: the number of columns differs from the first line"
             ));
+        }
+
+        if let Some(named) = column_order(&fields) {
+            order = Some(named);
+            continue;
+        }
+        if let Some(order) = &order {
+            fields = order.iter().map(|column| fields[*column]).collect();
         }
         add(&mut offsets, &fields, group).map_err(|problem| format!("line {number}: {problem}"))?;
     }
@@ -57,6 +67,15 @@ fn parse(text: &str, group: &str) -> Result<FileOffsets, String> {
         return Err(format!("the file has no offsets for group {group}"));
     }
     Ok(offsets)
+}
+
+/// If `fields` are a header: the positions of the group, if it has one, and of the topic, the partition and the offset.
+fn column_order(fields: &[&str]) -> Option<Vec<usize>> {
+    let find = |name: &str| fields.iter().position(|field| field.eq_ignore_ascii_case(name));
+    let required = [find("topic")?, find("partition")?, find("offset")?];
+    // An unknown first column of four may be the group, and must not be dropped.
+    let group = find("group").or((required == [1, 2, 3] && fields.len() == 4).then_some(0));
+    Some(group.into_iter().chain(required).collect())
 }
 
 fn add(offsets: &mut FileOffsets, fields: &[&str], group: &str) -> Result<(), String> {
@@ -101,6 +120,9 @@ mod tests {
             "orders 0 120\norders  1   7\n",
             "orders\t0\t120\rorders\t1\t7",
             "Topic;Partition;Offset\norders;0;120\norders;1;7\n",
+            "offset,topic,lag,partition\n120,orders,3,0\n7,orders,9,1\n",
+            "topic,partition,offset,group\norders,0,120,billing\norders,0,9,other\norders,1,7,billing",
+            "group_id,topic,partition,offset\nbilling,orders,0,120\nother,orders,0,9\nbilling,orders,1,7",
         ] {
             assert_eq!(parse(text, "billing").as_ref(), Ok(&expected), "{text}");
         }
@@ -114,7 +136,7 @@ mod tests {
             ("\n\norders,0", "line 3: expected"),
             ("orders,0,-1", "line 1: an offset is"),
             ("orders,0,1.2E+11", "line 1: an offset is"),
-            ("topic,offset,partition\norders,5,0", "line 1: the partition"),
+            ("topic,position,index\norders,5,0", "line 1: the partition"),
             ("orders,0,5\norders,1,1,200", "line 2: the number of columns"),
             ("orders,0,5\n\norders,0,6", "line 3: orders/0 has two offsets"),
         ] {

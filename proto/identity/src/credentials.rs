@@ -10,6 +10,9 @@ use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::files::{FileError, expires_at, read_authorities, read_key_pair};
 
+/// A node refuses longer headers with a protocol error that names no cause.
+const TOKEN_BYTES_MAX: usize = 16 * 1024;
+
 /// Files that a client identifies itself with, and knows the nodes by.
 ///
 /// They are read for each new connection, so a renewed certificate or token needs no restart.
@@ -70,6 +73,10 @@ impl Credentials {
         let token = text.trim();
         if token.is_empty() {
             return Err(FileError::new(path, "has no token: `tenure certs token NAME` makes one"));
+        }
+        if token.len() > TOKEN_BYTES_MAX {
+            let problem = format!("is too long for a token: {} bytes", token.len());
+            return Err(FileError::new(path, problem));
         }
         let value = MetadataValue::try_from(format!("Bearer {token}"));
         let mut value = value.map_err(|_| FileError::new(path, "is more than a token"))?;

@@ -19,5 +19,6 @@ async fn store(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
 #[tokio::main(worker_threads = 1)]
 async fn main() -> Result<()> {
     let name = std::env::var("TOPIC")?;
-    Service::from_env(&name)?.on(Topic::json(name), store).run().await
+    let group = std::env::var("GROUP").unwrap_or_else(|_| name.clone());
+    Service::from_env(&group)?.on(Topic::json(name), store).run().await
 }

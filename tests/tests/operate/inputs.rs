@@ -107,8 +107,11 @@ fn offsets_move_by_file_and_by_shift() {
     );
     assert_eq!(new_offsets(&scene.json_of(&format!("{RESET} --from-file saved.csv"))), [300; 3]);
 
-    let unknown = format!("printf 'orders,0,1\\norders,3,1' | {RESET} --from-file /dev/stdin");
+    let unknown = format!("printf 'orders,0,1\\norders,3,1' | {RESET} --from-file -");
     scene.expect(&unknown, 1, &["no partition orders/3"]);
+    assert!(wait_until(LONGEST, || scene.described()["partitions"][0]["end_offset"] == 300));
+    let time = format!("echo orders,0,1798223755322 | {RESET} --from-file -");
+    scene.expect(&time, 2, &["resembles the time 2026-"]);
     assert_eq!(scene.described()["partitions"][0]["offset_reset"]["to_offset"], 300);
 
     // The retry finds the partition further on, and must not shift it again.

@@ -10,7 +10,7 @@ use tenure_proto::v1;
 use crate::client::lookup::only_partition;
 use crate::client::reset::Targets;
 use crate::error::Failure;
-use crate::input::offset::{Place, check_number, offset, place};
+use crate::input::offset::{END_MARGIN, Place, check_number, likely_time, offset, place};
 use crate::input::offset_file::FileOffsets;
 use crate::input::time::{ago_unix_ms, utc_unix_ms};
 use crate::render::tables::name_of;
@@ -27,7 +27,8 @@ pub(super) struct TargetArgs {
     /// Move forward by this many records, or back if negative, from the committed offset of each partition.
     #[arg(long, help_heading = TARGET, value_name = "N", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// File with lines of TOPIC,PARTITION,OFFSET, from `tenure offsets export` or `kafka-consumer-groups --export`.
+    /// File with lines of TOPIC,PARTITION,OFFSET, from `tenure offsets export` or `kafka-consumer-groups --export`;
+    /// - for the standard input.
     #[arg(long, visible_alias = "to-file", help_heading = TARGET, value_name = "FILE")]
     pub(super) from_file: Option<PathBuf>,
     /// This offset, even if it resembles a Unix time. An offset outside the log becomes the nearest end.
@@ -121,6 +122,20 @@ pub(super) fn unknown_offsets(group: &str, names: &str) -> Failure {
     ))
 }
 
+/// Refuses a Unix time in place of an offset: it would be clamped to the end of the log, and skip all records.
+fn check_not_a_time(info: &v1::PartitionInfo, next: NextOffset) -> Result<(), Failure> {
+    let is_beyond_end =
+        info.end_offset.is_some_and(|end| next.get() > end.saturating_add(END_MARGIN));
+    match likely_time(next.get()).filter(|_| is_beyond_end) {
+        None => Ok(()),
+        Some(time) => Err(Failure::usage(format!(
+            "the offset {next} of {} is far beyond the end of the log, and resembles the time {time}",
+            name_of(info)
+        ))
+        .next(format!("the file takes only offsets; for the time, use --to @{next}"))),
+    }
+}
+
 /// The targets that a file lists. Unless the user `selected` partitions, every line must match one.
 pub(super) fn of_file(
     offsets: &FileOffsets,
@@ -143,6 +158,7 @@ pub(super) fn of_file(
             continue;
         }
         let info = only_partition(group, &format!("{topic}/{index}"), &found)?;
+        check_not_a_time(info, *next)?;
         targets.insert(info.partition.clone().unwrap_or_default(), OffsetTarget::At(*next));
     }
     Ok(targets)

@@ -180,6 +180,32 @@ fn shift_starts_from_the_database_and_equals_its_dry_run() {
 }
 
 #[test]
+fn renamed_group_continues_where_the_old_one_stopped() {
+    let Some(billing) = Billing::new(1) else { return };
+    let mut old = billing.start(&[]);
+    billing.produce(0, 1..=10);
+    billing.stores_once(1..=10);
+    old.terminate();
+    old.wait(TIMEOUT).unwrap();
+
+    let (url, kafka) = (&billing.world.db.url, billing.world.kafka.bootstrap());
+    let common = format!("--home {url} --kafka {kafka} --timeout-ms 60s --apply");
+    for command in [
+        format!("export-kafka-group @ --kafka-group @-rename {common}"),
+        format!("import-kafka-group @-rename --group @-new --topic @ {common}"),
+        format!("fence @ --sink postgres={url} --wait --reason renamed"),
+    ] {
+        let (_, errors) = billing.run(&command);
+        assert!(!errors.contains("error:"), "{command}: {errors}");
+    }
+
+    let _restarted = billing.start(&[]);
+    let _new = billing.start(&[("GROUP", &format!("{}-new", billing.world.name))]);
+    billing.produce(0, 11..=20);
+    billing.stores_once(1..=20);
+}
+
+#[test]
 fn record_that_crashes_the_only_member_is_quarantined_and_the_others_finish() {
     let Some(mut billing) = Billing::new(3) else { return };
     let settings = "[cluster_settings]\nquarantine_owners = 2\nquarantine_ms = 19200000";

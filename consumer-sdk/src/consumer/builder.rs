@@ -29,73 +29,76 @@ use crate::session::{Credentials, SessionConfig};
 use crate::sink::{BoxError, Enforcement, FencedSink, RegisterOnly};
 use crate::source::{ReadAhead, RecordSource, ResetPolicy};
 
-/// Settings that contradict each other, or one out of range.
+/// A setting that is missing, out of range or in conflict with another.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// No coordinator is named.
+    /// The list of coordinators is empty.
     #[error("coordinators is empty: name at least one as host:port")]
     NoCoordinators,
-    /// No topic is named.
+    /// Neither a topic nor a topic pattern is set.
     #[error("topics is empty: name at least one")]
     NoTopics,
-    /// The pattern of topics is no regular expression.
+    /// The topic pattern is not a valid regular expression.
     #[error("topics_matching is no regular expression: {0}")]
     Pattern(String),
-    /// A topic is named twice.
+    /// A topic is listed twice.
     #[error("topic {0} is named twice")]
     TopicTwice(TopicName),
-    /// A length or count is zero.
+    /// The named duration or count is zero.
     #[error("{0} is 0: give it a value above 0")]
     Zero(&'static str),
     /// The weight is too large.
     #[error("weight is {0}: use 1 to {WEIGHT_MAX}")]
     Weight(u32),
-    /// Too many labels, or one that is too long.
+    /// There are too many labels, or a value is too long.
     #[error("{0}: use at most {LABELS_MAX} labels of at most {NAME_BYTES_MAX} bytes")]
     Labels(String),
-    /// Dead letters are to go to the home, and nothing says how.
+    /// The error policy is `DeadLetterAtHome`, but `dead_letters_at_home` is not set.
     #[error(
         "on_error is DeadLetterAtHome, but nothing writes them: set dead_letters_at_home after home"
     )]
     NoLetters,
-    /// Dead letters are to go to the home, which is the coordinator.
+    /// The error policy is `DeadLetterAtHome`, but the home is the coordinator.
     #[error(
         "on_error is DeadLetterAtHome, but the offsets are at the coordinator: use dead_letter, or a sink as home"
     )]
     LettersWithoutSink,
-    /// Something takes dead letters at the home, and none go there.
+    /// `dead_letters_at_home` is set, but the error policy never calls it.
     #[error(
         "dead_letters_at_home is set and never called: set on_error to DeadLetterAtHome, or leave it out"
     )]
     LettersUnused,
-    /// A return is promised, by nothing that would tell who returns.
+    /// `returning_within` is set without `instance_id`.
     #[error("returning_within needs an instance id to return by: give one")]
     ReturnWithoutInstance,
-    /// A return is promised too late.
+    /// `returning_within` is shorter than 1 ms or longer than one hour.
     #[error("returning_within is {given_ms} ms: use 1 to {RETURNING_WITHIN_MS_MAX}")]
     ReturnOutOfRange {
-        /// What was given, in milliseconds.
+        /// The requested duration, in milliseconds.
         given_ms: u128,
     },
     /// Lease or group settings contradict each other.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// The sink given as home holds no offset.
+    /// The sink passed to `home` cannot store offsets.
     #[error("sink {0:?} is given as home, but holds no offset: give it to also()")]
     NotAHome(String),
-    /// The sink given beside the home has no writer there.
+    /// The sink passed to `also` works only as the home.
     #[error(
         "sink {0:?} is set as a secondary sink, but writes only as the home: give it to home()"
     )]
     OnlyAHome(String),
-    /// A mirror would overwrite the offsets that the home keeps in Kafka's own store.
+    /// A mirror is set, but the home stores its offsets in Kafka, where the mirror could overwrite them.
     #[error(
         "mirror is set, but the home keeps its offsets in Kafka transactions: leave the mirror out"
     )]
     MirrorOfTransactions,
 }
 
-/// Settings of a consumer; each has a default.
+/// Configures a [`Consumer`]. Every setting has a default.
+///
+/// All members of a group must agree on [`home`](Self::home), [`also`](Self::also) and [`takeover`](Self::takeover).
+/// The coordinator refuses a member that does not, with `SETTINGS_CONFLICT`.
 pub struct ConsumerBuilder<S: FencedSink> {
     draft: Draft,
     home: PhantomData<fn() -> S>,
@@ -167,8 +170,9 @@ impl ConsumerBuilder<CoordinatorOffsets> {
         Self { draft, home: PhantomData }
     }
 
-    /// Shortest time between two background commits of one partition. Default [`COMMIT_INTERVAL`]; what is done and
-    /// not committed is done again by the next owner after a crash.
+    /// Sets the minimum time between background commits of a partition's offset. Default: [`COMMIT_INTERVAL`].
+    ///
+    /// After a crash, the next owner repeats the records that were processed since the last commit.
     #[must_use]
     pub fn commit_interval(mut self, length: Duration) -> Self {
         let parts = self.parts();
@@ -179,7 +183,9 @@ impl ConsumerBuilder<CoordinatorOffsets> {
 }
 
 impl<S: FencedSink> ConsumerBuilder<S> {
-    /// Makes `sink` the one home of the offsets, moved by the same step as its data. Default: the coordinator.
+    /// Stores the group's offsets in `sink`, which commits them atomically with the handler's writes.
+    ///
+    /// By default the coordinator stores the offsets, and delivery is at least once.
     #[must_use]
     pub fn home<T: FencedSink>(self, sink: T) -> ConsumerBuilder<T> {
         let mut draft = Draft { has_sink: true, ..self.draft };
@@ -195,13 +201,14 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         Arc::make_mut(&mut self.draft.member.parts.partition)
     }
 
-    /// Where failing records go with [`Then::DeadLetterAtHome`]: `put` gets the record and a writer of the home, writes
-    /// the letter, and moves the offset to `letter.record.next()`, both in one step of the sink. A crash in between then
-    /// does neither, and the letter is there once.
-    ///
-    /// It is called when the failing record is the first that the home does not have; records before it are handed out
-    /// one by one first. An error of it is tried again, with the policy's pauses and a new writer. To be set after
+    /// Sets the function that stores a failing record under [`Then::DeadLetterAtHome`]. Call this after
     /// [`ConsumerBuilder::home`].
+    ///
+    /// `put` receives the letter and a writer of the home. It must store the letter and move the offset to
+    /// `letter.record.next()` in one transaction, so that the letter is stored exactly once even after a crash.
+    ///
+    /// The records before the failing one are first delivered to the handler one at a time, so `put` is called when
+    /// they are all committed. If `put` fails, it is retried with the policy's backoff and a new writer.
     ///
     /// ```
     /// # use std::sync::Arc;
@@ -237,188 +244,209 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
-    /// Adds a sink beside the home: fenced by epoch, holds no offset. They are registered in this order, the home last.
+    /// Adds a secondary sink, which is fenced by the same epoch but does not decide where reading resumes.
+    ///
+    /// Each grant is registered at the secondary sinks in the order in which they were added, then at the home.
     #[must_use]
     pub fn also(mut self, sink: Arc<dyn RegisterOnly>) -> Self {
         self.parts().also.push(sink);
         self
     }
 
-    /// Says who this process is, and which nodes it believes, where the nodes ask. Default: nothing, by plain text.
+    /// Enables TLS to the coordinator, with the CA to trust and this process's certificate or token.
+    ///
+    /// Default: plaintext, without authentication.
     #[must_use]
     pub fn credentials(mut self, credentials: impl Into<Option<Credentials>>) -> Self {
         self.draft.member.session.credentials = credentials.into();
         self
     }
 
-    /// Makes the member static. Default: none.
+    /// Makes the member static: a process that restarts with the same ID gets its partitions back. Default: none.
+    ///
+    /// The ID must be unique in the group, for example the name of a pod that keeps its name across restarts.
     #[must_use]
     pub fn instance_id(mut self, instance: InstanceId) -> Self {
         self.draft.member.session.instance = Some(instance);
         self
     }
 
-    /// On a shutdown, the member's partitions are kept for the next process with its instance id, for so long at most
-    /// (1 ms to one hour), instead of going to others. Needs [`ConsumerBuilder::instance_id`]. Default: they go.
+    /// Reserves the member's partitions after a graceful shutdown, for the next process with its instance ID.
+    ///
+    /// They are not processed until that process joins or the duration, from 1 ms to one hour, has passed.
+    /// Requires [`ConsumerBuilder::instance_id`]. By default, other members take the partitions at once.
     #[must_use]
     pub fn returning_within(mut self, length: Duration) -> Self {
         self.draft.member.session.returning_within = Some(length);
         self
     }
 
-    /// Id of this member; never one that was used before. Default: picked at random.
+    /// Sets the member ID, which must never have been used before. Default: a random ID.
     #[must_use]
     pub fn member(mut self, member: MemberId) -> Self {
         self.draft.member.session.member = Some(member);
         self
     }
 
-    /// Wanted lengths of the lease; the coordinator answers with what counts. Default: ttl 10 s, heartbeat 3 s.
+    /// Requests a lease TTL and a heartbeat interval; the coordinator decides. Default: 10 s and 3 s.
+    ///
+    /// A shorter TTL replaces a failed member sooner. A longer one tolerates a longer coordinator outage.
     #[must_use]
     pub fn lease(mut self, lease: LeaseSettings) -> Self {
         self.draft.member.session.lease = lease;
         self
     }
 
-    /// When a partition may be taken from a member that does not answer. Default [`Takeover::Lease`].
+    /// Sets how soon the partitions of a failed member are reassigned. Default: [`Takeover::Lease`].
     #[must_use]
     pub fn takeover(mut self, takeover: Takeover) -> Self {
         self.draft.group.takeover = takeover;
         self
     }
 
-    /// What members are to be even by. Default: the number of their partitions. Of members that differ in this, the one
-    /// that joined last decides for the group.
+    /// Sets the measure by which members are balanced. Default: their number of partitions.
+    ///
+    /// If members differ in this setting, the most recently joined member's applies to the group.
     #[must_use]
     pub fn load(mut self, load: LoadSettings) -> Self {
         self.draft.group.load = load;
         self
     }
 
-    /// Topics that are read together: one member owns partition 7 of all of them, or nobody does. For handlers that join
-    /// records by key, which then have the same number of partitions. The member subscribes to all of them. Default: none.
-    /// Of members that differ in this, the one that joined last decides for the group.
+    /// Assigns the partitions with the same index in all `topics` to one member, so that it can join records by key.
+    ///
+    /// The member must subscribe to all of these topics. An index stays unassigned until every topic has it.
+    /// If members differ in this setting, the most recently joined member's applies to the group. Default: none.
     #[must_use]
     pub fn co_partitioned(mut self, topics: Vec<TopicName>) -> Self {
         self.draft.group.co_partitioned = topics;
         self
     }
 
-    /// Where to start a partition whose home has no offset. Default [`ResetPolicy::Earliest`].
+    /// Sets where reading starts if the home has no offset for a partition. Default: [`ResetPolicy::Earliest`].
     #[must_use]
     pub fn reset_policy(mut self, policy: ResetPolicy) -> Self {
         self.parts().settings.reset = policy;
         self
     }
 
-    /// How far the source reads ahead, per partition. Default: 1000 records, 8 MiB.
+    /// Limits how much the source prefetches per partition. Default: 1,000 records and 8 MiB.
     #[must_use]
     pub fn read_ahead(mut self, read_ahead: ReadAhead) -> Self {
         self.parts().settings.read_ahead = read_ahead;
         self
     }
 
-    /// Largest number of partitions that this member takes. Default: no cap.
+    /// Limits the number of partitions that this member owns. Default: unlimited.
     #[must_use]
     pub fn partitions_max(mut self, count: u32) -> Self {
         self.draft.member.session.partitions_max = Some(count);
         self
     }
 
-    /// Name of this process for people. Default: host name and process id.
+    /// Sets the name under which operators see this process. Default: the host name and process ID.
     #[must_use]
     pub fn client(mut self, client: impl Into<String>) -> Self {
         self.draft.member.session.client = client.into();
         self
     }
 
-    /// Whether writes consult the local lease. [`LeaseCheck::Off`] is for tests that prove that the resource itself
-    /// refuses a stale owner. Default [`LeaseCheck::On`].
+    /// Sets whether writes first check the local lease. Default: [`LeaseCheck::On`].
+    ///
+    /// Use [`LeaseCheck::Off`] only to test that a sink rejects a stale owner.
     #[must_use]
     pub fn lease_check(mut self, check: LeaseCheck) -> Self {
         self.draft.member.session.lease_check = check;
         self
     }
 
-    /// Whether an expired membership is followed by a new one, under a new member id. Default true.
+    /// Sets whether the consumer joins again, under a new member ID, after its membership expires. Default: `true`.
     #[must_use]
     pub fn rejoin(mut self, rejoin: bool) -> Self {
         self.draft.member.session.rejoin = rejoin;
         self
     }
 
-    /// Clock that leases are counted on. Default: the machine's, which goes on counting while it is suspended.
+    /// Sets the clock that measures the lease. Default: a system clock that includes time spent in suspension.
     #[must_use]
     pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.draft.member.session.clock = clock;
         self
     }
 
-    /// How long an acquire or a sink outage may last before the partition is released. Default 30 s.
+    /// Sets how long acquisition or a sink outage is retried before the partition is released. Default: 30 s.
     #[must_use]
     pub fn acquire_deadline(mut self, length: Duration) -> Self {
         self.partition().acquire_deadline = length;
         self
     }
 
-    /// How long a handler may go on after its partition was lost, before it is aborted. Default 1 s.
+    /// Sets how long a handler may run after its partition was lost, before it is aborted. Default: 1 s.
     #[must_use]
     pub fn lost_grace(mut self, length: Duration) -> Self {
         self.partition().lost_grace = length;
         self
     }
 
-    /// What is done when a handler fails. Default: the partition is given back.
+    /// Sets what happens when a handler fails. By default, the partition is released without a retry.
+    ///
+    /// The policy does not apply to sink outages, which are always retried.
     #[must_use]
     pub fn on_error(mut self, policy: ErrorPolicy) -> Self {
         self.parts().settings.on_error = policy;
         self
     }
 
-    /// What to do when the source has lost records that were already processed. Default [`TruncationPolicy::Stop`].
+    /// Sets what happens when the source has lost records that were already processed.
+    ///
+    /// Default: [`TruncationPolicy::Stop`].
     #[must_use]
     pub fn on_truncation(mut self, policy: TruncationPolicy) -> Self {
         self.parts().settings.on_truncation = policy;
         self
     }
 
-    /// How often a partition without commits reads its offset from a sink home, to detect a restore or a lossy failover.
-    /// Default 5 s. The interval is multiplied by the number of owned partitions in hundreds, rounded up.
+    /// Sets how often an idle partition rereads its offset from a sink home, to detect a restore or a lossy failover.
+    ///
+    /// Default: 5 s. The interval applies per 100 owned partitions, rounded up: with 250 partitions, it is 15 s.
     #[must_use]
     pub fn idle_check_interval(mut self, interval: Duration) -> Self {
         self.parts().settings.idle_check_interval = interval;
         self
     }
 
-    /// How often topics are looked up and reported. Default 30 s.
+    /// Sets how often the consumer looks for new topics and partitions. Default: 30 s.
     #[must_use]
     pub fn topics_interval(mut self, length: Duration) -> Self {
         self.parts().settings.topics_interval = length;
         self
     }
 
-    /// Share of partitions relative to other members, 1 to 20: one of weight 2 gets twice as many as one of weight 1, as
-    /// near as whole partitions can. Default 1.
+    /// Sets this member's relative share of the partitions, from 1 to 20. Default: 1.
+    ///
+    /// A member of weight 2 gets about twice as many partitions as one of weight 1.
     #[must_use]
     pub fn weight(mut self, weight: u32) -> Self {
         self.draft.member.session.weight = weight;
         self
     }
 
-    /// Adds a label, such as `rack`, that `tenure members` shows; at most 16, of at most 249 bytes each. The same name
-    /// again replaces its value. `rack` says where the member runs: it gets partitions with a replica there, where that
-    /// leaves loads even. Nothing is decided by the others. Default: none.
+    /// Adds a label, or replaces the value of one with the same name. Default: no labels.
+    ///
+    /// Operators see labels in `tenure members` and can select members by them. Only `rack` affects the assignment:
+    /// the member is preferred for partitions with a replica in that rack, as long as loads stay balanced.
+    /// A member can have 16 labels, with values of up to 249 bytes.
     #[must_use]
     pub fn label(mut self, name: LabelName, value: impl Into<String>) -> Self {
         self.draft.member.session.labels.insert(name, value.into());
         self
     }
 
-    /// Reads all topics whose whole name matches the regular expression `pattern`, beside those that are named; also
-    /// those that appear later, which are read from their first record whatever the reset policy says. New topics are
-    /// looked for every [`topics_interval`](Self::topics_interval). At most 1000 topics in all.
+    /// Also subscribes to every topic whose whole name matches the regular expression `pattern`.
     ///
-    /// The consumer joins its group once there is a topic to read.
+    /// New topics are discovered every [`topics_interval`](Self::topics_interval), and are read from their first
+    /// record regardless of the reset policy. A subscription can have 1,000 topics.
+    /// The consumer joins its group once it has a topic to read.
     #[must_use]
     pub fn topics_matching(mut self, pattern: impl Into<String>) -> Self {
         self.draft.pattern = Some(pattern.into());
@@ -442,7 +470,7 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
-    /// Hook that runs before each step of each acquire; the acquire waits for it. For tests and observation.
+    /// Calls `hook` before each step of acquiring a partition, and waits for it. Intended for tests and tracing.
     #[must_use]
     pub fn on_acquire_step<F, Fut>(mut self, hook: F) -> Self
     where
@@ -453,11 +481,11 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
-    /// Checks the settings against each other and makes the consumer. Connects to nothing yet.
+    /// Validates the settings and creates the consumer, without connecting to anything.
     ///
     /// # Errors
     ///
-    /// The first contradiction found, by name.
+    /// Returns the first invalid or conflicting setting.
     pub fn build(self) -> Result<Consumer<S>, BuildError> {
         Ok(Consumer { member: self.draft.build()?, home: PhantomData })
     }

@@ -236,7 +236,6 @@ class Lane:
             context, self._invoke("handler", route.handler, messages, work)
         ):
             self._after_commit.append((context, callback))
-        # Each handler call ends here, with its writes sent and the transaction open.
 
     async def _run_handler(self, route: Route, messages: Messages) -> Callback | None:
         connection = self._connection

@@ -124,6 +124,16 @@ def test_handler_runs_at_the_configured_isolation_level_and_tenure_does_not(db, 
     drill(db, stack, body, expect=expect, isolation="REPEATABLE READ")
 
 
+def test_isolation_level_of_a_sessionmaker_is_used(db):
+    async def body(_, tx):
+        assert tx.scalar(text("SHOW transaction_isolation")) == "serializable"
+
+    def configure(sessions):
+        sessions.configure(execution_options={"isolation_level": "SERIALIZABLE"})
+
+    assert drill(db, stacks.SESSIONS[0], body, prepare=configure).committed == 1
+
+
 @pytest.mark.parametrize("stack", stacks.SESSIONS[1::2], ids=repr)
 def test_autocommit_engine_is_overridden(db, stack):
     async def body(order, tx):

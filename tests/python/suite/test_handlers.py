@@ -403,7 +403,10 @@ async def blocks_the_loop(message, tx: Session): ...
         (lambda: service_of(on_sqlite).on("orders")(on_sqlite), "two handlers"),
         (lambda: service_of(on_sqlite).on("other")(on_core), "same type of transaction"),
         (lambda: service_of(on_psycopg).dead_letters(), "set DATABASE_URL to postgres"),
-        (lambda: drill(create_engine("sqlite://")).run(service_of(on_core)), r"\+psycopg"),
+        (
+            lambda: drill(create_engine("sqlite://")).run(service_of(on_core)),
+            "poolclass=StaticPool",
+        ),
         (
             lambda: drill(ConnectionPool(min_size=1, open=False)).run(service_of(on_psycopg)),
             "at least 2",

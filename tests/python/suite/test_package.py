@@ -30,7 +30,9 @@ def test_package_passes_strict_mypy():
     [["mypy", "--strict"], ["pyright", "--pythonpath", sys.executable]],
     ids=["mypy", "pyright"],
 )
-def test_type_checker_rejects_a_before_step_that_contradicts_its_handler(checker):
+def test_type_checker_rejects_a_before_step_that_contradicts_its_handler(checker, monkeypatch):
+    # Otherwise pyright asks the index for its newest version.
+    monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")
     source = (SUITE / "typed.py").read_text()
     Path("typed.py").write_text(source)
     checked = subprocess.run(

@@ -174,9 +174,16 @@ class Layered(Connection):
         return Diagnosis(CONNECTION_FAILURE if is_closed else None)
 
     async def _open(self) -> None:
-        if self._connected is None:
-            self._connected = self._wire_type(await self._connect())
+        if self._connected:
+            return
+
+        self._connected = self._wire_type(await self._connect())
+        try:
             await self._configure()
+        except BaseException:
+            # It may still be in autocommit mode.
+            await self.close()
+            raise
 
     def _end_attempt(self) -> bool:
         """Returns whether the transaction is one of handlers."""

@@ -168,7 +168,8 @@ def driver(
     bound, options = engine, dict(getattr(sessions, "kw", {}).get("execution_options") or {})
     if level := options.pop("isolation_level", None):
         sessions = partial(sessions, execution_options=options)
-        bound = engine.execution_options(isolation_level=level)
+        if engine.name != "sqlite":
+            bound = engine.execution_options(isolation_level=level)
 
     connect = partial(SqlAlchemy, bound, sessions, is_own=database is None)
     if engine.name == "sqlite":
@@ -238,8 +239,7 @@ def _validate_engine(engine: Any, is_async: bool) -> None:
     if type(engine.pool).__name__ == "SingletonThreadPool":
         raise TypeError(
             "each thread would get its own SQLite database: use a file, or create the engine with "
-            'poolclass=StaticPool and connect_args={"check_same_thread": False}, '
-            "or use postgresql+psycopg://"
+            'poolclass=StaticPool and connect_args={"check_same_thread": False}'
         )
 
 

@@ -2,7 +2,7 @@
 
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import django
 import psycopg
@@ -10,7 +10,7 @@ import pytest
 import tenure.django
 from django.conf import settings
 from django.core.management import CommandError, call_command
-from django.db import DatabaseError, connections, models, transaction
+from django.db import DatabaseError, IntegrityError, connections, models, transaction
 from django.db.models.signals import post_save
 from psycopg.conninfo import conninfo_to_dict
 from tenure import Reject, Service
@@ -130,6 +130,37 @@ def test_isolation_level_of_the_settings_is_used(db):
             assert cursor.execute("SHOW transaction_isolation").fetchone() == ("serializable",)
 
     assert Drill("default").send("orders", 1).run(service_of(body)).committed == 1
+
+
+def test_middleware_rejects_a_record_that_violates_a_deferred_foreign_key(db):
+    configure(default=postgres(db.url))
+    db.sql(f"""{SCHEMA}; CREATE TABLE customers (id int PRIMARY KEY);
+        ALTER TABLE bills ADD FOREIGN KEY (id) REFERENCES customers DEFERRABLE INITIALLY DEFERRED;
+        ALTER TABLE audit ADD UNIQUE (id) DEFERRABLE INITIALLY IMMEDIATE""")
+
+    def body(order):
+        Bill.objects.create(id=order.value)
+        with pytest.raises(IntegrityError), transaction.atomic():
+            Audit.objects.create(id=order.value)
+        if order.value != 2:
+            connections["default"].cursor().execute(f"INSERT INTO customers VALUES ({order.value})")
+
+    topic = Topic()
+    topic.produce(range(5))
+    service = service_of(body, topic.name, **topic.settings(batch_wait="500ms"))
+
+    @service.middleware
+    @contextmanager
+    def reject_violations(_):
+        try:
+            yield
+        except IntegrityError as error:
+            raise Reject("unknown customer") from error
+
+    with running(service):
+        db.has_committed(5)
+    assert db.column(BILLS) == [0, 1, 3, 4]
+    assert db.column("SELECT record_offset FROM tenure_dead_letter") == [2]
 
 
 def ignore_error():

@@ -17,6 +17,17 @@ from .layered import Attempt, Layered
 
 WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE|TRUNCATE)\b", re.IGNORECASE)
 
+# Does what a commit would do to deferred constraints, and then restores the mode of each one.
+CHECK_CONSTRAINTS = """DO $$ DECLARE immediate text; BEGIN
+    SET CONSTRAINTS ALL IMMEDIATE;
+    SET CONSTRAINTS ALL DEFERRED;
+    SELECT string_agg(connamespace::regnamespace || '.' || quote_ident(conname), ',') INTO immediate
+    FROM pg_constraint
+    WHERE condeferrable AND NOT condeferred AND has_schema_privilege(connamespace, 'USAGE')
+        AND NOT pg_is_other_temp_schema(connamespace);
+    IF immediate IS NOT NULL THEN EXECUTE 'SET CONSTRAINTS ' || immediate || ' IMMEDIATE'; END IF;
+END $$"""
+
 
 class Django(Layered):
     def __init__(self, alias: str, wire_type: type[Wire]) -> None:
@@ -33,6 +44,11 @@ class Django(Layered):
                 "put that code in a nested atomic() block"
             )
         await super().after_handler()
+
+        # Django defers every foreign key. At the commit, middleware could not reject the record.
+        if database.vendor == "postgresql":
+            with database.wrap_database_errors:
+                await self.execute(CHECK_CONSTRAINTS)
 
         callbacks, database.run_on_commit = database.run_on_commit, []
         return partial(self._run_callbacks, callbacks) if callbacks else None

@@ -20,6 +20,8 @@ enum Failure {
     Rejected(String),
     /// An outage after the fence was locked, which one of the records may have caused.
     InHandler(BoxError),
+    /// The partition ended before the transaction got its turn.
+    Ended,
     Other(BoxError),
 }
 
@@ -48,7 +50,7 @@ impl<X: Transaction> Owner<'_, X> {
             let next = batch_end.filter(|_| count == items.len());
             let next = next.unwrap_or_else(|| items[count - 1].record().next());
 
-            match self.write(&items[..count], next).await {
+            match self.write(&items[..count], next, ending).await {
                 Ok(()) => {
                     cutter.committed(next, streak);
                     self.keep(cutter);
@@ -66,6 +68,7 @@ impl<X: Transaction> Owner<'_, X> {
                     let named = |error| HandlerError::failed_at(first.record(), error).into();
                     return Err(if is_named { named(error) } else { error });
                 }
+                Err(Failure::Ended) => break,
                 Err(Failure::Other(error)) => return Err(error),
             }
 
@@ -89,13 +92,19 @@ impl<X: Transaction> Owner<'_, X> {
         Ok(())
     }
 
-    async fn write(&mut self, items: &[Item], next: NextOffset) -> Result<(), Failure> {
+    async fn write(
+        &mut self,
+        items: &[Item],
+        next: NextOffset,
+        ending: &Ending<'_>,
+    ) -> Result<(), Failure> {
         let (home, work) = (&self.worker.home, self.work(items));
         let attempts = Arc::clone(&work.attempts);
         let written = tokio::select! {
             biased;
             written = home.write(self.writer, work, next) => written,
             error = watchdog::abandoned(home, self.grant, &attempts).boxed() => Err(error),
+            () = watchdog::left_waiting(ending, &attempts).boxed() => return Err(Failure::Ended),
         };
 
         let recorder = Recorder::new(self.grant, Role::Also);

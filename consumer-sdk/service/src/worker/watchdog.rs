@@ -1,4 +1,4 @@
-//! Notices a handler that outlives its transaction.
+//! Notices writes that are no longer worth waiting for.
 
 use std::future::pending;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::SinkError;
 use tokio::time::sleep;
 
+use crate::before::Ending;
 use crate::gauge::Gauge;
 use crate::home::Home;
 
@@ -34,6 +35,19 @@ pub(super) async fn abandoned(home: &impl Home, grant: &Grant, attempts: &Gauge)
                      give its calls a timeout, or move them to a `before` step"
                 ));
             }
+        }
+    }
+}
+
+/// Completes if the partition is ending and none of `attempts` has run for a while, so that a queue for connections does
+/// not delay a handoff or a shutdown.
+pub(super) async fn left_waiting(ending: &Ending<'_>, attempts: &Gauge) {
+    ending.clone().await;
+    loop {
+        let before = (attempts.current(), attempts.total());
+        sleep(CHECK_INTERVAL).await;
+        if before == (0, attempts.total()) {
+            return;
         }
     }
 }

@@ -33,7 +33,7 @@ class Step:
         if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise TypeError(
                 f"{self.name} returned a {type(result).__name__} that never ran: "
-                "await it, or remove `yield`"
+                "await it, remove `yield`, or return a list"
             )
         return result
 

@@ -31,10 +31,13 @@ class OutboxEvent(Base):
 def write_outbox(session: Session) -> None:
     numbers = [each.order_number for each in session.new if isinstance(each, Bill)]
     session.add_all(OutboxEvent(order_number=number) for number in numbers)
-    session.info["billed"] = numbers
+    session.info.setdefault("billed", []).extend(numbers)
 
 
 @event.listens_for(Session, "after_commit")
 def send_receipts(session: Session) -> None:
+    if session.in_nested_transaction():
+        return
+
     for number in session.info.pop("billed", []):
         logger.info("sent the receipt of order %d", number)

@@ -177,7 +177,7 @@ def commit_durably():
     ("fault", "error"),
     [
         (lambda: transaction.set_rollback(True), "must not end its transaction"),
-        (lambda: connections["default"].close(), "must not end its transaction"),
+        (lambda: connections["default"].close(), r"remove close\(\)"),
         (ignore_error, r"nested atomic\(\) block"),
         (transaction.commit, "forbidden when an 'atomic' block is active"),
         (commit_durably, "durable atomic block cannot be nested"),

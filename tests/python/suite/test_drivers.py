@@ -4,7 +4,7 @@ import asyncio
 import sqlite3
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 
 import psycopg
 import pytest
@@ -268,6 +268,42 @@ def test_each_message_of_a_transaction_has_its_own_session_and_callback(db, capl
     assert (db.column(AUDIT), published) == ([0, 1, 2, 3, 5], [6, 3, 2, 1])
     assert "a commit callback failed, and is not retried: ZeroDivisionError" in caplog.text
     assert not [each for each in recwarn if each.category is sqlalchemy.exc.SAWarning]
+
+
+@pytest.mark.parametrize("stack", stacks.SESSIONS[::3], ids=repr)
+def test_begin_block_commits_with_the_transaction_and_keeps_no_failed_write(db, stack):
+    async def body(order, tx):
+        with suppress(KeyError):
+            async with AsyncExitStack() as block:
+                enter = block.enter_async_context if stack.is_async else block.enter_context
+                await resolve(enter(tx.begin()))
+                await stack.sql(tx, f"INSERT INTO bills VALUES ({order.value})")
+                if order.value > 1:
+                    raise Reject("invalid") if order.value == 2 else KeyError
+
+    with pytest.raises(AssertionError, match=r"record 2 .* must not end its transaction"):
+        drill(db, stack, body, [1, 2, 3])
+    assert db.column(BILLS) == [1]
+    assert db.column("SELECT record_offset FROM tenure_dead_letter") == [1]
+
+
+@pytest.mark.parametrize("stack", stacks.SESSIONS[::3], ids=repr)
+def test_savepoint_does_not_fire_after_commit(db, stack):
+    published = []
+
+    def listen(sessions):
+        event.listen(listened(sessions), "after_commit", lambda tx: published.append(tx.info["id"]))
+
+    async def body(order, tx):
+        tx.info["id"] = order.value
+        await resolve((await resolve(tx.begin_nested())).commit())
+        event.listen(getattr(tx, "sync_session", tx), "after_commit", lambda _: published.append(0))
+        await resolve((await resolve(tx.begin_nested())).commit())
+        if order.value == 2:
+            raise Reject("invalid")
+
+    drill(db, stack, body, [1, 2], prepare=listen)
+    assert published == [1, 0]
 
 
 def test_second_commit_is_refused_where_listeners_would_repeat_a_write(db):

@@ -37,6 +37,11 @@ class Django(Layered):
 
     async def after_handler(self) -> Callback | None:
         database = self._database
+        if database.closed_in_transaction:
+            raise Error(
+                "a handler must not end its transaction: "
+                "remove close() or close_old_connections(), because Tenure manages the connection"
+            )
         # `atomic` would roll back without an error.
         if database.needs_rollback or len(database.atomic_blocks) != 1:
             raise Error(

@@ -34,7 +34,7 @@ class CallSession:
         """The rollback() of a session that has not joined would drop its rows unnoticed."""
         self._root = self._session.get_transaction() or self._session.begin()
         self._session.connection()
-        vars(self._session)["commit"] = self._commit_in_handler
+        vars(self._session).update(commit=self._commit_in_handler, begin=self._begin_in_handler)
 
     def prepare(self) -> None:
         session = self._session
@@ -78,6 +78,16 @@ class CallSession:
         finally:
             session.close()
 
+    def _begin_in_handler(self, nested: bool = False) -> object:
+        session = self._session
+        if not nested:
+            return Block(session)
+
+        dispatch: Any = session.dispatch
+        if not isinstance(dispatch.after_commit, AfterCommit):
+            dispatch.after_commit = AfterCommit(dispatch.after_commit.for_modify(dispatch))
+        return type(session).begin(session, nested=True)
+
     def _commit_in_handler(self) -> None:
         if not self._is_prepared:
             event.listen(self._session, "after_flush", self._note_flush)
@@ -113,6 +123,40 @@ class CallSession:
 
     def _note_flush(self, *_: object) -> None:
         self._has_flushed_again = True
+
+
+class Block:
+    """The result of a handler's `tx.begin()`, which ends with the session's commit or rollback."""
+
+    def __init__(self, session: Session) -> None:
+        self.commit, self.rollback = session.commit, session.rollback
+
+    def __enter__(self) -> "Block":
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        if error_type:
+            self.rollback()
+        else:
+            self.commit()
+
+
+class AfterCommit:
+    """A session's `after_commit` listeners, which SQLAlchemy would also call for each savepoint."""
+
+    def __init__(self, listeners: Any) -> None:
+        self._listeners = listeners
+
+    def __call__(self, session: Session) -> None:
+        # They may clear the state of a `before_commit` listener, which would repeat its writes.
+        if not session.in_nested_transaction() or session.dispatch.before_commit:
+            self._listeners(session)
+
+    def __bool__(self) -> bool:
+        return bool(self._listeners)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._listeners, name)
 
 
 def _ignore(_session: Any) -> None:

@@ -152,12 +152,23 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         waiting_ms: Some(3_000),
     };
     let ends = v1::ReportEndsRequest { group: GROUP.to_owned(), ends: vec![end] };
-    client.offsets.report_ends(ends).await.unwrap();
-    let (status, text) = get(&node, "/metrics", "").await;
-    assert_eq!(status, 200);
+    let lag = format!("tenure_group_lag_records{{group=\"{GROUP}\"}} 7");
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
+    // The node applies a report after it has responded.
+    let text = loop {
+        client.offsets.report_ends(ends.clone()).await.unwrap();
+        let (status, text) = get(&node, "/metrics", "").await;
+        assert_eq!(status, 200);
+        if text.contains(&lag) {
+            break text;
+        }
+
+        assert!(std::time::Instant::now() < deadline, "{text}");
+        ann.heartbeat_with(Vec::new()).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
     assert!(text.contains("\ntenure_raft_leader 1\n"), "{text}");
     assert!(text.contains(&format!("tenure_group_partitions{{group=\"{GROUP}\"}} 2")), "{text}");
-    assert!(text.contains(&format!("tenure_group_lag_records{{group=\"{GROUP}\"}} 7")), "{text}");
     assert!(text.contains("tenure_refusals_total{code=\"UNKNOWN_GROUP\"} 1"), "{text}");
     let mut exported: BTreeSet<&str> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();

@@ -173,7 +173,13 @@ async fn write_that_cannot_be_looked_up_is_unknown_until_resolved() {
     let calm = HttpSettings { request_timeout: Duration::from_secs(5), ..settings };
     let (writer, _) = owner(&sink_at(proxy.port(), calm), &grant("ann", 1)).await;
     writer.retire().await.unwrap();
-    let mut writer = sink.register(&grant("ann", 1)).await.unwrap().writer;
+    // The short timeout also applies to this set-up, so each step is repeated.
+    let mut writer = loop {
+        match sink.register(&grant("ann", 1)).await {
+            Err(SinkError::Transient { .. } | SinkError::Unknown(_)) => {}
+            registered => break registered.unwrap().writer,
+        }
+    };
     let verified = tenure_sdk::sink::Verified::without_coordinator(true);
     while writer.resume(&verified).await.is_err() {}
     proxy.hold(Direction::ToServer);

@@ -10,15 +10,22 @@ use crate::error::classify;
 ///
 /// # Errors
 ///
-/// [`SinkError::Misconfigured`] for an invalid URL, several hosts or `channel_binding=require`.
+/// [`SinkError::Misconfigured`] for an invalid URL, several hosts, `channel_binding=require` or a variable that
+/// [`PostgresUrl::check_variables`] refuses.
 pub fn connect_options(url: &str) -> Result<PgConnectOptions, SinkError> {
     options_of(&url.parse()?)
 }
 
 pub(crate) fn options_of(url: &PostgresUrl) -> Result<PgConnectOptions, SinkError> {
+    url.check_variables()?;
+
     // PgBouncer refuses `extra_float_digits` by default, and PostgreSQL 12 and later do not need it.
     let defaults = PgConnectOptions::new_without_pgpass().extra_float_digits(None);
-    url.parameters().try_fold(defaults, apply)
+    let options = url.parameters().try_fold(defaults, apply)?;
+    Ok(match url.password_from_file() {
+        Some(password) => options.password(&password),
+        None => options,
+    })
 }
 
 fn apply(
@@ -43,8 +50,8 @@ fn apply(
         ("sslcert", _) => options.ssl_client_cert(value),
         ("sslkey", _) => options.ssl_client_key(value),
         ("options", _) => options.options(server_options(value).ok_or_else(unsupported)?),
-        // The sink applies the first three itself.
-        ("pgbouncer" | "target_session_attrs" | "connect_timeout", _)
+        // The sink applies the first four itself.
+        ("passfile" | "pgbouncer" | "target_session_attrs" | "connect_timeout", _)
         | ("channel_binding", "disable" | "prefer") => options,
         _ => return Err(unsupported()),
     })

@@ -1,7 +1,9 @@
 //! Connections to the primary.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use deadpool_postgres::{
@@ -29,7 +31,7 @@ impl PostgresUrl {
     /// reachable.
     pub async fn connect(&self) -> Result<Client, SinkError> {
         let config = self.config(PostgresSettings::default().connect_timeout)?;
-        Ok(Connector(Tls(self.clone())).connect(&config).await.map_err(of_connect)?.0)
+        Ok(Connector::new(self).connect(&config).await.map_err(of_connect)?.0)
     }
 
     /// Creates a pool like that of a sink, which connects on demand and refuses a standby.
@@ -39,18 +41,32 @@ impl PostgresUrl {
     /// [`SinkError::Misconfigured`] for an invalid parameter or an unreadable certificate file.
     pub fn pool(&self, settings: &PostgresSettings) -> Result<Pool, SinkError> {
         let manager = self.manager(self.config(settings.connect_timeout)?);
-        build(manager, &Statements::new(settings.clone(), self)?)
+        build(manager, &Statements::new(settings.clone(), self)?, self)
     }
 
     pub(crate) fn manager(&self, config: Config) -> Manager {
-        Manager::from_connect(config, Connector(Tls(self.clone())), ManagerConfig::default())
+        Manager::from_connect(config, Connector::new(self), ManagerConfig::default())
     }
 
-    /// The driver's configuration, in which all hosts are tried within `timeout`.
+    /// Checks the URL's files and variables, and returns the driver's configuration.
     pub(crate) fn config(&self, timeout: Duration) -> Result<Config, SinkError> {
+        self.check_variables()?;
         Tls(self.clone())
             .client_config()
             .map_err(|error| SinkError::Misconfigured(error.to_string()))?;
+        self.unchecked_config(timeout)
+    }
+
+    /// The time for one connection. It covers the deadline of each host, and a second login to a read-only one.
+    fn create_timeout(&self, timeout: Duration) -> Duration {
+        let Ok(config) = self.unchecked_config(timeout) else { return timeout };
+        let host_count = u32::try_from(config.get_hosts().len()).unwrap_or(u32::MAX);
+        let login_count = if host_count > 1 { host_count.saturating_add(1) } else { 1 };
+        timeout.max(config.get_connect_timeout().unwrap_or(&timeout).saturating_mul(login_count))
+    }
+
+    /// The driver's configuration. Without `connect_timeout` in the URL, the hosts share `timeout`.
+    fn unchecked_config(&self, timeout: Duration) -> Result<Config, SinkError> {
         let keywords: String = self.parameters().filter_map(driver_keyword).collect();
         let mut config: Config =
             keywords.parse().map_err(|error| SinkError::Misconfigured(describe(&error)))?;
@@ -80,7 +96,7 @@ impl PostgresUrl {
 /// A libpq parameter in the driver's spelling; `None` for one that this crate implements.
 fn driver_keyword(parameter: (&str, &str)) -> Option<String> {
     let (name, value) = match parameter {
-        ("sslrootcert" | "sslcert" | "sslkey" | "pgbouncer", _)
+        ("passfile" | "sslrootcert" | "sslcert" | "sslkey" | "pgbouncer", _)
         | ("target_session_attrs", "primary") => return None,
         ("sslmode", "allow") => ("sslmode", "prefer"),
         ("sslmode", "verify-ca" | "verify-full") => ("sslmode", "require"),
@@ -91,7 +107,11 @@ fn driver_keyword(parameter: (&str, &str)) -> Option<String> {
 }
 
 /// Builds a pool that inspects each new connection.
-pub(crate) fn build(manager: Manager, statements: &Arc<Statements>) -> Result<Pool, SinkError> {
+pub(crate) fn build(
+    manager: Manager,
+    statements: &Arc<Statements>,
+    url: &PostgresUrl,
+) -> Result<Pool, SinkError> {
     let settings = statements.settings();
     let shared = Arc::clone(statements);
     Pool::builder(manager)
@@ -100,7 +120,7 @@ pub(crate) fn build(manager: Manager, statements: &Arc<Statements>) -> Result<Po
         .queue_mode(QueueMode::Lifo)
         .runtime(Runtime::Tokio1)
         .wait_timeout(Some(settings.connect_timeout))
-        .create_timeout(Some(settings.connect_timeout))
+        .create_timeout(Some(url.create_timeout(settings.connect_timeout)))
         .post_create(Hook::async_fn(move |client, _| {
             Box::pin(inspect(client, Arc::clone(&shared)))
         }))
@@ -127,28 +147,79 @@ async fn inspect(client: &ClientWrapper, statements: Arc<Statements>) -> Result<
 
 type Connected = Result<(Client, JoinHandle<()>), Error>;
 
+/// A host's URL and the driver's configuration for it.
+type Target<'a> = (&'a PostgresUrl, Config);
+
 /// Prefers a writable server among all hosts and addresses.
-struct Connector(Tls);
+struct Connector {
+    tls: Tls,
+    hosts: Vec<PostgresUrl>,
+    /// The host to try first, so that a silent one does not delay every connection.
+    last_writable: AtomicUsize,
+}
 
 impl Connect for Connector {
     fn connect(&self, config: &Config) -> Boxed<'_, Connected> {
-        let config = config.clone();
+        let targets = self.targets(config);
         Box::pin(async move {
-            let mut writable = config.clone();
-            writable.target_session_attrs(TargetSessionAttrs::ReadWrite);
+            let first = match self.tls.0.get("load_balance_hosts") {
+                Some("random") => RandomState::new().hash_one(0) as usize,
+                _ => self.last_writable.load(Ordering::Relaxed),
+            } % targets.len();
 
-            match self.negotiate(writable).await {
-                // A primary with `default_transaction_read_only` is usable: transactions request READ WRITE.
-                Err(error) if io_kind(&error) == Some(ErrorKind::PermissionDenied) => {
-                    self.negotiate(config).await
+            let (mut read_only, mut failure) = (None, None);
+            for (tried, index) in (first..targets.len()).chain(0..first).enumerate() {
+                let (url, mut writable) = targets[index].clone();
+                writable.target_session_attrs(TargetSessionAttrs::ReadWrite);
+
+                // When nothing else is left to try or to report, the pool's deadline applies.
+                let is_last =
+                    tried + 1 == targets.len() && read_only.is_none() && failure.is_none();
+                let limit = writable.get_connect_timeout().copied().filter(|_| !is_last);
+                let login = self.log_in((url, writable));
+
+                match tokio::time::timeout(limit.unwrap_or(Duration::MAX), login).await {
+                    Ok(Ok(connected)) => {
+                        self.last_writable.store(index, Ordering::Relaxed);
+                        return Ok(connected);
+                    }
+                    Ok(Err(error)) if io_kind(&error) == Some(ErrorKind::PermissionDenied) => {
+                        read_only.get_or_insert(index);
+                    }
+                    Ok(Err(error)) => failure = Some(error),
+                    Err(_) => tracing::warn!(host = url.get("host"), "PostgreSQL does not respond"),
                 }
-                connected => connected,
+            }
+
+            match read_only {
+                // A primary with `default_transaction_read_only` is usable: transactions request READ WRITE.
+                Some(index) => self.log_in(targets[index].clone()).await,
+                None => Err(failure.expect("without another result, the last login is awaited")),
             }
         })
     }
 }
 
 impl Connector {
+    fn new(url: &PostgresUrl) -> Self {
+        Self { tls: Tls(url.clone()), hosts: url.by_host(), last_writable: AtomicUsize::new(0) }
+    }
+
+    /// The driver would try a list of hosts itself, but its timeout covers only the TCP connection.
+    fn targets(&self, config: &Config) -> Vec<Target<'_>> {
+        let timeout = config.get_connect_timeout().copied().unwrap_or_default();
+        let targets: Option<Vec<_>> =
+            self.hosts.iter().map(|url| Some((url, url.unchecked_config(timeout).ok()?))).collect();
+        targets.filter(|all| all.len() > 1).unwrap_or_else(|| vec![(&self.tls.0, config.clone())])
+    }
+
+    async fn log_in(&self, (url, mut config): Target<'_>) -> Connected {
+        if let Some(password) = url.password_from_file() {
+            config.password(password);
+        }
+        self.negotiate(config).await
+    }
+
     /// With `sslmode=prefer`, retries without TLS if the server refuses the handshake or `pg_hba.conf` has no entry.
     async fn negotiate(&self, mut config: Config) -> Connected {
         let is_refusal =
@@ -162,7 +233,7 @@ impl Connector {
     }
 
     async fn open(&self, config: &Config) -> Connected {
-        let (client, connection) = Box::pin(config.connect(self.0.clone())).await?;
+        let (client, connection) = Box::pin(config.connect(self.tls.clone())).await?;
         let task = tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(error = describe(&error), "connection to PostgreSQL ended");

@@ -86,7 +86,7 @@ impl PostgresSink {
     ) -> Boxed<'static, Result<Self, SinkError>> {
         Box::pin(async move {
             let statements = Statements::new(settings, &url)?;
-            let pool = pool::build(manager, &statements)?;
+            let pool = pool::build(manager, &statements, &url)?;
 
             match pool.get().await {
                 Ok(_) => Ok(Self { statements, pool }),

@@ -1,5 +1,8 @@
 //! Connection URLs with libpq's meaning.
 
+mod passfile;
+mod variables;
+
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::{env, fmt};
@@ -7,14 +10,17 @@ use std::{env, fmt};
 use percent_encoding::percent_decode_str;
 use tenure_sdk::sink::SinkError;
 
+use self::variables::Unsupported;
+
 /// The supported parameters, each with the environment variable that supplies its default.
-const PARAMETERS: [(&str, Option<&str>); 24] = [
+const PARAMETERS: [(&str, Option<&str>); 25] = [
     ("host", Some("PGHOST")),
     ("hostaddr", Some("PGHOSTADDR")),
     ("port", Some("PGPORT")),
     ("dbname", Some("PGDATABASE")),
     ("user", Some("PGUSER")),
     ("password", Some("PGPASSWORD")),
+    ("passfile", Some("PGPASSFILE")),
     ("sslmode", Some("PGSSLMODE")),
     ("sslrootcert", Some("PGSSLROOTCERT")),
     ("sslcert", Some("PGSSLCERT")),
@@ -52,6 +58,7 @@ const CHOICES: [(&str, &[&str]); 6] = [
 #[derive(Clone, Default)]
 pub struct PostgresUrl {
     parameters: BTreeMap<String, String>,
+    variables: Unsupported,
 }
 
 impl FromStr for PostgresUrl {
@@ -82,6 +89,61 @@ impl PostgresUrl {
         self.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
+    /// Checks that a driver other than libpq can follow the `PG*` environment variables, and logs those that it ignores.
+    ///
+    /// # Errors
+    ///
+    /// [`SinkError::Misconfigured`] for a variable such as `PGSSLCRL`, without which a connection would be less secure.
+    pub fn check_variables(&self) -> Result<(), SinkError> {
+        for variable in &self.variables.ignored {
+            tracing::warn!(
+                variable,
+                "environment variable of libpq is not supported and is ignored"
+            );
+        }
+
+        if self.variables.refused.is_empty() {
+            return Ok(());
+        }
+        Err(SinkError::Misconfigured(format!(
+            "unset {}: the driver does not support it, and ignoring it could weaken the connection's security",
+            self.variables.refused.join(", ")
+        )))
+    }
+
+    /// Reads the first host's password from `passfile`. Returns `None` if the URL has a password, or the file has none.
+    #[must_use]
+    pub fn password_from_file(&self) -> Option<String> {
+        let path = self.get("passfile").filter(|_| self.get("password").is_none())?;
+        let text = tenure_text::read(path)
+            .inspect_err(|error| tracing::warn!("cannot read passfile {error}"))
+            .ok()?;
+
+        let first = |name| self.get(name)?.split(',').next().filter(|value| !value.is_empty());
+        let host = first("host").or(first("hostaddr")).unwrap_or("localhost");
+        let (port, user) = (first("port").unwrap_or("5432"), self.get("user").unwrap_or_default());
+        let find =
+            |host| passfile::find(&text, [host, port, self.get("dbname").unwrap_or(user), user]);
+        find(host).or_else(|| find("localhost").filter(|_| host.starts_with('/')))
+    }
+
+    /// Returns one URL for each host of the list.
+    #[cfg(feature = "driver")]
+    pub(crate) fn by_host(&self) -> Vec<Self> {
+        let list = |name| self.get(name).map_or_else(Vec::new, |list| list.split(',').collect());
+        let mut urls = vec![self.clone(); list("host").len().max(list("hostaddr").len())];
+
+        for (index, url) in urls.iter_mut().enumerate() {
+            for name in ["host", "hostaddr", "port"] {
+                // A single port applies to all hosts.
+                let values = list(name);
+                url.parameters.remove(name);
+                url.set(name, values.get(index).or(values.first()).unwrap_or(&""));
+            }
+        }
+        urls
+    }
+
     fn parse(text: &str, environment: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let Some(("postgres" | "postgresql", rest)) = text.trim().split_once("://") else {
             return Err("it must start with postgres:// or postgresql://".into());
@@ -94,7 +156,10 @@ impl PostgresUrl {
             return Err("write '@' as %40 and '/' as %2F in a password or a database name".into());
         }
 
-        let mut url = Self::default();
+        let mut url = Self { variables: Unsupported::find(&environment), ..Self::default() };
+        if environment("PGREQUIRESSL").as_deref() == Some("1") {
+            url.set("sslmode", "require");
+        }
         for (name, variable) in PARAMETERS {
             url.set(name, &variable.and_then(&environment).unwrap_or_default());
         }
@@ -141,7 +206,10 @@ impl PostgresUrl {
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=').ok_or("a parameter has no value: write NAME=VALUE")? {
                 ("ssl", "true") => self.set("sslmode", "require"),
-                ("gssencmode", "disable" | "prefer") | ("client_encoding", "UTF8" | "utf8") => {}
+                ("gssencmode", "disable" | "prefer") => {
+                    self.variables.refused.retain(|name| *name != "PGGSSENCMODE");
+                }
+                ("client_encoding", "UTF8" | "utf8") => {}
                 (name, value) if supported.contains(&name) => self.set(name, &decode(value)?),
                 (name, _) if self.may_show(name) => unsupported.push(name),
                 _ => unsupported.push("a malformed parameter"),

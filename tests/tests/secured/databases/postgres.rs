@@ -1,12 +1,15 @@
 //! TLS and authentication for both PostgreSQL drivers.
 
+use std::net::TcpListener;
+use std::process::Command;
 use std::sync::OnceLock;
 
+use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::{Certificates, Missing, PASSWORD, Postgres, SERVICE, require};
-use tenure_sink_postgres::{PostgresSettings, PostgresSink, sql};
+use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresUrl, sql};
 use tenure_sink_postgres_sqlx::SqlxSink;
 
-use super::{assert_check_passes, assert_named};
+use super::{assert_check_passes, assert_named, printed};
 
 pub(super) fn shared() -> Option<&'static Postgres> {
     static SHARED: OnceLock<Result<Postgres, Missing>> = OnceLock::new();
@@ -80,6 +83,91 @@ async fn each_wrong_setting_is_refused_and_named() {
         assert_named(PostgresSink::connect_url(&url, PostgresSettings::default()).await, words);
         assert_named(SqlxSink::connect_url(&url, PostgresSettings::default()).await, words);
     }
+}
+
+#[test]
+fn variable_of_libpq_is_followed_refused_or_logged() {
+    let Some(server) = shared() else { return };
+    let url = server.secured_url(&new_database(server), server.port());
+
+    for (variable, value, passes, is_named) in [
+        ("PGSSLCRL", "revoked.crl", false, true),
+        ("PGREQUIREAUTH", "scram-sha-256", false, true),
+        ("PGSERVICE", "billing", false, true),
+        ("PGGSSENCMODE", "require", false, true),
+        ("PGSSLMINPROTOCOLVERSION", "TLSv1.3", false, true),
+        ("PGGSSENCMODE", "disable", true, false),
+        ("PGTZ", "Asia/Tokyo", true, true),
+    ] {
+        let mut check = Command::new(tenure_bin());
+        check.args(["sink", "check"]).env("TENURE_SINK_URL", &url).env("TENURE_LOG", "warn");
+        let output = check.env(variable, value).output().unwrap();
+        let text = printed(&output);
+        assert_eq!(
+            (output.status.success(), text.contains(variable)),
+            (passes, is_named),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn sqlx_refuses_the_same_variables() {
+    if std::env::var_os("PGSSLCRL").is_some() {
+        let options = tenure_sink_postgres_sqlx::connect_options("postgres://localhost");
+        return assert_named(options, "PGSSLCRL");
+    }
+
+    // A test cannot change the environment of its own process.
+    let mut again = Command::new(std::env::current_exe().unwrap());
+    let output =
+        again.arg("sqlx_refuses_the_same").env("PGSSLCRL", "revoked.crl").output().unwrap();
+    assert!(printed(&output).contains("ok. 1 passed"), "{output:?}");
+}
+
+#[tokio::test]
+async fn password_file_is_read_for_each_connection() {
+    let Some(server) = shared() else { return };
+    let (file, port) = (tempfile::NamedTempFile::new().unwrap(), server.port());
+    let write = |password| {
+        std::fs::write(&file, format!("localhost:{port}:*:{SERVICE}:{password}\n")).unwrap()
+    };
+    let url = format!(
+        "postgres://{SERVICE}@localhost:{port}/postgres?passfile={}",
+        file.path().display()
+    );
+    let settings =
+        || PostgresSettings { connect_timeout: super::TIMEOUT, ..PostgresSettings::default() };
+
+    write("expired");
+    let pool = url.parse::<PostgresUrl>().unwrap().pool(&settings()).unwrap();
+    assert!(
+        format!("{:?}", pool.get().await.unwrap_err()).contains("password authentication failed")
+    );
+
+    write(PASSWORD);
+    drop(pool.get().await.unwrap());
+    SqlxSink::connect_url(&url, settings()).await.unwrap();
+}
+
+#[tokio::test]
+async fn host_that_accepts_connections_and_stays_silent_is_skipped() {
+    let Some(server) = shared() else { return };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = listener.local_addr().unwrap();
+    let connect = async |hosts: String, seconds: u32| {
+        let url =
+            format!("postgres://{SERVICE}:{PASSWORD}@{hosts}/postgres?connect_timeout={seconds}");
+        PostgresSink::connect_url(&url, PostgresSettings::default()).await
+    };
+
+    // The first host's deadline is above the pool's default.
+    let (found, none) = tokio::join!(
+        connect(format!("{silent},localhost:{}", server.port()), 10),
+        connect(format!("{silent},{silent}"), 1),
+    );
+    found.unwrap();
+    assert!(none.unwrap_err().class() == tenure_sdk::sink::ErrorClass::Transient);
 }
 
 #[test]

@@ -9,7 +9,6 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
 use tenure_model::TopicName;
-use tenure_sdk::source::TopicInfo;
 
 use crate::command::Command;
 use crate::ffi::Waker;
@@ -79,11 +78,7 @@ fn check(
             .collect();
         let gone = misses.iter().filter(|(_, count)| **count >= MISSES);
         let gone = gone.map(|(topic, _)| Command::TopicGone { topic: topic.clone() });
-        let seen = found
-            .iter()
-            .map(|TopicInfo { topic, topic_id, .. }| (topic.clone(), *topic_id))
-            .map(|(topic, topic_id)| Command::TopicSeen { topic, topic_id });
-        for command in seen.chain(gone) {
+        for command in found.iter().map(Command::from).chain(gone) {
             if commands.send(command).is_err() {
                 return;
             }

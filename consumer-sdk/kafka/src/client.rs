@@ -13,7 +13,6 @@ use tenure_model::{Partition, TopicName};
 use crate::connect::{Context, Tokens, create};
 use crate::ffi::{FanIn, Fetch, Messages, TopicHandle, Waker, cached_high, has_events, position};
 use crate::reader::PartitionReader;
-use crate::settings::KafkaSettings;
 
 /// Messages taken at once: those of one partition fill a batch of the default limits, so that none is taken apart.
 pub(crate) const BATCH_MAX: usize = 500;
@@ -37,18 +36,18 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(
-        settings: &KafkaSettings,
+        config: &ClientConfig,
         tokens: &Tokens,
         waker: &Arc<Waker>,
     ) -> KafkaResult<Self> {
-        let config = settings.reader();
-        Ok(Self::over(create(&config, Context::new(&config, tokens))?, waker))
+        let consumer: Arc<BaseConsumer<Context>> =
+            Arc::new(create(config, Context::new(config, tokens))?);
+        let fan_in = FanIn::new(&consumer, waker);
+        Ok(Self { assigned: BTreeMap::new(), known: BTreeMap::new(), fan_in, consumer })
     }
 
-    pub(crate) fn over(consumer: BaseConsumer<Context>, waker: &Arc<Waker>) -> Self {
-        let consumer = Arc::new(consumer);
-        let fan_in = FanIn::new(&consumer, waker);
-        Self { assigned: BTreeMap::new(), known: BTreeMap::new(), fan_in, consumer }
+    pub(crate) fn context(&self) -> &Context {
+        self.consumer.context()
     }
 
     /// Fetches nothing more, and lets go of what was fetched and not taken.
@@ -84,8 +83,7 @@ impl Client {
     /// Stops to fetch a partition. Messages of it that were fetched before are never taken after this returned.
     pub(crate) fn unassign(&mut self, partition: Partition) {
         if let Some(fetch) = self.assigned.remove(&partition) {
-            // Outdated messages are freed only when they pass through the fan-in.
-            fetch.forward(&self.fan_in);
+            fetch.stop_into(&self.fan_in);
         }
     }
 
@@ -163,24 +161,6 @@ fn outlast_readers<T: Send + Sync + 'static>(consumer: Arc<BaseConsumer<Context>
     if let Err(error) = std::thread::Builder::new().name("tenure-kafka-end".into()).spawn(wait) {
         tracing::warn!(%error, "no thread for the end of a kafka client, it ends where the last record is let go");
     }
-}
-
-/// Creates a consumer and blocks until a broker has responded to it; `None` if none does within a few seconds.
-pub(crate) fn connected(
-    config: &ClientConfig,
-    tokens: &Tokens,
-    topic: &TopicName,
-) -> Option<BaseConsumer<Context>> {
-    const ATTEMPTS: u32 = 5;
-    let consumer: BaseConsumer<Context> = create(config, Context::new(config, tokens)).ok()?;
-
-    for _ in 0..ATTEMPTS {
-        serve_events(&consumer);
-        if consumer.fetch_metadata(Some(topic.as_str()), Duration::from_secs(1)).is_ok() {
-            return Some(consumer);
-        }
-    }
-    None
 }
 
 fn serve_events(consumer: &BaseConsumer<Context>) {

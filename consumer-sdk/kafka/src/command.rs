@@ -4,7 +4,7 @@
 use std::sync::mpsc::Receiver;
 
 use tenure_model::{NextOffset, Partition, TopicId, TopicName};
-use tenure_sdk::source::{ReadAhead, RecordStream, SourceError};
+use tenure_sdk::source::{ReadAhead, RecordStream, SourceError, TopicInfo};
 use tokio::sync::oneshot;
 
 use crate::epochs::History;
@@ -29,7 +29,7 @@ pub(crate) enum Command {
     /// Stop to read a partition.
     Close { partition: Partition, reply: oneshot::Sender<()> },
     /// A look-up found the topic with this id.
-    TopicSeen { topic: TopicName, topic_id: TopicId },
+    TopicSeen { topic: TopicName, topic_id: TopicId, partition_count: u32 },
     /// The topic does not exist any more.
     TopicGone { topic: TopicName },
     /// Drop the client and end.
@@ -45,10 +45,18 @@ pub(crate) enum Command {
     Count { reply: oneshot::Sender<Counts> },
 }
 
+impl From<&TopicInfo> for Command {
+    fn from(info: &TopicInfo) -> Self {
+        let TopicInfo { topic_id, partition_count, .. } = *info;
+        Self::TopicSeen { topic: info.topic.clone(), topic_id, partition_count }
+    }
+}
+
 #[cfg(test)]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Counts {
     /// So far.
     pub(crate) clients: u64,
     pub(crate) open: usize,
+    pub(crate) fetch_wait_ms: Option<u32>,
 }

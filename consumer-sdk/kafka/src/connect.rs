@@ -10,19 +10,21 @@ use rdkafka::ClientConfig;
 use rdkafka::admin::AdminClient;
 use rdkafka::client::{ClientContext, DefaultClientContext, OAuthToken};
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
-use rdkafka::consumer::{BaseConsumer, ConsumerContext};
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 
+pub use crate::aliases::{canonical, warn_of_conflicts};
 pub use crate::fault::{Fault, missing_acl};
 pub use crate::oauth::Tokens;
 use crate::oauth::{TOKEN_COMMAND, TOKEN_FILE};
+use crate::{aliases, credentials};
 
 /// How long a permanent fault outranks later connection errors. librdkafka repeats a report every 30 seconds.
 const PERMANENT_FAULT_PRIORITY: Duration = Duration::from_secs(40);
 /// How long a dropped [`RequestClient`] may stay open.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Builds a client configuration in which the user's `properties` override `defaults`.
+/// Builds a client configuration in which the user's `properties` override `defaults`. All have their [`canonical`] names.
 #[must_use]
 pub fn config(
     bootstrap: &str,
@@ -31,9 +33,9 @@ pub fn config(
 ) -> ClientConfig {
     let mut config = ClientConfig::new();
     for (key, value) in defaults {
-        config.set(*key, *value);
+        config.set(canonical(key), *value);
     }
-    for (key, value) in properties {
+    for (key, value) in aliases::resolve(properties) {
         config.set(key, value);
     }
     config.set("bootstrap.servers", bootstrap).remove(TOKEN_FILE).remove(TOKEN_COMMAND);
@@ -76,13 +78,39 @@ pub fn create<C: ClientContext, T: FromClientConfigAndContext<C>>(
     config: &ClientConfig,
     context: C,
 ) -> KafkaResult<T> {
-    config.create_with_context(context).map_err(|error| {
+    credentials::latest(config).create_with_context(context).map_err(|error| {
         if let KafkaError::ClientConfig(result, text, key, _value) = error {
             KafkaError::ClientConfig(result, text, key, String::new())
+        } else if let Some(advice) = legacy_key_store_advice(config) {
+            KafkaError::ClientCreation(format!("{error}; {advice}"))
         } else {
             error
         }
     })
+}
+
+/// Explains how to convert a PKCS#12 key store that is encrypted with RC2, which OpenSSL 3 does not read by default.
+fn legacy_key_store_advice(config: &ClientConfig) -> Option<String> {
+    /// The object identifier `pbeWithSHAAnd40BitRC2-CBC`.
+    const RC2: [u8; 10] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x01, 0x06];
+
+    let path = config.get("ssl.keystore.location")?;
+    std::fs::read(path).ok()?.windows(RC2.len()).find(|bytes| *bytes == RC2)?;
+    Some(format!(
+        "the key store has a legacy encryption: with Java 17 or later, run `{}` and use client.p12",
+        key_store_conversion(path)
+    ))
+}
+
+pub(crate) fn key_store_conversion(path: &str) -> String {
+    let path = quoted(path);
+    format!(
+        "keytool -importkeystore -srckeystore {path} -destkeystore client.p12 -deststoretype PKCS12"
+    )
+}
+
+pub(crate) fn quoted(path: &str) -> String {
+    format!("'{}'", path.replace('\'', r"'\''"))
 }
 
 /// Creates a short-lived admin client, whose OAuth token is not refreshed. Blocks.
@@ -96,7 +124,7 @@ pub fn admin(
 ) -> KafkaResult<AdminClient<DefaultClientContext>> {
     let admin: AdminClient<_> = create(config, DefaultClientContext)?;
 
-    if config.get("sasl.mechanism").or(config.get("sasl.mechanisms")) == Some("OAUTHBEARER") {
+    if config.get("sasl.mechanism") == Some("OAUTHBEARER") {
         let installed = tokens.get().and_then(|token| crate::ffi::set_token(admin.inner(), token));
         installed.map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
     }
@@ -106,7 +134,9 @@ pub fn admin(
 /// Supplies a client with OAuth tokens and records why it cannot connect. A request itself only times out.
 pub struct Context {
     tokens: Tokens,
-    group: Option<String>,
+    config: ClientConfig,
+    /// Of the credentials that the client was created with.
+    fingerprint: u64,
     fault: Mutex<Option<(Fault, Instant)>>,
 }
 
@@ -114,13 +144,28 @@ impl Context {
     /// Creates the context for a client with `config`.
     #[must_use]
     pub fn new(config: &ClientConfig, tokens: &Tokens) -> Self {
-        let group = config.get("group.id").map(str::to_owned);
-        Self { tokens: tokens.clone(), group, fault: Mutex::default() }
+        let (config, fingerprint) = (config.clone(), credentials::fingerprint(config));
+        Self { tokens: tokens.clone(), config, fingerprint, fault: Mutex::default() }
     }
 
     /// Returns the most significant fault since [`Context::clear_fault`].
     pub fn fault(&self) -> Option<Fault> {
         self.lock().as_ref().map(|(fault, _)| fault.clone())
+    }
+
+    /// Returns the fault unless librdkafka has stopped repeating it.
+    pub(crate) fn recent_fault(&self) -> Option<Fault> {
+        let (fault, at) = self.lock().clone()?;
+        (at.elapsed() < PERMANENT_FAULT_PRIORITY).then_some(fault)
+    }
+
+    /// Whether the client fails to connect, and a new one would have other credentials.
+    pub(crate) fn is_outdated(&self) -> bool {
+        let Some(fault) = self.recent_fault() else { return false };
+        if fault.is_permanent {
+            credentials::reload(&self.config);
+        }
+        credentials::fingerprint(&self.config) != self.fingerprint
     }
 
     /// Whether waiting for a response is pointless.
@@ -134,6 +179,10 @@ impl Context {
     }
 
     fn record(&self, fault: Fault) {
+        if fault.is_permanent {
+            credentials::reload(&self.config);
+        }
+
         let mut current = self.lock();
         let has_priority = |(known, at): &(Fault, Instant)| {
             known.is_permanent && at.elapsed() < PERMANENT_FAULT_PRIORITY
@@ -165,7 +214,7 @@ impl ClientContext for Context {
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(%error, reason, "kafka client error");
 
-        match (error.rdkafka_error_code(), &self.group) {
+        match (error.rdkafka_error_code(), self.config.get("group.id")) {
             (Some(RDKafkaErrorCode::Authentication), _) => self.record(Fault::from_report(reason)),
             (Some(RDKafkaErrorCode::GroupAuthorizationFailed), Some(group)) => {
                 self.record(Fault {
@@ -223,5 +272,26 @@ impl Deref for RequestClient {
 
     fn deref(&self) -> &Self::Target {
         &self.0
+    }
+}
+
+/// A long-lived [`RequestClient`] that is replaced when it cannot connect and its credentials were renewed.
+pub(crate) struct RenewingClient(Mutex<Arc<RequestClient>>);
+
+impl RenewingClient {
+    pub(crate) fn new(config: &ClientConfig, tokens: &Tokens) -> KafkaResult<Self> {
+        Ok(Self(Mutex::new(Arc::new(RequestClient::new(config, tokens)?))))
+    }
+
+    pub(crate) fn get(&self) -> Arc<RequestClient> {
+        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let context = current.context();
+        if context.is_outdated() {
+            match RequestClient::new(&context.config, &context.tokens) {
+                Ok(renewed) => *current = Arc::new(renewed),
+                Err(error) => tracing::warn!(%error, "cannot use the changed kafka credentials"),
+            }
+        }
+        Arc::clone(&current)
     }
 }

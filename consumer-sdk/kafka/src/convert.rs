@@ -162,3 +162,17 @@ pub(crate) fn is_final(code: RDKafkaErrorCode) -> bool {
             | RDKafkaErrorCode::UnsupportedCompressionType
     )
 }
+
+/// Names the property whose limit can cause a partition's error; empty if there is none.
+pub(crate) fn limit_advice(code: RDKafkaErrorCode, reason: &str) -> &'static str {
+    const ZSTD: &str = "codec 0x4";
+
+    if code == RDKafkaErrorCode::BadCompression && reason.contains(ZSTD) {
+        "; the batch is damaged, or it expands to more than a third of receive.message.max.bytes: \
+         raise that property before you skip any record"
+    } else if code == RDKafkaErrorCode::MessageSizeTooLarge {
+        "; raise max.partition.fetch.bytes and fetch.max.bytes"
+    } else {
+        ""
+    }
+}

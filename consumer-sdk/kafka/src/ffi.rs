@@ -120,6 +120,7 @@ pub(crate) struct Fetch {
     queue: QueuePointer,
     topic: TopicHandle,
     index: i32,
+    is_stopped: bool,
 }
 
 impl Fetch {
@@ -150,7 +151,7 @@ impl Fetch {
         if queue.is_null() {
             return Err(unavailable());
         }
-        let fetch = Self { queue: QueuePointer(queue), topic, index };
+        let fetch = Self { queue: QueuePointer(queue), topic, index, is_stopped: false };
 
         // SAFETY: the topic is alive, and `drop` stops the fetch.
         if unsafe { rd::rd_kafka_consume_start(fetch.topic.topic, index, offset) } != 0 {
@@ -179,12 +180,26 @@ impl Fetch {
         // SAFETY: the queue is alive; null ends the forwarding.
         unsafe { rd::rd_kafka_queue_forward(self.queue.0, ptr::null_mut()) };
     }
+
+    /// Stops fetching, and leads the outdated messages into `fan_in`, which discards them.
+    ///
+    /// Stopping ends the forwarding. A response that is under way would then stay in the partition's own queue, in full.
+    pub(crate) fn stop_into(mut self, fan_in: &FanIn) {
+        self.stop();
+        self.forward(fan_in);
+    }
+
+    fn stop(&mut self) {
+        if !std::mem::replace(&mut self.is_stopped, true) {
+            // SAFETY: the topic is alive. The call waits for the client's main thread, not for a broker.
+            unsafe { rd::rd_kafka_consume_stop(self.topic.topic, self.index) };
+        }
+    }
 }
 
 impl Drop for Fetch {
     fn drop(&mut self) {
-        // SAFETY: the topic is alive. The call waits for the client's main thread, not for a broker.
-        unsafe { rd::rd_kafka_consume_stop(self.topic.topic, self.index) };
+        self.stop();
         // SAFETY: made by this value and destroyed once.
         unsafe { rd::rd_kafka_queue_destroy(self.queue.0) };
     }

@@ -10,7 +10,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use tenure_model::{NextOffset, TopicName};
 use tenure_sdk::source::TopicInfo;
 
-use crate::connect::{RequestClient, Tokens, missing_acl};
+use crate::connect::{RenewingClient, Tokens, missing_acl};
 use crate::ffi::describe_group;
 use crate::oauth::TokenProvider;
 use crate::settings::{KafkaSettings, SettingsError};
@@ -51,7 +51,7 @@ pub enum GroupError {
 /// A consumer group of Kafka. Blocks: use it from a thread that may.
 pub struct KafkaGroup {
     name: String,
-    client: RequestClient,
+    client: RenewingClient,
 }
 
 impl std::fmt::Debug for KafkaGroup {
@@ -95,7 +95,8 @@ impl KafkaGroup {
         purpose: &str,
         tokens: &Tokens,
     ) -> Result<Self, KafkaError> {
-        let client = RequestClient::new(settings.auxiliary(purpose).set("group.id", name), tokens)?;
+        let client =
+            RenewingClient::new(settings.auxiliary(purpose).set("group.id", name), tokens)?;
         Ok(Self { name: name.to_owned(), client })
     }
 
@@ -106,7 +107,7 @@ impl KafkaGroup {
         if source.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) {
             return missing_acl("READ", "group", &self.name);
         }
-        self.client.context().fault().map_or_else(|| error.to_string(), |fault| fault.message)
+        self.client.get().context().fault().map_or_else(|| error.to_string(), |fault| fault.message)
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -180,7 +181,7 @@ impl KafkaGroup {
     /// Returns the client IDs of the members, or `None` if the group does not exist.
     pub(crate) fn members(&self) -> Result<Option<Vec<String>>, GroupError> {
         self.request(|| {
-            describe_group(self.client.client(), &self.name, TIMEOUT)
+            describe_group(self.client.get().client(), &self.name, TIMEOUT)
                 .map_err(|(code, _)| KafkaError::GroupListFetch(code))
         })
     }
@@ -194,7 +195,7 @@ impl KafkaGroup {
         for (topic, index) in partitions {
             asked.add_partition(topic.as_str(), i32::try_from(index).unwrap_or(i32::MAX));
         }
-        let found = self.request(|| self.client.committed_offsets(asked.clone(), TIMEOUT))?;
+        let found = self.request(|| self.client.get().committed_offsets(asked.clone(), TIMEOUT))?;
 
         let mut commits = Commits::new();
         for element in found.elements() {
@@ -227,7 +228,7 @@ impl KafkaGroup {
                 element.set_metadata(metadata);
             }
         }
-        self.request(|| self.client.commit(&list, CommitMode::Sync))
+        self.request(|| self.client.get().commit(&list, CommitMode::Sync))
     }
 
     /// Sends a request, and repeats it while the group's coordinator moves or loads.
@@ -238,7 +239,7 @@ impl KafkaGroup {
         loop {
             let error = match send() {
                 Ok(response) => {
-                    self.client.context().clear_fault();
+                    self.client.get().context().clear_fault();
                     return Ok(response);
                 }
                 Err(error) => error,

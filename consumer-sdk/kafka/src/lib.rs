@@ -13,10 +13,12 @@
     reason = "batches, partition errors and topic ids are reached through librdkafka's C interface only"
 )]
 
+mod aliases;
 mod checker;
 mod client;
 mod command;
 mod convert;
+mod credentials;
 mod ends;
 mod epochs;
 mod fault;

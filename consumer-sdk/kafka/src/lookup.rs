@@ -14,7 +14,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use tenure_model::{NextOffset, Partition, ReplicaRacks, TopicId, TopicName};
 use tenure_sdk::source::{ResetPolicy, SourceError, TopicInfo};
 
-use crate::connect::{RequestClient, missing_acl};
+use crate::connect::{RenewingClient, missing_acl};
 use crate::convert::{is_final, is_unknown, request_error};
 use crate::ffi::{Described, describe_topics};
 use crate::owner::Shared;
@@ -61,7 +61,7 @@ impl Survey {
 }
 
 pub(crate) struct Lookup {
-    client: RequestClient,
+    client: RenewingClient,
     shared: Arc<Shared>,
     /// Readable topics, and when they were described.
     known: Mutex<BTreeMap<TopicName, (Instant, TopicInfo)>>,
@@ -73,7 +73,7 @@ pub(crate) struct Lookup {
 
 impl Lookup {
     pub(crate) fn new(settings: &KafkaSettings, shared: Arc<Shared>) -> KafkaResult<Self> {
-        let client = RequestClient::new(&settings.auxiliary("lookup"), &shared.tokens)?;
+        let client = RenewingClient::new(&settings.auxiliary("lookup"), &shared.tokens)?;
         Ok(Self {
             client,
             shared,
@@ -114,7 +114,7 @@ impl Lookup {
 
         let texts: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
         let described = self.describe(&texts).map_err(|error| self.explain(error))?;
-        self.client.context().clear_fault();
+        self.client.get().context().clear_fault();
 
         for Described { name, outcome, is_read_denied } in described {
             let Some(&topic) = names.iter().find(|known| known.as_str() == name) else { continue };
@@ -140,7 +140,7 @@ impl Lookup {
 
     /// Replaces a timeout with the reason why the client cannot connect.
     fn explain(&self, error: SourceError) -> SourceError {
-        match (&error, self.client.context().fault()) {
+        match (&error, self.client.get().context().fault()) {
             (SourceError::Transient(_), Some(fault)) if fault.is_permanent => {
                 SourceError::Fatal(fault.message.into())
             }
@@ -153,7 +153,7 @@ impl Lookup {
 
     /// Names of all topics but the brokers' own.
     pub(crate) fn names(&self) -> Result<Vec<TopicName>, SourceError> {
-        let answer = self.client.fetch_metadata(None, LOOKUP_TIMEOUT);
+        let answer = self.client.get().fetch_metadata(None, LOOKUP_TIMEOUT);
         let answer = answer.map_err(|error| self.explain(SourceError::Transient(error.into())))?;
         let names = answer.topics().iter().map(|topic| topic.name());
         let names = names.filter(|name| !name.starts_with(INTERNAL));
@@ -202,7 +202,8 @@ impl Lookup {
         {
             return Ok(found);
         }
-        let answer = self.client.fetch_watermarks(topic.as_str(), kafka_index, LOOKUP_TIMEOUT);
+        let answer =
+            self.client.get().fetch_watermarks(topic.as_str(), kafka_index, LOOKUP_TIMEOUT);
         let (low, high) = answer.map_err(|error| match error.rdkafka_error_code() {
             Some(code) => request_error(code, topic, index, error.to_string()),
             None => SourceError::Transient(error.into()),
@@ -242,7 +243,7 @@ impl Lookup {
         if places.is_empty() {
             return Ok(found);
         }
-        let answer = self.client.offsets_for_times(list, STARTS_TIMEOUT);
+        let answer = self.client.get().offsets_for_times(list, STARTS_TIMEOUT);
         for one in answer?.elements() {
             if let (Ok(()), Offset::Offset(offset)) = (one.error(), one.offset())
                 && let Some(place) = places.get(&(one.topic(), one.partition()))
@@ -269,7 +270,7 @@ impl Lookup {
         asked
             .add_partition_offset(topic.as_str(), kafka_index, Offset::Offset(from_ms))
             .map_err(failed)?;
-        let answer = self.client.offsets_for_times(asked, LOOKUP_TIMEOUT);
+        let answer = self.client.get().offsets_for_times(asked, LOOKUP_TIMEOUT);
         let answer = answer.map_err(failed)?;
         let found = answer.find_partition(topic.as_str(), kafka_index);
         let found =
@@ -321,7 +322,7 @@ impl Lookup {
         if cluster.starts_with(MOCK_CLUSTER) {
             return self.metadata(names);
         }
-        match describe_topics(self.client.client(), names, LOOKUP_TIMEOUT) {
+        match describe_topics(self.client.get().client(), names, LOOKUP_TIMEOUT) {
             Ok(described) => Ok(described),
             Err((
                 RDKafkaErrorCode::UnsupportedFeature | RDKafkaErrorCode::UnsupportedVersion,
@@ -341,10 +342,10 @@ impl Lookup {
         // In steps, so that rejected credentials are reported before the timeout.
         const STEPS: u32 = 10;
         for _ in 0..STEPS {
-            if let Some(id) = self.client.client().fetch_cluster_id(LOOKUP_TIMEOUT / STEPS) {
+            if let Some(id) = self.client.get().client().fetch_cluster_id(LOOKUP_TIMEOUT / STEPS) {
                 return Ok(self.cluster_id.get_or_init(|| id));
             }
-            if self.client.context().has_permanent_fault() {
+            if self.client.get().context().has_permanent_fault() {
                 break;
             }
         }
@@ -359,7 +360,7 @@ impl Lookup {
         let mut described = Vec::new();
         for name in names {
             let answer =
-                self.client.fetch_metadata(Some(name), LOOKUP_TIMEOUT).map_err(transient)?;
+                self.client.get().fetch_metadata(Some(name), LOOKUP_TIMEOUT).map_err(transient)?;
             described.extend(answer.topics().iter().map(|topic| Described {
                 name: topic.name().to_owned(),
                 is_read_denied: false,

@@ -54,6 +54,16 @@ impl MockKafka {
         Ok(self.cluster.0.partition_leader(topic, partition, Some(broker))?)
     }
 
+    /// Fails each of the next `count` fetch requests with an error that the client retries.
+    #[cfg(test)]
+    pub(crate) fn fail_fetches(&self, count: usize) {
+        use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+
+        let errors = vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_REQUEST_TIMED_OUT; count];
+        self.cluster.0.clear_request_errors(RDKafkaApiKey::Fetch);
+        self.cluster.0.request_errors(RDKafkaApiKey::Fetch, &errors);
+    }
+
     /// Cuts all connections and takes no new ones.
     ///
     /// # Errors

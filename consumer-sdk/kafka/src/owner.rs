@@ -14,23 +14,22 @@ use tenure_sdk::source::SourceError;
 use tenure_sdk::{Backoff, Pauses};
 
 use self::budget::Budget;
-use self::idle::FetchWait;
 use crate::checker::{CHECK_INTERVAL, Checker};
 use crate::client::{BATCH_MAX, Client, drop_elsewhere};
 #[cfg(test)]
 use crate::command::Counts;
 use crate::command::{Command, Stopped};
 use crate::connect::{Tokens, missing_acl};
-use crate::convert::{is_final, is_unknown};
+use crate::convert::{is_final, is_unknown, limit_advice};
 use crate::ends::Ends;
 use crate::ffi::{Message, Messages, Waker};
 use crate::identity::Identities;
 use crate::reader::{PartitionReader, Step};
-use crate::settings::{FETCH_WAIT, KafkaSettings};
+use crate::settings::{FETCH_WAIT, KafkaSettings, RESPONSE_MAX};
 use crate::shared_buffer::Unread;
 
 mod budget;
-mod idle;
+mod fetch_wait;
 mod opening;
 
 /// Longest wait for records; events are served at least as often.
@@ -60,18 +59,16 @@ pub(crate) struct Owner {
     shared: Arc<Shared>,
     unread: Unread,
     budget: Option<Budget>,
-    /// `None` if [`FETCH_WAIT`] is fixed.
-    fetch_wait: Option<FetchWait>,
-    /// When the client last delivered anything.
-    active_at: Instant,
+    /// Replaces the default of [`FETCH_WAIT`].
+    fetch_wait_ms: Option<u32>,
     /// Absent between a fatal error and the next attempt.
     client: Option<Client>,
     client_count: u64,
     readers: BTreeMap<Partition, PartitionReader>,
     /// Which open partition is meant by a topic's name and an index.
     routes: BTreeMap<String, BTreeMap<i32, Partition>>,
-    /// Topics that were looked up: they are checked while nothing of them is open too, so that an open need not ask.
-    seen: BTreeSet<TopicName>,
+    /// Partition counts of the topics that were looked up. They are checked while nothing of them is open too, so that an open need not ask.
+    seen: BTreeMap<TopicName, u32>,
     /// Partitions that need a visit although nothing was fetched for them.
     waiting: BTreeSet<Partition>,
     events_at: Instant,
@@ -93,11 +90,9 @@ impl Owner {
         budget_bytes: Option<usize>,
     ) -> Self {
         let now = Instant::now();
-        let adapts = budget_bytes.is_some() && !settings.extra.contains_key(FETCH_WAIT);
         Self {
             budget: budget_bytes.map(Budget::new),
-            fetch_wait: adapts.then(FetchWait::default),
-            active_at: now,
+            fetch_wait_ms: None,
             settings,
             waker,
             commands,
@@ -108,7 +103,7 @@ impl Owner {
             client_count: 1,
             readers: BTreeMap::new(),
             routes: BTreeMap::new(),
-            seen: BTreeSet::new(),
+            seen: BTreeMap::new(),
             waiting: BTreeSet::new(),
             events_at: now,
             watched_at: now,
@@ -193,12 +188,13 @@ impl Owner {
                     tracing::debug!(%partition, "nobody waits for the close any more");
                 }
             }
-            Command::TopicSeen { topic, topic_id } => {
+            Command::TopicSeen { topic, topic_id, partition_count } => {
                 self.fail_other_lives(&topic, topic_id);
+                self.seen.insert(topic.clone(), partition_count);
+                self.choose_fetch_wait();
                 if let Some(client) = &mut self.client {
                     client.get_to_know(&topic);
                 }
-                self.seen.insert(topic);
             }
             Command::TopicGone { topic } => {
                 self.fail_deleted(&topic);
@@ -215,7 +211,9 @@ impl Owner {
             #[cfg(test)]
             Command::Count { reply } => {
                 let (clients, open) = (self.client_count, self.readers.len());
-                reply.send(Counts { clients, open }).expect("the test waits");
+                reply
+                    .send(Counts { clients, open, fetch_wait_ms: self.fetch_wait_ms })
+                    .expect("the test waits");
             }
         }
     }
@@ -262,7 +260,6 @@ impl Owner {
                 run.iter().for_each(unrouted);
                 continue;
             };
-            self.active_at = now;
             // These follow records that were dropped.
             if self.readers.get(&partition).is_some_and(PartitionReader::is_deferred) {
                 continue;
@@ -333,7 +330,9 @@ impl Owner {
                 SourceError::Fatal(missing_acl("READ", "topic", topic.as_str()).into()),
             );
         } else if is_final(code) {
-            let text = format!("cannot read {topic}/{index}: {}", message.reason());
+            let reason = message.reason();
+            let text =
+                format!("cannot read {topic}/{index}: {reason}{}", limit_advice(code, &reason));
             self.fail(partition, SourceError::Fatal(text.into()));
         } else {
             let reason = message.reason();
@@ -343,7 +342,11 @@ impl Owner {
 
     /// Gives a reader what it has room for, and fetches less or more by it.
     fn flush(&mut self, partition: Partition) {
+        let open_count = self.readers.len();
         let Some(reader) = self.readers.get_mut(&partition) else { return };
+        if let Some(budget) = &self.budget {
+            reader.limit_stream(budget.stream_bytes(open_count));
+        }
         match reader.flush(Instant::now()) {
             Step::None => {}
             Step::Pause => {
@@ -385,7 +388,7 @@ impl Owner {
         }
         self.checked_at = Instant::now();
         let open = self.readers.values().map(|reader| &reader.topic);
-        let topics: BTreeSet<&TopicName> = open.chain(&self.seen).collect();
+        let topics: BTreeSet<&TopicName> = open.chain(self.seen.keys()).collect();
         if !topics.is_empty() {
             self.checker.ask(topics.into_iter().cloned().collect());
         }
@@ -396,7 +399,7 @@ impl Owner {
         let now = Instant::now();
         self.watched_at = now;
         let Some(client) = &self.client else { return };
-        let (mut gone, mut stalled) = (Vec::new(), Vec::new());
+        let (mut gone, mut stalled, mut has_withheld) = (Vec::new(), Vec::new(), false);
         let (mut ends, mut deferred) = (BTreeMap::new(), BTreeSet::new());
         for (partition, reader) in &mut self.readers {
             let high = client.high(reader);
@@ -413,13 +416,40 @@ impl Owner {
                     high_watermark = high, "no progress, reassigning"
                 );
                 stalled.push(*partition);
+                has_withheld |= high.is_some() && !reader.is_caught_up();
             }
         }
+        let (fault, is_outdated) =
+            (client.context().recent_fault(), client.context().is_outdated());
         self.shared.ends.replace(ends);
         *self.shared.deferred.write().unwrap_or_else(PoisonError::into_inner) = deferred;
         gone.into_iter().for_each(|partition| self.close(partition));
+
+        if is_outdated {
+            tracing::info!("kafka credentials have changed, reconnecting");
+            return self.replace_client();
+        }
+        // librdkafka reports a response above this limit as a broken connection.
+        if fault.as_ref().is_some_and(|fault| fault.message.contains(RESPONSE_MAX)) {
+            for partition in stalled {
+                let text =
+                    format!("a fetch response is larger than {RESPONSE_MAX}: raise that property");
+                self.fail(partition, SourceError::Fatal(text.into()));
+            }
+            return;
+        }
+
         self.assign_open(&stalled);
-        self.adapt_fetch_wait(now);
+        if has_withheld && fault.is_none() {
+            self.allow_for_tiered_storage();
+        }
+    }
+
+    /// Continues with a new client at the positions of the readers.
+    fn replace_client(&mut self) {
+        self.unread.settle_all();
+        drop_elsewhere(self.client.take());
+        self.connect();
     }
 
     /// Lets go of a client that failed for good. Its destructor may hang, so it runs on a thread of its own.
@@ -442,13 +472,19 @@ impl Owner {
         }
         self.rebuilt_at = Instant::now();
         self.rebuild_after = self.rebuilds.pause();
-        match Client::new(&self.settings, &self.shared.tokens, &self.waker) {
+        self.connect();
+    }
+
+    fn connect(&mut self) {
+        let mut config = self.settings.reader();
+        if let Some(wait_ms) = self.fetch_wait_ms {
+            config.set(FETCH_WAIT, wait_ms.to_string());
+        }
+
+        match Client::new(&config, &self.shared.tokens, &self.waker) {
             Ok(client) => {
                 self.client = Some(client);
                 self.client_count += 1;
-                if let Some(wait) = &mut self.fetch_wait {
-                    wait.current_ms = None;
-                }
             }
             Err(error) => {
                 tracing::warn!(%error, again_in = ?self.rebuild_after, "cannot make a kafka client");

@@ -11,9 +11,11 @@ use std::path::{Path, PathBuf};
 
 use rdkafka::ClientConfig;
 use rdkafka::error::KafkaError;
+use tracing::subscriber::{NoSubscriber, with_default};
 
+use crate::credentials::{self, Inline};
 use crate::oauth::{TOKEN_COMMAND, TOKEN_FILE};
-use crate::settings::{KafkaSettings, REFUSED};
+use crate::settings::{KafkaSettings, refusal};
 
 /// Everything that is unusable in a properties file. Contains no passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,13 +59,22 @@ impl KafkaSettings {
     ///
     /// JAAS entries, PEM stores and PKCS#12 key stores are translated. Properties that do not apply, such as
     /// deserializers and `group.id`, are logged and ignored. [`bootstrap`](Self::bootstrap) is empty if the file has no
-    /// `bootstrap.servers`.
+    /// `bootstrap.servers`. If a broker refuses the file's credentials, clients read them from it again.
     ///
     /// # Errors
     ///
     /// [`PropertiesError`] lists every unusable property, or why the file cannot be read.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, PropertiesError> {
-        let path = path.as_ref();
+        let settings = Self::read(path.as_ref())?;
+        credentials::register(path.as_ref(), settings.credentials(), read_credentials);
+        Ok(settings)
+    }
+
+    fn credentials(&self) -> Inline {
+        credentials::inline(|key| self.extra.get(key).map(String::as_str))
+    }
+
+    fn read(path: &Path) -> Result<Self, PropertiesError> {
         let in_file = |problems| PropertiesError { path: Some(path.to_owned()), problems };
 
         let text = tenure_text::Reader::new().latin1_fallback().read(path);
@@ -103,6 +114,7 @@ impl KafkaSettings {
 
         jaas::translate(&mut properties);
         stores::translate(&mut properties);
+        properties.translate_tls_versions();
         properties.remove_inapplicable();
         properties.check_with_librdkafka();
 
@@ -112,6 +124,13 @@ impl KafkaSettings {
         settings.extra = properties.values;
         Ok(settings)
     }
+}
+
+fn read_credentials(path: &Path) -> Option<Inline> {
+    // Ignored properties were logged the first time.
+    let read = || KafkaSettings::read(path).ok();
+    let settings = path.is_file().then(|| with_default(NoSubscriber::new(), read))??;
+    Some(settings.credentials()).filter(|found| found.iter().any(Option::is_some))
 }
 
 /// Properties during their translation to librdkafka's names.
@@ -137,6 +156,9 @@ impl Properties {
 
     fn rename(&mut self, from: &str, to: &str) {
         if let Some(value) = self.take(from) {
+            if self.get(to).is_some_and(|other| other != value) {
+                tracing::warn!(key = to, "kafka property is ignored: {from} is also set");
+            }
             self.set(to, value);
         }
     }
@@ -146,14 +168,22 @@ impl Properties {
         self.problems.push(format!("{key}: {problem}"));
     }
 
+    /// librdkafka has no property for the TLS version. Offering only a cipher suite that needs a pre-shared key excludes
+    /// TLS 1.2, and does not affect TLS 1.3.
+    fn translate_tls_versions(&mut self) {
+        const KEY: &str = "ssl.enabled.protocols";
+        if self.get(KEY).is_some_and(|versions| versions.trim() == "TLSv1.3") {
+            self.take(KEY);
+            self.set("ssl.cipher.suites", "PSK-AES256-GCM-SHA384");
+        }
+    }
+
     fn remove_inapplicable(&mut self) {
-        for (key, reason) in REFUSED {
-            if self.take(key).is_some() {
-                tracing::info!(key, reason, "kafka property is ignored");
-            }
+        for (key, _) in self.values.extract_if(.., |key, _| refusal(key).is_some()) {
+            tracing::warn!(key, reason = refusal(&key), "kafka property is ignored");
         }
         for (key, _) in self.values.extract_if(.., |key, _| keys::is_ignored(key)) {
-            tracing::info!(key, "property of the Java client is ignored");
+            tracing::warn!(key, "property of the Java client is ignored");
         }
     }
 

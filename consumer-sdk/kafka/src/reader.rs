@@ -158,6 +158,25 @@ impl PartitionReader {
         (self.flow, self.is_at_end) = (Flow::Deferred, false);
     }
 
+    pub(crate) fn limit_stream(&mut self, share_bytes: usize) {
+        if let Some(sender) = &mut self.sender {
+            sender.share_bytes = share_bytes;
+        }
+    }
+
+    /// Drops the records that are not in the stream yet, and moves the position back to them. The caller must defer
+    /// the partition if anything was dropped.
+    pub(crate) fn evict(&mut self) -> Option<Load> {
+        let sent_to = self.sender.as_ref()?.sent_to?;
+        if self.held.is_empty() || self.has_failed() {
+            return None;
+        }
+
+        self.held.clear();
+        (self.next, self.passed, self.is_at_end) = (sent_to, None, false);
+        Some(std::mem::take(&mut self.held_load))
+    }
+
     /// What is in the stream or held for it.
     pub(crate) fn buffered(&mut self) -> Load {
         let mut load = self.sender.as_mut().map(BoundedSender::load).unwrap_or_default();

@@ -71,6 +71,10 @@ pub(crate) struct BoundedSender {
     load: Load,
     /// When the stream was last seen to be read, or to be empty before a chunk.
     pub(crate) read_at: Instant,
+    /// This stream's share of a memory budget.
+    pub(crate) share_bytes: usize,
+    /// The offset after everything that was put into the stream.
+    pub(crate) sent_to: Option<NextOffset>,
 }
 
 impl BoundedSender {
@@ -80,7 +84,8 @@ impl BoundedSender {
         let slots = limit.records.saturating_add(1).min(tokio::sync::Semaphore::MAX_PERMITS);
         let (sender, stream) = mpsc::channel(slots);
         let (load, read_at) = (Load::default(), Instant::now());
-        (Self { sender, limit, chunks: VecDeque::new(), load, read_at }, stream)
+        let (chunks, share_bytes) = (VecDeque::new(), usize::MAX);
+        (Self { sender, limit, chunks, load, read_at, share_bytes, sent_to: None }, stream)
     }
 
     pub(crate) fn limit(&self) -> ReadAhead {
@@ -118,11 +123,13 @@ impl BoundedSender {
         while let Some(size) = held.front().map(|chunk| chunk.load) {
             let load = self.load();
             let fits = load.records + size.records <= self.limit.records
-                && load.bytes.saturating_add(size.bytes) <= self.limit.bytes;
+                && load.bytes.saturating_add(size.bytes) <= self.limit.bytes
+                && load.memory_bytes() + size.memory_bytes() <= self.share_bytes;
             if !fits && load.records > 0 {
                 break;
             }
             let Some(chunk) = held.pop_front() else { break };
+            self.sent_to = Some(chunk.next);
             match self.sender.try_send(Fetched::Packed(Box::new(chunk.buffer))) {
                 Ok(()) => {}
                 Err(TrySendError::Closed(_)) => return Err(Gone),
@@ -149,6 +156,7 @@ impl BoundedSender {
         if !fits || self.sender.try_send(Fetched::Passed(next)).is_err() {
             return false;
         }
+        self.sent_to = Some(next);
         let size = Load { records: 1, bytes: 0 };
         self.chunks.push_back(size);
         self.load.add(size);

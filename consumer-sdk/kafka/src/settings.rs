@@ -5,6 +5,7 @@ use std::fmt;
 
 use rdkafka::ClientConfig;
 
+use crate::aliases::{canonical, warn_of_conflicts};
 use crate::connect::{self, Tokens};
 
 /// Settings of a [`KafkaSource`](crate::KafkaSource).
@@ -57,7 +58,7 @@ const MEMBERSHIP: &str =
 const STORED: &str = "offsets are committed under an epoch, never by the Kafka client";
 
 /// Keys that users may not set, with the reason.
-pub(crate) const REFUSED: [(&str, &str); 15] = [
+const REFUSED: [(&str, &str); 13] = [
     ("group.id", MEMBERSHIP),
     ("group.instance.id", MEMBERSHIP),
     ("group.protocol", MEMBERSHIP),
@@ -65,22 +66,28 @@ pub(crate) const REFUSED: [(&str, &str); 15] = [
     ("group.remote.assignor", MEMBERSHIP),
     ("partition.assignment.strategy", MEMBERSHIP),
     ("enable.auto.commit", STORED),
-    ("auto.commit.enable", STORED),
     ("auto.commit.interval.ms", STORED),
     ("enable.auto.offset.store", STORED),
     ("auto.offset.reset", "an offset out of range is reported and reset by name only"),
     ("enable.partition.eof", "the source needs it to know the end of a partition"),
     ("bootstrap.servers", "use the field bootstrap"),
-    ("metadata.broker.list", "use the field bootstrap"),
     ("client.id", "use the field client_id"),
 ];
+
+/// Why users may not set a property, in any of its spellings.
+pub(crate) fn refusal(key: &str) -> Option<&'static str> {
+    REFUSED.iter().find(|(name, _)| *name == canonical(key)).map(|(_, reason)| *reason)
+}
+
+/// Limits a response, and also a decompressed zstd batch. Java's consumer has no such limit.
+pub(crate) const RESPONSE_MAX: &str = "receive.message.max.bytes";
 
 pub(crate) const FETCH_WAIT: &str = "fetch.wait.max.ms";
 
 /// Defaults of a source with a budget, which keep librdkafka's own queues small.
 pub(crate) const BUDGET_DEFAULTS: [(&str, &str); 2] =
     // The second also limits `fetch.max.bytes`.
-    [("queued.min.messages", "2000"), ("queued.max.messages.kbytes", "8192")];
+    [("queued.min.messages", "2000"), ("queued.max.messages.kbytes", "2048")];
 
 /// Defaults of this crate where they differ from librdkafka's.
 const DEFAULTS: [(&str, &str); 14] = [
@@ -128,25 +135,36 @@ impl KafkaSettings {
         if self.bootstrap.trim().is_empty() {
             return Err(SettingsError::NoBootstrap);
         }
-        for (key, reason) in REFUSED {
-            if self.extra.contains_key(key) {
-                return Err(SettingsError::Refused { key: key.into(), reason });
+        for key in self.extra.keys() {
+            if let Some(reason) = refusal(key) {
+                return Err(SettingsError::Refused { key: key.clone(), reason });
             }
         }
+
+        warn_of_conflicts(&self.extra);
         Ok(())
     }
 
     /// Configuration of the client that reads. It has no group ID, so it needs no ACL on a group.
     pub(crate) fn reader(&self) -> ClientConfig {
-        let mut config = connect::config(&self.bootstrap, &DEFAULTS, &self.extra);
-        config.set("client.id", &self.client_id);
+        let mut config = self.config(self.client_id.clone());
+        if config.get(RESPONSE_MAX).is_none() {
+            // librdkafka requires this margin.
+            let fetch_max = config.get("fetch.max.bytes").and_then(|text| text.parse().ok());
+            let least = fetch_max.unwrap_or(0_i32).saturating_add(512);
+            config.set(RESPONSE_MAX, least.max(1 << 30).to_string());
+        }
         config
     }
 
     /// Configuration of another client, whose `purpose` is appended to the client ID.
     pub(crate) fn auxiliary(&self, purpose: &str) -> ClientConfig {
-        let mut config = self.reader();
-        config.set("client.id", format!("{}-{purpose}", self.client_id));
+        self.config(format!("{}-{purpose}", self.client_id))
+    }
+
+    fn config(&self, client_id: String) -> ClientConfig {
+        let mut config = connect::config(&self.bootstrap, &DEFAULTS, &self.extra);
+        config.set("client.id", client_id);
         config
     }
 
@@ -188,6 +206,34 @@ mod tests {
                 assert!(made.is_err() || key != "sasl.pasword", "{key}");
                 let text = made.err().unwrap_or_default();
                 assert!(!text.contains(SECRET), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_spelling_of_a_property_has_the_same_effect() {
+        for key in ["topic.auto.offset.reset", "topic.auto.commit.enable", "metadata.broker.list"] {
+            let mut settings = KafkaSettings::new("127.0.0.1:9092");
+            settings.extra.insert(key.into(), "latest".into());
+            assert!(settings.validate().unwrap_err().to_string().contains(key));
+        }
+
+        let file = "topic.auto.offset.reset=latest\nmax.partition.fetch.bytes=7000\n\
+                    topic.metadata.refresh.interval.ms=5000\nacks=1\ntopic.acks=0";
+        let config = KafkaSettings::from_properties(file).unwrap().reader();
+        // Each map applies its entries in another order.
+        for _ in 0..20 {
+            let entries = config.config_map().into_iter();
+            let shuffled: ClientConfig =
+                entries.map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
+            let native = shuffled.create_native_config().unwrap();
+            for (key, value) in [
+                ("auto.offset.reset", "error"),
+                ("fetch.message.max.bytes", "7000"),
+                ("topic.metadata.refresh.interval.ms", "5000"),
+                ("request.required.acks", "1"),
+            ] {
+                assert_eq!(native.get(key).unwrap(), value, "{key}");
             }
         }
     }

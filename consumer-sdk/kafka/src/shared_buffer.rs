@@ -250,7 +250,8 @@ mod tests {
         producer.produce(&topic, (0..count).map(record)).unwrap();
         let settings = KafkaSettings::new(kafka.bootstrap());
         let mut client =
-            Client::new(&settings, &settings.tokens(), &Arc::new(Waker::default())).unwrap();
+            Client::new(&settings.reader(), &settings.tokens(), &Arc::new(Waker::default()))
+                .unwrap();
         let partition = Partition { topic_id: TopicId::of_name(&topic), index };
         let (ahead, now) = (ReadAhead::default(), Instant::now());
         let (reader, _stream) =

@@ -81,8 +81,9 @@ impl KafkaSource {
     /// Starts a source whose streams together buffer about `budget_bytes`. Under a larger backlog the partitions take
     /// turns, so this suits handlers that share one bottleneck, such as a database.
     ///
-    /// Each partition may exceed the budget by 16 KiB and one record. A stream that is not read for 5 s does not count.
-    /// With more than 64 idle partitions, the source also raises `fetch.wait.max.ms`, unless that is set.
+    /// Each partition may exceed the budget by 16 KiB and one record. Records that wait for a stalled stream are dropped
+    /// and fetched again if other partitions need the memory. If the topics that are looked up before the first open
+    /// have more than 64 partitions, the source also raises `fetch.wait.max.ms`, unless that is set.
     ///
     /// # Errors
     ///
@@ -125,7 +126,7 @@ impl KafkaSource {
         });
         let waker = Arc::new(Waker::default());
         let lookup = Arc::new(Lookup::new(&settings, Arc::clone(&shared))?);
-        let client = Client::new(&settings, &shared.tokens, &waker)?;
+        let client = Client::new(&settings.reader(), &shared.tokens, &waker)?;
         let (commands, queue) = std::sync::mpsc::channel();
         let checker = Checker::start(Arc::clone(&lookup), commands.clone(), Arc::clone(&waker))?;
         let owner = Owner::new(
@@ -187,8 +188,8 @@ impl RecordSource for KafkaSource {
     async fn topics(&self, names: &[TopicName]) -> Result<Vec<TopicInfo>, SourceError> {
         let names = names.to_vec();
         let found = self.look_up(move |lookup| lookup.topics(&names)).await?;
-        for TopicInfo { topic, topic_id, .. } in &found {
-            self.send(Command::TopicSeen { topic: topic.clone(), topic_id: *topic_id });
+        for info in &found {
+            self.send(info.into());
         }
         Ok(found)
     }

@@ -391,19 +391,103 @@ async fn slow_reader_that_holds_the_budget_does_not_starve_another_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_client_is_replaced_as_the_partition_count_changes_and_streams_continue() {
+async fn stuck_readers_give_up_their_read_ahead_and_later_get_every_record() {
+    const BUDGET_BYTES: usize = 2_000_000;
+    let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("stuck").unwrap());
+    kafka.create_topic(topic.as_str(), 4).unwrap();
+    let source =
+        KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), BUDGET_BYTES).unwrap();
+    let mut streams = open_all(&source, &topic).await;
+    let append_to = |index: u32| {
+        let record = NewRecord::new(PartitionIndex::new(index).unwrap(), "k", &"v".repeat(1000));
+        Producer::new(&kafka.bootstrap()).unwrap().produce(&topic, vec![record; 4000]).unwrap();
+    };
+
+    (0..3).for_each(append_to);
+    eventually("the budget is spent", async || source.is_deferred(streams[2].0)).await;
+    append_to(3);
+
+    // Without eviction it gets four turns of 16 KiB per second, and needs a minute.
+    let healthy = expect_offsets(&mut streams[3].1, 0..4000);
+    tokio::time::timeout(Duration::from_secs(40), healthy).await.expect("full turns");
+    for (_, stream) in &mut streams[..3] {
+        expect_offsets(stream, 0..4000).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fetch_wait_is_chosen_before_the_first_open_and_then_kept() {
     let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("idle").unwrap());
     kafka.create_topic(topic.as_str(), 65).unwrap();
     append(&kafka, &topic, 65, 2);
     let source = KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), 1 << 20).unwrap();
-    let mut streams = open_all(&source, &topic).await;
-    eventually("a longer wait", async || counts(&source).await.clients == 2).await;
 
-    append(&kafka, &topic, 65, 2);
-    for (_, stream) in &mut streams {
-        expect_offsets(stream, 0..4).await;
+    until_found(&source, &topic).await;
+    let chosen = counts(&source).await;
+    assert_eq!(chosen.fetch_wait_ms, Some(100));
+
+    for (_, stream) in &mut open_all(&source, &topic).await {
+        expect_offsets(stream, 0..2).await;
     }
+    assert_eq!(counts(&source).await.clients, chosen.clients);
+}
 
-    streams.truncate(1);
-    eventually("the default wait", async || counts(&source).await.clients == 3).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn fetch_wait_is_raised_when_a_partition_with_records_delivers_none() {
+    let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("tiered").unwrap());
+    kafka.create_topic(topic.as_str(), 1).unwrap();
+    append(&kafka, &topic, 1, 6000);
+    let source = KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), 100_000).unwrap();
+    let (partition, mut stream) = open_all(&source, &topic).await.remove(0);
+    eventually("the end is known", async || source.is_deferred(partition)).await;
+
+    kafka.fail_fetches(10_000);
+    let raise = async {
+        eventually("a longer wait", async || counts(&source).await.fetch_wait_ms == Some(500))
+            .await;
+        kafka.fail_fetches(0);
+    };
+    tokio::join!(raise, expect_offsets(&mut stream, 0..6000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batch_above_a_limit_stops_its_partition_with_the_name_of_the_limit() {
+    use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+
+    let kafka = MockKafka::start(1).unwrap();
+    let read_with_limit = async |codec: &str| {
+        kafka.create_topic(codec, 1).unwrap();
+        let mut config = rdkafka::ClientConfig::new();
+        config.set("bootstrap.servers", kafka.bootstrap()).set("compression.codec", codec);
+        let producer: BaseProducer = config.create().unwrap();
+        producer.send(BaseRecord::to(codec).key("").payload(&"v".repeat(500_000))).unwrap();
+        producer.flush(Duration::from_secs(60)).unwrap();
+
+        let limits =
+            "message.max.bytes=1000\nfetch.max.bytes=1000\nreceive.message.max.bytes=100000";
+        let settings = KafkaSettings::from_properties(limits).unwrap();
+        let source =
+            KafkaSource::new(KafkaSettings { bootstrap: kafka.bootstrap(), ..settings }).unwrap();
+        let (_, mut stream) = open_all(&source, &TopicName::new(codec).unwrap()).await.remove(0);
+        let fetched = tokio::time::timeout(Duration::from_secs(60), stream.recv()).await;
+        let error = fetched.unwrap().unwrap().into_records().unwrap_err().to_string();
+        assert!(error.contains("receive.message.max.bytes"), "{codec}: {error}");
+    };
+    tokio::join!(read_with_limit("zstd"), read_with_limit("none"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn zstd_batch_that_expands_beyond_100_mb_is_read() {
+    use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+
+    let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("large").unwrap());
+    kafka.create_topic(topic.as_str(), 1).unwrap();
+    let mut config = rdkafka::ClientConfig::new();
+    config.set("bootstrap.servers", kafka.bootstrap()).set("compression.codec", "zstd");
+    let producer: BaseProducer = config.set("message.max.bytes", "200000000").create().unwrap();
+    producer.send(BaseRecord::to("large").key("").payload(&vec![0_u8; 101_000_000])).unwrap();
+    producer.flush(Duration::from_secs(120)).unwrap();
+
+    let source = KafkaSource::new(KafkaSettings::new(kafka.bootstrap())).unwrap();
+    expect_offsets(&mut open_all(&source, &topic).await[0].1, 0..1).await;
 }

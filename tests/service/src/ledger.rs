@@ -17,7 +17,9 @@ struct Order {
 }
 
 async fn charge(order: Message<Order>) -> Result<i64> {
-    if order.number % 10 == 0 {
+    if let Ok(duration_ms) = std::env::var("CHARGE_MS") {
+        tokio::time::sleep(Duration::from_millis(duration_ms.parse()?)).await;
+    } else if order.number % 10 == 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     Ok(order.cents)

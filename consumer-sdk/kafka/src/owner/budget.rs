@@ -2,6 +2,9 @@
 //!
 //! A fetch returns up to 1 MiB per partition, and a lower limit would starve partitions with large batches. So when the
 //! budget is spent, partitions with a backlog are deferred: they take turns at one fetch each. The others stay assigned.
+//!
+//! A quarter of the budget is divided among the streams, which also keeps the handlers' batches small. Everything else
+//! waits in the readers, which drop it if their stream is not read and another partition needs the memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -26,8 +29,8 @@ const FETCH_BYTES: usize = 2 * 1024 * 1024;
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long memory stays reserved for a fetch that returns nothing.
 const RESERVED_MAX: Duration = Duration::from_secs(2);
-/// A stream that is not read for this long stops counting, so that stuck handlers cannot block the other partitions.
-const UNREAD_MAX: Duration = Duration::from_secs(5);
+/// The records that wait for a stream may be dropped if it is not read for this long.
+const UNREAD_MAX: Duration = Duration::from_secs(1);
 
 /// Longest time between two turns, however slowly the budget drains.
 const TURN_INTERVAL_MAX: Duration = Duration::from_millis(250);
@@ -58,6 +61,11 @@ impl Budget {
             reserved: BTreeMap::new(),
             served: BTreeSet::new(),
         }
+    }
+
+    /// What one of `open_count` streams may contain. A single chunk may exceed it.
+    pub(super) fn stream_bytes(&self, open_count: usize) -> usize {
+        self.limit_bytes / 4 / open_count.max(1)
     }
 
     /// Counts the leading messages that fit and drops the rest. Returns whether any was dropped.
@@ -93,8 +101,9 @@ impl Budget {
     }
 }
 
-fn can_take_turn(reader: &mut PartitionReader, fits: bool) -> bool {
-    !reader.is_waiting() && (fits || reader.buffered().records == 0)
+/// Whether a deferred partition has used up enough of its last turn.
+fn needs_turn(reader: &mut PartitionReader, stream_bytes: usize) -> bool {
+    !reader.is_waiting() && reader.buffered().memory_bytes() <= stream_bytes / 2
 }
 
 impl Owner {
@@ -111,7 +120,7 @@ impl Owner {
         let record_bytes = buffered.memory_bytes() / buffered.records.max(1);
         let expected_bytes = lag.unwrap_or(usize::MAX).saturating_mul(record_bytes);
 
-        budget.served.remove(&partition);
+        budget.forget(partition);
         budget.queue.push_back((partition, expected_bytes.clamp(1, FETCH_BYTES)));
         reader.defer();
         self.unassign(partition);
@@ -136,14 +145,38 @@ impl Owner {
         }
 
         let now = Instant::now();
-        (budget.counted_at, budget.used_bytes) = (now, 0);
-        for reader in self.readers.values_mut() {
-            let buffered = reader.buffered();
-            if reader.unread_for(now) < UNREAD_MAX {
-                budget.used_bytes += buffered.memory_bytes();
+        let stream_bytes = budget.stream_bytes(self.readers.len());
+        budget.counted_at = now;
+        budget.used_bytes =
+            self.readers.values_mut().map(|reader| reader.buffered().memory_bytes()).sum();
+
+        let is_wanted = budget.queue.iter().any(|(partition, _)| {
+            self.readers.get_mut(partition).is_some_and(|reader| needs_turn(reader, stream_bytes))
+        });
+        if is_wanted {
+            self.evict_down_to(target_bytes.saturating_sub(FETCH_BYTES), now);
+        }
+        self.admit(target_bytes, stream_bytes, now);
+    }
+
+    /// Drops the waiting records of streams that are not read, until at most `target_bytes` are used.
+    fn evict_down_to(&mut self, target_bytes: usize, now: Instant) {
+        let Some(budget) = &mut self.budget else { return };
+        let mut to_defer = Vec::new();
+        for (partition, reader) in &mut self.readers {
+            if budget.used_bytes > target_bytes
+                && reader.unread_for(now) >= UNREAD_MAX
+                && let Some(dropped) = reader.evict()
+            {
+                budget.used_bytes -= dropped.memory_bytes();
+                to_defer.push(*partition);
             }
         }
+        to_defer.into_iter().for_each(|partition| self.defer(partition));
+    }
 
+    fn admit(&mut self, target_bytes: usize, stream_bytes: usize, now: Instant) {
+        let Some(budget) = &mut self.budget else { return };
         budget.reserved.retain(|_, (since, _)| now - *since < RESERVED_MAX);
         let reserved_bytes: usize = budget.reserved.values().map(|(_, bytes)| bytes).sum();
         let mut planned_bytes = budget.used_bytes + reserved_bytes;
@@ -152,10 +185,9 @@ impl Owner {
         budget.queue.retain(|&(partition, bytes)| {
             let fits = planned_bytes <= target_bytes;
             let is_ready = (fits || now - budget.admitted_at >= TURN_INTERVAL_MAX)
-                && self
-                    .readers
-                    .get_mut(&partition)
-                    .is_some_and(|reader| can_take_turn(reader, fits));
+                && self.readers.get_mut(&partition).is_some_and(|reader| {
+                    needs_turn(reader, stream_bytes) && (fits || reader.buffered().records == 0)
+                });
             if is_ready {
                 planned_bytes += bytes;
                 budget.reserved.insert(partition, (now, if fits { bytes } else { 0 }));

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use super::Properties;
+use crate::connect::{key_store_conversion, quoted};
 
 const TRUST_STORE: &str = "ssl.truststore.location";
 const KEY_STORE: &str = "ssl.keystore.location";
@@ -74,10 +75,7 @@ fn translate_key_store(properties: &mut Properties) {
             properties.set("ssl.key.location", path);
         }
         Ok(Format::Jks) => {
-            let command = format!(
-                "keytool -importkeystore -srckeystore {} -destkeystore client.p12 -deststoretype PKCS12",
-                quoted(&path)
-            );
+            let command = key_store_conversion(&path);
             properties.reject(
                 KEY_STORE,
                 format!("JKS key stores are not supported; run `{command}` and use client.p12"),
@@ -103,10 +101,6 @@ fn unreadable(path: &str, error: &io::Error) -> String {
         return "expected a path, not PEM text".into();
     }
     format!("cannot read {path}: {error}")
-}
-
-fn quoted(path: &str) -> String {
-    format!("'{}'", path.replace('\'', r"'\''"))
 }
 
 /// Continued lines are joined without the line breaks that OpenSSL requires.

@@ -1,7 +1,7 @@
 //! What a producer reports outside the results of its calls.
 
 use std::error::Error;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
 use rdkafka::client::{ClientContext, OAuthToken};
@@ -16,6 +16,24 @@ use crate::error::classify_record;
 
 /// Longest wait for the event thread to catch up with a commit.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The version whose log messages [`Events`] was tested with.
+const TESTED_LIBRDKAFKA: &str = "2.16.0";
+
+/// Warns once per process about another librdkafka, which a build can link dynamically.
+pub(crate) fn check_librdkafka() {
+    static CHECK: Once = Once::new();
+    CHECK.call_once(|| {
+        let (_, version) = rdkafka::util::get_rdkafka_version();
+        if version != TESTED_LIBRDKAFKA {
+            tracing::warn!(
+                version,
+                "the Kafka sink detects lost requests in librdkafka's log and was not tested with this \
+                 version, so a delayed commit could end the wrong transaction: use librdkafka {TESTED_LIBRDKAFKA}"
+            );
+        }
+    });
+}
 
 /// Creates a producer that reports to [`Events`].
 pub(crate) fn create_producer(
@@ -118,5 +136,16 @@ impl ProducerContext for Events {
         if let Some(code) = error.rdkafka_error_code().filter(|code| !purged.contains(code)) {
             self.lock().undelivered.get_or_insert_with(|| (code, record.topic().to_owned()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Before changing the constant, run the `sink_kafka::delayed` tests with the new version.
+    #[test]
+    fn bundled_librdkafka_is_the_tested_one() {
+        assert_eq!(rdkafka::util::get_rdkafka_version().1, TESTED_LIBRDKAFKA);
     }
 }

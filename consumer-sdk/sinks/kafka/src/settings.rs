@@ -72,6 +72,13 @@ const REFUSED: [&str; 13] = [
     "max.in.flight.requests.per.connection",
 ];
 
+/// librdkafka refuses a value of these that is above the transaction timeout. Java's defaults are.
+const WITHIN_TRANSACTION: [&str; 2] = ["message.timeout.ms", "socket.timeout.ms"];
+
+fn is_reserved(key: &str) -> bool {
+    REFUSED.contains(&connect::canonical(key))
+}
+
 const DEFAULTS: [(&str, &str); 2] = [
     ("reconnect.backoff.max.ms", "1000"),
     // Below the default call timeout, so that a missing output topic is reported as such.
@@ -79,11 +86,13 @@ const DEFAULTS: [(&str, &str); 2] = [
 ];
 
 /// Connects like a source, for example with the result of [`KafkaSettings::from_file`]. Properties that the sink
-/// controls, such as `acks`, are omitted.
+/// controls, such as `acks`, are logged and omitted.
 impl From<&KafkaSettings> for KafkaSinkSettings {
     fn from(source: &KafkaSettings) -> Self {
         let mut extra = source.extra.clone();
-        extra.retain(|key, _| !REFUSED.contains(&key.as_str()));
+        for (key, _) in extra.extract_if(.., |key, _| is_reserved(key)) {
+            tracing::warn!(key, "kafka property does not apply to the sink, which controls it");
+        }
         extra.insert("client.id".into(), format!("{}-sink", source.client_id));
         Self { extra, ..Self::new(&source.bootstrap) }
     }
@@ -137,8 +146,27 @@ impl KafkaSinkSettings {
         }
     }
 
+    pub(crate) fn warn_of_overrides(&self) {
+        connect::warn_of_conflicts(&self.extra);
+        for (key, value) in &self.extra {
+            if is_reserved(key) {
+                tracing::warn!(key, "kafka property does not apply to the sink, which controls it");
+            } else if self.outlasts_transaction(key, value) {
+                tracing::warn!(key, "kafka property is lowered to the sink's transaction_timeout");
+            }
+        }
+    }
+
+    fn outlasts_transaction(&self, key: &str, value: &str) -> bool {
+        WITHIN_TRANSACTION.contains(&connect::canonical(key))
+            && value.parse().is_ok_and(|ms: u128| ms > self.transaction_timeout.as_millis())
+    }
+
     fn base(&self) -> ClientConfig {
-        connect::config(&self.bootstrap, &DEFAULTS, &self.extra)
+        let mut extra = self.extra.clone();
+        // Without a value, librdkafka derives a timeout from that of the transaction.
+        extra.retain(|key, value| !is_reserved(key) && !self.outlasts_transaction(key, value));
+        connect::config(&self.bootstrap, &DEFAULTS, &extra)
     }
 
     pub(crate) fn producer(&self, id: &str) -> ClientConfig {
@@ -173,6 +201,15 @@ mod tests {
             settings.extra.insert(key.into(), "x".into());
             assert!(matches!(settings.validate(), Err(SinkError::Misconfigured(_))), "{key}");
         }
+    }
+
+    #[test]
+    fn defaults_of_the_java_producer_and_other_spellings_make_a_valid_producer() {
+        let file = "bootstrap.servers=127.0.0.1:1\ndelivery.timeout.ms=120000\nrequest.timeout.ms=30000\n\
+                    transaction.timeout.ms=60000\nretries=2147483647\nlinger.ms=5\nbatch.size=16384\n\
+                    max.request.size=1048576\nsocket.timeout.ms=60000\ntopic.acks=1\nmax.in.flight=100";
+        let settings = KafkaSinkSettings::from(&KafkaSettings::from_properties(file).unwrap());
+        settings.producer("id").create::<rdkafka::producer::BaseProducer>().unwrap();
     }
 
     #[test]

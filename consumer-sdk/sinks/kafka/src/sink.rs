@@ -14,6 +14,7 @@ use tenure_sdk::sink::{
 };
 
 use crate::client::{Opened, Session, Shared, Step, check_access, id_of};
+use crate::events::check_librdkafka;
 use crate::settings::KafkaSinkSettings;
 use crate::writer::KafkaWriter;
 
@@ -42,6 +43,9 @@ impl KafkaSink {
     /// [`SinkError::Misconfigured`] for settings that contradict the fence.
     pub fn new(settings: KafkaSinkSettings) -> Result<Self, SinkError> {
         settings.validate()?;
+        settings.warn_of_overrides();
+        check_librdkafka();
+
         let tokens = Tokens::from_properties(&settings.extra);
         let shared =
             Shared { tokens, keep_alive_interval: KEEP_ALIVE_INTERVAL, settings, hook: None };

@@ -9,5 +9,6 @@ mod drill;
 mod faults;
 mod messages;
 mod operating;
+mod read_ahead;
 mod startup;
 mod world;

@@ -1,9 +1,10 @@
 //! Every way to authenticate, with the documented ACLs and no others.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use rdkafka::producer::BaseRecord;
 use tenure_harness::servers::certificates::Certificates;
@@ -194,6 +195,91 @@ async fn jks_stores_work_after_the_printed_conversion() {
 
     let settings = read("ca.pem", "client.p12").unwrap();
     Clients::new(kafka, Certificates::CLIENT, settings, None).copy_after(Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn legacy_key_store_is_refused_with_its_conversion() {
+    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    Certificates::shared().write_to(directory.path());
+    let run = |script: &str| {
+        let output =
+            Command::new("sh").args(["-ec", script]).current_dir(&directory).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+    };
+    let source = |store: &str| {
+        let path = directory.path().join(store);
+        let lines =
+            format!("ssl.keystore.location={}\nssl.keystore.password=changeit", path.display());
+        KafkaSource::new(
+            KafkaSettings::from_properties(&mutual_tls_properties(kafka, &lines)).unwrap(),
+        )
+    };
+
+    run(
+        "openssl pkcs12 -export -legacy -in client.pem -inkey client.key -out old.p12 -passout pass:changeit",
+    );
+    let error = source("old.p12").map(drop).unwrap_err().to_string();
+    let command = error.split('`').rfind(|part| part.starts_with("keytool")).expect(&error);
+    run(&format!("{command} -srcstorepass changeit -deststorepass changeit"));
+
+    find_partition(&source("client.p12").unwrap(), &readable_topic(kafka, Certificates::CLIENT))
+        .await;
+}
+
+#[tokio::test]
+async fn java_file_that_allows_only_tls_1_3_connects() {
+    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let lines = password_lines("PLAIN", SecuredKafka::USER) + "ssl.enabled.protocols=TLSv1.3";
+    let settings = sasl_settings(kafka, &lines);
+    assert!(settings.extra["ssl.cipher.suites"].starts_with("PSK-"));
+
+    let source = KafkaSource::new(settings).unwrap();
+    find_partition(&source, &readable_topic(kafka, SecuredKafka::USER)).await;
+}
+
+/// Starts all clients with credentials that the broker refuses, and expects them to work after `renew`.
+async fn recovers_after(kafka: &'static SecuredKafka, user: &str, file: &Path, renew: impl Fn()) {
+    let settings = KafkaSettings::from_file(file).unwrap();
+    let clients = Clients::new(kafka, user, settings, None);
+    assert!(clients.source.topics(std::slice::from_ref(&clients.topic)).await.is_err());
+
+    renew();
+    let (grant, started_at) = (conformance::grant("member", 0, Epoch::FIRST), Instant::now());
+    while let Err(error) = clients.sink.check_access(&grant).await {
+        assert!(started_at.elapsed() < TIMEOUT, "{error}");
+    }
+    clients.copy_after(Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn refused_password_is_read_from_its_file_again() {
+    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let valid = fs::read_to_string(kafka.properties_file()).unwrap();
+    fs::write(&file, valid.replace(SecuredKafka::PASSWORD, "expired-password")).unwrap();
+
+    recovers_after(kafka, SecuredKafka::USER, file.path(), || fs::write(&file, &valid).unwrap())
+        .await;
+}
+
+#[tokio::test]
+async fn refused_certificate_is_read_again() {
+    let Some(kafka) = require(SecuredKafka::shared()) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let self_signed = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=old \
+                       -keyout client.key -out client.pem";
+    let made =
+        Command::new("openssl").args(self_signed.split(' ')).current_dir(&directory).output();
+    assert!(made.unwrap().status.success());
+
+    let (path, file) = (directory.path().display(), directory.path().join("client.properties"));
+    let lines =
+        format!("ssl.certificate.location={path}/client.pem\nssl.key.location={path}/client.key");
+    fs::write(&file, mutual_tls_properties(kafka, &lines)).unwrap();
+
+    let renew = || Certificates::shared().write_to(directory.path());
+    recovers_after(kafka, Certificates::CLIENT, &file, renew).await;
 }
 
 #[tokio::test]

@@ -136,7 +136,7 @@ const LAYERS: &[Layer] = &[
             "tenure-sink-postgres-sqlx", "tenure-sink-sqlite",
         ],
         others: &[
-            "anyhow", "axum", "bytes", "futures", "hex", "humantime", "metrics", "metrics-exporter-prometheus",
+            "anyhow", "axum", "base64", "bytes", "futures", "hex", "humantime", "metrics", "metrics-exporter-prometheus",
             "parking_lot", "serde", "serde_json", "thiserror", "tokio", "tracing", "tracing-subscriber",
         ],
     },

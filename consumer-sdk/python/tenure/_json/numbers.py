@@ -98,7 +98,9 @@ def _for_decimal(literal: str, shape: Shape) -> str:
         return literal
 
     if shape.kinds & {"str", "any"}:
-        raise InvalidRecord("would be rounded to a double: declare its field as Decimal only")
+        raise InvalidRecord(
+            "would be rounded to a double: remove str and Any from the type of its field"
+        )
     return f'"{literal}"'
 
 

@@ -396,7 +396,7 @@ pub(crate) fn partitions_table(partitions: &[v1::PartitionInfo], metadata: &Meta
 pub(crate) fn partition_facts(info: &v1::PartitionInfo, why: &str) {
     let pinned = match (info.paused, info.pinned, info.frozen) {
         _ if info.fenced => " (fenced by an operator)",
-        (true, ..) => " (paused by an operator)",
+        (true, ..) => " (paused)",
         (_, true, _) => " (pinned by an operator)",
         (.., true) => " (frozen by an operator)",
         (false, false, false) => "",

@@ -8,18 +8,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Sets equivalent values, so that the check also notices a later `RESET`.
 const MARK: &str = "set_config('tenure.session', set_config('role', current_user, true) \
-    || set_config('search_path', rtrim(current_setting('search_path')) || ' ', true), true)";
+    || set_config('search_path', rtrim(current_setting('search_path')) || ' ', true) || session_user, true)";
 
-const CHECK: &str = "SELECT ('a handler changed the role or search_path to ' || actual)::int \
-    FROM textcat(current_setting('role'), current_setting('search_path')) AS actual \
+/// `left` keeps the planner from evaluating the cast.
+const CHECK: &str = "SELECT ('a handler changed the role or search_path' || left(actual, 0))::int \
+    FROM concat(current_setting('role'), current_setting('search_path'), session_user) AS actual \
     WHERE actual <> current_setting('tenure.session')";
 
-const SAVE: &str = "set_config('tenure.role', current_setting('role'), true), \
+const SAVE: &str = "set_config('tenure.session_authorization', session_user, true), \
+    set_config('tenure.role', current_setting('role'), true), \
     set_config('tenure.search_path', current_setting('search_path'), true)";
 
-/// Not local, to undo a `SET` without `LOCAL` too. After `RESET ALL` there is no saved value.
+/// The session user comes first, because it resets the role. Not local, to undo a `SET` without `LOCAL` too. After
+/// `RESET ALL` there is no saved value.
 const RESTORE: &str = "SELECT set_config(name, current_setting('tenure.' || name), false) \
-    FROM unnest('{role,search_path}'::text[]) AS name WHERE current_setting('tenure.' || name) <> ''";
+    FROM unnest('{session_authorization,role,search_path}'::text[]) AS name \
+    WHERE current_setting('tenure.' || name) NOT IN ('', current_setting(name))";
 
 /// Whether a handler of this process has changed its session. Clones share the answer.
 #[derive(Clone, Debug, Default)]

@@ -330,9 +330,9 @@ impl NodeSettings {
         for (port, listen, advertised) in ports {
             if !listen.ip().is_loopback() && !self.trust_network && self.access_file.is_none() {
                 return Err(NodeSettingsError::Contradiction(format!(
-                    "{port}_listen is {listen}, where strangers could end the cluster: name certificates and an \
-                     access file (docs/security.md), listen on 127.0.0.1, or set trust_network = true if everybody who \
-                     reaches that address may"
+                    "{port}_listen is {listen}, where any client could control the cluster: configure certificates and an \
+                     access file (docs/operate/security.md), listen on 127.0.0.1, or set trust_network = true if every \
+                     host that reaches that address is trusted"
                 )));
             }
             let is_listed = self.peers.iter().any(|peer| peer.node == self.node);

@@ -88,7 +88,7 @@ fn refused(report: &mut Report, check: &'static str, holds: bool, error: Option<
 fn next_step(error: &SinkError) -> &'static str {
     match error {
         SinkError::Transient { .. } | SinkError::Unknown(_) => {
-            "run the check again; if it fails again, see docs/sinks.md, \"Failures\""
+            "run the check again; if it fails again, see docs/reference/sinks/README.md"
         }
         SinkError::Rejected(_) | SinkError::Misconfigured(_) => {
             "look for a trigger, a constraint or a missing right on the fence table"

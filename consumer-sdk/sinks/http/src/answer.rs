@@ -73,7 +73,7 @@ pub fn refusal_to_error(
             SinkError::Unknown(said())
         }
         _ => SinkError::Misconfigured(format!(
-            "the service refuses the request as {word:?}: see docs/protocol.md"
+            "the service refuses the request as {word:?}: see docs/reference/sinks/http.md"
         )),
     })
 }

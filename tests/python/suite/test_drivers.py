@@ -6,6 +6,7 @@ import subprocess
 import sys
 from contextlib import AsyncExitStack, suppress
 
+import asyncpg
 import psycopg
 import pytest
 import sqlalchemy
@@ -18,7 +19,7 @@ from tenure.testing import Drill
 
 import stacks
 from stacks import AUDIT, BILLS, SCHEMA, Audit, Base, Bill, consuming, resolve
-from world import Topic
+from world import Topic, free_address
 
 NEW = [stacks.ASYNCPG, stacks.ASYNCPG_POOL, stacks.SESSIONS[1], stacks.SESSIONS[3]]
 
@@ -356,6 +357,43 @@ def test_outage_that_a_before_step_rejects_makes_no_dead_letter(db):
 
     with pytest.raises(AssertionError, match="57014"):
         Drill(db.url).send("orders", 1).run(service)
+
+
+async def connect_to_a_stopped_server(_):
+    await asyncpg.connect(f"postgres://billing@{free_address()}/billing")
+
+
+async def exceed_the_statement_timeout(tx):
+    await tx.execute("SELECT pg_sleep(10)", timeout=0.05)
+
+
+async def exceed_an_outer_timeout(tx):
+    await asyncio.wait_for(tx.execute("SELECT pg_sleep(10)"), 0.05)
+
+
+async def miss_a_file(_):
+    raise FileNotFoundError
+
+
+@pytest.mark.parametrize(
+    ("fail", "outcome"),
+    [
+        (connect_to_a_stopped_server, "problem: .*08006"),
+        (exceed_the_statement_timeout, "problem: .*57014"),
+        (exceed_an_outer_timeout, "problem: .*57014"),
+        (miss_a_file, "dead letter: "),
+    ],
+)
+def test_only_an_os_error_of_asyncpg_is_an_outage(db, fail, outcome):
+    async def body(_, tx):
+        try:
+            await fail(tx)
+        except OSError as error:
+            raise Reject("any error") from error
+
+    with pytest.raises(AssertionError, match=outcome):
+        drill(db, stacks.ASYNCPG, body, expect={"SELECT 1": "fails, to show the report"})
+    assert db.value("SELECT count(*) FROM tenure_dead_letter") == (fail is miss_a_file)
 
 
 def test_unlimited_null_pool_is_accepted(db):

@@ -1,9 +1,12 @@
 """asyncpg."""
 
+import asyncio
 import io
 import random
 import re
 import socket
+import ssl
+import traceback
 from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
@@ -12,10 +15,20 @@ import asyncpg
 
 from .._errors import Diagnosis
 from .._native import Error
-from . import Rows, Wire
+from . import CONNECTION_FAILURE, Rows, Wire
 from .script import split
 
 COPY_ESCAPES = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
+
+# asyncpg reports these outages with Python's own exceptions. The first match gives the SQLSTATE.
+CLIENT_ERRORS: list[tuple[type[BaseException], str]] = [
+    (TimeoutError, "57014"),
+    # The cause of the error of `asyncio.timeout`.
+    (asyncio.CancelledError, "57014"),
+    (ssl.SSLCertVerificationError, "28000"),
+    (OSError, CONNECTION_FAILURE),
+    (asyncpg.TargetServerAttributeNotMatched, CONNECTION_FAILURE),
+]
 
 # The parameters of libpq that asyncpg reads from a URL.
 URL_PARAMETERS = {
@@ -70,11 +83,12 @@ class AsyncpgWire(Wire):
 
     @staticmethod
     def diagnosis(error: BaseException) -> Diagnosis | None:
-        if not isinstance(error, asyncpg.PostgresError):
-            return None
-        return Diagnosis(
-            *(getattr(error, name) for name in ("sqlstate", "detail", "server_source_function"))
-        )
+        if isinstance(error, asyncpg.PostgresError):
+            fields = "sqlstate", "detail", "server_source_function"
+            return Diagnosis(*(getattr(error, name) for name in fields))
+
+        code = next((code for kind, code in CLIENT_ERRORS if isinstance(error, kind)), None)
+        return Diagnosis(code) if code and _has_passed_through_asyncpg(error) else None
 
     async def _copy(self, query: str) -> Rows:
         """`COPY` is the only way to get the text format from asyncpg."""
@@ -86,6 +100,11 @@ class AsyncpgWire(Wire):
         await self.raw.copy_from_query(query, output=write)
         lines = output.getvalue().decode().split("\n")[:-1]
         return [list(map(_copied_value, line.split("\t"))) for line in lines]
+
+
+def _has_passed_through_asyncpg(error: BaseException) -> bool:
+    frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
+    return any(frame.f_globals.get("__name__", "").startswith("asyncpg.") for frame in frames)
 
 
 def _copied_value(text: str) -> str | None:

@@ -137,7 +137,8 @@ const LAYERS: &[Layer] = &[
         ],
         others: &[
             "anyhow", "axum", "base64", "bytes", "futures", "hex", "humantime", "metrics", "metrics-exporter-prometheus",
-            "parking_lot", "serde", "serde_json", "thiserror", "tokio", "tracing", "tracing-subscriber",
+            "opentelemetry", "parking_lot", "serde", "serde_json", "thiserror", "tokio", "tracing",
+            "tracing-opentelemetry", "tracing-subscriber",
         ],
     },
     Layer {

@@ -89,11 +89,10 @@ async fn run_all_faults(seed: u64) -> Arc<World> {
         4..60 => Kind::Counter(draw((seed, offset, index), 10)),
         _ => Kind::Plain,
     };
-    let with_step =
-        with(stream("b", 4, 100, 20), move |index, offset| match kinds(index + 100, offset) {
-            Kind::Undecodable => Kind::RejectedBefore,
-            other => other,
-        });
+    let with_step = with(stream("b", 4, 100, 20), move |index, offset| {
+        let kind = kinds(index + 100, offset);
+        if kind == Kind::Undecodable { Kind::RejectedBefore } else { kind }
+    });
     let topics =
         vec![with(stream("a", 12, 100, 20), kinds), Topic { concurrency: Some(4), ..with_step }];
 

@@ -10,6 +10,7 @@ pub mod effects;
 pub mod feed;
 pub mod figures;
 pub mod load;
+pub mod pipeline;
 pub mod process;
 pub mod proxy;
 pub mod servers;

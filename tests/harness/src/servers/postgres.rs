@@ -214,6 +214,8 @@ impl Postgres {
             format!("port={port}"),
             "-c".into(),
             "max_connections=200".into(),
+            "-c".into(),
+            "track_commit_timestamp=on".into(),
         ];
         // SIGQUIT: PostgreSQL ends at once without waiting for clients.
         let server = Guarded::spawn(folder, user, "QUIT", &command);

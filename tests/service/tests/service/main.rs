@@ -4,6 +4,7 @@
 
 mod before;
 mod combiner;
+mod contract;
 mod dead_letters;
 mod drill;
 mod faults;

@@ -12,7 +12,19 @@ use crate::servers::{Missing, refuse_in_fast_tier};
 
 const PART: &str = "Python";
 
-/// The package `tenure` and the libraries of `tests/python/requirements.txt`, cached in the target directory.
+/// Installed in the versions of `tests/python/requirements.txt`.
+const LIBRARIES: [&str; 8] = [
+    "asyncpg",
+    "Django",
+    "greenlet",
+    "psycopg",
+    "psycopg-binary",
+    "psycopg2-binary",
+    "pydantic",
+    "SQLAlchemy",
+];
+
+/// The package `tenure` and the database drivers that it supports, cached in the target directory.
 #[derive(Debug)]
 pub struct Package {
     environment: PathBuf,
@@ -51,7 +63,7 @@ impl Package {
         assert!(module.is_file(), "no {}: run `cargo build --workspace`", module.display());
         let requirements = root().join("tests/python/requirements.txt");
         let versions = fs::read(&requirements).expect("the requirements are readable");
-        let environment = beside_this(&format!("python/{:x}", hash(versions)));
+        let environment = beside_this(&format!("python/{:x}", hash((versions, LIBRARIES))));
         let import_path = environment.join(format!("package-{:x}", hash((source, module))));
 
         fs::create_dir_all(&environment).expect("the target directory is writable");
@@ -81,8 +93,10 @@ fn install(environment: &Path, requirements: &Path) {
     }
 
     succeed(Command::new("python3").args(["-m", "venv"]).arg(environment));
-    let options = ["install", "--quiet", "--disable-pip-version-check", "--no-compile", "-r"];
-    succeed(Command::new(environment.join("bin/pip")).args(options).arg(requirements));
+    let options = ["install", "--quiet", "--disable-pip-version-check", "--no-compile", "-c"];
+    succeed(
+        Command::new(environment.join("bin/pip")).args(options).arg(requirements).args(LIBRARIES),
+    );
     fs::write(marker, "").expect("the directory is writable");
 }
 

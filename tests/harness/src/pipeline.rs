@@ -1,0 +1,200 @@
+//! A topic, a group, a database and workers for one test of a service.
+//!
+//! All pipelines of a test process share one Kafka broker, one node and one server of each database.
+
+mod audit;
+mod database;
+mod script;
+mod worker;
+
+use std::fmt::Debug;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Output;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use rdkafka::admin::{AdminClient, AdminOptions};
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use rdkafka::{Offset, TopicPartitionList};
+
+pub use self::database::{Database, Dialect};
+pub use self::script::{Outcome, Script, Stage};
+pub use self::worker::Worker;
+use crate::cluster::Cluster;
+use crate::servers::{Kafka, kafka, require};
+
+/// The longest wait for a condition. A test that passes never waits this long.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The `traceparent` header of every record.
+pub const TRACEPARENT: &str = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
+
+/// The servers of one test.
+pub struct Pipeline {
+    /// The name of the group and of its first topic.
+    pub name: String,
+    /// All topics of the group.
+    pub topics: Vec<String>,
+    /// Has the table `handled`, into which [`Worker`]s write.
+    pub db: Database,
+    /// The shared broker.
+    pub kafka: &'static Kafka,
+    /// The shared node.
+    pub cluster: Arc<Cluster>,
+    producer: BaseProducer,
+    script_count: AtomicU64,
+}
+
+impl Pipeline {
+    /// Creates the topic. `None` if Kafka is missing and the test is skipped.
+    #[must_use]
+    pub fn new(db: Database, partition_count: u16) -> Option<Self> {
+        static CLUSTER: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
+        let kafka = require(Kafka::shared())?;
+        let name = kafka.new_topic("orders", partition_count);
+        let producer = kafka.client_config().set("enable.idempotence", "true").create();
+        db.sql(&audit::schema(db.dialect));
+
+        let mut shared = CLUSTER.lock().unwrap_or_else(PoisonError::into_inner);
+        let cluster = shared.upgrade().unwrap_or_else(|| Arc::new(Cluster::start(1)));
+        *shared = Arc::downgrade(&cluster);
+
+        let (topics, producer) = (vec![name.clone()], producer.expect("the settings are valid"));
+        Some(Self { name, topics, db, kafka, cluster, producer, script_count: AtomicU64::new(0) })
+    }
+
+    /// Creates another topic for the workers that start afterwards.
+    pub fn add_topic(&mut self, partition_count: u16) -> String {
+        let topic = self.kafka.new_topic("other", partition_count);
+        self.topics.push(topic.clone());
+        topic
+    }
+
+    /// The environment of a service.
+    #[must_use]
+    pub fn variables(&self) -> [(&str, String); 3] {
+        [
+            ("DATABASE_URL", self.db.url.clone()),
+            ("KAFKA_BOOTSTRAP", self.kafka.bootstrap().to_owned()),
+            ("TENURE_COORDINATORS", self.cluster.addresses().join(",")),
+        ]
+    }
+
+    /// Queues a record for the first topic.
+    pub fn send(&self, partition: i32, key: &str, value: Option<&str>) {
+        let headers =
+            OwnedHeaders::new().insert(Header { key: "traceparent", value: Some(TRACEPARENT) });
+        let mut record = BaseRecord::to(&self.name).partition(partition).key(key).headers(headers);
+        record.payload = value;
+        self.producer.send(record).map_err(|(error, _)| error).expect("the queue has room");
+    }
+
+    /// Waits until Kafka has all queued records.
+    pub fn flush(&self) {
+        self.producer.flush(TIMEOUT).expect("Kafka takes the records");
+    }
+
+    /// Appends records with one key to the first topic.
+    pub fn produce(&self, partition: i32, values: &[&str]) {
+        for value in values {
+            self.send(partition, "key", Some(value));
+        }
+        self.flush();
+    }
+
+    /// Queues a script for the first topic.
+    pub fn submit(&self, partition: i32, script: &Script) {
+        self.submit_to(&self.name, partition, script);
+    }
+
+    /// Queues a script, as a record without a key.
+    pub fn submit_to(&self, topic: &str, partition: i32, script: &Script) {
+        self.submit_with(&self.producer, topic, partition, script);
+    }
+
+    /// Appends scripts to the first topic in one Kafka transaction.
+    pub fn submit_in_transaction(&self, scripts: &[(i32, Script)]) {
+        let producer = self.kafka.client_config().set("transactional.id", &self.name).create();
+        let producer: BaseProducer = producer.expect("the settings are valid");
+        producer.init_transactions(TIMEOUT).expect("Kafka supports transactions");
+
+        producer.begin_transaction().expect("a transaction begins");
+        for (partition, script) in scripts {
+            self.submit_with(&producer, &self.name, *partition, script);
+        }
+        producer.commit_transaction(TIMEOUT).expect("the transaction commits");
+    }
+
+    /// Deletes all records of a partition of the first topic, as retention would.
+    pub fn expire(&self, partition: i32) {
+        let mut ends = TopicPartitionList::new();
+        ends.add_partition_offset(&self.name, partition, Offset::End).expect("the offset is valid");
+
+        let admin: AdminClient<_> =
+            self.kafka.client_config().create().expect("the settings are valid");
+        let deleted = kafka::block_on(admin.delete_records(&ends, &AdminOptions::new()));
+        deleted.expect("Kafka responds").elements()[0].error().expect("Kafka deletes the records");
+    }
+
+    /// Runs a command of `tenure` in which `@` stands for the group and the first topic.
+    #[must_use]
+    pub fn tenure(&self, command: &str) -> Output {
+        self.cluster.tenure(&Vec::from_iter(command.replace('@', &self.name).split(' ')))
+    }
+
+    /// Runs a command that changes something and must succeed.
+    #[track_caller]
+    pub fn operate(&self, command: &str) {
+        let output = self.tenure(&format!("{command} --reason test"));
+        assert!(output.status.success(), "{command}: {output:?}");
+    }
+
+    /// Waits until `tenure why` prints `text` for the group, and returns its output.
+    #[track_caller]
+    pub fn why_shows(&self, text: &str) -> String {
+        self.why_of_shows("@", text)
+    }
+
+    /// As [`Pipeline::why_shows`], with other arguments of the command, such as `@ @/0`.
+    #[track_caller]
+    pub fn why_of_shows(&self, arguments: &str, text: &str) -> String {
+        let why = || {
+            std::thread::sleep(Duration::from_millis(400));
+            String::from_utf8_lossy(&self.tenure(&format!("why {arguments}")).stdout).into_owned()
+        };
+        eventually(why, |why| why.contains(text))
+    }
+
+    fn submit_with(&self, producer: &BaseProducer, topic: &str, partition: i32, script: &Script) {
+        let value = script.to_json(self.script_count.fetch_add(1, Ordering::Relaxed));
+        kafka::send(producer, BaseRecord::to(topic).partition(partition).payload(value.as_bytes()));
+    }
+}
+
+/// Polls `read` until its result `holds`, and returns that result. Panics with the last one after [`TIMEOUT`].
+#[track_caller]
+pub fn eventually<T: Debug>(mut read: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
+    let started = Instant::now();
+    loop {
+        let found = read();
+        if holds(&found) {
+            return found;
+        }
+        assert!(started.elapsed() < TIMEOUT, "still {found:?}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// The whole response to an HTTP request. Empty if no server listens.
+#[must_use]
+pub fn get(address: &str, path: &str) -> String {
+    let request = || {
+        let (mut stream, mut response) = (TcpStream::connect(address)?, String::new());
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
+        stream.read_to_string(&mut response).map(|_| response)
+    };
+    request().unwrap_or_default()
+}

@@ -1,0 +1,127 @@
+"""How each driver runs a statement. A function imports only its own library."""
+
+import os
+from collections.abc import Callable
+from contextlib import closing
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+URL = os.environ["DATABASE_URL"]
+
+
+class Driver(NamedTuple):
+    transaction: type
+    inside: Callable
+    """Runs a statement in the handler's transaction."""
+    outside: Callable
+    """Runs a statement on a new connection. Async if the handler must be."""
+    database: object = None
+
+
+def sqlite3():
+    import sqlite3
+
+    def outside(sql):
+        with closing(sqlite3.connect(URL.removeprefix("sqlite:"))) as connection:
+            connection.execute(sql)
+
+    return Driver(sqlite3.Connection, lambda tx, sql: tx.execute(sql), outside)
+
+
+def psycopg():
+    import psycopg
+
+    def outside(sql):
+        with psycopg.connect(URL) as connection:
+            connection.execute(sql)
+
+    return Driver(psycopg.Connection, lambda tx, sql: tx.execute(sql), outside)
+
+
+def psycopg_async():
+    import psycopg
+
+    async def outside(sql):
+        async with await psycopg.AsyncConnection.connect(URL) as connection:
+            await connection.execute(sql)
+
+    return Driver(psycopg.AsyncConnection, lambda tx, sql: tx.execute(sql), outside)
+
+
+def sqlalchemy(library="psycopg"):
+    from sqlalchemy import NullPool, create_engine, text
+    from sqlalchemy.orm import Session
+
+    url = URL.replace("postgres:", f"postgresql+{library}:")
+    unpooled = create_engine(url, poolclass=NullPool)
+
+    def outside(sql):
+        with unpooled.connect() as connection:
+            connection.execute(text(sql))
+
+    return Driver(Session, lambda tx, sql: tx.execute(text(sql)), outside, create_engine(url))
+
+
+def sqlalchemy_async(library="psycopg"):
+    from sqlalchemy import NullPool, text
+    from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+
+    url = URL.replace("postgres:", f"postgresql+{library}:")
+
+    async def outside(sql):
+        async with create_async_engine(url, poolclass=NullPool).connect() as connection:
+            await connection.execute(text(sql))
+
+    engine = create_async_engine(url)
+    return Driver(AsyncSession, lambda tx, sql: tx.execute(text(sql)), outside, engine)
+
+
+def sqlalchemy_psycopg2():
+    return sqlalchemy("psycopg2")
+
+
+def sqlalchemy_asyncpg():
+    return sqlalchemy_async("asyncpg")
+
+
+def asyncpg():
+    import asyncpg
+
+    async def outside(sql):
+        connection = await asyncpg.connect(URL)
+        try:
+            await connection.execute(sql)
+        finally:
+            connection.terminate()
+
+    return Driver(asyncpg.Connection, lambda tx, sql: tx.execute(sql), outside)
+
+
+def django():
+    url = urlsplit(URL)
+    server = {"HOST": url.hostname, "PORT": url.port, "USER": url.username, "NAME": url.path[1:]}
+    return _django({"ENGINE": "django.db.backends.postgresql", **server})
+
+
+def django_sqlite():
+    return _django({"ENGINE": "django.db.backends.sqlite3", "NAME": URL.removeprefix("sqlite:")})
+
+
+def _django(database):
+    import django
+    from django.conf import settings
+    from django.db import connections
+    from tenure.django import Connection
+
+    settings.configure(DATABASES={"default": database})
+    django.setup()
+
+    def inside(tx, sql):
+        with tx.cursor() as cursor:
+            cursor.execute(sql)
+
+    def outside(sql):
+        with closing(connections.create_connection("default")) as connection:
+            inside(connection, sql)
+
+    return Driver(Connection, inside, outside)

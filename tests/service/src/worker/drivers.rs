@@ -1,0 +1,79 @@
+//! How each driver runs a statement.
+
+use std::env;
+
+use tenure::mysql::sqlx::{self, AssertSqlSafe, Connection, MySqlConnection, PgConnection};
+use tenure::postgres::tokio_postgres::{self, NoTls};
+use tenure::prelude::*;
+use tenure::sqlite::rusqlite;
+use tenure::{Transaction, mysql, postgres, postgres_sqlx, sqlite};
+
+pub(crate) trait Driver: Transaction {
+    /// Runs a statement in the handler's transaction.
+    fn run_inside(&mut self, sql: &str) -> impl Future<Output = Result<()>> + Send;
+
+    /// Runs a statement on a new connection, and fails with the library's own error.
+    fn run_outside(sql: &str) -> impl Future<Output = Result<()>> + Send;
+}
+
+impl Driver for postgres::Tx {
+    async fn run_inside(&mut self, sql: &str) -> Result<()> {
+        self.execute(sql, &[]).await?;
+        Ok(())
+    }
+
+    async fn run_outside(sql: &str) -> Result<()> {
+        let (client, connection) = tokio_postgres::connect(&url()?, NoTls).await?;
+        tokio::spawn(connection);
+        Ok(client.batch_execute(sql).await?)
+    }
+}
+
+impl Driver for postgres_sqlx::Tx {
+    async fn run_inside(&mut self, sql: &str) -> Result<()> {
+        let query = sqlx::query(AssertSqlSafe(sql));
+        // Most handlers use the raw connection, on which Tenure cannot refuse a statement.
+        if sql == "ROLLBACK" {
+            self.execute(query).await?;
+        } else {
+            query.execute(self.connection()).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_outside(sql: &str) -> Result<()> {
+        let mut connection = PgConnection::connect(&url()?).await?;
+        sqlx::query(AssertSqlSafe(sql)).execute(&mut connection).await?;
+        Ok(())
+    }
+}
+
+impl Driver for mysql::Tx {
+    async fn run_inside(&mut self, sql: &str) -> Result<()> {
+        self.execute(sqlx::query(AssertSqlSafe(sql))).await?;
+        Ok(())
+    }
+
+    async fn run_outside(sql: &str) -> Result<()> {
+        let mut connection = MySqlConnection::connect(&url()?).await?;
+        sqlx::query(AssertSqlSafe(sql)).execute(&mut connection).await?;
+        Ok(())
+    }
+}
+
+impl Driver for sqlite::Tx {
+    async fn run_inside(&mut self, sql: &str) -> Result<()> {
+        self.execute(sql, []).await?;
+        Ok(())
+    }
+
+    async fn run_outside(sql: &str) -> Result<()> {
+        let (path, sql) = (url()?.replacen("sqlite:", "", 1), sql.to_owned());
+        let run = move || rusqlite::Connection::open(path)?.execute_batch(&sql);
+        Ok(tokio::task::spawn_blocking(run).await??)
+    }
+}
+
+fn url() -> Result<String> {
+    Ok(env::var("DATABASE_URL")?)
+}

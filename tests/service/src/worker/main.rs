@@ -1,0 +1,81 @@
+//! `contract-worker DRIVER [retry]`: a service that runs the scripts of `tenure_harness::pipeline`.
+//!
+//! `STEPS` adds a `before` step with that concurrency. `retry` retries the dead letters, with every script disabled.
+
+mod drivers;
+mod script;
+
+use std::env;
+
+use tenure::prelude::*;
+use tenure::{mysql, postgres, postgres_sqlx, sqlite};
+
+use crate::drivers::Driver;
+use crate::script::{Script, Stage};
+
+async fn decode<X: Driver>(message: Message) -> Result<Script> {
+    let script: Script = serde_json::from_slice(message.payload().unwrap_or_default())?;
+    script.run::<X>(Stage::Decoder, None).await?;
+    Ok(script)
+}
+
+async fn before<X: Driver>(script: Message<Script>) -> Result<()> {
+    script.run::<X>(Stage::Before, None).await
+}
+
+async fn handle<X: Driver>(script: Message<Script>, tx: &mut X) -> Result<()> {
+    let record = script.record();
+    let insert = format!(
+        "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) VALUES ('{}', {}, {}, {})",
+        record.topic,
+        record.partition.index,
+        record.offset,
+        record.timestamp_ms.unwrap_or_default()
+    );
+    tx.run_inside(&insert).await?;
+    script.run(Stage::Handler, Some(tx)).await
+}
+
+fn service<X: Driver>() -> Result<Service<X>> {
+    let mut service = Service::from_env(&env::var("GROUP")?)?;
+    for name in env::var("TOPICS")?.split(',') {
+        let mut topic = Topic::decoded(name, decode::<X>);
+        if let Ok(concurrency) = env::var("STEPS") {
+            topic = topic.before(concurrency.parse()?, before::<X>);
+        }
+        service = service.on(topic, handle::<X>);
+    }
+    Ok(service)
+}
+
+fn is_retry() -> bool {
+    env::args().nth(2).as_deref() == Some("retry")
+}
+
+#[allow(clippy::print_stdout, reason = "the test reads it")]
+fn report(line: &str) {
+    println!("{line}");
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn main() -> Result<()> {
+    macro_rules! run {
+        ($driver:ty) => {
+            if is_retry() {
+                let retried = service::<$driver>()?.dead_letters().await?.retry_all().await?;
+                report(&format!("retried {}, failed {}", retried.handled, retried.failed.len()));
+                Ok(())
+            } else {
+                service::<$driver>()?.run().await
+            }
+        };
+    }
+
+    match env::args().nth(1).unwrap_or_default().as_str() {
+        "tokio_postgres" => run!(postgres::Tx),
+        "sqlx_postgres" => run!(postgres_sqlx::Tx),
+        "sqlx_mysql" => run!(mysql::Tx),
+        "rusqlite" => run!(sqlite::Tx),
+        other => anyhow::bail!("unknown driver {other:?}"),
+    }
+}

@@ -1,0 +1,86 @@
+//! What every driver must do, in Rust and in Python.
+//!
+//! Records are scripts that tell a worker what to do, and each test audits the database against the topic. To add a
+//! driver, teach `src/worker/drivers.rs` or `python/drivers.py` to run a statement, and add a row below.
+
+mod driver;
+mod faults;
+mod isolation;
+mod records;
+
+use tenure_harness::pipeline::Dialect::{Mysql, Postgres, Sqlite};
+
+use self::driver::Driver;
+use self::driver::Language::{Python, Rust};
+
+/// Declares a module for each driver, with tests that run in CI and tests that run only in the full tier.
+macro_rules! contract {
+    ($($name:ident($language:ident, $dialect:ident): ci [$($ci:ident),*], full [$($full:ident),*];)*) => {$(
+        mod $name {
+            use super::*;
+
+            const DRIVER: Driver = Driver { name: stringify!($name), language: $language, dialect: $dialect };
+            $($ci!(#[test]);)*
+            $($full!(#[test] #[ignore = "full tier"]);)*
+        }
+    )*};
+}
+
+/// Declares a macro for each group of tests. The macro takes the attributes of those tests.
+macro_rules! groups {
+    ($dollar:tt $($group:ident: $($module:ident::$test:ident),*;)*) => {$(
+        macro_rules! $group {
+            ($dollar(#[$dollar attribute:meta])*) => {$(
+                $dollar(#[$dollar attribute])*
+                fn $test() {
+                    $module::$test(DRIVER);
+                }
+            )*};
+        }
+    )*};
+}
+
+groups! { $
+    records: records::every_record_becomes_one_row_or_one_dead_letter;
+    commits: faults::lost_commit_response_neither_repeats_nor_loses_a_record;
+    owners:
+        faults::killed_worker_leaves_no_trace,
+        faults::write_of_a_stale_owner_is_refused,
+        records::dead_letters_are_retried_once;
+    sessions:
+        isolation::role_and_search_path_apply_to_one_message,
+        records::any_reason_is_stored_in_a_latin1_database;
+    partitions:
+        records::idle_partition_commits_past_transaction_markers,
+        records::failing_record_is_named_whatever_its_sqlstate,
+        records::slow_decoder_does_not_time_out_the_transaction,
+        isolation::locked_table_does_not_stop_another_topic,
+        isolation::hanging_step_does_not_stop_other_partitions,
+        isolation::backlog_runs_concurrently_after_a_step_failed;
+    counters:
+        isolation::shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_suspended;
+    bounds:
+        faults::handler_that_outlives_its_transaction_is_abandoned,
+        isolation::locked_table_delays_another_topic_by_at_most_3_s,
+        isolation::hanging_step_delays_other_partitions_by_at_most_3_s,
+        isolation::three_processes_with_shared_counters_are_at_most_3_s_behind,
+        isolation::suspended_holder_of_the_serial_lock_delays_only_its_topic;
+}
+
+contract! {
+    tokio_postgres(Rust, Postgres): ci [records, commits, owners, sessions, partitions, counters], full [bounds];
+    sqlx_postgres(Rust, Postgres): ci [records, commits, sessions], full [owners, partitions, counters];
+    sqlx_mysql(Rust, Mysql): ci [records, commits], full [owners];
+    rusqlite(Rust, Sqlite): ci [records], full [owners];
+
+    psycopg(Python, Postgres): ci [records, commits, owners, sessions, partitions], full [counters, bounds];
+    psycopg_async(Python, Postgres): ci [records, commits], full [owners, sessions, partitions, counters, bounds];
+    sqlalchemy(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
+    sqlalchemy_async(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
+    sqlalchemy_psycopg2(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
+    sqlalchemy_asyncpg(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
+    asyncpg(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
+    django(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
+    django_sqlite(Python, Sqlite): ci [], full [records, owners];
+    sqlite3(Python, Sqlite): ci [records], full [owners];
+}

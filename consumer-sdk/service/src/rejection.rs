@@ -20,10 +20,29 @@ pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
     anyhow::Error::new(Rejection(reason.into())).context("rejected")
 }
 
-/// The reason for a dead letter, if an error of a decoder, a `before` step or a handler calls for one: it was caused by
-/// [`reject`], and not by an outage.
+/// What an error of a decoder, a `before` step or a handler means for its record.
+pub(crate) enum Verdict {
+    /// It was caused by [`reject`], and not by an outage.
+    DeadLetter(String),
+    Outage,
+    Failure,
+}
+
+impl Verdict {
+    pub(crate) fn of(error: &BoxError, home: &impl Home) -> Self {
+        let rejection = causes(&**error).find(|link| link.is::<Rejection>());
+        match (ErrorClass::of(&**error, |link| home.class_of(link)), rejection) {
+            (ErrorClass::Data, Some(rejection)) => Self::DeadLetter(describe(rejection)),
+            (class, _) if class.is_outage() => Self::Outage,
+            _ => Self::Failure,
+        }
+    }
+}
+
+/// The reason for a dead letter, if `error` calls for one.
 pub(crate) fn reason(error: &BoxError, home: &impl Home) -> Option<String> {
-    let rejection = causes(&**error).find(|link| link.is::<Rejection>())?;
-    let class = ErrorClass::of(&**error, |link| home.class_of(link));
-    (class == ErrorClass::Data).then(|| describe(rejection))
+    match Verdict::of(error, home) {
+        Verdict::DeadLetter(reason) => Some(reason),
+        Verdict::Outage | Verdict::Failure => None,
+    }
 }

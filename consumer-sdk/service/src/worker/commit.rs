@@ -11,7 +11,7 @@ use super::{Owner, watchdog};
 use crate::batch::{Cut, Cutter};
 use crate::before::Ending;
 use crate::home::{Home, Transaction};
-use crate::rejection;
+use crate::rejection::Verdict;
 use crate::route::{Item, Work};
 
 /// Why a transaction did not commit.
@@ -113,25 +113,28 @@ impl<X: Transaction> Owner<'_, X> {
             return Ok(());
         };
 
-        let class = error.class();
-        if class == ErrorClass::Fenced {
+        if error.class() == ErrorClass::Fenced {
             let (topic, partition) = (&self.grant.topic, self.grant.partition.index);
             tracing::warn!(%topic, %partition, %error, "late write refused");
         }
 
-        // The recorder keeps the class.
-        let (SinkError::Rejected(cause) | SinkError::Transient { source: cause, .. }) = error
-        else {
-            let is_in_handler = class == ErrorClass::Misconfigured && attempts.total() > 0;
-            return Err(if is_in_handler { Failure::InHandler } else { Failure::Other }(
-                error.into(),
-            ));
+        // The recorder keeps the class. It also knows of an outage that the handler has turned into text.
+        let cause = match error {
+            SinkError::Rejected(cause) | SinkError::Transient { source: cause, .. } => cause,
+            SinkError::Misconfigured(_) => error.into(),
+            SinkError::Fenced { .. }
+            | SinkError::LeaseEnded(_)
+            | SinkError::OffsetConflict { .. }
+            | SinkError::Unknown(_)
+            | SinkError::FenceRegressed { .. } => return Err(Failure::Other(error.into())),
         };
-        // A handler may turn any error into a rejection with its text only.
-        Err(match (recorder.has_sink_failure(), rejection::reason(&cause, home)) {
-            (false, Some(reason)) => Failure::Rejected(reason),
-            (true, _) if attempts.total() > 0 => Failure::InHandler(cause),
-            (false, None) | (true, _) => Failure::Other(cause),
+        let verdict =
+            if recorder.has_sink_failure() { Verdict::Outage } else { Verdict::of(&cause, home) };
+
+        Err(match verdict {
+            Verdict::DeadLetter(reason) => Failure::Rejected(reason),
+            Verdict::Outage if attempts.total() > 0 => Failure::InHandler(cause),
+            Verdict::Outage | Verdict::Failure => Failure::Other(cause),
         })
     }
 

@@ -56,7 +56,7 @@ async fn single<T, B>(message: Message<T, B>, _: &mut Tx) -> Result<()> {
 async fn batch(_: Vec<Message<i64>>, tx: &mut Tx, state: String) -> Result<(), SinkError> {
     let _: u64 = tx.execute("SELECT $1", &[&state]).await?;
     let _: Vec<Row> = tx.query("SELECT $1", &[&state]).await?;
-    let _: &Client = tx.client();
+    let _client: &Client = tx.client();
     Ok(())
 }
 
@@ -90,7 +90,7 @@ fn generic<X: Transaction, S: Clone + Send + Sync + 'static, A>(
     service: Service<X, S>,
     handler: impl for<'a> Handler<'a, Message<i64>, X, S, A>,
 ) -> tokio::task::JoinHandle<Result<()>> {
-    let _: (axum::Router, &dyn Debug) = (service.router(), &service);
+    let _parts: (axum::Router, &dyn Debug) = (service.router(), &service);
     tokio::spawn(service.on("orders", handler).run_until(std::future::pending()))
 }
 

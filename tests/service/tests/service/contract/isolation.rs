@@ -19,7 +19,7 @@ const SUSPENDED_TRANSACTION: Duration = Duration::from_secs(6);
 const DETECT_LEAKS: &str = "
     CREATE TABLE leaks (target text, role text, search_path text);
     CREATE FUNCTION detect() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-        IF current_user <> session_user OR current_setting('search_path') LIKE '%acme%' THEN
+        IF current_user = 'pg_monitor' OR current_setting('search_path') LIKE '%acme%' THEN
             INSERT INTO public.leaks VALUES (TG_TABLE_NAME, current_user, current_setting('search_path'));
         END IF;
         RETURN NULL;
@@ -44,6 +44,7 @@ pub(super) fn role_and_search_path_apply_to_one_message(driver: Driver) {
         "SET search_path = acme",
         "SET ROLE pg_monitor",
         "SELECT set_config('role', 'pg_monitor', false)",
+        "SET SESSION AUTHORIZATION pg_monitor",
     ] {
         let setter = Script::at(Handler).sql(statement).named(statement);
         let (plain, rejected) =

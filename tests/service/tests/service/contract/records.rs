@@ -57,7 +57,7 @@ fn in_any_stage(driver: Driver, stage: Stage) -> Vec<Script> {
             cases.push(disconnection.sql("SELECT pg_terminate_backend(pg_backend_pid())"))
         }
         (Dialect::Mysql, ..) => cases.push(disconnection.sql("KILL CONNECTION_ID()")),
-        // Known gap: anyhow hides rusqlite's message, and the code alone could mean a missing table, so this is retried.
+        // anyhow hides rusqlite's message, and the code alone could mean a missing table, so this is retried.
         (Dialect::Sqlite, Language::Rust, Decoder | Before) => {}
         (Dialect::Sqlite, ..) => cases.push(
             bad_data("rejected malformed JSON").sql("INSERT INTO required VALUES (json('{oops'))"),
@@ -183,12 +183,7 @@ pub(super) fn failing_record_is_named_whatever_its_sqlstate(driver: Driver) {
         let guess = pipeline.tenure(&format!("offsets skip @ @/{partition} --reason test"));
         assert!(!guess.status.success(), "{guess:?}");
     }
-    // Known gap: in Rust, `why` reports the aborted transaction (25P02) without the offset.
-    if driver.language == Language::Python {
-        pipeline.why_of_shows("@ @/2", "--at 2");
-    } else {
-        pipeline.why_of_shows("@ @/2", "transaction is aborted");
-    }
+    pipeline.why_of_shows("@ @/2", "--at 2");
 
     for partition in 0..3 {
         pipeline.operate(&format!("offsets skip @ @/{partition} --at 2 --timeout-ms 60000"));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -23,12 +23,19 @@ const EVENTS_MAX: usize = 1000;
 /// How often a client that readers keep alive is looked at.
 const OUTLAST_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long the response to a stopped partition's last fetch is expected, and how often it is looked for.
+const LATE_RESPONSE_MAX: Duration = Duration::from_secs(5);
+const DISCARD_INTERVAL: Duration = Duration::from_millis(20);
+
 /// A consumer that reads assigned partitions through one queue.
 ///
 /// Dropped, it fetches nothing more, and librdkafka's handle ends: at once, or on a thread of its own once readers let go
 /// of the last message.
 pub(crate) struct Client {
     assigned: BTreeMap<Partition, Fetch>,
+    /// A response that was under way at the stop would otherwise stay in the partition's queue.
+    stopped: Vec<(Instant, Fetch)>,
+    discarded_at: Instant,
     known: BTreeMap<TopicName, TopicHandle>,
     fan_in: FanIn,
     consumer: Arc<BaseConsumer<Context>>,
@@ -43,7 +50,14 @@ impl Client {
         let consumer: Arc<BaseConsumer<Context>> =
             Arc::new(create(config, Context::new(config, tokens))?);
         let fan_in = FanIn::new(&consumer, waker);
-        Ok(Self { assigned: BTreeMap::new(), known: BTreeMap::new(), fan_in, consumer })
+        Ok(Self {
+            assigned: BTreeMap::new(),
+            stopped: Vec::new(),
+            discarded_at: Instant::now(),
+            known: BTreeMap::new(),
+            fan_in,
+            consumer,
+        })
     }
 
     pub(crate) fn context(&self) -> &Context {
@@ -55,6 +69,7 @@ impl Client {
         for partition in self.assigned.keys().copied().collect::<Vec<_>>() {
             self.unassign(partition);
         }
+        self.stopped.drain(..).for_each(|(_, fetch)| fetch.discard());
         while !self.take(Duration::ZERO).is_empty() {}
     }
 
@@ -71,6 +86,11 @@ impl Client {
     /// Starts fetching a partition at the reader's position, which is validated if its leader epoch is known.
     pub(crate) fn assign(&mut self, reader: &PartitionReader) -> KafkaResult<()> {
         self.unassign(reader.partition);
+        // A start reuses the queue, also under another topic ID.
+        for (_, fetch) in self.stopped.extract_if(.., |(_, fetch)| fetch.index() == reader.index())
+        {
+            fetch.discard();
+        }
 
         let (topic, epoch) = (reader.topic.as_str(), reader.history.epoch_before(reader.next));
         let fetch =
@@ -82,8 +102,11 @@ impl Client {
 
     /// Stops to fetch a partition. Messages of it that were fetched before are never taken after this returned.
     pub(crate) fn unassign(&mut self, partition: Partition) {
-        if let Some(fetch) = self.assigned.remove(&partition) {
-            fetch.stop_into(&self.fan_in);
+        if let Some(mut fetch) = self.assigned.remove(&partition) {
+            // Outdated messages are freed only when they are taken from a queue.
+            fetch.forward(&self.fan_in);
+            fetch.stop();
+            self.stopped.push((Instant::now(), fetch));
         }
     }
 
@@ -95,7 +118,12 @@ impl Client {
     }
 
     /// Takes what was fetched; waits up to `wait` for it.
-    pub(crate) fn take(&self, wait: Duration) -> Messages {
+    pub(crate) fn take(&mut self, wait: Duration) -> Messages {
+        if !self.stopped.is_empty() && self.discarded_at.elapsed() >= DISCARD_INTERVAL {
+            self.discarded_at = Instant::now();
+            self.stopped.iter().for_each(|(_, fetch)| fetch.discard());
+            self.stopped.retain(|(at, _)| at.elapsed() < LATE_RESPONSE_MAX);
+        }
         self.fan_in.take(wait, BATCH_MAX)
     }
 

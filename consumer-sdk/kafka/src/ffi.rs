@@ -181,15 +181,27 @@ impl Fetch {
         unsafe { rd::rd_kafka_queue_forward(self.queue.0, ptr::null_mut()) };
     }
 
-    /// Stops fetching, and leads the outdated messages into `fan_in`, which discards them.
-    ///
-    /// Stopping ends the forwarding. A response that is under way would then stay in the partition's own queue, in full.
-    pub(crate) fn stop_into(mut self, fan_in: &FanIn) {
-        self.stop();
-        self.forward(fan_in);
+    /// Frees the outdated messages in the queue of a stopped partition. The partition must not have been started again.
+    pub(crate) fn discard(&self) {
+        loop {
+            // SAFETY: the queue is alive; a message that is not null is ours to destroy.
+            let message = unsafe { rd::rd_kafka_consume_queue(self.queue.0, 0) };
+            if message.is_null() {
+                return;
+            }
+            drop(Message(message));
+        }
     }
 
-    fn stop(&mut self) {
+    pub(crate) const fn index(&self) -> i32 {
+        self.index
+    }
+
+    /// Stops fetching and forwarding.
+    ///
+    /// The queue must not be forwarded afterwards: if librdkafka destroyed the partition, it would purge the fan-in, with
+    /// the records of other partitions.
+    pub(crate) fn stop(&mut self) {
         if !std::mem::replace(&mut self.is_stopped, true) {
             // SAFETY: the topic is alive. The call waits for the client's main thread, not for a broker.
             unsafe { rd::rd_kafka_consume_stop(self.topic.topic, self.index) };

@@ -142,7 +142,7 @@ impl Owner {
             self.start_turns();
             self.check_topics();
             let wait = if self.waiting.is_empty() { WAIT_IDLE } else { WAIT_BEHIND };
-            let Some(client) = &self.client else {
+            let Some(client) = &mut self.client else {
                 match self.commands.recv_timeout(wait) {
                     Ok(Command::Stop { reply }) => return Some(reply),
                     Ok(command) => self.handle(command),

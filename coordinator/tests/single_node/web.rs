@@ -172,8 +172,9 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
     assert!(text.contains("tenure_refusals_total{code=\"UNKNOWN_GROUP\"} 1"), "{text}");
     let mut exported: BTreeSet<&str> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
-    // These need TLS or a backup; the suites `page` and `demo` cover them.
+    // These need TLS, an access file or a backup; the suites `page` and `demo` cover them.
     exported.extend([
+        "tenure_access_digest",
         "tenure_certificate_expiry_timestamp_seconds",
         "tenure_last_backup_timestamp_seconds",
     ]);

@@ -16,13 +16,19 @@ fn servers() -> Option<(&'static Kafka, &'static Postgres)> {
 }
 
 /// Lets a fault outlast the acquire deadline, and checks that `tenure why` names its cause without advising a skip.
+///
+/// A service cannot tell whether the table or its record makes a statement fail, so it names both and a conditional skip.
 fn endure(pipeline: &Pipeline, cause: &str) {
     let seconds = if Tier::current() == Tier::Full { 75 } else { 10 };
     std::thread::sleep(Duration::from_secs(seconds));
 
     for policy in Policy::ALL {
         let why = pipeline.why_shows(policy, cause);
-        assert!(!why.contains("offsets skip") && !why.contains("nothing is wrong"), "{why}");
+        let names_both =
+            matches!(policy, Policy::Service) && why.contains("or a sink is unavailable");
+        let conditional = "fix the sink or the handler; if the record is at fault, skip it with `tenure offsets skip";
+        let rest = if names_both { why.replace(conditional, "") } else { why.clone() };
+        assert!(!rest.contains("offsets skip") && !why.contains("nothing is wrong"), "{why}");
     }
 }
 

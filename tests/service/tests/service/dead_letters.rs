@@ -99,7 +99,9 @@ fn outage_makes_no_dead_letter_even_if_the_handler_rejects_every_error() {
     world.produce(0, &["1", "2"]);
     let _running = start(world.service(&[]).on(&*world.name, careless));
 
-    assert!(!world.why_shows("42P01").contains("offsets skip"));
+    assert!(world.why_shows("42P01").contains("a sink is unavailable"));
+    let skip = world.tenure("offsets skip @ @/0 --reason test");
+    assert!(!skip.status.success(), "{skip:?}");
     world.db.sql("ALTER TABLE renamed RENAME TO bills");
     world.db.reaches(BILLS, "1 2");
     assert_eq!(world.db.sql(LETTERS), "");

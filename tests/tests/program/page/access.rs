@@ -75,6 +75,7 @@ fn check_metrics(browser: &Ui, directory: &Path) {
         Some(((expiry - UNIX_EPOCH.elapsed().unwrap().as_secs_f64()) / 86_400.0).round())
     };
     assert_eq!((days_left(), metric("tenure_access_errors")), (Some(365.0), Some(0.0)));
+    assert!(metric("tenure_access_digest").is_some());
 
     certs(directory, "node 1 --host 127.0.0.1 --days 5");
     until("new certificate", || days_left() == Some(5.0));

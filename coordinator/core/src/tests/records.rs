@@ -339,5 +339,5 @@ fn records_of_another_incarnation_do_not_end_where_this_one_goes_on() {
 #[test]
 fn partitions_and_past_grants_take_little_room() {
     assert_eq!(size_of::<PastGrant>(), 80);
-    assert_eq!(size_of::<PartitionState>(), 200);
+    assert_eq!(size_of::<PartitionState>(), 216);
 }

@@ -56,7 +56,14 @@ pub(super) async fn run<S: FencedSink>(
     refused(report, "stale write", fenced(&stale), stale.err());
     let late = sink.register(&first).await.map(|Registered { .. }| ());
     refused(report, "late registration", fenced(&late), late.err());
-    if step(report, "next owner", write(&mut new, offset(2)).await).is_some() {
+
+    let mut written = write(&mut new, offset(2)).await;
+    // Kafka lets even a refused registration fence the owner's producer. A consumer then registers again.
+    if matches!(written, Err(SinkError::Transient { .. })) {
+        let Some(mut again) = step(report, "next owner", own(sink, &second).await) else { return };
+        written = write(&mut again, offset(2)).await;
+    }
+    if step(report, "next owner", written).is_some() {
         report.ok("next owner", "resumes from the old owner's offset");
     }
 }

@@ -291,6 +291,8 @@ async fn partition_that_cannot_be_acquired_is_a_warning_with_the_words_of_its_si
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
+    // With a single dispatcher, `tracing` disables a call site that another test's thread reaches first.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let _guard = tracing::subscriber::set_default(subscriber.finish());
     let bench = Bench::new(2);
     let consumer =

@@ -29,6 +29,7 @@
 //! | Elect a leader or schedule a job | [`resource`] |
 //! | Classify write errors, or implement a sink | [`sink`] |
 //! | Read from something other than Kafka | [`source`] |
+//! | Add figures to `tenure why` | [`report`] |
 //! | Test a handler without servers | [`testing`] |
 
 #![warn(missing_docs)]
@@ -47,6 +48,7 @@ pub mod offsets;
 #[doc(hidden)]
 pub mod partition;
 mod predecessor;
+pub mod report;
 pub mod resource;
 pub mod session;
 pub mod sink;

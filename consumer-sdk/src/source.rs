@@ -191,6 +191,24 @@ pub enum SourceError {
     Fatal(#[source] BoxError),
 }
 
+/// Why an open partition delivers nothing, although the source is reachable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Hindrance {
+    /// The source cannot serve the partition, so its end is unknown.
+    Unavailable {
+        /// For operators.
+        reason: String,
+    },
+    /// Records are withheld until a producer's transaction ends.
+    OpenTransaction {
+        /// The first withheld offset.
+        from: NextOffset,
+        /// The end of the partition, including the withheld records.
+        end: NextOffset,
+    },
+}
+
 /// Source of records, read by explicit offsets. It never decides who owns what.
 #[async_trait]
 pub trait RecordSource: Send + Sync + 'static {
@@ -248,6 +266,11 @@ pub trait RecordSource: Send + Sync + 'static {
     /// What keeps records from coming now, such as a broker that does not answer; shown as the error of running
     /// partitions. Nothing from a source that works, or does not tell, which is the default. Asks nobody.
     fn trouble(&self) -> Option<String> {
+        None
+    }
+
+    /// Why an open partition delivers nothing, apart from [`RecordSource::trouble`]. Must not block. Default `None`.
+    fn hindrance(&self, _partition: Partition) -> Option<Hindrance> {
         None
     }
 

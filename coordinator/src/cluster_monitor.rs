@@ -64,6 +64,7 @@ fn read(answer: Bytes, asked_at: Timestamp) -> Option<Report> {
         unix_ms,
         client_address,
         raft_address,
+        condition: _,
     } = form::NodeReport::decode(answer).ok()?;
     let digest = digest.map(StateDigest);
     // Without a level it is not an answer.

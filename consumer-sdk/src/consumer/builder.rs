@@ -137,6 +137,7 @@ impl ConsumerBuilder<CoordinatorOffsets> {
             offsets,
             counters,
             metrics: Metrics::of(&group),
+            reporter: crate::report::Reporter::default(),
             also: Vec::new(),
             source,
             settings: Settings {

@@ -27,6 +27,7 @@ use crate::partition::{
 };
 use crate::session::Progress;
 use crate::session::machine::{Act, Status};
+use crate::source::Hindrance;
 
 /// Longest wait for the source to close a partition; the input delivers nothing more already.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -180,7 +181,9 @@ impl Driver {
 
         let running = if self.runs_handler { self.running_fault() } else { None };
         let fault = running.or_else(|| self.machine.fault().cloned());
-        self.send_status(self.scope.status(committed, fault));
+        let mut status = self.scope.status(committed, fault);
+        status.hindrance = self.scope.running.parts.source.hindrance(self.scope.grant.partition);
+        self.send_status(status);
     }
 
     fn send_status(&mut self, status: Status) {
@@ -285,6 +288,7 @@ impl Driver {
             }
             Output::DeadLettered { record } => {
                 counters.add_dead_letters(1);
+                running.parts.reporter.dead_letter(&grant.topic, partition.index, record, "");
                 tracing::warn!(offset = %record, "record became a dead letter");
             }
             Output::End(end) => {
@@ -359,9 +363,17 @@ impl Driver {
         if self.runs_handler {
             let fault = self.status.fault.as_ref().map(|fault| fault.message.as_str());
             scope.report(phase, error.or(fault).map(str::to_owned));
-            let end_offset = source.end_offset(grant.partition);
-            let has_none =
-                end_offset.is_none_or(|end| end <= position) || source.is_deferred(grant.partition);
+            let (end_offset, has_none) = match source.hindrance(grant.partition) {
+                Some(Hindrance::OpenTransaction { end, .. }) => (Some(end), false),
+                Some(Hindrance::Unavailable { .. }) => (None, false),
+                // The last known end is no evidence that nothing waits.
+                None if source.trouble().is_some() => (None, false),
+                None => {
+                    let end = source.end_offset(grant.partition);
+                    let is_read = end.is_none_or(|end| end <= position);
+                    (end, is_read || source.is_deferred(grant.partition))
+                }
+            };
             let is_idle = has_none && !control.holds_records() && self.machine.fault().is_none();
             scope.tell_progress(end_offset, is_idle);
             if is_idle && running.parts.grants.count() > MANY_PARTITIONS {

@@ -158,6 +158,14 @@ impl fmt::Debug for Inspector {
 }
 
 impl Inspector {
+    /// The grants that have been acquiring, or have had work without a commit, for at least `duration`.
+    #[must_use]
+    pub fn grants_without_progress(&self, duration: Duration) -> Vec<Grant> {
+        let seen = self.grants.seen.lock();
+        let stuck = seen.values().filter(|seen| seen.went_on_at.elapsed() >= duration);
+        stuck.filter(|seen| seen.unread.is_none()).map(|seen| seen.grant.clone()).collect()
+    }
+
     /// What the consumer does now, as text for people: its form may change.
     #[must_use]
     pub fn dump(&self) -> String {

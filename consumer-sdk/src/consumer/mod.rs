@@ -68,6 +68,7 @@ pub use crate::handler_error::HandlerError;
 use crate::offsets::CoordinatorOffsets;
 #[doc(inline)]
 pub use crate::partition::End;
+use crate::report::Reporter;
 use crate::session::{EndCause, Session, SessionConfig, SessionEvent};
 use crate::sink::{BoxError, FencedSink};
 use crate::source::RecordSource;
@@ -114,6 +115,12 @@ impl<S: FencedSink> Consumer<S> {
     #[must_use]
     pub fn counters(&self) -> Arc<Counters> {
         Arc::clone(&self.member.parts.counters)
+    }
+
+    /// Adds figures to this consumer's heartbeats.
+    #[must_use]
+    pub fn reporter(&self) -> Reporter {
+        self.member.parts.reporter.clone()
     }
 
     /// Starts a shutdown from elsewhere.

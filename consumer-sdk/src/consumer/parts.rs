@@ -21,6 +21,7 @@ use crate::metrics::Metrics;
 use crate::offsets::{CoordinatorOffsets, OffsetMirror};
 use crate::partition::{self, ReleaseReason};
 use crate::predecessor::Predecessor;
+use crate::report::Reporter;
 use crate::session::machine::Act;
 use crate::sink::RegisterOnly;
 use crate::source::{ReadAhead, RecordSource, ResetPolicy};
@@ -42,6 +43,7 @@ pub(crate) struct Parts {
     pub(crate) offsets: CoordinatorOffsets,
     pub(crate) counters: Arc<Counters>,
     pub(crate) metrics: Metrics,
+    pub(crate) reporter: Reporter,
     pub(crate) also: Vec<Arc<dyn RegisterOnly>>,
     pub(crate) source: Arc<dyn RecordSource>,
     pub(crate) settings: Settings,
@@ -72,7 +74,23 @@ pub(crate) struct Running {
     pub(crate) topics: Arc<Subscription>,
 }
 
+/// How often the figures of the [`Reporter`] are passed to the session.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
 impl Running {
+    /// Never returns.
+    pub(super) async fn report_work(self: Arc<Self>) {
+        let mut reported = None;
+        loop {
+            let report = self.parts.reporter.to_wire();
+            if reported.as_ref() != Some(&report) {
+                reported = Some(report.clone());
+                self.coordinator.act(Act::Work(Box::new(report)));
+            }
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    }
+
     /// Gives a grant back that no driver has in hand.
     pub(super) fn give_back(
         &self,

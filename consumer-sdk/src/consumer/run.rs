@@ -82,6 +82,7 @@ impl Running {
             Arc::clone(&joined),
         ));
         background.spawn(setup::watch(Arc::clone(&running), group));
+        background.spawn(Arc::clone(&running).report_work());
         background.spawn(publish::publish(
             running.parts.metrics.clone(),
             Arc::clone(&running.parts.counters),

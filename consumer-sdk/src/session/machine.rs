@@ -189,6 +189,8 @@ pub enum Act {
         /// The cause and the fix; `None` if the checks pass.
         error: Option<String>,
     },
+    /// The figures of the member's work have changed.
+    Work(Box<v1::WorkReport>),
     /// A sink has refused a write or a registration. The grant may have ended already.
     RefusedWrite {
         /// The partition.

@@ -243,6 +243,7 @@ pub(super) fn status_to_wire(cluster: String, status: &RaftStatus) -> v1::Cluste
         certificate_expires_unix_ms: None,
         cluster_id: None,
         health: None,
+        problems: Vec::new(),
     }
 }
 

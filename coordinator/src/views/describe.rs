@@ -65,7 +65,7 @@ fn summary(state: &State, id: &GroupId, group: &Group) -> v1::GroupSummary {
             reason: fence.reason.clone(),
             missing: count(group.partitions.values().filter(|state| !group.is_shut(state)).count()),
         }),
-        diagnosis: None,
+        ..v1::GroupSummary::default()
     }
 }
 
@@ -178,6 +178,7 @@ fn overview(
         topic: topic.name.to_string(),
         topic_id: topic_id.to_string(),
         partition_count: topic.partition_count,
+        lag: None,
     });
     let intents = group.intents.iter();
     let intents = intents.map(|(intent_id, intent)| v1::Intent {
@@ -271,6 +272,7 @@ fn member_info(
         labels: Some(labels_to_wire(&member.labels)),
         diagnosis: None,
         records_per_second: status.and_then(|status| status.records_per_second),
+        dead_letters: None,
     }
 }
 
@@ -354,6 +356,7 @@ fn partition_info(
         fenced: group.is_shut(found),
         replaced: topic.is_some_and(|topic| topic.frozen_by.is_some()),
         fault: fault.map(fault_to_wire),
+        ..v1::PartitionInfo::default()
     }
 }
 

@@ -58,6 +58,7 @@ impl Diagnosis {
             cause: self.cause.clone(),
             next: self.next.clone(),
             passes: self.problem >= Problem::LeasesBeforeRestore,
+            ..v1::Diagnosis::default()
         }
     }
 }

@@ -84,7 +84,7 @@ async fn member_joins_is_granted_acquires_commits_and_leaves() {
         phase_ms: 12,
         error: String::new(),
         fault: None,
-        committed: None,
+        ..v1::HeldPartition::default()
     };
     ann.heartbeat_with(vec![held]).await.unwrap();
     let described = client.describe().await;

@@ -341,6 +341,7 @@ impl Machine {
                 self.grants.note_status((partition, epoch), status, now)
             }
             Act::SetupError { error } => self.reports.set_setup_error(error),
+            Act::Work(report) => self.reports.work = Some(*report),
             Act::RefusedWrite { partition, epoch, seen_epoch } => {
                 self.reports.add_refused_write(partition, epoch, seen_epoch)
             }

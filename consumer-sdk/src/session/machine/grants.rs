@@ -215,6 +215,7 @@ impl Grants {
                 && held.drain_ends_at.is_none()
                 && held.error.is_empty()
                 && held.status.fault.is_none()
+                && held.status.unavailable().is_none()
                 && now.since(held.went_on_at) < STILL_SAID
         };
         let version = self.complete.filter(|_| self.held.values().all(runs))?.0;
@@ -276,6 +277,8 @@ impl Grants {
             end_offset: held.end_offset.map(NextOffset::get),
             fault: held.status.fault.as_ref().map(wire::fault),
             committed: held.status.committed.map(NextOffset::get),
+            unavailable: wire::error_text(held.status.unavailable().unwrap_or_default().to_owned()),
+            open_transaction: held.status.open_transaction(),
         });
         v1::Heartbeat {
             sequence,

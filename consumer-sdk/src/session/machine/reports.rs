@@ -6,6 +6,7 @@ use tenure_proto::v1;
 
 use crate::partition::Fault;
 use crate::session::wire;
+use crate::source::Hindrance;
 
 /// Committed progress of one grant, and what prevents more.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,13 +20,29 @@ pub struct Status {
     pub fault: Option<Fault>,
     /// The grant has ended with no write in flight or in doubt, so the home stays at `committed`.
     pub is_final: bool,
+    /// Why the source delivers nothing.
+    pub hindrance: Option<Hindrance>,
 }
 
 impl Status {
     /// A status without a leader epoch.
     #[must_use]
     pub const fn new(committed: Option<NextOffset>, fault: Option<Fault>) -> Self {
-        Self { committed, leader_epoch: None, fault, is_final: false }
+        Self { committed, leader_epoch: None, fault, is_final: false, hindrance: None }
+    }
+
+    pub(super) fn unavailable(&self) -> Option<&str> {
+        match self.hindrance.as_ref()? {
+            Hindrance::Unavailable { reason } => Some(reason),
+            Hindrance::OpenTransaction { .. } => None,
+        }
+    }
+
+    pub(super) fn open_transaction(&self) -> Option<u64> {
+        match self.hindrance.as_ref()? {
+            Hindrance::Unavailable { .. } => None,
+            Hindrance::OpenTransaction { from, .. } => Some(from.get()),
+        }
     }
 
     pub(super) fn position(&self) -> Option<v1::LogPosition> {
@@ -40,6 +57,7 @@ impl Status {
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     setup_error: String,
+    pub(super) work: Option<v1::WorkReport>,
     /// Each with the sequence of the last heartbeat that carried it.
     refused_writes: Vec<(v1::RefusedWrite, Option<u64>)>,
 }
@@ -67,6 +85,7 @@ impl Reports {
 
     pub(super) fn attach_to(&mut self, heartbeat: &mut v1::Heartbeat) {
         heartbeat.setup_error.clone_from(&self.setup_error);
+        heartbeat.work.clone_from(&self.work);
         for (write, sequence) in &mut self.refused_writes {
             heartbeat.refused_writes.push(write.clone());
             *sequence = Some(heartbeat.sequence);

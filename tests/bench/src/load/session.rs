@@ -240,13 +240,8 @@ impl Session {
                 partition: Some(partition),
                 epoch: assigned.epoch,
                 phase: v1::Phase::Running.into(),
-                position: 0,
                 phase_ms: 1_000,
-                error: String::new(),
-                still_ms: 0,
-                end_offset: None,
-                fault: None,
-                committed: None,
+                ..v1::HeldPartition::default()
             };
             self.held.insert(key, held);
         }

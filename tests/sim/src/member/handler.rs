@@ -41,6 +41,7 @@ impl World {
     pub(super) fn check_setup(&mut self, member: usize) {
         if self.now < self.sinks_down_until {
             self.act_of(member, Act::SetupError { error: Some("no connection".to_owned()) });
+            self.act_of(member, Act::Work(Box::default()));
             let (boot, act) = (self.members[member].boot, Act::SetupError { error: None });
             self.at(self.sinks_down_until, Event::Act { member, boot, act });
         }

@@ -1,0 +1,204 @@
+//! What a member reports about its work, for `tenure why`, the web UI and the coordinator's metrics.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_model::limits::NAME_BYTES_MAX;
+use tenure_model::{NextOffset, PartitionIndex, TopicName};
+use tenure_proto::v1;
+use tokio::time::Instant;
+
+/// The period over which the rate of dead letters is reported.
+const RATE_WINDOW: Duration = Duration::from_secs(60);
+
+/// Dead letters within this interval are counted together, which bounds the memory.
+const RATE_STEP: Duration = Duration::from_secs(1);
+
+/// Collects the figures that go with a consumer's heartbeats. Cheap to clone.
+///
+/// A figure is repeated until it is replaced. Texts are truncated to 249 bytes.
+#[derive(Clone, Debug, Default)]
+pub struct Reporter(Arc<Mutex<Figures>>);
+
+#[derive(Debug, Default)]
+struct Figures {
+    report: v1::WorkReport,
+    letters: v1::DeadLetters,
+    last_letter_at: Option<Instant>,
+    recent_letters: VecDeque<(Instant, u64)>,
+}
+
+/// The rows of an outbox, or deferred rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RowQueue {
+    /// Rows that are not finished, including the refused and overdue ones.
+    pub pending: u64,
+    /// Rows whose last attempt was refused.
+    pub refused: u64,
+    /// Rows that should be finished by now.
+    pub overdue: u64,
+    /// How long the oldest row has been due.
+    pub oldest: Duration,
+    /// Why the last attempt failed.
+    pub last_error: String,
+}
+
+/// The batches in progress, at most one per partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SlowBatches {
+    /// Partitions in a step before the handler.
+    pub preparing: u32,
+    /// Partitions that wait for a database connection.
+    pub waiting: u32,
+    /// Partitions in a handler.
+    pub handling: u32,
+    /// The age of the oldest batch that is not waiting.
+    pub oldest: Duration,
+    /// The size of that batch.
+    pub oldest_records: u32,
+    /// The database has just responded to a query, and no lock blocks this member.
+    pub database_responds: bool,
+}
+
+/// A database lock for which the member waits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BlockingLock {
+    /// The process that holds it; 0 for a prepared transaction.
+    pub process: u64,
+    /// Its database user.
+    pub user: String,
+    /// Its application name.
+    pub application: String,
+    /// The locked table, if the lock is on one.
+    pub table: String,
+    /// The age of its transaction.
+    pub transaction_age: Option<Duration>,
+}
+
+impl Reporter {
+    /// Counts a dead letter. `reason` becomes visible to everyone who can observe the group; pass an empty one to withhold it.
+    pub fn dead_letter(
+        &self,
+        topic: &TopicName,
+        partition: PartitionIndex,
+        offset: NextOffset,
+        reason: &str,
+    ) {
+        let (mut figures, now) = (self.0.lock(), Instant::now());
+        figures.letters.count += 1;
+        figures.letters.last_record = format!("{topic}/{partition}@{offset}");
+        figures.letters.last_reason = truncate(reason);
+        figures.last_letter_at = Some(now);
+
+        match figures.recent_letters.back_mut() {
+            Some((at, count)) if now - *at < RATE_STEP => *count += 1,
+            Some(_) | None => figures.recent_letters.push_back((now, 1)),
+        }
+        figures.expire_letters(now);
+    }
+
+    /// Sets the figures of the outbox; `None` if this member does not serve it.
+    pub fn set_outbox(&self, rows: Option<&RowQueue>) {
+        self.0.lock().report.outbox = rows.map(RowQueue::to_wire);
+    }
+
+    /// Sets the figures of the deferred rows; `None` if this member does not serve them.
+    pub fn set_deferred(&self, rows: Option<&RowQueue>) {
+        self.0.lock().report.deferred = rows.map(RowQueue::to_wire);
+    }
+
+    /// Sets the batches in progress; `None` if none is slow.
+    pub fn set_slow_batches(&self, batches: Option<SlowBatches>) {
+        self.0.lock().report.slow_batches = batches.map(|batches| v1::SlowBatches {
+            preparing: batches.preparing,
+            waiting: batches.waiting,
+            handling: batches.handling,
+            oldest_ms: millis(batches.oldest),
+            oldest_records: batches.oldest_records,
+            database_responds: batches.database_responds,
+        });
+    }
+
+    /// Sets the lock that blocks this member; `None` if there is none.
+    pub fn set_lock(&self, lock: Option<&BlockingLock>) {
+        self.0.lock().report.lock = lock.map(|lock| v1::BlockingLock {
+            process: lock.process,
+            user: truncate(&lock.user),
+            application: truncate(&lock.application),
+            table: truncate(&lock.table),
+            transaction_ms: lock.transaction_age.map(millis),
+        });
+    }
+
+    pub(crate) fn to_wire(&self) -> v1::WorkReport {
+        let (mut figures, now) = (self.0.lock(), Instant::now());
+        figures.expire_letters(now);
+
+        let dead_letters = v1::DeadLetters {
+            last_minute: figures.recent_letters.iter().map(|(_, count)| count).sum(),
+            last_ago_ms: figures.last_letter_at.map_or(0, |at| millis(now - at)),
+            ..figures.letters.clone()
+        };
+        v1::WorkReport { dead_letters: Some(dead_letters), ..figures.report.clone() }
+    }
+}
+
+impl Figures {
+    fn expire_letters(&mut self, now: Instant) {
+        while self.recent_letters.front().is_some_and(|(at, _)| now - *at >= RATE_WINDOW) {
+            self.recent_letters.pop_front();
+        }
+    }
+}
+
+impl RowQueue {
+    fn to_wire(&self) -> v1::RowQueue {
+        v1::RowQueue {
+            pending: self.pending,
+            refused: self.refused,
+            overdue: self.overdue,
+            oldest_ms: millis(self.oldest),
+            last_error: truncate(&self.last_error),
+        }
+    }
+}
+
+fn truncate(text: &str) -> String {
+    const ELLIPSIS: &str = "...";
+    if text.len() <= NAME_BYTES_MAX {
+        return text.to_owned();
+    }
+    let mut ends = (0..=NAME_BYTES_MAX - ELLIPSIS.len()).rev();
+    let kept = ends.find_map(|end| text.get(..end)).unwrap_or_default();
+    format!("{kept}{ELLIPSIS}")
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn dead_letters_leave_the_rate_after_a_minute_and_their_reason_is_truncated() {
+        let reporter = Reporter::default();
+        let (topic, partition) = ("orders".parse().unwrap(), PartitionIndex::new(3).unwrap());
+        for offset in 0..100 {
+            let offset = NextOffset::new(offset).unwrap();
+            reporter.dead_letter(&topic, partition, offset, &"€".repeat(500));
+            tokio::time::advance(Duration::from_secs(2)).await;
+        }
+
+        let letters = reporter.to_wire().dead_letters.unwrap();
+        assert_eq!((letters.count, letters.last_minute, letters.last_ago_ms), (100, 29, 2_000));
+        assert_eq!(letters.last_record, "orders/3@99");
+        assert_eq!(letters.last_reason, "€".repeat(82) + "...");
+    }
+}

@@ -6,15 +6,21 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure_model::NextOffset;
 use tokio::sync::Notify;
 
 use crate::failure::{ErrorClass, Failure};
 use crate::partition::Delivery;
+use crate::sink::SinkError;
 
 /// Returns the source's leader epoch for an offset that is about to be committed.
 pub(crate) type LeaderEpochs = Box<dyn Fn(NextOffset) -> Option<i32> + Send + Sync>;
+
+/// Compares the grant's epoch with the fence at the home.
+pub(crate) type FenceCheck =
+    Box<dyn Fn() -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Journal {
@@ -30,6 +36,7 @@ pub(crate) struct Journal {
     interrupted: Notify,
     state: Mutex<State>,
     leader_epochs: OnceLock<LeaderEpochs>,
+    fence_check: OnceLock<FenceCheck>,
 }
 
 #[derive(Default)]
@@ -129,6 +136,10 @@ impl Journal {
     pub(crate) fn leader_epoch(&self, next: NextOffset) -> Option<i32> {
         self.leader_epochs.get()?(next)
     }
+
+    pub(crate) fn fence_check(&self) -> Option<&FenceCheck> {
+        self.fence_check.get()
+    }
 }
 
 /// The consumer's side.
@@ -149,6 +160,10 @@ impl Journal {
         let mut state = self.state.lock();
         state.written = Some(resume);
         self.clear_failure(&mut state);
+    }
+
+    pub(crate) fn set_fence_check(&self, check: FenceCheck) {
+        self.fence_check.get_or_init(|| check);
     }
 
     /// Records a batch of `len` records, before the handler sees it.

@@ -5,12 +5,14 @@
 //! owner whose check is slow, wrong or off is refused by the resource.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_model::{Clock, Tick};
 
 use crate::journal::Journal;
+use crate::partition::Continuity;
+use crate::session::machine::Machine;
 
 /// Production clock, which keeps counting while the machine is suspended.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,7 +34,43 @@ pub enum LeaseCheck {
     Off,
 }
 
+/// The member's contact with the coordinator. The session writes it, and all its leases read it.
+#[derive(Debug, Default)]
+pub(crate) struct Contact {
+    /// Nanoseconds of the [`Tick`] at which the member's own lease ends; 0 outside the group.
+    confirmed_until: AtomicU64,
+    is_connected: AtomicBool,
+    may_continue: AtomicBool,
+    may_hand_over: AtomicBool,
+}
+
+impl Contact {
+    pub(crate) fn confirm_until(&self, end: Option<Tick>) {
+        self.confirmed_until.store(end.map_or(0, |end| end.0), Ordering::SeqCst);
+    }
+
+    pub(crate) fn confirmed_until(&self) -> Option<Tick> {
+        Some(Tick(self.confirmed_until.load(Ordering::SeqCst))).filter(|end| end.0 > 0)
+    }
+
+    pub(crate) fn follow(&self, session: &Machine) {
+        self.is_connected.store(session.is_connected(), Ordering::SeqCst);
+        self.may_continue.store(session.may_continue(), Ordering::SeqCst);
+        self.may_hand_over.store(session.may_hand_over(), Ordering::SeqCst);
+    }
+
+    pub(crate) fn may_continue(&self) -> bool {
+        self.may_continue.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn may_hand_over(&self) -> bool {
+        self.may_hand_over.load(Ordering::SeqCst)
+    }
+}
+
 /// Live lease of one grant. Cheap to clone; all clones see the same end.
+///
+/// With [`continue_for`](crate::ConsumerBuilder::continue_for), it stays live after the coordinator's lease has ended.
 ///
 /// One writer (the session) moves the end; any number of tasks read it, without a lock.
 #[derive(Clone)]
@@ -43,6 +81,8 @@ pub struct Lease {
     check: LeaseCheck,
     /// Carried here because every writer gets the lease, and `Grant` can have no private field.
     journal: Arc<Journal>,
+    /// `None` if no session renews the lease.
+    contact: Option<Arc<Contact>>,
 }
 
 impl std::fmt::Debug for Lease {
@@ -58,7 +98,8 @@ impl Lease {
     /// Makes the lease of a new grant.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, ends_at: Tick, check: LeaseCheck) -> Self {
-        Self { clock, ends_at: Arc::new(AtomicU64::new(ends_at.0)), check, journal: Arc::default() }
+        let ends_at = Arc::new(AtomicU64::new(ends_at.0));
+        Self { clock, ends_at, check, journal: Arc::default(), contact: None }
     }
 
     /// Lease that never ends by itself, for tokens that something else hands out.
@@ -97,6 +138,31 @@ impl Lease {
     #[must_use]
     pub fn is_live(&self) -> bool {
         !self.remaining().is_zero()
+    }
+
+    /// Whether the grant is live and the coordinator's lease still covers it.
+    ///
+    /// This differs from [`Lease::is_live`] only while a consumer
+    /// [continues without the coordinator](crate::ConsumerBuilder::continue_for). Another member may then own the partition.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        let is_confirmed =
+            |contact: &Arc<Contact>| Some(self.clock.now()) < contact.confirmed_until();
+        self.is_live() && self.contact.as_ref().is_none_or(is_confirmed)
+    }
+
+    pub(crate) fn continuity(&self) -> Continuity {
+        match self.contact.as_ref().filter(|contact| contact.may_continue()) {
+            None => Continuity::Off,
+            Some(contact) if contact.is_connected.load(Ordering::SeqCst) && self.is_confirmed() => {
+                Continuity::Connected
+            }
+            Some(_) => Continuity::CutOff,
+        }
+    }
+
+    pub(crate) fn with_contact(self, contact: Arc<Contact>) -> Self {
+        Self { contact: Some(contact), ..self }
     }
 
     /// `longest`, or the rest of the lease if that is shorter. With nothing left the check is off, and `longest` counts.

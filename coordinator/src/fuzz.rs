@@ -93,6 +93,7 @@ fn messages_of_clients() {
             Up::Heartbeat(beat) => validate::report(beat).is_ok(),
             Up::Acquired(acquired) => validate::acquired(&named, &acquired).is_ok(),
             Up::Prepared(prepared) => validate::prepared(&named, &prepared).is_ok(),
+            Up::Stopping(_) => true,
             Up::Release(release) => validate::release(&named, &release).is_ok(),
             Up::ReportTopics(report) => validate::report_topics(&named, &report).is_ok(),
             Up::Leave(leave) => validate::leave(&named, &leave).is_ok(),

@@ -205,6 +205,7 @@ const fn takes_space(command: &Command) -> bool {
         | Command::RevokeUnreported { .. }
         | Command::RecordObservations { .. }
         | Command::RetryPartitions(_)
+        | Command::AnnounceStop { .. }
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)
         | Command::ResetOffsets(_)
@@ -257,6 +258,7 @@ fn weight(command: &Command) -> usize {
         Command::RewindOffset(rewind) => LINE + rewind.commit.metadata.len(),
         Command::AcknowledgeAcquired(_)
         | Command::AcknowledgePrepared(_)
+        | Command::AnnounceStop { .. }
         | Command::AdvanceReset(_)
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)

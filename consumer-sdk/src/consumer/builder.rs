@@ -25,7 +25,7 @@ use crate::metrics::Metrics;
 use crate::offsets::{COMMIT_INTERVAL, CoordinatorOffsets, OffsetMirror};
 use crate::partition;
 use crate::predecessor::{GuardedMirror, Predecessor};
-use crate::session::{Credentials, SessionConfig};
+use crate::session::{Credentials, Extensions, SessionConfig};
 use crate::sink::{BoxError, Enforcement, FencedSink, RegisterOnly};
 use crate::source::{ReadAhead, RecordSource, ResetPolicy};
 
@@ -112,6 +112,15 @@ struct Draft {
     pattern: Option<String>,
     /// The home is a sink, not the coordinator.
     has_sink: bool,
+    continuing: Continuing,
+}
+
+/// What was set about continuing without the coordinator.
+#[derive(Clone, Copy, Default)]
+struct Continuing {
+    explicit: Option<Duration>,
+    by_default: Duration,
+    has_takeover: bool,
 }
 
 impl<S: FencedSink> fmt::Debug for ConsumerBuilder<S> {
@@ -162,12 +171,20 @@ impl ConsumerBuilder<CoordinatorOffsets> {
             predecessor: None,
             mirror: None,
             letters: None,
+            waits_for_successors: false,
         };
         let session = SessionConfig::new(coordinators, group, topics);
         let (stop, coordinator) = (watch::Sender::new(None), watch::Sender::new(None));
-        let member = Member { parts, session, pattern: None, stop, coordinator };
+        let extensions = Extensions::default();
+        let member = Member { parts, session, extensions, pattern: None, stop, coordinator };
         let group = GroupSettings::default();
-        let draft = Draft { member, group, pattern: None, has_sink: false };
+        let draft = Draft {
+            member,
+            group,
+            pattern: None,
+            has_sink: false,
+            continuing: Continuing::default(),
+        };
         Self { draft, home: PhantomData }
     }
 
@@ -302,6 +319,40 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     #[must_use]
     pub fn takeover(mut self, takeover: Takeover) -> Self {
         self.draft.group.takeover = takeover;
+        self.draft.continuing.has_takeover = true;
+        self
+    }
+
+    /// Keeps processing acquired partitions for `length` after the lease has ended. Default: zero.
+    ///
+    /// This declares that all effects of the handler are fenced. The consumer then survives an outage of the coordinators, and
+    /// is replaced within the cluster's `fence_grace_ms` if its process dies. In exchange, it may run beside its successor
+    /// until a sink refuses it; see [`Grant::check_owner`].
+    ///
+    /// Requires a sink as [`home`](Self::home), and that every sink has [`Enforcement::Resource`]. Members of a group may
+    /// differ in this setting. It has no effect until the cluster is at feature level 3.
+    #[must_use]
+    pub fn continue_for(mut self, length: Duration) -> Self {
+        self.draft.continuing.explicit = Some(length);
+        self
+    }
+
+    /// As [`Self::continue_for`], unless that or a takeover is set, or the sinks do not allow it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn continue_by_default(mut self, length: Duration) -> Self {
+        self.draft.continuing.by_default = length;
+        self
+    }
+
+    /// Sets whether planned moves are warm in both directions. Default: `false`.
+    ///
+    /// The consumer connects to its sinks and prefetches before it takes a partition from another member. At a shutdown, it
+    /// keeps processing until its successors have done the same, for at most a quarter of the deadline and at most 5 s.
+    /// It has no effect until the cluster is at feature level 3.
+    #[must_use]
+    pub fn hand_over(mut self, hands_over: bool) -> Self {
+        self.draft.member.extensions.hands_over = hands_over;
         self
     }
 
@@ -494,8 +545,8 @@ impl<S: FencedSink> ConsumerBuilder<S> {
 
 impl Draft {
     fn build(self) -> Result<Member, BuildError> {
-        let Self { mut member, group, pattern, has_sink } = self;
-        let Member { parts, session, .. } = &mut member;
+        let Self { mut member, group, pattern, has_sink, continuing } = self;
+        let Member { parts, session, extensions, .. } = &mut member;
         check_dead_letters(parts, has_sink)?;
         check_nothing_is_zero(parts, session)?;
         if session.coordinators.is_empty() {
@@ -516,6 +567,8 @@ impl Draft {
         check_return(session)?;
         session.lease = session.lease.validate()?;
         session.settings = group_settings(parts, has_sink, group)?;
+        extensions.continue_for = continuing.length(&session.settings, parts.home.name())?;
+        parts.waits_for_successors = extensions.hands_over && session.returning_within.is_none();
         if pattern.is_none() {
             session.settings.check_together(&session.topics)?;
         }
@@ -535,6 +588,27 @@ impl Draft {
         let pattern = pattern.map(|text| Regex::new(&format!("^(?:{text})$"))).transpose();
         member.pattern = pattern.map_err(|error| BuildError::Pattern(error.to_string()))?;
         Ok(member)
+    }
+}
+
+impl Continuing {
+    fn length(self, group: &GroupSettings, home: &str) -> Result<Duration, SettingsError> {
+        let unfenced = group.sinks.iter().find(|sink| !sink.enforces_epoch);
+        let obstacle = match unfenced {
+            _ if group.home != Home::Sink => Some((home, "a sink that stores the offsets")),
+            Some(sink) => Some((sink.name.as_str(), "that every sink enforces the epoch itself")),
+            None => None,
+        };
+
+        match (self.explicit, obstacle) {
+            (Some(length), Some((sink, needed))) if !length.is_zero() => {
+                let problem = format!("continue_for requires {needed}: set it to 0");
+                Err(SettingsError::SinkName { sink: sink.to_owned(), problem })
+            }
+            (Some(length), _) => Ok(length),
+            (None, None) if !self.has_takeover => Ok(self.by_default),
+            (None, _) => Ok(Duration::ZERO),
+        }
     }
 }
 

@@ -8,8 +8,9 @@ use tenure_model::NextOffset;
 use super::scope::Scope;
 use crate::failure::{Failure, describe};
 use crate::grant::Grant;
+use crate::journal::FenceCheck;
 use crate::offsets::MirroredOffset;
-use crate::partition::{Fault, FaultKind};
+use crate::partition::{Continuity, End, Fault, FaultKind, LostCause};
 use crate::session::machine::Status;
 use crate::sink::{SinkError, Verified};
 
@@ -73,6 +74,10 @@ impl Scope {
         let (journal, expected) = (self.journal(), self.committed());
         let error = match self.compare_home(expected).await.err()? {
             error @ (SinkError::FenceRegressed { .. } | SinkError::OffsetConflict { .. }) => error,
+            SinkError::Fenced { seen, .. } if self.grant.lease.continuity() != Continuity::Off => {
+                self.control.end(End::Lost { cause: LostCause::FencedBySink { current: seen } });
+                return None;
+            }
             // The coordinator reports the new owner, and the next write is refused.
             SinkError::Fenced { .. } | SinkError::LeaseEnded(_) => return None,
             error @ (SinkError::Unknown(_)
@@ -88,6 +93,14 @@ impl Scope {
         journal.failed(Failure { message, ..Failure::of(&error) }, None);
         journal.interrupt();
         None
+    }
+
+    pub(super) fn fence_check(&self) -> FenceCheck {
+        let (home, grant) = (Arc::clone(&self.running.parts.home), self.grant.clone());
+        Box::new(move || {
+            let (home, grant) = (Arc::clone(&home), grant.clone());
+            Box::pin(async move { home.read_stored_offset(&grant).await.map(drop) })
+        })
     }
 
     async fn compare_home(&self, expected: Option<NextOffset>) -> Result<(), SinkError> {

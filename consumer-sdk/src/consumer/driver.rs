@@ -76,6 +76,7 @@ pub(super) async fn serve(
             first_wait: std::sync::Once::new(),
             journal: Mutex::default(),
             log: Mutex::default(),
+            source_error: Mutex::default(),
         }),
     };
     driver.run().await;
@@ -212,7 +213,8 @@ impl Driver {
 
     fn now(&self) -> Now {
         let at = self.scope.running.clock.now();
-        Now { at, lease_is_live: self.scope.grant.lease.check().is_ok() }
+        let lease = &self.scope.grant.lease;
+        Now { at, lease_is_live: lease.check().is_ok(), continuity: lease.continuity() }
     }
 
     async fn next_input(&mut self) -> Input {

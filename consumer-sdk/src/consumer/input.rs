@@ -169,7 +169,10 @@ impl Input {
     fn interruption(&self) -> End {
         let cause = match self.journal.failure() {
             Some(failure) => LostCause::Sink(failure.message),
-            None => LostCause::Source(MISMATCH.to_owned()),
+            None => {
+                let error = self.scope.source_error.lock().clone();
+                LostCause::Source(error.unwrap_or_else(|| MISMATCH.to_owned()))
+            }
         };
         End::Lost { cause }
     }
@@ -278,15 +281,11 @@ impl Input {
                     return self.journal.interrupt();
                 }
                 Some(Err(error)) => {
-                    self.scope
-                        .control
-                        .end(End::Lost { cause: LostCause::Source(error.to_string()) });
-                    return;
+                    return self.scope.lose_source(error.to_string(), &self.journal);
                 }
                 None => {
-                    let cause = LostCause::Source("the source ended the partition".to_owned());
-                    self.scope.control.end(End::Lost { cause });
-                    return;
+                    let error = "the source ended the partition".to_owned();
+                    return self.scope.lose_source(error, &self.journal);
                 }
             }
         }

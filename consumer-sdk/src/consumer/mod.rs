@@ -69,7 +69,7 @@ use crate::offsets::CoordinatorOffsets;
 #[doc(inline)]
 pub use crate::partition::End;
 use crate::report::Reporter;
-use crate::session::{EndCause, Session, SessionConfig, SessionEvent};
+use crate::session::{EndCause, Extensions, Session, SessionConfig, SessionEvent};
 use crate::sink::{BoxError, FencedSink};
 use crate::source::RecordSource;
 
@@ -85,6 +85,7 @@ pub struct Consumer<S: FencedSink = CoordinatorOffsets> {
 pub(crate) struct Member {
     parts: Parts,
     session: SessionConfig,
+    extensions: Extensions,
     pattern: Option<Regex>,
     stop: watch::Sender<Option<Duration>>,
     coordinator: watch::Sender<Option<Weak<dyn Coordinator>>>,
@@ -271,7 +272,7 @@ impl Member {
                 () = std::future::ready(()), if self.pattern.is_none() => {}
             }
             self.session.topics = subscription.names();
-            let (session, events) = Session::start(self.session.clone());
+            let (session, events) = Session::start_with(self.session.clone(), self.extensions);
             let coordinator = Arc::new(SessionCoordinator::new(session));
             self.run_on(coordinator, events, handler, subscription).await
         })
@@ -288,7 +289,7 @@ impl Member {
         handler: AnyHandler,
         topics: Arc<Subscription>,
     ) -> Result<Stopped, ConsumerError> {
-        let Self { parts, session, pattern: _, stop, coordinator: shown } = self;
+        let Self { parts, session, extensions: _, pattern: _, stop, coordinator: shown } = self;
         shown.send_replace(Some(Arc::downgrade(&coordinator)));
         let clock: Arc<dyn Clock> = Arc::clone(&session.clock);
         Running { parts, coordinator, clock, topics }
@@ -329,8 +330,8 @@ impl fmt::Debug for Readiness {
 }
 
 impl Readiness {
-    /// Whether the consumer has reached its source and sinks once, has joined, and has a live lease. Of several
-    /// consumers, whether that holds for all.
+    /// Whether the consumer has reached its source and sinks once, has joined, and has a live lease or
+    /// [continues without one](ConsumerBuilder::continue_for). Of several consumers, whether that holds for all.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.is_in_group() && self.setups.iter().all(|setup| setup.has_passed())

@@ -56,6 +56,7 @@ pub(crate) struct Parts {
     pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
     pub(crate) mirror: Option<Arc<dyn OffsetMirror>>,
     pub(crate) letters: Option<LettersAtHome>,
+    pub(crate) waits_for_successors: bool,
 }
 
 impl Parts {

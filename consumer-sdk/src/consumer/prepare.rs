@@ -109,7 +109,8 @@ pub(crate) struct Preparations {
 
 /// One partition, before it is owned.
 pub(super) struct Early {
-    pub(super) state: Task<Result<Loaded, String>>,
+    /// `None` without a preparer.
+    pub(super) state: Option<Task<Result<Loaded, String>>>,
     pub(super) ahead: ReadEarly,
     /// Says `Prepared`; the grant ends it.
     _announce: Task<()>,
@@ -150,19 +151,22 @@ impl Preparations {
         coordinator: &Arc<dyn Coordinator>,
     ) {
         let partition = preparing.partition;
-        let Some(preparer) = self.preparer.clone() else {
-            let error = Some("the consumer prepares nothing".to_owned());
-            return coordinator.act(Act::Prepared { partition, error });
-        };
         let (preparation, coordinator) = (Preparation::early(preparing), Arc::clone(coordinator));
         let (ahead, caught_up) = ReadEarly::begin(preparing, Arc::clone(source), read_ahead);
         let (tell, told) = oneshot::channel();
-        let state = tokio::spawn(async move {
-            let loaded = load(&preparer, preparation).await;
-            // Nobody listens any more once the grant has come.
-            let _listens = tell.send(loaded.as_ref().err().cloned());
-            loaded
-        });
+        // Nobody listens any more once the grant has come.
+        let tell = |error: Option<String>| drop(tell.send(error));
+        let state = match self.preparer.clone() {
+            Some(preparer) => Some(Task(tokio::spawn(async move {
+                let loaded = load(&preparer, preparation).await;
+                tell(loaded.as_ref().err().cloned());
+                loaded
+            }))),
+            None => {
+                tell(None);
+                None
+            }
+        };
         let announce = tokio::spawn(async move {
             // The end of the reading, of whatever kind, ends the wait for it.
             let warm = tokio::time::timeout(WARM_MAX, futures::future::join(caught_up, sinks));
@@ -171,9 +175,7 @@ impl Preparations {
             }
         });
         let announce = Task(announce);
-        self.early
-            .lock()
-            .insert(partition, Early { state: Task(state), ahead, _announce: announce });
+        self.early.lock().insert(partition, Early { state, ahead, _announce: announce });
     }
 
     /// The partition does not come; answers whether it was prepared for.

@@ -28,12 +28,14 @@ pub(super) async fn publish(
     }
     let mut told = vec![0; Counters::METRICS.len()];
     let mut last = Last(|| {
+        let coordinator = coordinator.upgrade();
         let is_ready = setup.has_passed()
-            && coordinator.upgrade().is_some_and(|coordinator| coordinator.is_ready());
+            && coordinator.as_ref().is_some_and(|coordinator| coordinator.is_ready());
         let gauges = Gauges {
             parked_count: grants.unread(Unread::Parked),
             frozen_count: grants.unread(Unread::Frozen),
             is_ready,
+            unconfirmed: coordinator.map_or(Duration::ZERO, |found| found.unconfirmed_for()),
             stalled_max: grants.still_max(),
             lags: grants.lags(),
         };

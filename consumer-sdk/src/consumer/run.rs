@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use tenure_model::{Epoch, GroupId, Partition};
+use tenure_model::{Epoch, GroupId, Partition, Tick};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
@@ -31,6 +31,10 @@ const LEAVE_MAX: Duration = Duration::from_secs(2);
 const RETURN_SHARE: u32 = 50;
 /// Longest such part.
 const RETURN_MAX: Duration = Duration::from_millis(50);
+/// Share of a shutdown's deadline during which partitions wait for their successors.
+const HANDOVER_SHARE: u32 = 4;
+/// Longest such part.
+const HANDOVER_MAX: Duration = Duration::from_secs(5);
 /// How long grants are waited for after the membership has ended, beyond the grace of a lost one.
 const LOST_EXTRA: Duration = Duration::from_secs(5);
 
@@ -334,8 +338,10 @@ impl Slots {
         let drain = length - reserve;
         // The release itself comes after the handler: it gets the second half of the reserve's like.
         let handler = drain - reserve / 2;
-        self.end_all(&End::Shutdown { deadline: self.running.clock.now().after(handler) });
+        let deadline = self.running.clock.now().after(handler);
         let drained_until = Instant::now() + drain;
+        self.hand_over((length / HANDOVER_SHARE).min(HANDOVER_MAX), deadline, events).await;
+        self.end_all(&End::Shutdown { deadline });
         let drained = loop {
             tokio::select! {
                 biased;
@@ -359,6 +365,41 @@ impl Slots {
         let aborted = running.parts.counters.handlers_aborted() - aborted_before;
         let handlers_aborted = usize::try_from(aborted).unwrap_or(usize::MAX);
         Stopped { clean: drained && left_in_time && handlers_aborted == 0, handlers_aborted }
+    }
+
+    /// Keeps processing until each partition is revoked for a prepared successor, for at most `within`.
+    async fn hand_over(
+        &mut self,
+        within: Duration,
+        deadline: Tick,
+        events: &mut mpsc::UnboundedReceiver<SessionEvent>,
+    ) {
+        let Running { parts, coordinator, .. } = &*self.running;
+        if !parts.waits_for_successors || self.slots.is_empty() || !coordinator.announce_stop() {
+            return;
+        }
+
+        let until = Instant::now() + within;
+        while self.slots.values().any(|slot| !slot.control.has_ended()) {
+            let event = tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(until) => return,
+                Some(done) = self.tasks.join_next_with_id() => {
+                    self.finished(done);
+                    continue;
+                }
+                event = events.recv() => event,
+            };
+
+            let Some(event) = event else { return };
+            // The first end counts, and this one also has the shutdown's deadline.
+            if let SessionEvent::Revoked { partition, epoch, deadline: drain_end } = event
+                && let Some(control) = self.control(partition, epoch)
+            {
+                control.end(End::Shutdown { deadline: deadline.min(drain_end) });
+            }
+            self.handle_while_draining(event);
+        }
     }
 
     /// Losses still stop their grants; a new grant goes straight back.

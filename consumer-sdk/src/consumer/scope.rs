@@ -11,7 +11,7 @@ use super::parts::Running;
 use crate::grant::Grant;
 use crate::journal::Journal;
 use crate::offsets::Tracker;
-use crate::partition::Phase;
+use crate::partition::{Continuity, End, LostCause, Phase};
 use crate::session::machine::Act;
 use crate::source::SourceError;
 
@@ -27,6 +27,8 @@ pub(super) struct Scope {
     /// Of the current run, or of the one that is being acquired.
     pub(super) journal: Mutex<Arc<Journal>>,
     pub(super) log: Mutex<LogState>,
+    /// Why the source ended the current run.
+    pub(super) source_error: Mutex<Option<String>>,
 }
 
 impl Scope {
@@ -53,6 +55,16 @@ impl Scope {
         let (partition, epoch) = (*partition, *epoch);
         let act = Act::Phase { partition, epoch, phase, position, error };
         self.running.coordinator.act(act);
+    }
+
+    /// Ends the grant. While it is cut off, ends only the run of `journal`, so that it can be retried.
+    pub(super) fn lose_source(&self, error: String, journal: &Journal) {
+        if self.grant.lease.continuity() == Continuity::CutOff {
+            *self.source_error.lock() = Some(error);
+            journal.interrupt();
+        } else {
+            self.control.end(End::Lost { cause: LostCause::Source(error) });
+        }
     }
 
     /// Keeps an error for the next open of the partition to judge; `false` if it is not about the offset.

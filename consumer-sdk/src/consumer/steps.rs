@@ -19,7 +19,8 @@ use super::scope::Scope;
 use super::tools::Tools;
 use crate::grant::Grant;
 use crate::journal::Journal;
-use crate::partition::{Blame, DeadLetter, HandlerEnd, Input, Run, Step, StepError};
+use crate::partition::{Blame, DeadLetter, HandlerEnd, Input, LostCause, Run, Step, StepError};
+use crate::sink::Verified;
 use crate::source::Record;
 
 /// Longest single verify; a node that does not answer is left for another in time.
@@ -42,7 +43,7 @@ impl Scope {
                 let registered = match parts.also.get(sink) {
                     Some(sink) => sink.register_only(grant).await.map(drop),
                     None => {
-                        tools.writer = None;
+                        (tools.writer, tools.verified, tools.reset) = (None, None, None);
                         let journal = Arc::new(self.journal().successor());
                         *self.journal.lock() = journal;
                         let registered = parts.home.register_any(&self.run_grant()).await;
@@ -62,7 +63,8 @@ impl Scope {
                 Ok(Input::Verified { reset })
             }
             Step::ReadOffset => {
-                let mut verified = tools.verified.expect("the grant is verified before it is read");
+                // Only a grant that was acquired before skips `Verify`, so the home has an offset.
+                let mut verified = *tools.verified.get_or_insert(Verified::new(None, true));
                 if tools.reset.is_some() {
                     // An offset that was lost is what an operator may be putting back.
                     verified = verified.of_any_home();
@@ -101,6 +103,7 @@ impl Scope {
                 let (source, partition) = (Arc::downgrade(&parts.source), grant.partition);
                 let leader_epochs = move |next| source.upgrade()?.leader_epoch(partition, next);
                 self.journal().start(from, Box::new(leader_epochs));
+                self.journal().set_fence_check(self.fence_check());
                 Ok(Input::Opened)
             }
             Step::Run(run) => {
@@ -172,6 +175,11 @@ impl Scope {
         };
 
         let end = handler_end(result, journal.failure(), &self.running.parts.sinks());
+        if let Some(error) = self.source_error.lock().take()
+            && !matches!(end, HandlerEnd::Lost { .. })
+        {
+            return HandlerEnd::Lost { cause: LostCause::Source(error.clone()), error };
+        }
         if self.log.lock().mismatch.is_some() && !matches!(end, HandlerEnd::Lost { .. }) {
             let reason = MISMATCH.to_owned();
             return HandlerEnd::Paused { length: MISMATCH_PAUSE, reason };

@@ -35,7 +35,7 @@ pub(super) struct Tools {
 impl Tools {
     pub(super) fn of(early: Option<Early>) -> Self {
         let (state, ahead) = early.map(|early| (early.state, early.ahead)).unzip();
-        Self { state, ahead, ..Self::default() }
+        Self { state: state.flatten(), ahead, ..Self::default() }
     }
 
     pub(super) fn writer(&mut self) -> &mut dyn AnyWriter {

@@ -29,6 +29,16 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
 
     fn is_ready(&self) -> bool;
 
+    /// The time since the member's lease ended.
+    fn unconfirmed_for(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Announces the shutdown. Returns whether the coordinator will move the partitions.
+    fn announce_stop(&self) -> bool {
+        false
+    }
+
     /// Confirms the grant, linearizably; also answers what an operator wants done with the offset first.
     async fn verify(
         &self,
@@ -142,6 +152,14 @@ impl Coordinator for SessionCoordinator {
 
     fn is_ready(&self) -> bool {
         self.session.is_ready()
+    }
+
+    fn unconfirmed_for(&self) -> Duration {
+        self.session.unconfirmed_for()
+    }
+
+    fn announce_stop(&self) -> bool {
+        self.session.announce_stop()
     }
 
     async fn verify(

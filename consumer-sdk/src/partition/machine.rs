@@ -11,7 +11,8 @@ use super::fault::{Fault, FaultKind};
 use super::ramp::Ramp;
 use super::stall::Stall;
 use super::step::{
-    DeadLetter, Delivery, HandlerEnd, Input, Now, Output, PendingReset, Phase, Step, StepError,
+    Continuity, DeadLetter, Delivery, HandlerEnd, Input, Now, Output, PendingReset, Phase, Step,
+    StepError,
 };
 use crate::backoff::{Backoff, Pauses};
 
@@ -23,6 +24,9 @@ const FROZEN: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::
 
 /// Pause after [`StepError::Waiting`].
 const WAITING: Duration = Duration::from_secs(1);
+
+/// Pause after a failure that would release the partition if a coordinator were reachable.
+const CUT_OFF_RETRY: Duration = Duration::from_secs(5);
 
 /// How long an aborted handler is waited for; then it is stuck in code without an `.await`.
 const ABORT_GRACE: Duration = Duration::from_millis(200);
@@ -59,6 +63,8 @@ pub struct Machine {
     /// What is still to be done with the offset before the partition is read.
     reset: Option<PendingReset>,
     is_acquired: bool,
+    /// As of the input that is being handled; `Off` until the grant is acquired.
+    continuity: Continuity,
     /// Length and reason of a pause before the next run.
     pause: Option<(Duration, String)>,
     failures: Failures,
@@ -114,6 +120,7 @@ impl Machine {
             resume: NextOffset::ZERO,
             reset: None,
             is_acquired: false,
+            continuity: Continuity::Off,
             pause: None,
             stall: Stall::new(seed.rotate_left(48)),
             step_fault: None,
@@ -123,7 +130,8 @@ impl Machine {
 
     /// Handles one input.
     pub fn handle(&mut self, input: Input, now: Now) -> Vec<Output> {
-        let Now { at: now, lease_is_live } = now;
+        let Now { at: now, lease_is_live, continuity } = now;
+        self.continuity = if self.is_acquired { continuity } else { Continuity::Off };
         let mut out = Vec::new();
         if !lease_is_live {
             // Before the input: an answer that comes after the end of the lease begins nothing.
@@ -257,7 +265,12 @@ impl Machine {
             (Step::Register { sink }, Input::Registered) => {
                 let sink = sink + 1;
                 let is_last = sink >= self.settings.sinks.len();
-                let next = if is_last { Step::Verify } else { Step::Register { sink } };
+                let is_verified = self.continuity != Continuity::Off && self.reset.is_none();
+                let next = match (is_last, is_verified) {
+                    (false, _) => Step::Register { sink },
+                    (true, false) => Step::Verify,
+                    (true, true) => Step::ReadOffset,
+                };
                 self.begin(next, now, out);
             }
             (Step::Verify, Input::Verified { reset }) => {
@@ -562,7 +575,18 @@ impl Machine {
     }
 
     fn release(&mut self, cause: LostCause, failure: impl Into<Failure>, out: &mut Vec<Output>) {
-        self.finish(End::Lost { cause }, failure, out);
+        let (end, failure) = (End::Lost { cause }, failure.into());
+        if self.continuity != Continuity::CutOff || !end.reason().is_failure() {
+            return self.finish(end, failure, out);
+        }
+
+        tracing::warn!(error = failure.error, "no coordinator can move the partition, retrying");
+        if let End::Lost { cause: LostCause::Source(error) } = &end {
+            self.step_fault = Some(FaultKind::Source.with(error));
+        }
+        self.failures.take_error();
+        self.pause = Some((CUT_OFF_RETRY, failure.error));
+        self.do_step(Step::Settle, out);
     }
 
     fn finish(&mut self, end: End, failure: impl Into<Failure>, out: &mut Vec<Output>) {

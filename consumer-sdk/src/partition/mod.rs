@@ -20,6 +20,8 @@
 //! While an operator's fence holds, Verify says so ([`Input::FenceHolds`]), and the grant is over: its registration has shut
 //! earlier owners out.
 //!
+//! A grant that was acquired and may continue without the coordinator differs in two ways; see [`Continuity`].
+//!
 //! Verify also answers whether an operator wants the offset moved. Then, after ReadOffset:
 //!
 //! | step        | does                                                                | then        |
@@ -56,8 +58,8 @@ pub use self::fault::{Fault, FaultKind};
 pub use self::machine::{Machine, Settings};
 pub use self::ramp::Ramp;
 pub use self::step::{
-    Blame, DeadLetter, Delivery, HandlerEnd, Input, Now, Output, PendingReset, Phase, Run, Step,
-    StepError,
+    Blame, Continuity, DeadLetter, Delivery, HandlerEnd, Input, Now, Output, PendingReset, Phase,
+    Run, Step, StepError,
 };
 
 #[cfg(test)]

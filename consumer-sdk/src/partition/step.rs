@@ -379,4 +379,17 @@ pub struct Now {
     pub at: Tick,
     /// Whether the grant may still be used, by this process's clock alone.
     pub lease_is_live: bool,
+    /// Counts once the grant is acquired.
+    pub continuity: Continuity,
+}
+
+/// Whether an acquired grant continues without the coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Continuity {
+    /// It ends with the member's lease.
+    Off,
+    /// It restarts without [`Step::Verify`], which would fail in an outage.
+    Connected,
+    /// In addition, it is retried instead of released after a failure, because no other member could be granted the partition.
+    CutOff,
 }

@@ -159,7 +159,8 @@ fn play(mut machine: Machine, script: &str) -> String {
             }
             _ => input(line),
         };
-        let outputs = machine.handle(input, Now { at: now, lease_is_live });
+        let outputs =
+            machine.handle(input, Now { at: now, lease_is_live, continuity: Continuity::Off });
         let outputs: Vec<_> = outputs.into_iter().map(output).collect();
         writeln!(text, "{}", format!("{line} -> {}", outputs.join("; ")).trim_end()).unwrap();
     }
@@ -505,7 +506,7 @@ fn records_after_a_named_one_are_not_delivered_singly() {
 #[test]
 fn record_of_an_outage_stays_named_until_there_is_progress_and_is_no_dead_letter() {
     let mut machine = Machine::new(Arc::new(settings(AfterRetries::DeadLetter, 0)), 7);
-    let mut now = Now { at: Tick(0), lease_is_live: true };
+    let mut now = Now { at: Tick(0), lease_is_live: true, continuity: Continuity::Off };
     let mut feed = |input| {
         now.at = now.at.after(Duration::from_millis(500));
         let outputs = machine.handle(input, now);

@@ -53,6 +53,13 @@ pub struct SessionConfig {
     pub clock: Arc<dyn Clock>,
 }
 
+/// Settings that only a consumer gives its session. [`SessionConfig`] cannot gain fields.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Extensions {
+    pub(crate) continue_for: Duration,
+    pub(crate) hands_over: bool,
+}
+
 impl SessionConfig {
     /// Settings with the defaults named at each field.
     #[must_use]

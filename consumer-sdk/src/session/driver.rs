@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::client::CoordinatorClient;
-use super::config::SessionConfig;
+use super::config::{Extensions, SessionConfig};
 use super::connect::{Dial, Transport, connect};
 use super::event::{EndCause, SessionEvent};
 use super::handle::{DROPPED_LEAVE, Order, SessionHandle, View, ViewState};
@@ -46,8 +46,15 @@ impl Session {
     /// Settings that contradict each other end it at once, with `INVALID_ARGUMENT`.
     #[must_use]
     pub fn start(config: SessionConfig) -> (SessionHandle, mpsc::UnboundedReceiver<SessionEvent>) {
+        Self::start_with(config, Extensions::default())
+    }
+
+    pub(crate) fn start_with(
+        config: SessionConfig,
+        extensions: Extensions,
+    ) -> (SessionHandle, mpsc::UnboundedReceiver<SessionEvent>) {
         let Prepared { handle, events_seen, events, driver } =
-            Prepared::new(config.clone(), config.credentials.into());
+            Prepared::new(config.clone(), extensions, config.credentials.into());
         let Some(driver) = driver else { return (handle, events_seen) };
         let failed = events.clone();
         let started =
@@ -80,7 +87,7 @@ impl Session {
         dial: Dial,
     ) -> (SessionHandle, mpsc::UnboundedReceiver<SessionEvent>, impl Future<Output = ()>) {
         let Prepared { handle, events_seen, driver, .. } =
-            Prepared::new(config, Transport::Dial(dial));
+            Prepared::new(config, Extensions::default(), Transport::Dial(dial));
         let run = async {
             if let Some(driver) = driver {
                 driver.run().await;
@@ -100,19 +107,24 @@ struct Prepared {
 }
 
 impl Prepared {
-    fn new(config: SessionConfig, transport: Transport) -> Self {
+    fn new(config: SessionConfig, extensions: Extensions, transport: Transport) -> Self {
         let (events, events_seen) = mpsc::unbounded_channel();
         let (orders, orders_taken) = mpsc::unbounded_channel();
         let member = config.member.clone().unwrap_or_else(random_member);
-        let state = RwLock::new(ViewState { member: member.clone(), lease_ends_at: None });
-        let view = Arc::new(View { clock: Arc::clone(&config.clock), state });
+        let state = RwLock::new(ViewState { member });
+        let view = Arc::new(View {
+            clock: Arc::clone(&config.clock),
+            state,
+            contact: Arc::default(),
+            continue_for: extensions.continue_for,
+        });
         let client = CoordinatorClient::by(config.coordinators.clone(), transport.clone());
         let handle = SessionHandle::new(orders, Arc::clone(&view), client.clone());
         let driver = match check(&config) {
             Ok(()) => {
                 let told = events.clone();
                 let driver =
-                    Driver::new(config, member, told, orders_taken, view, client, transport);
+                    Driver::new(config, extensions, told, orders_taken, view, client, transport);
                 Some(Box::new(driver))
             }
             Err(message) => {
@@ -244,7 +256,7 @@ struct Driver {
 impl Driver {
     fn new(
         config: SessionConfig,
-        member: MemberId,
+        extensions: Extensions,
         events: mpsc::UnboundedSender<SessionEvent>,
         orders: mpsc::UnboundedReceiver<Order>,
         view: Arc<View>,
@@ -254,7 +266,7 @@ impl Driver {
         let machine = Machine::new(Settings {
             coordinators: config.coordinators.clone(),
             group: config.group.clone(),
-            member,
+            member: view.state.read().member.clone(),
             instance: config.instance.clone(),
             returning_within: config.returning_within,
             topics: config.topics.clone(),
@@ -264,6 +276,8 @@ impl Driver {
             client: config.client.clone(),
             rejoin: config.rejoin,
             prepares: config.prepares,
+            continue_for: extensions.continue_for,
+            hands_over: extensions.hands_over,
             weight: config.weight,
             labels: config.labels.clone(),
             secret: Secret::of_this_process(),
@@ -297,7 +311,9 @@ impl Driver {
             if ended {
                 self.connection = None;
             }
-            for output in self.machine.handle(input, now) {
+            let outputs = self.machine.handle(input, now);
+            self.view.contact.follow(&self.machine);
+            for output in outputs {
                 self.apply(output);
             }
             if self.machine.has_ended() {
@@ -307,7 +323,7 @@ impl Driver {
         for (lease, _) in self.leases.values() {
             lease.stop();
         }
-        self.view.change(|state| state.lease_ends_at = None);
+        self.view.contact.confirm_until(None);
     }
 
     async fn next_input(&mut self) -> Input {
@@ -355,11 +371,12 @@ impl Driver {
                 self.say(SessionEvent::Joined { member_epoch });
             }
             Output::LeaderFound { address } => self.client.found_leader(&address),
-            Output::LeaseEnds { at } => self.view.change(|state| state.lease_ends_at = at),
+            Output::LeaseEnds { at } => self.view.contact.confirm_until(at),
             Output::LeaseAtRisk { ends_at } => {
                 let remaining = ends_at.since(self.config.clock.now());
+                let continues = self.machine.may_continue();
                 tracing::warn!(
-                    group = %self.config.group, ?remaining,
+                    group = %self.config.group, ?remaining, continues,
                     "lease at risk: no response to heartbeats"
                 );
                 self.say(SessionEvent::LeaseAtRisk { ends_at });
@@ -417,7 +434,8 @@ impl Driver {
 
     fn granted(&mut self, granted: Granted) {
         let clock: Arc<dyn Clock> = Arc::clone(&self.config.clock);
-        let lease = Lease::new(clock, granted.ends_at, self.config.lease_check);
+        let lease = Lease::new(clock, granted.ends_at, self.config.lease_check)
+            .with_contact(Arc::clone(&self.view.contact));
         let token = granted.token.map(GrantToken::from).unwrap_or_default();
         let kept = (lease.clone(), token.clone());
         self.leases.insert((granted.partition, granted.epoch), kept);

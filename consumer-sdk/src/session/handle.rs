@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use tenure_model::{Clock, MemberId, Tick};
+use tenure_model::{Clock, MemberId};
 use tokio::sync::{mpsc, oneshot};
 
 use super::client::CoordinatorClient;
 use super::machine::Act;
+use crate::lease::Contact;
 
 /// Time for the goodbye of a session that nobody waits for.
 pub(super) const DROPPED_LEAVE: Duration = Duration::from_secs(2);
@@ -38,14 +39,14 @@ pub(super) enum Order {
 pub(super) struct View {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) state: RwLock<ViewState>,
+    pub(super) contact: Arc<Contact>,
+    pub(super) continue_for: Duration,
 }
 
 /// State behind a [`View`].
 #[derive(Debug)]
 pub(super) struct ViewState {
     pub(super) member: MemberId,
-    /// Nothing while the member is not in the group.
-    pub(super) lease_ends_at: Option<Tick>,
 }
 
 impl std::fmt::Debug for View {
@@ -92,11 +93,24 @@ impl SessionHandle {
         let _sent = self.orders.send(Order::Leave { deadline: DROPPED_LEAVE, done });
     }
 
-    /// Whether the member is in the group and its lease is live.
+    /// Whether the member is in the group, and its lease is live or it continues without the coordinator.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        let ends_at = self.view.state.read().lease_ends_at;
-        ends_at.is_some_and(|ends_at| self.view.clock.now() < ends_at)
+        let View { clock, contact, continue_for, .. } = &*self.view;
+        let extra = if contact.may_continue() { *continue_for } else { Duration::ZERO };
+        contact.confirmed_until().is_some_and(|end| clock.now() < end.after(extra))
+    }
+
+    /// The time since the member's lease ended; zero while it is live, and outside the group.
+    pub(crate) fn unconfirmed_for(&self) -> Duration {
+        let end = self.view.contact.confirmed_until();
+        end.map_or(Duration::ZERO, |end| self.view.clock.now().since(end))
+    }
+
+    /// Announces the shutdown. Returns whether the coordinator will move the partitions.
+    pub(crate) fn announce_stop(&self) -> bool {
+        self.act(Act::Stopping);
+        self.view.contact.may_hand_over()
     }
 
     /// Id of the present membership.

@@ -71,6 +71,10 @@ pub struct Settings {
     pub rejoin: bool,
     /// Whether the member prepares for partitions before it gets them.
     pub prepares: bool,
+    /// How long acquired grants outlive the lease, if the coordinator agrees.
+    pub continue_for: Duration,
+    /// Whether the member prepares and announces its shutdown, if the coordinator supports that.
+    pub hands_over: bool,
     /// Share of partitions relative to others.
     pub weight: u32,
     /// What people and tools tell members by.
@@ -123,7 +127,7 @@ pub enum Act {
         partition: Partition,
         /// Epoch of the grant.
         epoch: Epoch,
-        /// The home now certainly has an offset.
+        /// The home now certainly has an offset. If not, the acquire is incomplete, and the grant ends with the lease.
         home_initialised: bool,
         /// Where it resumed.
         resume: NextOffset,
@@ -170,6 +174,8 @@ pub enum Act {
         /// What went wrong, if anything did.
         failure: Failure,
     },
+    /// The member is about to shut down, and waits for its partitions to be revoked.
+    Stopping,
     /// The membership is to end; nothing is granted any more.
     Leave {
         /// For people.
@@ -323,6 +329,15 @@ pub enum LeaseChange {
     Stopped,
 }
 
+/// What the coordinator has accepted for the present membership.
+#[derive(Clone, Copy, Debug, Default)]
+struct Agreed {
+    may_continue: bool,
+    may_hand_over: bool,
+    /// The member has joined again because the feature level rose.
+    has_asked_again: bool,
+}
+
 /// The member's half of the protocol.
 #[derive(Debug)]
 pub struct Machine {
@@ -337,6 +352,7 @@ pub struct Machine {
     /// Whether a `Join` of the present membership may have arrived.
     join_sent: bool,
     leaving: bool,
+    agreed: Agreed,
     lengths: LeaseSettings,
     connection: Connection,
     addresses: Addresses,
@@ -359,6 +375,7 @@ impl Machine {
             incarnation: 0,
             join_sent: false,
             leaving: false,
+            agreed: Agreed::default(),
             lengths: settings.lease,
             connection: Connection::Waiting { until: Tick(0) },
             addresses: Addresses::new(settings.coordinators.clone()),
@@ -413,6 +430,24 @@ impl Machine {
     #[must_use]
     pub fn member(&self) -> &MemberId {
         &self.member
+    }
+
+    /// Whether a stream is joined.
+    #[must_use]
+    pub const fn is_connected(&self) -> bool {
+        self.connection.is_live()
+    }
+
+    /// Whether acquired grants outlive the lease.
+    #[must_use]
+    pub const fn may_continue(&self) -> bool {
+        self.agreed.may_continue
+    }
+
+    /// Whether [`Act::Stopping`] can reach the coordinator now.
+    #[must_use]
+    pub const fn may_hand_over(&self) -> bool {
+        self.agreed.may_hand_over && self.is_connected()
     }
 
     /// Whether nothing more will come of this machine.
@@ -494,6 +529,7 @@ impl Machine {
         self.memberships += 1;
         self.member = next_member(&self.settings.member, self.memberships);
         self.member_epoch = None;
+        self.agreed = Agreed::default();
         self.join_sent = false;
         self.grants.begin_membership();
         if self.connection.is_open() {

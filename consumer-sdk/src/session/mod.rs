@@ -21,6 +21,7 @@ pub(crate) use client::Verdict;
 pub use client::{
     CallError, CommittedOffset, CoordinatorClient, OffsetCommit, Refused, Repeat, VerifyOk,
 };
+pub(crate) use config::Extensions;
 pub use config::SessionConfig;
 #[doc(hidden)]
 pub use connect::Dial;

@@ -433,6 +433,7 @@ impl Coordinator for MemorySession {
             Act::RefusedWrite { partition, epoch, .. } => {
                 coordinator.note(format!("sink refused {} {epoch}", partition.index));
             }
+            Act::Stopping => {}
             Act::Leave { .. } => self.abandon(),
         }
     }

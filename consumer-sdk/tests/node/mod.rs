@@ -124,6 +124,7 @@ impl Node {
                     assignment: Some(Self::assignment(state)),
                     node_address: self.address.clone(),
                     incarnation: 1,
+                    ..v1::Joined::default()
                 })]),
                 Up::Heartbeat(heartbeat) => {
                     Some(vec![Down::HeartbeatAnswer(v1::HeartbeatAnswer {
@@ -146,6 +147,7 @@ impl Node {
                     Some(down)
                 }
                 Up::Acquired(acquired) => Some(done(acquired.request)),
+                Up::Stopping(stopping) => Some(done(stopping.request)),
                 Up::Prepared(prepared) => Some(done(prepared.request)),
                 Up::ReportTopics(report) => Some(done(report.request)),
                 Up::Leave(leave) => Some(done(leave.request)),

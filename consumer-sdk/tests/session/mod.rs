@@ -200,6 +200,7 @@ async fn leave_says_goodbye_with_what_was_queued() {
             Up::Join(_)
             | Up::Heartbeat(_)
             | Up::Prepared(_)
+            | Up::Stopping(_)
             | Up::Acquired(_)
             | Up::Release(_)
             | Up::ReportTopics(_) => None,

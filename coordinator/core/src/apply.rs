@@ -32,6 +32,9 @@ impl State {
                 let follow_ups = self.reconcile(&events);
                 self.evolve_all(&follow_ups);
                 events.extend(follow_ups);
+                let registrations = self.grant_registrations(&events);
+                self.evolve_all(&registrations);
+                events.extend(registrations);
                 let opened = self.break_cycles(&events);
                 self.evolve_all(&opened);
                 events.extend(opened);

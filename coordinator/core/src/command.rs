@@ -97,6 +97,8 @@ pub enum Command {
     RecordObservations { observations: Vec<(GrantRef, Observation)> },
     /// An operator resumes partitions that are parked or backing off.
     RetryPartitions(RetryPartitions),
+    /// A member is about to shut down, and keeps its partitions until they are revoked.
+    AnnounceStop { group: GroupId, member: MemberId },
 }
 
 /// Join of one member.
@@ -127,6 +129,9 @@ pub struct JoinGroup {
     pub secret: SecretHash,
     /// As its process names them; at most `LABELS_MAX`.
     pub labels: BTreeMap<LabelName, String>,
+    /// It asks to keep acquired grants after its lease. From feature level 3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub continues: bool,
 }
 
 /// A topic as one member sees it.
@@ -437,6 +442,7 @@ impl Command {
             | Self::ChangeIntent(ChangeIntent { group, .. })
             | Self::EvictMember(EvictMember { group, .. })
             | Self::RetryPartitions(RetryPartitions { group, .. })
+            | Self::AnnounceStop { group, .. }
             | Self::ResumeGroup { group, .. }
             | Self::DeleteGroup { group, .. }
             | Self::DeleteTopic { group, .. } => Some(group),

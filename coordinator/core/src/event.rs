@@ -74,6 +74,11 @@ pub enum Event {
         member: MemberId,
         draining: bool,
     },
+    /// The member is draining, and waits for its successors.
+    MemberStopping {
+        group: GroupId,
+        member: MemberId,
+    },
     TopicGrown {
         group: GroupId,
         topic: TopicName,
@@ -307,6 +312,7 @@ pub struct MemberJoined {
     pub weight: u32,
     pub secret: SecretHash,
     pub labels: BTreeMap<LabelName, String>,
+    pub continues: bool,
 }
 
 /// Why a partition became free.
@@ -432,6 +438,7 @@ impl Event {
             | Self::MemberSilenced { group, .. }
             | Self::MemberHeard { group, .. }
             | Self::MemberDrained { group, .. }
+            | Self::MemberStopping { group, .. }
             | Self::TopicGrown { group, .. }
             | Self::ReplicasLocated { group, .. }
             | Self::TopicRemoved { group, .. }
@@ -537,6 +544,7 @@ impl Event {
             | Self::TargetConfirmed { .. } => Affects { plans: true, ..nothing },
             Self::GroupCreated { .. }
             | Self::MemberReplaced { .. }
+            | Self::MemberStopping { .. }
             | Self::TopicGrown { .. }
             | Self::ReplicasLocated { .. }
             | Self::TopicRemoved { .. }
@@ -599,6 +607,9 @@ impl Event {
             }
             Self::MemberDrained { member, draining, .. } => {
                 ChangeKind::MemberDrained { member: member.clone(), draining: *draining }
+            }
+            Self::MemberStopping { member, .. } => {
+                ChangeKind::MemberDrained { member: member.clone(), draining: true }
             }
             Self::GroupRemoved { .. } => ChangeKind::GroupRemoved,
             Self::OperatorActed { request, action, .. } => {

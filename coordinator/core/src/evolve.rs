@@ -13,6 +13,7 @@ use tenure_model::{
 };
 
 use crate::command::OffsetCommit;
+use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, Timing};
 use crate::event::MemberJoined;
 use crate::fault::LogPosition;
@@ -73,6 +74,9 @@ impl State {
             }
             Event::MemberDrained { group, member, draining } => {
                 self.change_member(group, member, |member| member.draining = *draining);
+            }
+            Event::MemberStopping { group, member } => {
+                self.change_member(group, member, |member| member.draining = true);
             }
             Event::TopicGrown { group, topic, topic_id, partition_count } => {
                 self.change_group(group, |group, _| {
@@ -199,6 +203,7 @@ impl State {
                 let incarnation = self.incarnation;
                 self.change_partition(group, *partition, |state| {
                     state.home_initialised |= home_initialised;
+                    state.former_owner = None;
                     if let Some(resume) = resume {
                         state.begin_records(*resume, incarnation);
                         state.home_offset = None;
@@ -221,6 +226,7 @@ impl State {
                 let is_sparse = self.follows(Rule::SparseHistory);
                 let owner = self.groups.get(group).and_then(|group| group.members.get(member));
                 let label_set = owner.map(|owner| owner.label_set).unwrap_or_default();
+                let continues = owner.is_some_and(|owner| owner.continues);
                 self.change_ownership(group, *partition, member, |state| {
                     if is_sparse {
                         state.drop_empty_grant(past_max);
@@ -230,6 +236,7 @@ impl State {
                     state.freed_by = Some(*cause);
                     state.blame_count = 0;
                     state.doubt_home_offset(*cause);
+                    state.note_former_owner(*cause, continues);
                     // A handler that drained in order has stopped failing.
                     let has_recovered = cause.is_orderly()
                         && state.has_failing_handler()
@@ -327,6 +334,7 @@ impl State {
             Event::ClusterRestored { first_epoch } => {
                 self.begin_incarnation(*first_epoch);
                 self.forget_what_may_be_over();
+                self.mark_all_former_owners();
                 self.await_all_former_leases();
             }
             Event::FormerLeasesEnded { group } => {
@@ -369,6 +377,7 @@ impl State {
             silent_until: None,
             absence: None,
             disputed_topics: BTreeMap::new(),
+            continues: joined.continues,
         };
         self.change_group(&joined.group, |group, timing| {
             let before = group.retention();
@@ -393,6 +402,7 @@ impl State {
             member.prepares = joined.prepares;
             member.runs_at_once = joined.runs_at_once;
             member.weight = joined.weight;
+            member.continues = joined.continues;
         });
     }
 
@@ -413,6 +423,8 @@ impl State {
         let is_new = epoch.get() > self.epoch_counter;
         self.epoch_counter = self.epoch_counter.max(epoch.get());
         let granted = self.moment();
+        let only_registers =
+            self.groups.get(group).is_some_and(|group| group.needs_registration(partition));
         self.change_ownership(group, partition, member, |state| {
             if let Some(owner) = state.ownership.owner() {
                 return Err(format!(
@@ -429,6 +441,9 @@ impl State {
             state.granted = granted;
             state.records = Records::default();
             state.preparation = None;
+            if only_registers {
+                state.former_owner = Some(FormerOwner::BeingFenced);
+            }
             Ok(())
         });
     }

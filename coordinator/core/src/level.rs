@@ -42,6 +42,8 @@ pub(crate) enum Rule {
     Bisection,
     /// A group remembers which of its drains have never matched a member.
     UnmatchedDrains,
+    /// Members may continue without the coordinator, and may announce their shutdown.
+    Continuity,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -57,9 +59,11 @@ impl Rule {
             | Self::TopicIdentity
             | Self::GrowingQuarantine
             | Self::SparseHistory => FeatureLevel(2),
-            Self::HomeOffsets | Self::SuspectRecords | Self::Bisection | Self::UnmatchedDrains => {
-                FeatureLevel(3)
-            }
+            Self::HomeOffsets
+            | Self::SuspectRecords
+            | Self::Bisection
+            | Self::UnmatchedDrains
+            | Self::Continuity => FeatureLevel(3),
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(4),
         }

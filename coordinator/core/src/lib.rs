@@ -12,6 +12,7 @@
 
 pub mod bisection;
 pub mod command;
+pub mod continuity;
 pub mod deadline;
 pub mod event;
 pub mod fault;

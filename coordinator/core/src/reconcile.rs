@@ -8,6 +8,7 @@
 //! | a               | none          | revoke                                                       |
 //! | a               | m             | revoke; wait while m may not own it, is absent, or is full   |
 //! | a, acquired     | m, prepares   | tell m to prepare, and revoke once it is ready, for the whole unit |
+//! | a, to register  | anything      | wait for the release; see [`crate::continuity`]              |
 //! | a, revoking     | anything      | wait for the release, even where the target is a again        |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,6 +161,7 @@ fn step(
                 epoch,
             })
         }
+        (Ownership::Held { .. }, _) if state.only_registers() => None,
         (Ownership::Held { member: owner, .. }, None) => revoke(id, group, partition, owner),
         (Ownership::Held { member: owner, acquired }, Some(next)) if owner != next => {
             let room = units.room_to_come(partition, next);

@@ -13,6 +13,7 @@ use tenure_model::{
 use crate::Rejection;
 use crate::bisection::Bisection;
 use crate::command::{Failure, ReleaseReason, TargetChange};
+use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, Deadlines, Timing};
 use crate::event::{FreeCause, OperatorAction};
 use crate::fault::{Divergence, Fault, LogPosition};
@@ -167,6 +168,9 @@ pub struct Member {
     /// Topics for which its last report has another ID than the group reads.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disputed_topics: BTreeMap<TopicName, TopicId>,
+    /// It keeps acquired grants after its lease, until a sink refuses them. From feature level 3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub continues: bool,
 }
 
 /// A static member whose place is kept.
@@ -233,6 +237,9 @@ pub struct PartitionState {
     /// Consecutive quarantines since a bisection blamed it. Lasts until the next grant ends.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub blame_count: u32,
+    /// Set while an earlier owner may still be writing. From feature level 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_owner: Option<FormerOwner>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]

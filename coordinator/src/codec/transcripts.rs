@@ -288,6 +288,7 @@ impl Dice {
                 rejoin: None,
                 prepares: false,
                 runs_at_once: false,
+                continues: false,
                 weight: 1,
                 secret: tenure_model::SecretHash([7; 32]),
                 labels: std::collections::BTreeMap::new(),

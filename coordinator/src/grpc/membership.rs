@@ -97,7 +97,8 @@ impl Services {
         };
         self.send_to_driver(open).await?;
 
-        let (session, proposals) = (Session::new(id, member), FuturesUnordered::new());
+        let session = self.0.raft.with_machine(|machine| Session::new(id, member, machine.state()));
+        let proposals = FuturesUnordered::new();
         let mut task = SessionTask { services: self, session, outbound, proposals };
         let served = task.run(&mut inbound, &mut end).await;
         if task.session.has_left() {
@@ -126,7 +127,11 @@ impl Services {
         self.check_legacy_join(join.secret)?;
         let seen = Incarnation(wire.incarnation);
 
-        match self.0.raft.with_machine(|machine| join::admit(machine.state(), join, seen))? {
+        let admission = self.0.raft.with_machine(|machine| {
+            let state = machine.state();
+            join::admit(state, join::add_continuity(state, wire, join), seen)
+        });
+        match admission? {
             Admission::Propose(command, joining) => {
                 let verdict = self.0.proposer.propose(*command).await?;
                 Ok(joining.decided(verdict.result())?)

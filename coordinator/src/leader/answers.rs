@@ -49,7 +49,7 @@ impl Leader {
         {
             self.unreported.forget(&session.member);
             let as_held = version.0;
-            let answer = v1::HeartbeatAnswer { sequence, as_held, ..Default::default() };
+            let answer = v1::HeartbeatAnswer { as_held, ..heartbeat_answer(sequence, state) };
             out.push(Output::Send { session: id, down: Down::HeartbeatAnswer(answer) });
             return;
         }
@@ -72,7 +72,7 @@ impl Leader {
                 self.unreported.follow(&member, &named_grants(status), state, heard);
             }
             let assignment = Some(assignment);
-            let answer = v1::HeartbeatAnswer { sequence, assignment, ..Default::default() };
+            let answer = v1::HeartbeatAnswer { assignment, ..heartbeat_answer(sequence, state) };
             out.push(Output::Send { session: id, down: Down::HeartbeatAnswer(answer) });
         }
     }
@@ -108,8 +108,16 @@ impl Leader {
             assignment: Some(assignment),
             node_address: self.node_address.clone(),
             incarnation: state.incarnation.0,
+            may_continue: record.is_some_and(|record| record.continues),
+            may_hand_over: state.supports_continuity()
+                && record.is_some_and(|record| record.prepares),
         }
     }
+}
+
+fn heartbeat_answer(sequence: u64, state: &State) -> v1::HeartbeatAnswer {
+    let feature_level = if state.supports_continuity() { state.level.0 } else { 0 };
+    v1::HeartbeatAnswer { sequence, feature_level, ..Default::default() }
 }
 
 /// Whether `version` is the newest of what `named` owns, and it has nothing to prepare for: what remains of that deadline

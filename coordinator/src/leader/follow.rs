@@ -1,6 +1,7 @@
 //! What the newest entries changed: leases, sessions and plans follow the log.
 
 use tenure_core::command::MemberRef;
+use tenure_core::event::FreeCause;
 use tenure_core::{Applied, Event, State};
 use tenure_model::{GroupId, Index, MemberId, NextOffset, Takeover};
 use tenure_proto::v1::session_down::Down;
@@ -55,6 +56,9 @@ impl Leader {
             if let Event::MemberExpired { group, .. } = event {
                 self.bereft.insert(group.clone());
             }
+            if is_urgent(event, state) {
+                self.urgent.extend(event.group().cloned());
+            }
             if let Event::PartitionStopped { group, partition, divergence } = event {
                 let partition = partition_name(state, group, *partition);
                 let offset = divergence.offset.map(NextOffset::get);
@@ -102,6 +106,9 @@ impl Leader {
             if found.is_ok_and(|found| found.settings.takeover == Takeover::Fence) {
                 self.rebalance_delay.hurry(&group);
             }
+        }
+        for group in std::mem::take(&mut self.urgent) {
+            self.rebalance_delay.hurry(&group);
         }
         self.report_lost_history(state);
         let (touched, left) = (std::mem::take(&mut self.touched), std::mem::take(&mut self.left));
@@ -182,4 +189,12 @@ impl Leader {
             );
         }
     }
+}
+
+/// Whether a member waits for its successors, or a continuing owner was lost.
+fn is_urgent(event: &Event, state: &State) -> bool {
+    if let Event::PartitionReleased { group, partition, cause: FreeCause::Expired, .. } = event {
+        return state.partition(group, *partition).is_ok_and(|found| found.former_owner.is_some());
+    }
+    matches!(event, Event::MemberStopping { .. })
 }

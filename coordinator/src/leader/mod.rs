@@ -13,6 +13,7 @@ mod answers;
 mod assignment;
 mod avoidance;
 pub mod clock;
+mod closures;
 mod explanation;
 mod follow;
 pub mod health;
@@ -42,8 +43,9 @@ use tenure_model::{
 };
 
 use self::clock::LeaderClock;
+use self::closures::Closures;
 use self::health::Health;
-use self::leases::{Answer, Leases, Notice};
+use self::leases::{Answer, LeaseId, Leases, Notice};
 use self::member_status::{MemberStatus, Statuses, Vanished};
 use self::messages::{Input, Outcome, Output};
 use self::meters::GroupLoads;
@@ -76,6 +78,8 @@ pub struct Leader {
     left: BTreeSet<(GroupId, MemberId)>,
     /// Groups that have lost an owner since.
     bereft: BTreeSet<GroupId>,
+    /// Groups to plan without the rebalance delay.
+    urgent: BTreeSet<GroupId>,
     /// Which groups need a plan may have changed.
     has_new_plans: bool,
     leases: Leases,
@@ -88,6 +92,7 @@ pub struct Leader {
     /// Confirmed, but an entry decides first.
     parked: WaitingSessions,
     static_members: StaticMembers,
+    closures: Closures,
     unreported: UnreportedGrants,
     rebalance_delay: RebalanceDelay,
     loads: GroupLoads,
@@ -125,6 +130,7 @@ impl Leader {
             touched: BTreeSet::new(),
             left: BTreeSet::new(),
             bereft: BTreeSet::new(),
+            urgent: BTreeSet::new(),
             has_new_plans: false,
             leases: Leases::default(),
             sessions: Sessions::default(),
@@ -133,6 +139,7 @@ impl Leader {
             confirming: None,
             parked: WaitingSessions::default(),
             static_members: StaticMembers::default(),
+            closures: Closures::default(),
             unreported: UnreportedGrants::default(),
             rebalance_delay: RebalanceDelay::default(),
             loads: GroupLoads::default(),
@@ -191,6 +198,7 @@ impl Leader {
             self.leases.next_check(),
             self.rebalance_delay.next_due(&state.settings),
             self.unreported.next_due(),
+            self.closures.next_due(&state.settings, self.time),
         ];
         let first = due.into_iter().flatten().min().unwrap_or_default();
         let wakes = [
@@ -320,7 +328,9 @@ impl Leader {
         }
         self.static_members.reopened(&member);
         self.health.opened(&member);
-        self.statuses.insert(member.clone(), MemberStatus::default());
+        if self.statuses.insert(member.clone(), MemberStatus::default()).is_some() {
+            self.closures.reconnected(&member, self.time);
+        }
         self.sessions.insert(id, Session::new(member, lease));
         self.waiting.add(id, Waiting { is_join: true, heartbeat: None, heard });
     }
@@ -338,15 +348,24 @@ impl Leader {
         let Some(Session { member, lease, .. }) = self.end_session(id) else { return };
         let Ok((group, record)) = state.member(&member.group, &member.member) else { return };
         self.health.closed(&member, by_peer, self.time);
-        if !by_peer || group.settings.takeover != Takeover::Fence {
+        let has_fence_takeover = group.settings.takeover == Takeover::Fence;
+        if !by_peer || !(has_fence_takeover || record.continues) {
             return;
         }
         self.static_members.closed(&member, self.time);
         if record.instance.is_some() {
             return;
         }
+        if has_fence_takeover {
+            self.shorten(&member, lease, self.time.after(state.settings.fence_grace_ms), state);
+        } else {
+            self.closures.closed(&member, self.time);
+        }
+    }
+
+    fn shorten(&mut self, member: &MemberRef, lease: LeaseId, until: ClusterTime, state: &State) {
         if self.static_members.may_shorten(&state.settings, self.time) {
-            self.leases.shorten(lease, self.time.after(state.settings.fence_grace_ms));
+            self.leases.shorten(lease, until);
         } else {
             tracing::warn!(
                 group = %member.group, member = %member.member,
@@ -392,6 +411,7 @@ impl Leader {
     fn end_membership(&mut self, member: &MemberRef, has_left: bool, out: &mut Vec<Output>) {
         self.leases.remove(member);
         self.static_members.forget(member);
+        self.closures.forget(member);
         self.unreported.forget(member);
         self.health.forget(&member.group, &member.member);
         if let Some(status) = self.statuses.remove(member) {
@@ -418,9 +438,7 @@ impl Leader {
                 "a process waits for the place of a static member"
             );
         }
-        let group = state.group(&old.group);
-        if group.is_ok_and(|group| group.settings.takeover == Takeover::Fence)
-            && let Some(closed_at) = self.static_members.closed_at(old)
+        if let Some(closed_at) = self.static_members.closed_at(old)
             && !has_session
         {
             self.leases.shorten(lease, closed_at.after(state.settings.fence_grace_ms));
@@ -437,6 +455,11 @@ impl Leader {
         }
         self.wants_look = false;
         self.look_at = now.after(LOOK_PAUSE);
+        for (member, until) in self.closures.take_dead(&self.sessions, state, self.time) {
+            if let Some(lease) = self.leases.id(&member) {
+                self.shorten(&member, lease, until, state);
+            }
+        }
         match self.leases.check(self.time, &state.settings) {
             None => {}
             Some(Notice::ExpiryPaused { vanished_count, member_count }) => tracing::warn!(

@@ -340,6 +340,7 @@ mod tests {
             rejoin: None,
             prepares: false,
             runs_at_once: false,
+            continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),
             labels: BTreeMap::new(),

@@ -7,7 +7,7 @@
 //! | fence    | dynamic | the lease ends after a short grace    | -                                                |
 //! | fence    | static  | the lease goes on                     | until a short grace is over; the place is kept   |
 //!
-//! A reconnect takes all of it back.
+//! A reconnect takes all of it back. A member that continues without the coordinator is treated as in a `fence` group.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -50,7 +50,7 @@ struct Successor {
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct StaticMembers {
-    /// When the connection of a member of a `fence` group was closed by its peer.
+    /// When the connection of a member with a grace period was closed by its peer.
     closed: BTreeMap<MemberRef, ClusterTime>,
     /// When leases were shortened, within the last window.
     shortened: VecDeque<ClusterTime>,
@@ -58,7 +58,7 @@ pub struct StaticMembers {
 }
 
 impl StaticMembers {
-    /// The connection of a member of a `fence` group was closed by its peer.
+    /// The connection of a member with a grace period was closed by its peer.
     pub fn closed(&mut self, member: &MemberRef, now: ClusterTime) {
         self.closed.insert(member.clone(), now);
     }

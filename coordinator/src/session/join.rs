@@ -44,6 +44,15 @@ pub fn first_message(message: Option<v1::SessionUp>) -> Result<v1::Join, CallErr
     Ok(join)
 }
 
+/// Adds what the member asks for beyond feature level 2, once all nodes support it.
+pub fn add_continuity(state: &State, wire: &v1::Join, mut join: JoinGroup) -> JoinGroup {
+    if state.supports_continuity() {
+        join.continues = wire.continues;
+        join.prepares |= wire.hands_over;
+    }
+    join
+}
+
 /// Checks a join against the leader's state. `seen` is the newest incarnation that the member knows.
 pub fn admit(
     state: &State,

@@ -69,11 +69,12 @@ pub struct Session {
     last_action: ActionId,
     is_detached: bool,
     has_left: bool,
+    may_hand_over: bool,
 }
 
 impl Session {
     /// Starts the session of a member whose join was applied.
-    pub const fn new(id: SessionId, member: MemberRef) -> Self {
+    pub fn new(id: SessionId, member: MemberRef, state: &State) -> Self {
         Self {
             id,
             member,
@@ -81,6 +82,7 @@ impl Session {
             last_action: ActionId(0),
             is_detached: false,
             has_left: false,
+            may_hand_over: state.supports_continuity(),
         }
     }
 
@@ -136,6 +138,13 @@ impl Session {
             }
             Some(Up::Leave(wire)) => {
                 (wire.request, validate::leave(member, &wire).map(Command::LeaveGroup))
+            }
+            Some(Up::Stopping(wire)) if self.may_hand_over => {
+                let MemberRef { group, member, .. } = member.clone();
+                (wire.request, Ok(Command::AnnounceStop { group, member }))
+            }
+            Some(Up::Stopping(wire)) => {
+                (wire.request, Err(Malformed::new("stopping", "requires joined.may_hand_over")))
             }
             Some(Up::Join(_)) => {
                 let message =

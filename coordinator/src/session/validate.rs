@@ -60,6 +60,7 @@ pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malfo
         rejoin: (wire.member_epoch != 0).then_some(MemberEpoch(wire.member_epoch)),
         prepares: wire.prepares,
         runs_at_once: false,
+        continues: false,
         weight: wire.weight.max(1),
         secret: secret("join.secret", &wire.secret)?,
         labels: labels("join.labels", &wire.labels)?,

@@ -307,6 +307,7 @@ fn partition_info(
         member: text(owner),
         epoch: found.epoch.map_or(0, tenure_model::Epoch::get),
         committed,
+        former_owner_may_write: found.former_owner.is_some(),
         committed_may_be_behind: committed.is_some()
             && found.committed.is_none()
             && !found.has_exact_home_offset(),

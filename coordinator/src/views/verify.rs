@@ -20,7 +20,7 @@ pub fn verify(
     let verdicts = grants.iter().map(|(partition, epoch)| {
         match state.check_owner(group, member, *partition, *epoch) {
             // The reset or the fence for which it was granted has been withdrawn.
-            Ok(found) if found.is_stopped() && !known.is_fenced() => {
+            Ok(found) if found.is_stopped() && !known.is_fenced() && !found.only_registers() => {
                 let message =
                     "the partition is stopped because its log was truncated: see `tenure why`";
                 let error = CallError::new(ErrorCode::NotOwned, message);
@@ -42,7 +42,7 @@ pub fn verify(
                     found: reset.stage.found().map(|found| found.to.get()),
                     shift: reset.shift,
                 }),
-                fence_holds: known.is_fenced(),
+                fence_holds: known.is_fenced() || found.only_registers(),
                 position: found.position.as_deref().map(position_to_wire),
             },
             Err(rejection) => v1::VerifyVerdict {

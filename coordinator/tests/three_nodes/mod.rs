@@ -346,6 +346,7 @@ fn large_join(number: u32) -> Command {
         rejoin: None,
         prepares: false,
         runs_at_once: false,
+        continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),
         labels: std::collections::BTreeMap::new(),

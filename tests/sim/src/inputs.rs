@@ -33,7 +33,7 @@ inputs!(OF_SESSION, name_of_session, machine::Input {
     machine::Input::Act(Act::Phase { .. }) => "session: phase",
     machine::Input::Act(Act::Progress { .. }) => "session: progress",
     machine::Input::Act(Act::Release { .. }) => "session: release",
-    machine::Input::Act(Act::Leave { .. }) => "session: leave",
+    machine::Input::Act(Act::Leave { .. } | Act::Stopping) => "session: leave",
     machine::Input::Act(Act::Status { .. }) => "session: status",
     machine::Input::Act(Act::SetupError { .. }) => "session: setup error",
     machine::Input::Act(Act::Work(_)) => "session: work report",

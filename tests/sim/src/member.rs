@@ -178,6 +178,8 @@ impl World {
             client: String::new(),
             rejoin: true,
             prepares: self.plan.is_warm,
+            continue_for: Duration::ZERO,
+            hands_over: false,
             weight: 1,
             labels: self.labels(),
             secret: tenure_sdk::session::Secret::new([7; 32]),

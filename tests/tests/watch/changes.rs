@@ -177,6 +177,7 @@ fn what(event: &Event) -> Option<String> {
         | Event::MemberSilenced { .. }
         | Event::MemberHeard { .. }
         | Event::MemberDrained { .. }
+        | Event::MemberStopping { .. }
         | Event::IntentLifted { .. }
         | Event::PartitionBackedOff { .. }
         | Event::BackoffEnded { .. }
@@ -277,6 +278,7 @@ impl Driver {
             rejoin: None,
             prepares: false,
             runs_at_once: false,
+            continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),
             labels: std::collections::BTreeMap::new(),

@@ -45,6 +45,7 @@ enum Said {
     Acquired { partition: Partition, epoch: Epoch, home_initialised: bool, resume: NextOffset },
     Prepared { partition: Partition, error: String },
     Release(Vec<Release>),
+    Stopping,
     Topics(Vec<v1::TopicReport>),
     Leave { releases: Vec<Release>, reason: String, returning_within: Option<Duration> },
 }
@@ -173,7 +174,7 @@ impl Acts {
             Said::Acquired { partition, .. } => {
                 self.acquired.insert(*partition, request);
             }
-            Said::Prepared { .. } | Said::Topics(_) | Said::Leave { .. } => {}
+            Said::Prepared { .. } | Said::Stopping | Said::Topics(_) | Said::Leave { .. } => {}
         }
         self.waiting.insert(request, said);
         self.unsent.insert(request);
@@ -191,7 +192,8 @@ impl Acts {
             Some(Said::Acquired { partition, .. }) => {
                 self.acquired.remove(&partition);
             }
-            Some(Said::Prepared { .. } | Said::Topics(_) | Said::Leave { .. }) | None => {}
+            Some(Said::Prepared { .. } | Said::Stopping | Said::Topics(_) | Said::Leave { .. })
+            | None => {}
         }
     }
 
@@ -272,6 +274,7 @@ fn to_wire(request: u64, said: &Said) -> v1::SessionUp {
         Said::Release(releases) => {
             Up::Release(v1::Release { request, partitions: wired(releases) })
         }
+        Said::Stopping => Up::Stopping(v1::Stopping { request }),
         Said::Topics(topics) => {
             Up::ReportTopics(v1::ReportTopics { request, topics: topics.clone() })
         }
@@ -306,6 +309,9 @@ impl Machine {
                     self.acts.push(Said::Acquired { partition, epoch, home_initialised, resume });
                     let grant = (partition, epoch);
                     self.grants.note_phase(grant, Phase::Running, resume, String::new(), now);
+                    if home_initialised {
+                        self.complete_acquire(grant, now, out);
+                    }
                 }
             }
             Act::Prepared { partition, error } => {
@@ -344,6 +350,13 @@ impl Machine {
             Act::Work(report) => self.reports.work = Some(*report),
             Act::RefusedWrite { partition, epoch, seen_epoch } => {
                 self.reports.add_refused_write(partition, epoch, seen_epoch)
+            }
+            Act::Stopping => {
+                if self.may_hand_over() {
+                    // The successors prefetch from the positions in the last heartbeat.
+                    self.heartbeat(now, out);
+                    self.acts.push(Said::Stopping);
+                }
             }
             Act::Leave { reason } => self.leave(reason, out),
         }
@@ -414,6 +427,7 @@ impl Machine {
             Said::Acquired { .. }
             | Said::Prepared { .. }
             | Said::Release(_)
+            | Said::Stopping
             | Said::Topics(_)
             | Said::Leave { .. } => {
                 tracing::debug!(group = %self.settings.group, member = %self.member, error = %refused, "act refused");

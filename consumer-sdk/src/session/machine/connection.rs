@@ -30,6 +30,9 @@ const PROBE_CONNECT_WAIT: (Duration, Duration) =
 /// Heartbeats without an answer that are remembered; an answer to an older one extends nothing.
 const HEARTBEATS_MAX: usize = 64;
 
+/// The feature level from which a member may continue and hand over.
+const CONTINUITY_LEVEL: u32 = 3;
+
 /// State of the connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Connection {
@@ -233,6 +236,21 @@ impl Machine {
             return;
         }
         self.settings.topics = topics;
+        self.join_again(now, out);
+    }
+
+    /// Repeats, once, a join of which the coordinator ignored a part because the cluster had not been upgraded yet.
+    fn follow_level(&mut self, level: u32, now: Tick, out: &mut Vec<Output>) {
+        let (settings, agreed) = (&self.settings, &mut self.agreed);
+        let was_ignored = (!settings.continue_for.is_zero() && !agreed.may_continue)
+            || (settings.hands_over && !agreed.may_hand_over);
+        if was_ignored && level >= CONTINUITY_LEVEL && !agreed.has_asked_again && !self.leaving {
+            agreed.has_asked_again = true;
+            self.join_again(now, out);
+        }
+    }
+
+    fn join_again(&mut self, now: Tick, out: &mut Vec<Output>) {
         if self.connection.is_open() {
             out.push(Output::Disconnect);
             self.addresses.leader.clone_from(&self.addresses.joined_at);
@@ -241,7 +259,7 @@ impl Machine {
         }
     }
 
-    fn heartbeat(&mut self, now: Tick, out: &mut Vec<Output>) {
+    pub(super) fn heartbeat(&mut self, now: Tick, out: &mut Vec<Output>) {
         let Connection::Live(live) = &mut self.connection else { return };
         live.sequence += 1;
         live.last_sent = now;
@@ -311,6 +329,8 @@ impl Machine {
             labels: self.settings.labels.iter().map(wire::label).collect(),
             incarnation: self.incarnation,
             secret: self.settings.secret.to_bytes(),
+            continues: !self.settings.continue_for.is_zero(),
+            hands_over: self.settings.hands_over,
         };
         out.push(Output::Send(v1::SessionUp { up: Some(v1::session_up::Up::Join(join)) }));
     }
@@ -382,6 +402,8 @@ impl Machine {
         }
         self.incarnation = self.incarnation.max(joined.incarnation);
         self.lengths = lengths;
+        self.agreed.may_continue = joined.may_continue && !self.settings.continue_for.is_zero();
+        self.agreed.may_hand_over = joined.may_hand_over && self.settings.hands_over;
         self.addresses.redirects = 0;
         self.addresses.nodes.heard();
         if !joined.node_address.is_empty() {
@@ -437,6 +459,7 @@ impl Machine {
         for (partition, epoch, token) in signed {
             self.grants.sign(partition, epoch, token, out);
         }
+        self.follow_level(answer.feature_level, now, out);
         Ok(())
     }
 }

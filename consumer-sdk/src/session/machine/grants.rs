@@ -56,6 +56,10 @@ pub(super) type Named = Arc<[(Partition, Epoch)]>;
 struct Held {
     epoch: Epoch,
     ends_at: Tick,
+    /// End of the last lease that covered it.
+    confirmed_until: Tick,
+    /// Its acquire is complete, so it may outlive that lease.
+    is_acquired: bool,
     /// Once the grant is revoked: where its drain ends at the latest.
     drain_ends_at: Option<Tick>,
     phase: Phase,
@@ -550,6 +554,22 @@ impl Machine {
         out.push(Output::LeaseEnds { at: Some(end) });
     }
 
+    /// Lets a grant outlive the lease from now on, if the member may continue.
+    pub(super) fn complete_acquire(
+        &mut self,
+        grant: (Partition, Epoch),
+        now: Tick,
+        out: &mut Vec<Output>,
+    ) {
+        if let Some(held) = self.grants.held.get_mut(&grant.0) {
+            held.is_acquired = true;
+        }
+        // `next_end` may now be early, which costs one needless check.
+        if self.agreed.may_continue {
+            self.keep(grant, None, None, now, out);
+        }
+    }
+
     /// Moves the lease of a grant that is listed.
     fn keep(
         &mut self,
@@ -567,12 +587,21 @@ impl Machine {
             }
             held.drain_ends_at = Some(drain_ends_at);
         }
-        let mut ends_at = held.ends_at;
         if let Some(sent) = sent {
-            ends_at = ends_at.max(lease_end(sent, self.lengths.ttl(), &self.lengths));
+            let end = lease_end(sent, self.lengths.ttl(), &self.lengths);
+            held.confirmed_until = held.confirmed_until.max(end);
+        }
+
+        let mut ends_at = held.confirmed_until;
+        if held.is_acquired && self.agreed.may_continue {
+            ends_at = ends_at.after(self.settings.continue_for);
         }
         if let Some(drain_ends_at) = held.drain_ends_at {
             ends_at = ends_at.min(drain_ends_at);
+            // A drain that is counted from its receipt may seem longer than it is.
+            if sent.is_none() {
+                ends_at = ends_at.min(held.ends_at);
+            }
         }
         let change = match ends_at.cmp(&held.ends_at) {
             std::cmp::Ordering::Greater => LeaseChange::Extended(ends_at),
@@ -603,6 +632,8 @@ impl Machine {
         let held = Held {
             epoch,
             ends_at,
+            confirmed_until: ends_at,
+            is_acquired: false,
             drain_ends_at: None,
             phase: Phase::Registering,
             phase_since: now,

@@ -44,6 +44,8 @@ pub(super) fn settings(seed: u64) -> Settings {
         client: String::new(),
         rejoin: true,
         prepares: true,
+        continue_for: std::time::Duration::ZERO,
+        hands_over: false,
         weight: 1,
         labels: std::collections::BTreeMap::new(),
         secret: crate::session::Secret::new([7; 32]),
@@ -69,6 +71,9 @@ pub(super) fn joined(member_epoch: u64, assignment: v1::Assignment) -> Input {
             assignment: Some(assignment),
             node_address: String::new(),
             incarnation: 5,
+            // Both count only for a member that has asked.
+            may_continue: true,
+            may_hand_over: true,
         })),
     })
 }
@@ -263,6 +268,7 @@ fn sent_text(up: &v1::SessionUp) -> String {
         Up::ReportTopics(report) => {
             format!("topics #{} {}", report.request, report.topics[0].partition_count)
         }
+        Up::Stopping(stopping) => format!("stopping #{}", stopping.request),
         Up::Prepared(prepared) => {
             let index = index_of(prepared.partition.as_ref());
             format!("prepared #{} {index}{}", prepared.request, prepared.error)

@@ -10,6 +10,7 @@ use tenure_model::{GroupId, GroupSettings, MemberEpoch, MemberId, Partition, Top
 
 use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{JoinGroup, LeaveGroup, MemberRef, ReportTopics, SilentMember, TopicReport};
+use crate::continuity::fences_everything;
 use crate::event::{FreeCause, MemberJoined};
 use crate::level::Rule;
 use crate::state::{Group, Member};
@@ -18,6 +19,9 @@ use crate::{Context, Event, Rejection, Reply, State};
 impl State {
     pub(super) fn join_group(&self, context: Context, join: &JoinGroup) -> Decided {
         check_join(join)?;
+        if join.continues {
+            self.require(Rule::Continuity)?;
+        }
         let existing = self.groups.get(&join.group).map(AsRef::as_ref);
         let mut draft = Draft::default();
         match existing {
@@ -156,6 +160,16 @@ impl State {
             draft.replan(&leave.group);
         }
         Ok((Reply::Verdicts(verdicts), draft.finish(self)))
+    }
+
+    pub(super) fn announce_stop(&self, group: &GroupId, member: &MemberId) -> Decided {
+        self.require(Rule::Continuity)?;
+        self.member(group, member)?;
+
+        let mut draft = Draft::default();
+        draft.push(Event::MemberStopping { group: group.clone(), member: member.clone() });
+        draft.replan(group);
+        Ok((Reply::Done, draft.finish(self)))
     }
 
     /// Ends memberships whose leases have run out. The raft leader names them, since it may hold an expiry back.
@@ -416,6 +430,7 @@ fn record_of(join: &JoinGroup, member_epoch: MemberEpoch) -> MemberJoined {
         weight: join.weight,
         secret: join.secret,
         labels: join.labels.clone(),
+        continues: join.continues && fences_everything(&join.settings),
     }
 }
 
@@ -480,6 +495,7 @@ fn rejoin(join: &JoinGroup, member: &Member, draft: &mut Draft) -> Result<Member
     record.labels.clone_from(&member.labels);
     // The member may still count on the longer lease.
     record.ttl_ms = record.ttl_ms.max(member.ttl_ms);
+    record.continues |= member.continues;
     record.heartbeat_interval_ms = record.heartbeat_interval_ms.max(member.heartbeat_interval_ms);
     if member.silent_until.is_some() {
         draft.push(Event::MemberHeard { group: join.group.clone(), member: join.member.clone() });
@@ -491,6 +507,7 @@ fn rejoin(join: &JoinGroup, member: &Member, draft: &mut Draft) -> Result<Member
         || record.heartbeat_interval_ms != member.heartbeat_interval_ms
         || record.client != member.client
         || record.prepares != member.prepares
+        || record.continues != member.continues
         || record.runs_at_once != member.runs_at_once;
     if plans_differ || rest_differs {
         draft.push(Event::MemberUpdated(Box::new(record.clone())));

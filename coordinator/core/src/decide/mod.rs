@@ -74,6 +74,7 @@ impl State {
             }
             Command::RecordObservations { observations } => self.record_observations(observations),
             Command::RetryPartitions(retry) => self.retry_partitions(retry),
+            Command::AnnounceStop { group, member } => self.announce_stop(group, member),
             Command::IdentifyCluster { id } => self.identify_cluster(*id),
             Command::RaiseFeatureLevel { level } => self.raise_feature_level(*level),
             // What they are about is outside of the state: the replica's driver of this machine looks at them.

@@ -103,6 +103,10 @@ impl State {
         let AcknowledgeAcquired { group, member, partition, epoch, home_initialised, resume } =
             command;
         let state = self.check_owner(group, member, *partition, *epoch)?;
+        if state.only_registers() {
+            let what = format!("{partition} is paused: register the epoch and release it");
+            return Err(Rejection::Invalid { what });
+        }
         let acquires = match &state.ownership {
             Ownership::Held { acquired, .. } => !acquired,
             Ownership::Revoking { .. } | Ownership::Free => false,
@@ -238,7 +242,7 @@ fn reason_that_counts(
     state: &PartitionState,
     reason: ReleaseReason,
 ) -> ReleaseReason {
-    let is_new = group.is_fenced() && state.is_acquiring();
+    let is_new = (group.is_fenced() || state.only_registers()) && state.is_acquiring();
     if reason == ReleaseReason::Registered && !is_new { ReleaseReason::Revoked } else { reason }
 }
 

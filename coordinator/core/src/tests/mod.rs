@@ -581,6 +581,7 @@ fn join(name: &str, words: &[&str]) -> JoinGroup {
         rejoin: None,
         prepares: false,
         runs_at_once: false,
+        continues: false,
         weight: 1,
         secret: SecretHash::default(),
         labels: std::collections::BTreeMap::new(),

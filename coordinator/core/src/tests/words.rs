@@ -53,6 +53,7 @@ fn describe_event(event: &Event) -> String {
         }
         Event::MemberReplaced { from, to, .. } => format!("{to} takes the place of {from}"),
         Event::MemberHeard { member, .. } => format!("{member} heard"),
+        Event::MemberStopping { member, .. } => format!("stopping {member}"),
         Event::MemberDrained { member, draining, .. } => {
             format!("{member} {}", if *draining { "draining" } else { "undrained" })
         }

@@ -264,6 +264,7 @@ impl Situation {
                 rejoin: None,
                 prepares: false,
                 runs_at_once: false,
+                continues: false,
                 weight: 1,
                 secret: tenure_model::SecretHash::default(),
                 labels: std::collections::BTreeMap::new(),

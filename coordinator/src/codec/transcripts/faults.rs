@@ -36,6 +36,7 @@ pub(super) fn commands() -> Vec<Command> {
 fn sink_offsets() -> Vec<Command> {
     let Command::JoinGroup(mut join) = busy_commands().remove(0) else { panic!("not a join") };
     join.group = "in-sink".parse().unwrap();
+    join.continues = true;
     join.settings.home = tenure_model::Home::Sink;
     join.settings.sinks = vec![SinkSetting { name: "rows".into(), enforces_epoch: true }];
 
@@ -72,11 +73,13 @@ fn sink_offsets() -> Vec<Command> {
         shift: Some(-3),
     };
 
+    let stop = Command::AnnounceStop { group: group.clone(), member: member.clone() };
     vec![
         Command::JoinGroup(join),
         Command::InstallTarget(install),
         Command::ReleasePartitions(ReleasePartitions { group, member, partitions: vec![release] }),
         Command::ResetOffsets(reset),
+        stop,
     ]
 }
 

@@ -69,6 +69,7 @@ pub(super) fn acquire(
         rejoin: None,
         prepares: false,
         runs_at_once: true,
+        continues: false,
         weight: 1,
         secret: secret("secret", &wire.secret)?,
         labels: std::collections::BTreeMap::new(),

@@ -127,6 +127,7 @@ impl Rig {
                 rejoin: None,
                 prepares: shape.prepares && *name == "bob",
                 runs_at_once: false,
+                continues: false,
                 weight: 1,
                 secret: tenure_model::SecretHash::default(),
                 labels: std::collections::BTreeMap::new(),

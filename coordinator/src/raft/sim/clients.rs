@@ -71,6 +71,7 @@ pub(super) fn prepare() -> Vec<Command> {
         rejoin: None,
         prepares: false,
         runs_at_once: false,
+        continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),
         labels: std::collections::BTreeMap::new(),

@@ -54,6 +54,7 @@ fn member() -> Member {
         partitions_max: None,
         prepares: false,
         runs_at_once: false,
+        continues: false,
         weight: 1,
         secret: SecretHash([0; 32]),
         labels: BTreeMap::new(),

@@ -24,7 +24,8 @@ impl GrantToLiveSubscriber {
             Event::MemberLeft { member, .. } | Event::MemberExpired { member, .. } => {
                 self.members.remove(member);
             }
-            Event::MemberDrained { member, draining: true, .. } => {
+            Event::MemberDrained { member, draining: true, .. }
+            | Event::MemberStopping { member, .. } => {
                 self.draining.insert(member.clone());
             }
             Event::MemberDrained { member, draining: false, .. } => {

@@ -44,8 +44,14 @@ impl World {
                 });
                 found.finals.insert(release.request, lines.collect());
             }
-            Some(Up::Acquired(_) | Up::Prepared(_) | Up::ReportTopics(_) | Up::Leave(_)) | None => {
-            }
+            Some(
+                Up::Acquired(_)
+                | Up::Prepared(_)
+                | Up::Stopping(_)
+                | Up::ReportTopics(_)
+                | Up::Leave(_),
+            )
+            | None => {}
         }
         if let Some(stream) = found.stream {
             self.send_up(stream, Some(up));

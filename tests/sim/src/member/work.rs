@@ -2,8 +2,8 @@
 
 use tenure_model::{ErrorCode, MemberId, NextOffset, OffsetMove, OffsetTarget};
 use tenure_sdk::partition::{
-    Blame, DeadLetter, End, Failure, Input, LostCause, Machine, Now, Output, PendingReset,
-    Settings, Step as Wanted, StepError,
+    Blame, Continuity, DeadLetter, End, Failure, Input, LostCause, Machine, Now, Output,
+    PendingReset, Settings, Step as Wanted, StepError,
 };
 use tenure_sdk::session::machine::Act;
 use tenure_sdk::session::{CallError, Refused};
@@ -198,7 +198,8 @@ impl World {
     pub(super) fn feed_work(&mut self, member: usize, grant: GrantKey, input: Input) {
         let found = &mut self.members[member];
         let lease_is_live = !found.checks_lease || found.is_live(grant, self.now);
-        let now = Now { at: found.clock.show(self.now), lease_is_live };
+        let now =
+            Now { at: found.clock.show(self.now), lease_is_live, continuity: Continuity::Off };
         let Some(work) = found.works.get_mut(&grant) else { return };
         self.oracle.inputs.count_partition(&input);
         if !lease_is_live {

@@ -100,7 +100,9 @@ impl World {
 
         let defaults = self.settings.cluster_settings.lease();
         let join = validate::join(&wire, defaults).expect("the SDK's joins are well-formed");
-        match join::admit(self.nodes[node].machine.state(), join, Incarnation(wire.incarnation)) {
+        let state = self.nodes[node].machine.state();
+        let join = join::add_continuity(state, &wire, join);
+        match join::admit(state, join, Incarnation(wire.incarnation)) {
             Ok(Admission::Propose(command, joining)) => {
                 self.nodes[node].sessions.insert(number, Stage::Joining(joining, receipt));
                 self.submit(node, *command, Waiter::Join { stream: number });
@@ -145,9 +147,8 @@ impl World {
         self.follow(node);
         self.fact(&Fact::Heard { member: &member.member });
         let session = SessionId(number);
-        self.nodes[node]
-            .sessions
-            .insert(number, Stage::Open(Session::new(session, member.clone())));
+        let open = Session::new(session, member.clone(), self.nodes[node].machine.state());
+        self.nodes[node].sessions.insert(number, Stage::Open(open));
         if self.nodes[node].leader.is_none() {
             return self.refuse_sessions(node);
         }

@@ -136,6 +136,7 @@ impl Seen {
                     self.last_asked = Some(now);
                 }
                 Up::Prepared(_)
+                | Up::Stopping(_)
                 | Up::Acquired(_)
                 | Up::Release(_)
                 | Up::ReportTopics(_)

@@ -142,6 +142,7 @@ fn output(output: Output) -> String {
 /// Plays a script: an input a line, `wait N` until a second, `wake` until the machine wants it, `lease` to end it.
 fn play(mut machine: Machine, script: &str) -> String {
     let (mut now, mut lease_is_live) = (Tick(0), true);
+    let mut continuity = Continuity::Off;
     let mut text = String::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let input = match line.split_once(' ').unwrap_or((line, "")) {
@@ -157,10 +158,14 @@ fn play(mut machine: Machine, script: &str) -> String {
                 lease_is_live = false;
                 Input::Tick
             }
+            ("continues", contact) => {
+                let is_cut_off = contact == "cut off";
+                continuity = if is_cut_off { Continuity::CutOff } else { Continuity::Connected };
+                Input::Tick
+            }
             _ => input(line),
         };
-        let outputs =
-            machine.handle(input, Now { at: now, lease_is_live, continuity: Continuity::Off });
+        let outputs = machine.handle(input, Now { at: now, lease_is_live, continuity });
         let outputs: Vec<_> = outputs.into_iter().map(output).collect();
         writeln!(text, "{}", format!("{line} -> {}", outputs.join("; ")).trim_end()).unwrap();
     }
@@ -566,4 +571,33 @@ fn dead_letter_at_the_home_is_taken_once_the_offset_is_past_it() {
     assert_eq!(at_home("not-first"), "not-first -> Running; run from 5, singly to 9, without []");
     let line = at_home(&format!("not-first\n{failed}not-first"));
     assert_eq!(line, "not-first -> release HandlerFailed: bad row");
+}
+
+#[test]
+fn continuing_grant_is_verified_only_until_it_is_acquired() {
+    let machine = Machine::new(Arc::new(settings(AfterRetries::Release, 1)), 7);
+    let first = play(machine, "continues\nregistered\nregistered");
+    assert!(first.ends_with("registered -> Verifying; verify\n"), "{first}");
+
+    let restart = "continues\nfailed\nsettled\nregistered\nregistered";
+    assert_eq!(last(AfterRetries::Release, 1, restart), "registered -> Resuming; read offset");
+}
+
+#[test]
+fn cut_off_grant_is_retried_where_a_connected_one_is_released() {
+    for failure in ["failed", "returned", "outage\nsettled\nwake\nwait 40"] {
+        let released = last(AfterRetries::Release, 0, &format!("continues\n{failure}"));
+        assert!(released.contains("-> release"), "{released}");
+
+        let retry = "settled\nwake\nregistered\nregistered\noffset at 5\nopened";
+        let script = format!("continues cut off\n{failure}\n{retry}");
+        let retried = last(AfterRetries::Release, 0, &script);
+        assert!(retried.contains("run from 5"), "{retried}");
+    }
+}
+
+#[test]
+fn cut_off_grant_ends_when_a_sink_refuses_it() {
+    let refused = last(AfterRetries::Release, 0, "continues cut off\nrefused 9");
+    assert_eq!(refused, "refused 9 -> release Fenced: no");
 }

@@ -46,6 +46,14 @@ pub enum Protection {
     Probation,
     /// A truncated log stops its partition in the replicated state.
     StopStored,
+    /// A continuing grant restarts without asking the coordinator.
+    RestartUnverified,
+    /// A continuing grant is retried, not released, while its member is cut off.
+    RetryWhileCutOff,
+    /// The coordinator marks the partitions of a continuing owner that it has lost.
+    FormerOwnerMarked,
+    /// A marked partition that is paused gets a grant that registers.
+    PauseRegisters,
 }
 
 impl Protection {
@@ -71,6 +79,10 @@ impl Protection {
         Self::ResetUntilDone,
         Self::Probation,
         Self::StopStored,
+        Self::RestartUnverified,
+        Self::RetryWhileCutOff,
+        Self::FormerOwnerMarked,
+        Self::PauseRegisters,
     ];
 
     /// Its name on the command line.
@@ -97,6 +109,10 @@ impl Protection {
             Self::ResetUntilDone => "reset-until-done",
             Self::Probation => "probation",
             Self::StopStored => "stop-stored",
+            Self::RestartUnverified => "restart-unverified",
+            Self::RetryWhileCutOff => "retry-while-cut-off",
+            Self::FormerOwnerMarked => "former-owner-marked",
+            Self::PauseRegisters => "pause-registers",
         }
     }
 }

@@ -7,6 +7,7 @@
 mod crash_loop;
 mod leaders;
 mod members;
+pub mod outage;
 mod truncation;
 mod ways;
 
@@ -167,6 +168,10 @@ pub enum Fault {
     Upgrade,
     /// An operator resets the partitions whose logs were truncated.
     ResetStopped,
+    /// A member loses all nodes for longer than its lease, and an operator may intervene.
+    Isolate,
+    /// The next step of a scripted outage.
+    Outage(outage::Scene),
 }
 
 /// How long refusals are counted for a fault after it struck, in milliseconds.
@@ -283,7 +288,9 @@ impl World {
             Fault::ResetStopped => self.reset_stopped(),
             Fault::Upgrade => self.upgrade(),
             Fault::Unfence => self.unfence(),
+            Fault::Outage(scene) => self.play_outage(scene),
             _ if self.healed_at.is_some() => {}
+            Fault::Isolate => self.isolate(),
             Fault::Unheard { member, length } => self.silence(member, length),
             Fault::ElectAway { node } => self.elect_away(node),
             Fault::Elect { node } => {

@@ -46,6 +46,10 @@ pub struct Plan {
     pub is_crash_loop: bool,
     /// Whether the only fault is a partition whose first record crashes the group's only member.
     pub has_crashing_record: bool,
+    /// Whether a sink is the home, most members continue without the coordinators, and some hand over when they stop.
+    pub continues: bool,
+    /// As `continues`, with the scripted outage of [`faults::outage`] in place of random faults.
+    pub has_outage: bool,
     /// Whether each step is printed.
     pub prints: bool,
 }
@@ -54,6 +58,10 @@ impl Plan {
     /// Whether the run has the default settings and no fault but crashes.
     pub(crate) const fn has_only_crashes(self) -> bool {
         self.is_crash_loop || self.has_crashing_record
+    }
+
+    pub(crate) const fn has_continuing_members(self) -> bool {
+        self.continues || self.has_outage
     }
 }
 
@@ -112,6 +120,8 @@ pub fn replay(plan: Plan) -> String {
     let warm = if plan.is_warm { " --warm" } else { "" };
     let crash_loop = if plan.is_crash_loop { " --crash-loop" } else { "" };
     let record = if plan.has_crashing_record { " --crashing-record" } else { "" };
-    let options = format!("{without}{warm}{crash_loop}{record}");
+    let continues = if plan.continues { " --continues" } else { "" };
+    let outage = if plan.has_outage { " --outage" } else { "" };
+    let options = format!("{without}{warm}{crash_loop}{record}{continues}{outage}");
     format!("cargo run -p tenure-sim --bin sim -- --seed {}{options}", plan.seed)
 }

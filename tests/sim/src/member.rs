@@ -11,8 +11,9 @@ use std::time::Duration;
 use tenure_model::{
     Epoch, LabelName, MemberId, Partition, RACK_LABEL, ReplicaRacks, Takeover, Tick, TopicName,
 };
+use tenure_proto::v1::session_down::Down;
 use tenure_sdk::Backoff;
-use tenure_sdk::partition::{AfterRetries, End, Input, LostCause, RetryPolicy};
+use tenure_sdk::partition::{AfterRetries, Continuity, End, Input, LostCause, RetryPolicy};
 use tenure_sdk::session::machine::{self, Act, LeaseChange, Machine, Output, Settings};
 use tenure_sdk::source::TopicInfo;
 
@@ -23,6 +24,9 @@ use super::network::Host;
 use super::node::{address, new_clock, node_at};
 use super::rng::Rng;
 use super::world::{Event, LEASE, NODE_COUNT, World};
+
+/// Longer than a run.
+const CONTINUE_FOR: Duration = Duration::from_secs(3_600);
 
 /// One grant.
 pub type GrantKey = (Partition, Epoch);
@@ -123,6 +127,30 @@ impl Member {
         (!left.is_zero()).then_some(left)
     }
 
+    /// Whether its acquired grants outlive its lease.
+    #[must_use]
+    pub fn may_continue(&self) -> bool {
+        self.machine.as_ref().is_some_and(Machine::may_continue)
+    }
+
+    /// The grants that it will keep without a coordinator.
+    pub fn continuing(&self, now: u64) -> impl Iterator<Item = GrantKey> {
+        let beyond_any_lease = self.clock.show(now).after(CONTINUE_FOR / 2);
+        let leases = self.leases.iter().filter(move |(_, ends_at)| **ends_at > beyond_any_lease);
+        leases.map(|(grant, _)| *grant)
+    }
+
+    /// As the SDK's lease tells it.
+    fn continuity(&self, now: u64) -> Continuity {
+        match self.machine.as_ref().filter(|machine| machine.may_continue()) {
+            None => Continuity::Off,
+            Some(machine) if machine.is_connected() && self.lease_left(now).is_some() => {
+                Continuity::Connected
+            }
+            Some(_) => Continuity::CutOff,
+        }
+    }
+
     /// Whether it takes a grant through its first steps.
     #[must_use]
     pub fn is_acquiring(&self) -> bool {
@@ -165,6 +193,8 @@ impl World {
             settings.takeover = Takeover::Fence;
         }
         let is_static = member < self.static_count;
+        let mut is_new = || self.plan.has_continuing_members() && self.rng.chance(70);
+        let (continues, hands_over) = (is_new(), is_new());
         fresh.machine = Some(Machine::new(Settings {
             coordinators: (0..NODE_COUNT).map(address).collect(),
             group: self.group.clone(),
@@ -178,8 +208,8 @@ impl World {
             client: String::new(),
             rejoin: true,
             prepares: self.plan.is_warm,
-            continue_for: Duration::ZERO,
-            hands_over: false,
+            continue_for: if continues { CONTINUE_FOR } else { Duration::ZERO },
+            hands_over,
             weight: 1,
             labels: self.labels(),
             secret: tenure_sdk::session::Secret::new([7; 32]),
@@ -217,6 +247,12 @@ impl World {
     /// Ends a member's process in an orderly way: its handlers have some time, then it leaves.
     pub fn shut_down_member(&mut self, member: usize) {
         let (boot, length) = (self.members[member].boot, self.rng.millis(0, 1_000));
+        if self.members[member].machine.as_ref().is_some_and(Machine::may_hand_over) {
+            // Its partitions are revoked; the leave ends those that are not.
+            self.act_of(member, Act::Stopping);
+            let act = Act::Leave { reason: "shutdown".to_owned() };
+            return self.after(length * 3, Event::Act { member, boot, act });
+        }
         let deadline = self.members[member].clock.show(self.now + length);
         let grants: Vec<GrantKey> = self.members[member].works.keys().copied().collect();
         for grant in grants {
@@ -256,7 +292,14 @@ impl World {
     }
 
     /// Hands an input to the session machine and does what it wants.
-    fn feed(&mut self, member: usize, input: machine::Input) {
+    fn feed(&mut self, member: usize, mut input: machine::Input) {
+        if self.plan.without == Some(Protection::FormerOwnerMarked)
+            && let machine::Input::Received(message) = &mut input
+            && let Some(Down::Joined(joined)) = &mut message.down
+        {
+            // The node has dropped the request from the join.
+            joined.may_continue = true;
+        }
         let now = self.members[member].clock.show(self.now);
         let Some(machine) = &mut self.members[member].machine else { return };
         self.oracle.inputs.count_session(&input);

@@ -96,6 +96,11 @@ impl World {
         let home = if rng.chance(55) { Home::Coordinator } else { Home::Sink };
         let takeover =
             if fence == Fence::Epoch && rng.chance(25) { Takeover::Fence } else { Takeover::Lease };
+        let (fence, home, takeover) = if plan.has_continuing_members() {
+            (Fence::Epoch, Home::Sink, Takeover::Lease)
+        } else {
+            (fence, home, takeover)
+        };
         let load = if rng.chance(40) {
             LoadSettings { rest_ms: 2_000, ..LoadSettings::records() }
         } else {
@@ -178,9 +183,20 @@ impl World {
         self.after(0, Event::Beat);
         // Some runs begin under the rules of the first release.
         let upgrade_at = if self.rng.chance(15) { self.rng.millis(0, HEALED_AT_MS) } else { 0 };
+        let upgrade_at = if self.plan.has_outage { 0 } else { upgrade_at };
         self.after(upgrade_at, Event::Mend { fault: Fault::Upgrade });
         if self.plan.has_only_crashes() {
             return self.start_crash_loop();
+        }
+
+        if self.plan.has_outage {
+            return self.start_outage();
+        }
+        if self.plan.continues {
+            for _ in 0..2 {
+                let at = self.rng.millis(FAULTS_FROM_MS, HEALED_AT_MS - 4_000);
+                self.after(at, Event::Mend { fault: Fault::Isolate });
+            }
         }
 
         self.after(nanos(3_700), Event::Mend { fault: Fault::Insist });

@@ -13,6 +13,7 @@ use tenure_proto::v1::session_up::Up;
 
 use super::*;
 
+mod continuing;
 mod grants;
 mod leases;
 mod lists;
@@ -179,6 +180,7 @@ fn parse(words: &[&str]) -> Input {
         "subscribe" => Input::Act(Act::Subscribe {
             topics: words[1..].iter().map(|topic| TopicName::new(topic).unwrap()).collect(),
         }),
+        "stopping" => Input::Act(Act::Stopping),
         "leave" => Input::Act(Act::Leave { reason: "bye".into() }),
         act => {
             let (partition, epoch) = parse_grant(words[1]);
@@ -186,6 +188,9 @@ fn parse(words: &[&str]) -> Input {
             Input::Act(match act {
                 "acquired" => {
                     Act::Acquired { partition, epoch, home_initialised: true, resume: offset }
+                }
+                "frozen" => {
+                    Act::Acquired { partition, epoch, home_initialised: false, resume: offset }
                 }
                 "draining" => Act::Phase {
                     partition,

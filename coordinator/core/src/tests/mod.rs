@@ -4,6 +4,7 @@
 //! `t#2/7` that of a second life of t; `lock/0` is a named resource. The first entry has index 1.
 
 mod bisection;
+mod continuity;
 mod deadlines;
 mod deletion;
 mod faults;
@@ -278,6 +279,7 @@ impl Run {
                     resume: from,
                 })
             }
+            ["stopping", name] => Command::AnnounceStop { group, member: member(name) },
             ["prepared", name, at] => Command::AcknowledgePrepared(preparation(name, at)),
             ["rewind", request, name, to] => Command::RewindOffset(RewindOffset {
                 group,
@@ -616,6 +618,7 @@ fn join(name: &str, words: &[&str]) -> JoinGroup {
             "secret" => join.secret = SecretHash([value.parse().unwrap(); 32]),
             "weight" => join.weight = value.parse().unwrap(),
             "prepares" => join.prepares = value == "yes",
+            "continues" => join.continues = value == "yes",
             "runs" => join.runs_at_once = value == "at-once",
             "sees" => join.report.push(report(value)),
             word => panic!("no such part of a join: {word}"),

@@ -50,6 +50,7 @@ struct Shape {
     takeover: Takeover,
     member_count: usize,
     is_static: bool,
+    continues: bool,
 }
 
 const SHAPE: Shape = Shape {
@@ -58,6 +59,7 @@ const SHAPE: Shape = Shape {
     takeover: Takeover::Lease,
     member_count: 2,
     is_static: false,
+    continues: false,
 };
 
 const NAMES: [&str; 12] =
@@ -97,6 +99,10 @@ impl Rig {
 
     fn of(shape: &Shape) -> Self {
         let mut state = State { settings: initial(), is_founded: true, ..State::default() };
+        let mut home = tenure_model::Home::Coordinator;
+        if shape.continues {
+            (state.level, home) = (tenure_model::FeatureLevel(3), tenure_model::Home::Sink);
+        }
         let mut apply = |command: Command| {
             let context = Context { index: Index(state.applied.0 + 1), ..Context::default() };
             let applied = state.apply(context, &command);
@@ -110,6 +116,7 @@ impl Rig {
                 instance: (shape.is_static && *name == "ann").then(|| "x".parse().unwrap()),
                 topics: vec!["t".parse().unwrap()],
                 settings: GroupSettings {
+                    home,
                     takeover: shape.takeover,
                     sinks: sinks.clone(),
                     ..GroupSettings::default()
@@ -127,7 +134,7 @@ impl Rig {
                 rejoin: None,
                 prepares: shape.prepares && *name == "bob",
                 runs_at_once: false,
-                continues: false,
+                continues: shape.continues,
                 weight: 1,
                 secret: tenure_model::SecretHash::default(),
                 labels: std::collections::BTreeMap::new(),

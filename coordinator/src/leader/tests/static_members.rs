@@ -129,3 +129,70 @@ fn place_is_not_kept_for_a_process_that_stopped_asking() {
     rig.pass_to(10_100);
     assert!(!rig.state.groups[&group()].members.contains_key(&member("ann").member));
 }
+
+fn continuing(member_count: usize, is_static: bool) -> Rig {
+    let mut rig = Rig::of(&Shape { member_count, is_static, continues: true, ..SHAPE });
+    for name in &NAMES[..member_count] {
+        rig.open(name);
+    }
+    rig.pass_to(1_000);
+    rig
+}
+
+#[test]
+fn continuing_member_is_replaced_after_the_grace_without_the_rebalance_delay() {
+    let mut rig = continuing(2, false);
+    rig.close(session(0));
+    rig.pass_to(1_240);
+    assert!(rig.is_member("ann") && rig.plans.is_empty());
+
+    rig.pass_to(1_300);
+    assert!(!rig.is_member("ann"));
+    assert_eq!(rig.plans.len(), 1);
+}
+
+#[test]
+fn restarting_proxy_costs_continuing_members_nothing() {
+    let mut rig = continuing(3, false);
+    for position in 0..3 {
+        rig.close(session(position));
+        rig.pass_to(1_030 + position * 30);
+    }
+
+    for (name, ms) in [("cec", 1_100), ("ann", 2_000), ("bob", 5_000)] {
+        rig.pass_to(ms);
+        assert!(rig.is_member(name), "{name}");
+        rig.open(name);
+    }
+}
+
+#[test]
+fn only_member_is_replaced_once_another_one_connects() {
+    let mut rig = Rig::of(&Shape { continues: true, ..SHAPE });
+    let ann = rig.open("ann");
+    rig.close(ann);
+    rig.pass_to(2_000);
+    assert!(rig.is_member("ann"));
+
+    rig.open("bob");
+    rig.pass_to(2_100);
+    assert!(!rig.is_member("ann"));
+}
+
+#[test]
+fn successor_of_a_continuing_static_member_waits_only_for_the_grace() {
+    let mut rig = continuing(2, true);
+    rig.close(session(0));
+    rig.pass_to(1_200);
+    assert_eq!(rig.end("ann"), TTL_MS);
+    assert_eq!(rig.claim("new"), waits(50));
+}
+
+#[test]
+fn group_of_a_stopping_member_is_planned_at_once() {
+    let mut rig = continuing(2, false);
+    rig.apply(&Command::AnnounceStop { group: group(), member: member("ann").member });
+    rig.step(vec![]);
+    rig.pass_to(1_020);
+    assert_eq!(rig.plans.len(), 1);
+}

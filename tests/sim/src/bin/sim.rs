@@ -33,6 +33,12 @@ struct Options {
     /// The only fault is a record that crashes the group's only member.
     #[arg(long)]
     crashing_record: bool,
+    /// Most members continue without the coordinators.
+    #[arg(long)]
+    continues: bool,
+    /// The only faults are an outage of all nodes, and then a pause while a continuing member is cut off.
+    #[arg(long)]
+    outage: bool,
 }
 
 fn protection(name: &str) -> Result<Protection, String> {
@@ -42,13 +48,24 @@ fn protection(name: &str) -> Result<Protection, String> {
 }
 
 fn main() -> ExitCode {
-    let Options { seeds, first, seed, without, warm, crash_loop, crashing_record } =
-        Options::parse();
+    let Options {
+        seeds,
+        first,
+        seed,
+        without,
+        warm,
+        crash_loop,
+        crashing_record,
+        continues,
+        outage,
+    } = Options::parse();
     let plan = Plan {
         without,
         is_warm: warm,
         is_crash_loop: crash_loop,
         has_crashing_record: crashing_record,
+        continues,
+        has_outage: outage,
         ..Plan::default()
     };
     if let Some(seed) = seed {

@@ -1,4 +1,4 @@
-//! The member stops before the coordinator gives its partition away, in groups that rely on the lease.
+//! The member stops before the coordinator gives its partition away, unless it continues or the group's takeover is `fence`.
 
 use tenure_core::Event;
 use tenure_model::Takeover;
@@ -21,7 +21,9 @@ impl Property for MemberStopsFirst {
         }
         for event in outcomes.iter().flat_map(|outcome| &outcome.events) {
             let Event::PartitionGranted { partition, member, epoch, .. } = event else { continue };
-            for holder in view.members.iter().filter(|holder| holder.is_up) {
+            for holder in
+                view.members.iter().filter(|holder| holder.is_up && !holder.may_continue())
+            {
                 if let Some(held) = holder.holds(*partition, view.now)
                     && held != *epoch
                 {

@@ -2,10 +2,12 @@
 
 pub mod acknowledged_offset_kept;
 pub mod acquired_after_resume;
+pub mod continuing_owner;
 pub mod crash_loop_contained;
 pub mod crashing_record_isolated;
 pub mod effects_in_order;
 pub mod epochs_rise;
+pub mod former_owner_marked;
 pub mod freed_in_time;
 pub mod grant_to_live_subscriber;
 pub mod heartbeat_of_the_living;
@@ -63,6 +65,10 @@ pub enum Fact<'a> {
     LogChecked { partition: Partition, epoch: Epoch, is_truncated: bool },
     /// The records that a log had lost are back.
     LogRestored { partition: Partition },
+    /// The nodes are about to return. A continuing member ran `partition`, and nothing else has been wrong since `since`.
+    OutageEnds { partition: Partition, written_at: u64, since: u64 },
+    /// A pause is about to end that had every chance to take effect by `since`.
+    PauseEnds { partition: Partition, written_at: u64, since: u64 },
     /// The run is over, long enough after everything was healed.
     Ended { state: &'a State, healed_at: u64, progress: &'a [(Partition, u64)] },
     /// The run is over, and the first record of `bad` still crashes its owner.
@@ -85,7 +91,9 @@ impl View<'_> {
     /// lease, or its process does not check that. It is refused by the resource.
     #[must_use]
     pub fn may_be_overtaken(&self, grant: GrantKey) -> bool {
-        let is_unchecked = |found: &Member| found.works.contains_key(&grant) && !found.checks_lease;
+        let is_unchecked = |found: &Member| {
+            found.works.contains_key(&grant) && (!found.checks_lease || found.may_continue())
+        };
         self.takeover == Takeover::Fence || self.members.iter().any(is_unchecked)
     }
 }
@@ -137,6 +145,8 @@ pub fn all() -> Vec<Box<dyn Property>> {
         Box::new(crash_loop_contained::CrashLoopContained::default()),
         Box::new(crashing_record_isolated::CrashingRecordIsolated::default()),
         Box::new(stop_holds::StopHolds::default()),
+        Box::new(continuing_owner::ContinuingOwner),
+        Box::new(former_owner_marked::FormerOwnerMarked::default()),
         Box::new(owned_again::OwnedAgain),
         Box::new(records_remembered::RecordsRemembered::default()),
     ]

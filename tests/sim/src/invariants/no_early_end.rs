@@ -14,6 +14,8 @@ use super::{Fact, Property, View};
 pub struct NoEarlyEnd {
     /// Static members that left. Their place may lapse while they still wait for the answer.
     left: BTreeSet<MemberId>,
+    /// Members that have declared all their effects fenced.
+    continuing: BTreeSet<MemberId>,
 }
 
 impl Property for NoEarlyEnd {
@@ -34,6 +36,11 @@ impl Property for NoEarlyEnd {
                 {
                     self.left.insert(member.clone());
                 }
+                if let Event::MemberJoined(joined) | Event::MemberUpdated(joined) = event
+                    && joined.continues
+                {
+                    self.continuing.insert(joined.member.clone());
+                }
             }
         }
 
@@ -49,6 +56,7 @@ impl Property for NoEarlyEnd {
             }
 
             let holder = view.members.iter().find(|holder| holder.is_up && holder.id == *member);
+            let holder = holder.filter(|_| !self.continuing.contains(member));
             if let Some(left) = holder.and_then(|holder| holder.lease_left(view.now)) {
                 return Err(format!("{member} expires {left:?} before the end of its lease"));
             }

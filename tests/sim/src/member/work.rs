@@ -198,8 +198,14 @@ impl World {
     pub(super) fn feed_work(&mut self, member: usize, grant: GrantKey, input: Input) {
         let found = &mut self.members[member];
         let lease_is_live = !found.checks_lease || found.is_live(grant, self.now);
-        let now =
-            Now { at: found.clock.show(self.now), lease_is_live, continuity: Continuity::Off };
+        let continuity = match (self.plan.without, found.continuity(self.now)) {
+            (Some(Protection::RestartUnverified), _) if input == Input::Registered => {
+                Continuity::Off
+            }
+            (Some(Protection::RetryWhileCutOff), Continuity::CutOff) => Continuity::Connected,
+            (_, continuity) => continuity,
+        };
+        let now = Now { at: found.clock.show(self.now), lease_is_live, continuity };
         let Some(work) = found.works.get_mut(&grant) else { return };
         self.oracle.inputs.count_partition(&input);
         if !lease_is_live {

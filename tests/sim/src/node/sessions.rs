@@ -101,7 +101,8 @@ impl World {
         let defaults = self.settings.cluster_settings.lease();
         let join = validate::join(&wire, defaults).expect("the SDK's joins are well-formed");
         let state = self.nodes[node].machine.state();
-        let join = join::add_continuity(state, &wire, join);
+        let mut join = join::add_continuity(state, &wire, join);
+        join.continues &= self.plan.without != Some(crate::control::Protection::FormerOwnerMarked);
         match join::admit(state, join, Incarnation(wire.incarnation)) {
             Ok(Admission::Propose(command, joining)) => {
                 self.nodes[node].sessions.insert(number, Stage::Joining(joining, receipt));

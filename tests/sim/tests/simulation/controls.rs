@@ -23,6 +23,13 @@ fn is_found(gone: Protection) {
             seed: first.wrapping_add(count),
             without: Some(gone),
             is_crash_loop: gone == Protection::Probation,
+            continues: gone == Protection::FormerOwnerMarked,
+            has_outage: matches!(
+                gone,
+                Protection::RestartUnverified
+                    | Protection::RetryWhileCutOff
+                    | Protection::PauseRegisters
+            ),
             ..Plan::default()
         };
         if let Some(violation) = violation_of(plan) {
@@ -87,4 +94,8 @@ controls! {
     reset_that_goes_on_until_it_is_done_is_missed: ResetUntilDone,
     probation_after_a_crash_loop_is_missed: Probation,
     stop_after_a_truncation_is_missed: StopStored,
+    restart_without_a_verify_is_missed: RestartUnverified,
+    retry_while_cut_off_is_missed: RetryWhileCutOff,
+    mark_of_a_former_owner_is_missed: FormerOwnerMarked,
+    registration_under_a_pause_is_missed: PauseRegisters,
 }

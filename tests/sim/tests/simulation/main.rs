@@ -109,6 +109,28 @@ fn no_seed_breaks_a_property_where_members_prepare() {
 }
 
 #[test]
+fn no_seed_breaks_a_property_where_members_continue() {
+    for position in 0..tier::seed_count(SEEDS_FULL / 4) as u64 {
+        let seed = tier::seed().wrapping_add(position);
+        let plan = Plan { seed, continues: true, ..Plan::default() };
+        assert_eq!(sim::run(plan).violation, None, "{}", sim::replay(plan));
+    }
+}
+
+#[test]
+fn continuing_members_outlast_an_outage_and_obey_a_pause() {
+    let mut continued = 0;
+    for position in 0..tier::seed_count(SEEDS_FULL / 10) as u64 {
+        let seed = tier::seed().wrapping_add(position);
+        let plan = Plan { seed, has_outage: true, ..Plan::default() };
+        let report = sim::run(plan);
+        assert_eq!(report.violation, None, "{}", sim::replay(plan));
+        continued += report.fault_count;
+    }
+    assert!(continued > 0, "no grant continued");
+}
+
+#[test]
 fn member_that_crashes_in_a_loop_stalls_no_partition() {
     let mut loops = 0;
     for position in 0..tier::seed_count(SEEDS_FULL / 10) as u64 {

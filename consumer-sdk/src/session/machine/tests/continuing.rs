@@ -1,0 +1,69 @@
+//! Grants that outlive the lease, and the announcement of a shutdown.
+
+use std::time::Duration;
+
+use super::*;
+
+fn continuing() -> Settings {
+    Settings { continue_for: Duration::from_secs(10), hands_over: true, ..settings(1) }
+}
+
+/// The outputs about grants, of a member whose lease of `0:e1` ends at 2900.
+fn ends(script: &str) -> Vec<String> {
+    let lines = run_as(continuing(), &format!("0 tick\n0 connected\n1 joined 7 v5 0:e1\n{script}"));
+    let outputs = lines.iter().filter_map(|line| Some(line.split_once(" -> ")?.1.to_owned()));
+    outputs.filter(|output| output.starts_with("0:e1") || output.starts_with("LOST")).collect()
+}
+
+#[test]
+fn acquired_grant_outlives_the_lease_by_continue_for() {
+    assert_eq!(ends("2 acquired 0:e1 5\n12899 tick"), ["0:e1 extended to 12900"]);
+    assert_eq!(ends("2 acquired 0:e1 5\n12900 tick")[2], "LOST 0:e1 LeaseEnded");
+}
+
+#[test]
+fn grant_whose_acquire_is_incomplete_ends_with_the_lease() {
+    for script in ["2900 tick", "2 frozen 0:e1 5\n2900 tick"] {
+        assert_eq!(ends(script), ["0:e1 stopped", "LOST 0:e1 LeaseEnded"]);
+    }
+}
+
+#[test]
+fn revocation_and_an_assignment_without_it_end_a_continuing_grant() {
+    assert_eq!(ends("2 acquired 0:e1 5\n3 assign v6 0:e1/500")[1], "0:e1 shortened to 403");
+    assert_eq!(ends("2 acquired 0:e1 5\n3 assign v6")[2], "LOST 0:e1 Gone");
+}
+
+#[test]
+fn late_revocation_extends_nothing() {
+    let script = "1000 tick\n1001 answer 1 v6 0:e1/500\n1002 assign v6 0:e1/900";
+    assert_eq!(ends(script), ["0:e1 shortened to 1400"]);
+}
+
+#[test]
+fn ignored_request_is_repeated_once_when_the_level_rises() {
+    let mut machine = Machine::new(continuing());
+    for (round, start_ms) in [(0, 0), (1, 2_000)] {
+        let Input::Received(mut reply) = joined(7, parse_assignment(&["v5"])) else { panic!() };
+        if let Some(Down::Joined(joined)) = &mut reply.down {
+            joined.may_continue = false;
+        }
+        for input in [Input::Tick, Input::Connected, Input::Received(reply)] {
+            machine.handle(input, at_ms(start_ms));
+        }
+        assert!(machine.is_connected() && !machine.may_continue());
+
+        let answer = v1::HeartbeatAnswer { feature_level: 3, ..v1::HeartbeatAnswer::default() };
+        let outputs = machine.handle(down(Down::HeartbeatAnswer(answer)), at_ms(start_ms + 1_000));
+        assert_eq!(outputs.contains(&Output::Disconnect), round == 0);
+        machine.handle(Input::Connected, at_ms(start_ms + 1_900));
+    }
+}
+
+#[test]
+fn shutdown_is_announced_after_a_heartbeat_and_only_if_agreed() {
+    let script = "0 tick\n0 connected\n1 joined 7 v5\n2 stopping";
+    let lines = run_as(continuing(), script);
+    assert_eq!(lines[4..], ["2 stopping -> heartbeat 1 v5", "2 stopping -> stopping #1"]);
+    assert_eq!(run(script).len(), 4);
+}

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use tenure::backend::{Entry, Value};
-use tenure::sdk::source::Record;
+use tenure::backend::{Decision, Delivery, Entry, Value};
 use tenure_sink_postgres::statements::Rows;
 use tokio::sync::oneshot;
 
 /// What a lane does. Exhaustive, because a binding must implement all of it. SQL may consist of several statements.
+/// A number selects a handler, in the order in which they were added.
 pub enum Command {
     /// Runs SQL, commits, and returns the rows of all statements.
     Run(String),
@@ -15,12 +15,12 @@ pub enum Command {
     Begin(String),
     /// Runs SQL in the open transaction. Only SQLite must return the rows.
     Execute(String),
-    /// Decodes records of one topic, up to the first failure that is no rejection. The lane has no connection.
-    Decode(Vec<Arc<Record>>),
+    /// Decodes records of one topic, up to the first failure that is no decision. The lane has no connection.
+    Decode(usize, Vec<Arc<Delivery>>),
     /// Calls the handler of one topic. An entry may come again, and each call must get unused values.
-    Handle(Vec<Entry>),
+    Handle(usize, Vec<Entry>),
     /// Calls the `before` step of a record and returns the result.
-    Before(Entry),
+    Before(usize, Entry),
     /// Runs SQL in the open transaction and commits.
     Commit(String),
     /// Rolls back the open transaction, if any.
@@ -64,8 +64,8 @@ pub struct Reply {
 pub struct Failure {
     /// One line, for operators.
     pub message: String,
-    /// Whether the user's code declared the record invalid.
-    pub is_rejection: bool,
+    /// What the user's code wants for the record, if it raised the exception for that.
+    pub decision: Option<Decision>,
     /// The SQLSTATE, or the name of SQLite's result code.
     pub code: Option<String>,
     /// PostgreSQL's `DETAIL`.

@@ -123,7 +123,7 @@ impl Tx {
     }
 
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
-        let follows_handler = matches!(command, Command::Handle(_) | Command::Commit(_));
+        let follows_handler = matches!(command, Command::Handle(..) | Command::Commit(_));
         let mut failure = match self.lane.call(command).await {
             Ok(reply) => return Ok(reply),
             Err(failure) => failure,

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tenure::backend::{Entry, Route, Value};
+use tenure::Transaction;
+use tenure::backend::{Condition, Delivery, Entry, Route, Value, decide};
 use tenure::sdk::sink::BoxError;
-use tenure::sdk::source::Record;
-use tenure::{Transaction, reject};
 
 use crate::call::{Command, Failure, Reply};
 use crate::lanes::Lanes;
@@ -17,7 +16,9 @@ pub(crate) type Response<'a> = BoxFuture<'a, Result<Reply, Failure>>;
 pub(crate) type Caller<X> = for<'a> fn(&'a mut X, &'a Arc<Lanes>, Command) -> Response<'a>;
 
 pub(crate) struct LaneRoute<X> {
+    pub(crate) index: usize,
     pub(crate) call: Caller<X>,
+    pub(crate) conditions: Vec<Condition>,
     pub(crate) takes_batches: bool,
     pub(crate) concurrency: Option<u16>,
     pub(crate) decoder_lanes: Arc<Lanes>,
@@ -28,14 +29,14 @@ pub(crate) struct LaneRoute<X> {
 impl<X: Transaction> Route<X> for LaneRoute<X> {
     fn decode<'a>(
         &'a self,
-        records: &'a [Arc<Record>],
+        records: &'a [Arc<Delivery>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
         Box::pin(async move {
             if records.is_empty() {
                 return Vec::new();
             }
 
-            let command = Command::Decode(records.to_vec());
+            let command = Command::Decode(self.index, records.to_vec());
             match self.decoder_lanes.acquire().await.call(command).await {
                 Ok(reply) => {
                     reply.decoded.into_iter().map(|each| each.map_err(user_error)).collect()
@@ -46,12 +47,16 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         })
     }
 
+    fn conditions(&self) -> &[Condition] {
+        &self.conditions
+    }
+
     fn concurrency(&self) -> Option<usize> {
         self.concurrency.map(usize::from)
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
-        let command = Command::Before(entry.clone());
+        let command = Command::Before(self.index, entry.clone());
         Box::pin(async move {
             let reply =
                 self.before_lanes.acquire().await.call(command).await.map_err(user_error)?;
@@ -69,12 +74,16 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         entries: Vec<Entry>,
     ) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async move {
-            let handled = (self.call)(tx, &self.handler_lanes, Command::Handle(entries)).await;
+            let handled =
+                (self.call)(tx, &self.handler_lanes, Command::Handle(self.index, entries)).await;
             handled.map(drop).map_err(user_error)
         })
     }
 }
 
 fn user_error(failure: Failure) -> BoxError {
-    if failure.is_rejection { reject(failure).into() } else { failure.into() }
+    match failure.decision {
+        Some(decision) => decide(decision, Some(failure.into())).into(),
+        None => failure.into(),
+    }
 }

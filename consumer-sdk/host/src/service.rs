@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use tenure::backend::{Home, maintain_metrics};
+use tenure::backend::{Condition, Home, maintain_metrics};
 use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
 use tenure::{NoTx, Service, Settings, Transaction};
@@ -53,11 +53,13 @@ pub struct Plan {
     store: Store,
     schema: Vec<String>,
     topics: Vec<Topic>,
+    outputs: Vec<String>,
 }
 
 #[derive(Clone)]
 struct Topic {
     name: String,
+    conditions: Vec<Condition>,
     takes_batches: bool,
     concurrency: Option<u16>,
 }
@@ -66,12 +68,23 @@ impl Plan {
     /// Creates a plan without topics. The `schema` scripts run at startup.
     #[must_use]
     pub const fn new(settings: Settings, store: Store, schema: Vec<String>) -> Self {
-        Self { settings, store, schema, topics: Vec::new() }
+        Self { settings, store, schema, topics: Vec::new(), outputs: Vec::new() }
     }
 
-    /// Adds a topic. `concurrency` is that of its `before` step, if it has one.
-    pub fn add_topic(&mut self, name: String, takes_batches: bool, concurrency: Option<u16>) {
-        self.topics.push(Topic { name, takes_batches, concurrency });
+    /// Adds a handler. `concurrency` is that of its `before` step, if it has one.
+    pub fn add_topic(
+        &mut self,
+        name: String,
+        conditions: Vec<Condition>,
+        takes_batches: bool,
+        concurrency: Option<u16>,
+    ) {
+        self.topics.push(Topic { name, conditions, takes_batches, concurrency });
+    }
+
+    /// Allows publishing to a topic.
+    pub fn add_output(&mut self, topic: String) {
+        self.outputs.push(topic);
     }
 
     /// Makes the service wait for its `http_listen` address instead of failing while another process has it.
@@ -122,8 +135,11 @@ impl Plan {
         let lane_count = self.settings.connections_max;
         let mut service = Service::new(self.settings).sink(sink);
 
-        for Topic { name, takes_batches, concurrency } in self.topics {
+        for (index, topic) in self.topics.into_iter().enumerate() {
+            let Topic { name, conditions, takes_batches, concurrency } = topic;
             let route = LaneRoute {
+                index,
+                conditions,
                 call,
                 takes_batches,
                 concurrency,
@@ -133,6 +149,7 @@ impl Plan {
             };
             service = service.route(name, route);
         }
+        let service = self.outputs.into_iter().fold(service, Service::publishes);
         self.schema.into_iter().fold(service, Service::schema)
     }
 }

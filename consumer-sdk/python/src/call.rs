@@ -2,17 +2,18 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use tenure::backend::{Entry, Value};
+use tenure::backend::{Decision, Entry, Value};
 use tenure::sdk::source::Record;
 use tenure_host::{Command, Failure, Reply};
 
 use crate::message::{Message, Topic};
 
-/// The message, whether it is a rejection, and the code, detail and routine of a database error.
-type Described = (String, bool, Option<String>, Option<String>, Option<String>);
+/// The message, a decision with its delay in seconds, and the code, detail and routine of a database error.
+type Described = (String, Option<(String, f64)>, Option<String>, Option<String>, Option<String>);
 
 /// One object or `None` per record.
 type Objects<'a> = Vec<Option<&'a Py<PyAny>>>;
@@ -26,6 +27,9 @@ pub(crate) struct Call {
     /// The SQL, or the topic of the records.
     #[pyo3(get)]
     text: String,
+    /// The index of the handler.
+    #[pyo3(get)]
+    route: usize,
     /// `None` after the response.
     pending: Option<tenure_host::Call>,
 }
@@ -37,13 +41,24 @@ impl Call {
             Command::Begin(sql) => ("begin", sql.as_str()),
             Command::Execute(sql) => ("execute", sql.as_str()),
             Command::Commit(sql) => ("commit", sql.as_str()),
-            Command::Decode(records) => ("decode", records[0].topic.as_str()),
-            Command::Handle(entries) => ("handle", entries[0].record.topic.as_str()),
-            Command::Before(entry) => ("before", entry.record.topic.as_str()),
+            Command::Decode(_, records) => ("decode", records[0].topic.as_str()),
+            Command::Handle(_, entries) => ("handle", entries[0].record.topic.as_str()),
+            Command::Before(_, entry) => ("before", entry.record.topic.as_str()),
             Command::RollBack => ("roll_back", ""),
             Command::Close => ("close", ""),
         };
-        Self { lane: call.lane, kind, text: text.to_owned(), pending: Some(call) }
+        let route = match &call.command {
+            Command::Decode(route, _) | Command::Handle(route, _) | Command::Before(route, _) => {
+                *route
+            }
+            Command::Run(_)
+            | Command::Begin(_)
+            | Command::Execute(_)
+            | Command::Commit(_)
+            | Command::RollBack
+            | Command::Close => 0,
+        };
+        Self { lane: call.lane, kind, text: text.to_owned(), route, pending: Some(call) }
     }
 
     fn respond(&mut self, response: Result<Reply, Failure>) {
@@ -54,15 +69,15 @@ impl Call {
 
     fn records(&self) -> Vec<&Record> {
         match self.pending.as_ref().map(|call| &call.command) {
-            Some(Command::Decode(records)) => records.iter().map(Arc::as_ref).collect(),
-            Some(_) | None => self.entries().iter().map(|entry| &*entry.record).collect(),
+            Some(Command::Decode(_, records)) => records.iter().map(|record| &***record).collect(),
+            Some(_) | None => self.entries().iter().map(|entry| &**entry.record).collect(),
         }
     }
 
     fn entries(&self) -> &[Entry] {
         match self.pending.as_ref().map(|call| &call.command) {
-            Some(Command::Handle(entries)) => entries,
-            Some(Command::Before(entry)) => std::slice::from_ref(entry),
+            Some(Command::Handle(_, entries)) => entries,
+            Some(Command::Before(_, entry)) => std::slice::from_ref(entry),
             Some(_) | None => &[],
         }
     }
@@ -93,17 +108,24 @@ impl Call {
         let mut messages = Vec::with_capacity(values.len());
         let mut parts = payloads.into_iter().zip(values).zip(results);
 
-        let topic_id = |entry: &Entry| entry.record.partition.topic_id;
-        for entries in self.entries().chunk_by(|one, other| topic_id(one) == topic_id(other)) {
-            let topic = Topic::of(py, &entries[0].record);
+        let partition = |entry: &Entry| entry.record.partition;
+        for entries in self.entries().chunk_by(|one, other| partition(one) == partition(other)) {
+            let first = &entries[0].record;
+            let topic = Topic::of(py, first, Some(first.grant()));
             for (entry, ((payload, value), before)) in entries.iter().zip(&mut parts) {
-                messages.push(topic.message(&entry.record, payload, value, before));
+                messages.push(topic.message(
+                    &entry.record,
+                    entry.record.attempt(),
+                    payload,
+                    value,
+                    before,
+                ));
             }
         }
 
         // A stalled handler must not keep the Kafka client's buffers.
         if let Some(call) = &mut self.pending {
-            call.command = Command::Handle(Vec::new());
+            call.command = Command::Handle(self.route, Vec::new());
         }
         messages
     }
@@ -139,9 +161,14 @@ fn object(value: &Value) -> Option<&Py<PyAny>> {
     value.downcast_ref()
 }
 
-fn failure((message, is_rejection, code, detail, routine): Described) -> Failure {
+fn failure((message, decision, code, detail, routine): Described) -> Failure {
     let mut failure = Failure::default();
-    (failure.message, failure.is_rejection) = (message, is_rejection);
+    failure.message = message;
+    failure.decision = decision.map(|(kind, seconds)| match kind.as_str() {
+        "defer" => Decision::Defer(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)),
+        "skip" => Decision::Skip,
+        _ => Decision::Reject,
+    });
     (failure.code, failure.detail, failure.routine) = (code, detail, routine);
     failure
 }

@@ -2,7 +2,8 @@
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use tenure::DeadLetter;
+use tenure::sdk::source::Record;
+use tenure::{DeadLetter, DeferredRecord, OutputRecord};
 use tenure_host::Outcome;
 
 use crate::call::Call;
@@ -69,7 +70,17 @@ impl Host {
             Some(Outcome::Retried(report)) => (report.handled, &report.failed).into_py_any(py),
             Some(Outcome::Drilled(report)) => {
                 let rejected = letters(py, &report.dead_letters);
-                (report.problems.is_empty(), report.to_string(), report.committed, rejected)
+                let deferred: Vec<_> =
+                    report.deferred.iter().map(|each| deferred(py, each)).collect();
+                let published: Vec<_> = report.published.iter().map(output_record).collect();
+                (
+                    report.problems.is_empty(),
+                    report.to_string(),
+                    report.committed,
+                    rejected,
+                    deferred,
+                    published,
+                )
                     .into_py_any(py)
             }
         }
@@ -80,9 +91,25 @@ impl Host {
 fn letters<'a>(py: Python<'_>, letters: &'a [DeadLetter]) -> Vec<(&'a str, &'a str, Message)> {
     let mut fields = Vec::new();
     for DeadLetter { id, reason, record, .. } in letters {
-        let payload = bytes(py, record.value.as_deref());
-        let message = Topic::of(py, record).message(record, payload, py.None(), None);
-        fields.push((id.as_str(), reason.as_str(), message));
+        fields.push((id.as_str(), reason.as_str(), stored_message(py, record, 1)));
     }
     fields
+}
+
+/// The fields of `tenure.testing.Deferred`.
+fn deferred<'a>(py: Python<'_>, deferred: &'a DeferredRecord) -> (&'a str, Message) {
+    (&deferred.reason, stored_message(py, &deferred.record, deferred.attempts))
+}
+
+type Bytes<'a> = Option<&'a [u8]>;
+
+/// The fields of `tenure.testing.Published`.
+fn output_record(record: &OutputRecord) -> (&str, Bytes<'_>, Bytes<'_>, Vec<(&str, Bytes<'_>)>) {
+    let headers = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
+    (&record.topic, record.key.as_deref(), record.value.as_deref(), headers.collect())
+}
+
+fn stored_message(py: Python<'_>, record: &Record, attempt: u32) -> Message {
+    let payload = bytes(py, record.value.as_deref());
+    Topic::of(py, record, None).message(record, attempt, payload, py.None(), None)
 }

@@ -48,6 +48,20 @@ fn metrics() -> String {
     tenure::backend::render_metrics()
 }
 
+#[pyfunction]
+fn publish_sql(
+    group: &str,
+    topic: String,
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: Vec<(String, Option<Vec<u8>>)>,
+) -> String {
+    let mut record = tenure::OutputRecord::new(topic);
+    (record.key, record.value, record.headers) =
+        (key.map(Vec::from), value.map(Vec::from), headers);
+    record.to_sql(group)
+}
+
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("Error", module.py().get_type::<error::Error>())?;
@@ -57,6 +71,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<message::Message>()?;
     module.add_class::<plan::Plan>()?;
     module.add_class::<settings::Settings>()?;
+    module.add_function(wrap_pyfunction!(publish_sql, module)?)?;
     module.add_function(wrap_pyfunction!(metrics, module)?)?;
     module.add_function(wrap_pyfunction!(settings::parse_postgres_url, module)?)?;
     module.add_function(wrap_pyfunction!(set_log_level, module)?)?;

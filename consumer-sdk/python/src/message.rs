@@ -3,6 +3,7 @@
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString, PyTuple};
 use pyo3::{PyTraverseError, PyVisit};
+use tenure::sdk::grant::Grant;
 use tenure::sdk::source::Record;
 
 type Bytes = Option<Py<PyBytes>>;
@@ -21,12 +22,16 @@ pub(crate) struct Message {
     partition: u32,
     offset: u64,
     timestamp_ms: Option<i64>,
+    attempt: u32,
+    resource: Py<PyString>,
+    epoch: u64,
+    token: Option<Py<PyString>>,
 }
 
 #[pymethods]
 impl Message {
     #[new]
-    #[pyo3(signature = (value, before=None, payload=None, key=None, headers=Vec::new(), topic="", topic_id="", partition=0, offset=0, timestamp_ms=None))]
+    #[pyo3(signature = (value, before=None, payload=None, key=None, headers=Vec::new(), topic="", topic_id="", partition=0, offset=0, timestamp_ms=None, attempt=1, resource="", epoch=0, token=None))]
     #[allow(clippy::too_many_arguments, reason = "keyword arguments")]
     fn new(
         py: Python<'_>,
@@ -40,8 +45,13 @@ impl Message {
         partition: u32,
         offset: u64,
         timestamp_ms: Option<i64>,
+        attempt: u32,
+        resource: &str,
+        epoch: u64,
+        token: Option<Py<PyString>>,
     ) -> Self {
-        let [topic, topic_id] = [topic, topic_id].map(|text| PyString::new(py, text).unbind());
+        let [topic, topic_id, resource] =
+            [topic, topic_id, resource].map(|text| PyString::new(py, text).unbind());
         Self {
             value,
             before,
@@ -53,6 +63,10 @@ impl Message {
             partition,
             offset,
             timestamp_ms,
+            attempt,
+            resource,
+            epoch,
+            token,
         }
     }
 
@@ -77,9 +91,22 @@ impl Message {
 
     fn __getnewargs__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
         let Self { value, before, payload, key, headers, topic, topic_id, .. } = self;
-        let Self { partition, offset, timestamp_ms, .. } = self;
-        (value, before, payload, key, headers, topic, topic_id, partition, offset, timestamp_ms)
-            .into_pyobject(py)
+        let Self { partition, offset, timestamp_ms, attempt, resource, epoch, token, .. } = self;
+        let record = (
+            value,
+            before,
+            payload,
+            key,
+            headers,
+            topic,
+            topic_id,
+            partition,
+            offset,
+            timestamp_ms,
+        )
+            .into_pyobject(py)?;
+        let delivery = (attempt, resource, epoch, token).into_pyobject(py)?;
+        record.as_sequence().concat(delivery.as_sequence())?.to_tuple()
     }
 
     fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
@@ -88,21 +115,33 @@ impl Message {
     }
 }
 
-/// The strings that consecutive messages of a topic share.
+/// The strings that consecutive messages of a partition share.
 pub(crate) struct Topic<'py> {
     name: Bound<'py, PyString>,
     id: Bound<'py, PyString>,
+    resource: Bound<'py, PyString>,
+    epoch: u64,
+    token: Option<Bound<'py, PyString>>,
 }
 
 impl<'py> Topic<'py> {
-    pub(crate) fn of(py: Python<'py>, record: &Record) -> Self {
+    pub(crate) fn of(py: Python<'py>, record: &Record, grant: Option<&Grant>) -> Self {
         let id = PyString::new(py, &record.partition.topic_id.to_string());
-        Self { name: PyString::new(py, record.topic.as_str()), id }
+        Self {
+            name: PyString::new(py, record.topic.as_str()),
+            id,
+            resource: PyString::new(py, grant.map_or("", |grant| grant.resource.as_str())),
+            epoch: grant.map_or(0, |grant| grant.epoch.get()),
+            token: grant
+                .and_then(|grant| grant.token.current())
+                .map(|token| PyString::new(py, &token)),
+        }
     }
 
     pub(crate) fn message(
         &self,
         record: &Record,
+        attempt: u32,
         payload: Bytes,
         value: Py<PyAny>,
         before: Option<Py<PyAny>>,
@@ -122,6 +161,10 @@ impl<'py> Topic<'py> {
             partition: record.partition.index.get(),
             offset: record.offset.get(),
             timestamp_ms: record.timestamp_ms,
+            attempt,
+            resource: self.resource.clone().unbind(),
+            epoch: self.epoch,
+            token: self.token.clone().map(Bound::unbind),
         }
     }
 }

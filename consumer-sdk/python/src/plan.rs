@@ -1,6 +1,7 @@
 //! Starts the tasks of a service.
 
 use pyo3::prelude::*;
+use tenure::backend::Condition;
 use tenure::testing::Drill;
 use tenure_host::{Store, Task};
 
@@ -34,8 +35,26 @@ impl Plan {
         Ok(Self(tenure_host::Plan::new(settings.0.clone(), store, schema)))
     }
 
-    fn add_topic(&mut self, name: String, takes_batches: bool, concurrency: Option<u16>) {
-        self.0.add_topic(name, takes_batches, concurrency);
+    fn add_topic(
+        &mut self,
+        name: String,
+        headers: Vec<(String, Vec<u8>)>,
+        fields: Vec<(String, String)>,
+        takes_batches: bool,
+        concurrency: Option<u16>,
+    ) {
+        let mut conditions = Vec::new();
+        for (name, value) in headers {
+            Condition::Header(name, vec![value]).add_to(&mut conditions);
+        }
+        for (path, value) in fields {
+            Condition::Field(path, vec![value]).add_to(&mut conditions);
+        }
+        self.0.add_topic(name, conditions, takes_batches, concurrency);
+    }
+
+    fn add_output(&mut self, topic: String) {
+        self.0.add_output(topic);
     }
 
     fn run(&mut self, shares_address: bool) -> PyResult<Host> {
@@ -57,7 +76,14 @@ impl Plan {
         self.start(Task::RetryLetters)
     }
 
-    fn drill(&self, inputs: Vec<Input>, expectations: Vec<(String, String)>) -> PyResult<Host> {
+    fn drill(
+        &self,
+        inputs: Vec<Input>,
+        expectations: Vec<(String, String)>,
+        published: Vec<(String, String)>,
+        deferred_count: Option<usize>,
+        retries_deferred: bool,
+    ) -> PyResult<Host> {
         // The lanes connect, so the drill needs no URL.
         let mut drill = Drill::new("");
         for (topic, key, value, headers) in inputs {
@@ -69,6 +95,15 @@ impl Plan {
 
         for (query, rows) in expectations {
             drill = drill.expect(query, rows);
+        }
+        for (topic, records) in published {
+            drill = drill.expect_published(topic, records);
+        }
+        if let Some(count) = deferred_count {
+            drill = drill.expect_deferred(count);
+        }
+        if retries_deferred {
+            drill = drill.retry_deferred();
         }
         self.start(Task::Drill(drill))
     }

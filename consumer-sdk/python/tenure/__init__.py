@@ -1,6 +1,7 @@
 """Kafka consumer services whose database writes are fenced and applied exactly once."""
 
-from ._errors import LockLost, Reject
+from ._effects import after_commit
+from ._errors import LockLost, Reject, RetryAfter, Skip
 from ._letters import DeadLetter, RetryReport
 from ._lock import Lease, lock
 from ._middleware import Invocation
@@ -15,7 +16,10 @@ __all__ = [
     "LockLost",
     "Message",
     "Reject",
+    "RetryAfter",
     "RetryReport",
     "Service",
+    "Skip",
+    "after_commit",
     "lock",
 ]

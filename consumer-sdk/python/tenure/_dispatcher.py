@@ -58,13 +58,13 @@ class Dispatcher:
         program, routes = self._program, self._program.routes
         if call.kind == "decode":
             return Lane(program, None, is_async=False)
-        if call.kind == "before" and (step := routes[call.text].before):
+        if call.kind == "before" and (step := routes[call.route].before):
             return Lane(program, None, step.is_async)
         if call.kind == "handle":
-            return Lane(program, None, routes[call.text].handler.is_async)
+            return Lane(program, None, routes[call.route].handler.is_async)
 
         # Handlers with a database are all of one kind.
-        connect, handler = program.driver.connect, next(iter(routes.values())).handler
+        connect, handler = program.driver.connect, routes[0].handler
         return Lane(program, connect() if connect else None, handler.is_async)
 
     async def _close_lanes(self) -> None:

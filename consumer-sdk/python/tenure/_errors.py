@@ -1,6 +1,7 @@
 """Exceptions, and how they are described to Rust."""
 
 import traceback
+from datetime import timedelta
 from typing import NamedTuple
 
 from ._native import Error
@@ -11,6 +12,28 @@ class Reject(Exception):
 
     Decoders, `before` steps and handlers may raise it. Every other exception is retried.
     """
+
+
+class RetryAfter(Exception):
+    """Defers a record: its writes are rolled back, and it is handled again after `delay`.
+
+    `delay` is a timedelta or a number of seconds. The partition continues, so later records of
+    the key overtake this one. At the attempt `attempts_max` it becomes a dead letter instead.
+    """
+
+    def __init__(self, delay: float | timedelta, reason: str = "") -> None:
+        super().__init__(delay, reason)
+        self.seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        self.reason = reason
+        if not isinstance(self.seconds, int | float) or not self.seconds >= 0:
+            raise ValueError(f"the delay must be at least 0 seconds, not {delay!r}")
+
+    def __str__(self) -> str:
+        return str(self.reason) or f"retry after {self.seconds:g} s"
+
+
+class Skip(Exception):
+    """Ignores a record on purpose: its writes are rolled back, and it is only counted."""
 
 
 class LockLost(Error):
@@ -37,17 +60,31 @@ def causes(error: BaseException) -> list[BaseException]:
 
 
 def ungroup(error: BaseException) -> BaseException:
-    """Returns the exception that stands for a group: a `Reject` only if all of them are."""
+    """Returns the exception that stands for a group: the one that gives up least."""
     if not isinstance(error, BaseExceptionGroup):
         return error
-    return min(map(ungroup, error.exceptions), key=lambda each: isinstance(each, Reject))
+    return min(map(ungroup, error.exceptions), key=_finality)
+
+
+def _finality(error: BaseException) -> int:
+    kinds = enumerate((RetryAfter, Reject, Skip), start=1)
+    return next((rank for rank, kind in kinds if isinstance(error, kind)), 0)
+
+
+def decision_of(error: BaseException) -> tuple[str, float] | None:
+    """Returns what an exception requests for its record, and after how many seconds."""
+    if isinstance(error, RetryAfter):
+        return "defer", error.seconds
+    if isinstance(error, Reject):
+        return "reject", 0
+    return ("skip", 0) if isinstance(error, Skip) else None
 
 
 def describe(error: BaseException, code: str | None) -> str:
     """Returns one line of valid UTF-8."""
     # Unlike str(), this tolerates a `__str__` that raises.
     text = str(traceback.TracebackException(type(error), error, None, limit=0))
-    if not isinstance(error, Reject | Error) or not text:
+    if not isinstance(error, Reject | RetryAfter | Error) or not text:
         # The further lines of a database error contain row values.
         first_line = text.partition("\n")[0]
         text = f"{type(error).__name__}: {first_line}"

@@ -6,25 +6,26 @@ import logging
 import os
 import queue
 import threading
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Literal, NamedTuple, TypeVar
 
+from . import _effects
 from ._context import run_in
 from ._drivers.base import Callback, Connection, Driver
-from ._errors import Diagnosis, Reject, describe, ungroup
+from ._errors import Diagnosis, decision_of, describe, ungroup
 from ._log import log, logger
 from ._middleware import Invocation, Middleware, around
 from ._native import Call, Error, Message
 from ._retained import USED
 from ._route import Route, Step, with_fields
-from ._wires import Rows, diagnose
+from ._wires import Rows, diagnose, resolve
 
 T = TypeVar("T")
 Messages = list[Message[Any, Any]]
-# The message, whether it is a rejection, and the fields of a `Diagnosis`.
-Described = tuple[str, bool, str | None, str | None, str | None]
+# The message, the decision about the record, and the fields of a `Diagnosis`.
+Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | None]
 
 STEP_NAMES = {"handle": "handler", "before": "before step", "decode": "decoder"}
 
@@ -33,7 +34,7 @@ class Program(NamedTuple):
     """What all lanes of a service share."""
 
     group: str
-    routes: Mapping[str, Route]
+    routes: Sequence[Route]
     middleware: Sequence[Middleware]
     driver: Driver
 
@@ -123,7 +124,7 @@ class Lane:
         elif call.kind == "before":
             call.return_value(await self._before(call))
         elif call.kind == "handle":
-            await self._handle(call)
+            await (self._handle(call) if self._connection else self._handle_alone(call))
             call.return_rows([])
         else:
             call.return_rows(await self._run_sql(call))
@@ -164,8 +165,8 @@ class Lane:
         await self._program.driver.after_user_code()
 
     async def _decode(self, call: Call) -> None:
-        """Decodes up to the first error that is no rejection."""
-        decode = self._program.routes[call.text].decode
+        """Decodes up to the first error that is no decision about its record."""
+        decode = self._program.routes[call.route].decode
         values: list[object] = []
         failures: dict[int, Described] = {}
 
@@ -175,8 +176,8 @@ class Lane:
             except Exception as error:
                 self._exit_if_forked(error)
                 values.append(None)
-                _, is_rejection, *_ = failures[index] = self._describe(call, error)
-                if not is_rejection:
+                _, decision, *_ = failures[index] = self._describe(call, error)
+                if not decision:
                     break
             if self._is_closing:
                 break
@@ -186,7 +187,7 @@ class Lane:
         call.return_decoded(values, failures)
 
     async def _before(self, call: Call) -> object:
-        route = self._program.routes[call.text]
+        route = self._program.routes[call.route]
         assert route.before, "Rust knows which topics have the step"
 
         [message] = route.messages(call)
@@ -202,8 +203,14 @@ class Lane:
     ) -> T:
         return await run_in(self._context.copy(), self._invoke("before", step, [message], work))
 
+    async def _handle_alone(self, call: Call) -> None:
+        """Without a database, a handler that returns has committed."""
+        self._after_commit.clear()
+        await self._handle(call)
+        await self._run_commit_callbacks()
+
     async def _handle(self, call: Call) -> None:
-        route = self._program.routes[call.text]
+        route = self._program.routes[call.route]
         messages = route.messages(call)
         if route.before:
             messages = [await self._with_unused_result(route, route.before, m) for m in messages]
@@ -231,18 +238,33 @@ class Lane:
         )
 
     async def _call_handler(self, route: Route, messages: Messages) -> None:
-        context, work = self._context.copy(), partial(self._run_handler, route, messages)
-        if callback := await run_in(
-            context, self._invoke("handler", route.handler, messages, work)
-        ):
-            self._after_commit.append((context, callback))
+        context, effects = self._context.copy(), _effects.Effects(route.handler.is_async)
+        context.run(_effects.current.set, effects)
+        work = partial(self._run_handler, route, messages, effects)
 
-    async def _run_handler(self, route: Route, messages: Messages) -> Callback | None:
+        try:
+            callback = await run_in(context, self._invoke("handler", route.handler, messages, work))
+        finally:
+            effects.is_running = False
+
+        if callback:
+            self._after_commit.append((context, callback))
+        for each in effects.callbacks:
+            self._after_commit.append((context, partial(self._call_back, each)))
+
+    async def _call_back(self, callback: Callable[[], object]) -> None:
+        await (resolve(callback()) if self._task else Step(callback)())
+
+    async def _run_handler(
+        self, route: Route, messages: Messages, effects: _effects.Effects
+    ) -> Callback | None:
         connection = self._connection
         arguments = [await connection.before_handler()] if connection else []
 
         await route.handler(messages if route.takes_batches else messages[0], *arguments)
         self._check_open()
+        if effects.publications:
+            effects.check_published()
         return await connection.after_handler() if connection else None
 
     async def _invoke(
@@ -285,13 +307,13 @@ class Lane:
         else:
             diagnosis = diagnose(error, self._program.driver.store) or Diagnosis()
         cause = ungroup(error)
-        message, is_rejection = describe(cause, diagnosis.code), isinstance(cause, Reject)
+        message, decision = describe(cause, diagnosis.code), decision_of(cause)
 
-        if call.kind in STEP_NAMES and not is_rejection and not self._is_closing:
+        if call.kind in STEP_NAMES and not decision and not self._is_closing:
             text = f"the {STEP_NAMES[call.kind]} of {call.text} failed: {message}"
             fields = {"group": self._program.group, "topic": call.text, **self._position}
             log(logging.ERROR, text, fields, error)
-        return message, is_rejection, *diagnosis
+        return message, decision, *diagnosis
 
     async def _disconnect(self) -> None:
         try:

@@ -6,7 +6,7 @@ from typing_extensions import TypeVar
 _T = TypeVar("_T", default=Any, covariant=True)
 _B = TypeVar("_B", default=None, covariant=True)
 
-_Described = tuple[str, bool, str | None, str | None, str | None]
+_Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | None]
 
 # The decorator only declares the constructor and the read-only fields.
 @final
@@ -25,6 +25,14 @@ class Message(Generic[_T, _B]):
     partition: int = 0
     offset: int = 0
     timestamp_ms: int | None = None
+    attempt: int = 1
+    """1 at first, and one more after each `RetryAfter`. Rollbacks and errors do not count."""
+    resource: str = ""
+    """The name of the partition's fence."""
+    epoch: int = 0
+    """The fencing token, which rises with each owner of the partition."""
+    token: str | None = None
+    """The signed grant, if the coordinator has a signing key."""
 
     @property
     def idempotency_key(self) -> str:
@@ -52,6 +60,7 @@ class Call:
         "run", "begin", "execute", "decode", "handle", "before", "commit", "roll_back", "close"
     ]
     text: str
+    route: int
     def payloads(self) -> list[bytes | None]: ...
     def retained(self) -> tuple[list[Any], list[Any]]: ...
     def take_messages(
@@ -74,7 +83,15 @@ class Host:
 
 class Plan:
     def __init__(self, settings: Settings, store: str, schema: list[str]) -> None: ...
-    def add_topic(self, name: str, takes_batches: bool, concurrency: int | None) -> None: ...
+    def add_topic(
+        self,
+        name: str,
+        headers: list[tuple[str, bytes]],
+        fields: list[tuple[str, str]],
+        takes_batches: bool,
+        concurrency: int | None,
+    ) -> None: ...
+    def add_output(self, topic: str) -> None: ...
     def run(self, shares_address: bool) -> Host: ...
     def list_letters(self, limit: int) -> Host: ...
     def retry_letter(self, id: str) -> Host: ...
@@ -83,6 +100,9 @@ class Plan:
         self,
         inputs: list[tuple[str, bytes | None, bytes | None, list[tuple[str, bytes]]]],
         expectations: list[tuple[str, str]],
+        published: list[tuple[str, str]],
+        deferred_count: int | None,
+        retries_deferred: bool,
     ) -> Host: ...
 
 class Lock:
@@ -94,4 +114,11 @@ class Lock:
 def set_log_level(minimum: int) -> None: ...
 def take_log() -> list[tuple[int, str, dict[str, object]]]: ...
 def metrics() -> str: ...
+def publish_sql(
+    group: str,
+    topic: str,
+    key: bytes | None,
+    value: bytes | None,
+    headers: list[tuple[str, bytes | None]],
+) -> str: ...
 def parse_postgres_url(url: str) -> dict[str, str]: ...

@@ -8,6 +8,7 @@ from typing import Annotated, Any, get_args, get_origin
 from ._decoders import Decoder, decoder_for
 from ._native import Call, Error, Message
 from ._retained import USED, Retained
+from ._selection import Selection
 
 CONCURRENCY_MAX = 10_000
 
@@ -49,6 +50,7 @@ class Step:
 class Route:
     def __init__(
         self,
+        selection: Selection,
         handler: Callable[..., object],
         takes_batches: bool,
         decoder: Decoder | None,
@@ -60,6 +62,7 @@ class Route:
         if decoder is not None and Step(decoder).is_async:
             raise TypeError("a decoder cannot be async: decode in a `before` step instead")
 
+        self.selection = selection
         self.handler = Step(handler)
         self.takes_batches = takes_batches
         self.before = None if before is None else Step(before)

@@ -3,11 +3,11 @@
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
-from . import _drivers, _native, _settings
+from . import _drivers, _effects, _native, _publish, _settings
 from ._decoders import Decoder
 from ._dispatcher import Dispatcher
 from ._errors import describe
@@ -16,7 +16,9 @@ from ._letters import DeadLetter, RetryReport
 from ._log import forward_log, log, logger
 from ._middleware import Middleware
 from ._native import Error, Host, Message, Plan
+from ._publish import Headers, Key
 from ._route import Route, has_running_loop
+from ._selection import Selection, When
 from ._settings import Setting
 from ._signals import on_termination
 
@@ -44,7 +46,8 @@ class Service:
         self._group = group
         self._database = database
         self._settings = settings
-        self._routes: dict[str, Route] = {}
+        self._routes: list[Route] = []
+        self._outputs: list[str] = []
         self._schema: list[str] = []
         self._middleware: list[Middleware] = []
 
@@ -70,6 +73,8 @@ class Service:
         decoder: Decoder | None = None,
         before: None = None,
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> Callable[[Handler], Handler]: ...
 
     @overload
@@ -80,6 +85,8 @@ class Service:
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Awaitable[Result]]",
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> "Decorator[Value, Result]": ...
 
     @overload
@@ -90,6 +97,8 @@ class Service:
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Result]",
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> "Decorator[Value, Result]": ...
 
     @overload
@@ -100,6 +109,8 @@ class Service:
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Result] | None",
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> "Decorator[Value, Result | None]": ...
 
     def on(
@@ -109,13 +120,19 @@ class Service:
         decoder: Decoder | None = None,
         before: Before | None = None,
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> Any:
         """Registers `handler(message, tx)`, which is called in order within a partition.
 
         `decoder` replaces JSON. `before` runs outside the transaction, for up to `concurrency`
         messages at once and in order for each key; its result becomes `Message.before`.
+
+        `when_header` and `when_field` map a header or a JSON field to a value or a list of values.
+        The first handler of a topic whose conditions hold gets a record, and the rest are skipped.
         """
-        return self._register(topic, False, decoder, before, concurrency)
+        selection = Selection.parse(topic, when_header, when_field)
+        return self._register(selection, False, decoder, before, concurrency)
 
     @overload
     def on_batch(
@@ -125,6 +142,8 @@ class Service:
         decoder: Decoder | None = None,
         before: None = None,
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> Callable[[Handler], Handler]: ...
 
     @overload
@@ -135,6 +154,8 @@ class Service:
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Awaitable[Result]]",
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> "BatchDecorator[Value, Result]": ...
 
     @overload
@@ -145,6 +166,8 @@ class Service:
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Result]",
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> "BatchDecorator[Value, Result]": ...
 
     @overload
@@ -155,6 +178,8 @@ class Service:
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Result] | None",
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> "BatchDecorator[Value, Result | None]": ...
 
     def on_batch(
@@ -164,9 +189,38 @@ class Service:
         decoder: Decoder | None = None,
         before: Before | None = None,
         concurrency: int = 16,
+        when_header: When | None = None,
+        when_field: When | None = None,
     ) -> Any:
         """Like `on`, for `handler(messages, tx)`. A batch may span several partitions."""
-        return self._register(topic, True, decoder, before, concurrency)
+        selection = Selection.parse(topic, when_header, when_field)
+        return self._register(selection, True, decoder, before, concurrency)
+
+    def publishes(self, *topics: str) -> None:
+        """Allows publishing to `topics`, and makes this service relay them. PostgreSQL only."""
+        self._require_stopped()
+        if not topics or not all(isinstance(topic, str) for topic in topics):
+            raise TypeError('name the topics, as in service.publishes("invoices")')
+        self._outputs += topics
+
+    def publish(
+        self, tx: object, topic: str, key: Key, value: object, *, headers: Headers | None = None
+    ) -> None:
+        """Publishes a record if `tx` commits: a handler's transaction, or any other connection.
+
+        A value of bytes is sent unchanged, `None` as a tombstone, and the rest as JSON. A record
+        that is too large raises the driver's error, and aborts the transaction.
+        """
+        _publish.run(tx, self._publish_sql(topic, key, value, headers))
+
+    def publish_async(
+        self, tx: object, topic: str, key: Key, value: object, *, headers: Headers | None = None
+    ) -> Coroutine[Any, Any, None]:
+        """Like `publish`, for an async transaction. Await the result."""
+        publication = _publish.run_async(tx, self._publish_sql(topic, key, value, headers))
+        if effects := _effects.current.get():
+            effects.publications.append(publication)
+        return publication
 
     def middleware(self, wrap: Wrapper) -> Wrapper:
         """Enters `wrap(invocation)` around each call of a handler or a `before` step.
@@ -268,34 +322,40 @@ class Service:
         handled, failed = await self._perform(Plan.retry_letters)
         return RetryReport(handled, dict(failed))
 
+    def _publish_sql(self, topic: str, key: Key, value: object, headers: Headers | None) -> str:
+        if topic not in self._outputs:
+            raise Error(
+                f"the service does not publish to topic {topic}: declare it with `publishes`"
+            )
+        return _publish.statement(self._group, topic, key, value, headers)
+
     def _register(
         self,
-        topic: object,
+        selection: Selection,
         takes_batches: bool,
         decoder: Decoder | None,
         before: Before | None,
         concurrency: int,
     ) -> Callable[[Handler], Handler]:
-        if not isinstance(topic, str):
-            raise TypeError('name one topic, as in @service.on("orders")')
-
         def register(handler: Handler) -> Handler:
-            self._add(topic, Route(handler, takes_batches, decoder, before, concurrency))
+            self._add(Route(selection, handler, takes_batches, decoder, before, concurrency))
             return handler
 
         return register
 
-    def _add(self, topic: str, route: Route) -> None:
+    def _add(self, route: Route) -> None:
         self._require_stopped()
         _drivers.validate(route)
-        if topic in self._routes:
-            raise ValueError(f"topic {topic} has two handlers: call both from one")
-
-        for other in self._routes.values():
+        for other in self._routes:
+            if other.selection.covers(route.selection):
+                raise ValueError(
+                    f"topic {route.selection.topic} has two handlers for the same records: call "
+                    "both from one, or select other records with when_header or when_field"
+                )
             if other.transaction_type is not route.transaction_type:
                 names = f"{other.handler.name} and {route.handler.name}"
                 raise TypeError(f"{names} must take the same type of transaction")
-        self._routes[topic] = route
+        self._routes.append(route)
 
     def _require_stopped(self) -> None:
         if self._running_in == os.getpid():
@@ -325,14 +385,14 @@ class Service:
         self,
         start: Callable[[Plan], Host],
         database: object = None,
-        routes: Mapping[str, Route] | None = None,
+        routes: Sequence[Route] | None = None,
     ) -> Any:
         """Runs a task. A drill replaces the service's `database`, by a URL too, and its routes."""
         routes = routes or self._routes
         if not routes:
             raise Error("the service has no handler: add one with `on`")
 
-        first = next(iter(routes.values()))
+        first = routes[0]
         keywords, pool = self._settings, self._database if database is None else database
         if isinstance(pool, str) and _drivers.package_of(first) != "django":
             keywords, pool = keywords | {"database_url": pool}, None
@@ -342,8 +402,10 @@ class Service:
             settings = _settings.parse(self._group, _settings.fit_pool(keywords, driver.pool_size))
 
         plan = Plan(settings, driver.store, self._schema)
-        for topic, route in routes.items():
-            plan.add_topic(topic, route.takes_batches, route.concurrency)
+        for route in routes:
+            plan.add_topic(*route.selection, route.takes_batches, route.concurrency)
+        for topic in self._outputs:
+            plan.add_output(topic)
 
         program = Program(self._group, routes, [*_tracing(), *self._middleware], driver)
         try:

@@ -2,7 +2,16 @@
 
 __all__ = ["TABLES", "include_name", "include_object"]
 
-TABLES = frozenset({"tenure_fence", "tenure_fence_leader_epoch", "tenure_dead_letter"})
+TABLES = frozenset(
+    {
+        "tenure_fence",
+        "tenure_fence_leader_epoch",
+        "tenure_dead_letter",
+        "tenure_deferred",
+        "tenure_outbox",
+        "tenure_outbox_topic",
+    }
+)
 
 
 def include_name(name: str | None, type_: str, parent_names: object) -> bool:

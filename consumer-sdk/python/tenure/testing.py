@@ -2,26 +2,45 @@
 
 import copy
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Self
-
-from pydantic import TypeAdapter
 
 from ._letters import DeadLetter
 from ._native import Host, Message, Plan
+from ._publish import encode
 from ._route import Route, Step
 from ._service import Service, block_on
 
-__all__ = ["Drill", "Report"]
+__all__ = ["Deferred", "Drill", "Published", "Report"]
+
+
+@dataclass(frozen=True)
+class Deferred:
+    """A record that waits for a retry. `message.attempt` is the attempt that deferred it."""
+
+    reason: str
+    message: Message[None]
+
+
+@dataclass(frozen=True)
+class Published:
+    """A record that a handler has published."""
+
+    topic: str
+    key: bytes | None
+    value: bytes | None
+    headers: list[tuple[str, bytes | None]]
 
 
 @dataclass(frozen=True)
 class Report:
-    """The result of a drill that passed. `committed` includes the dead letters."""
+    """The result of a drill that passed. `committed` counts the records of any outcome."""
 
     summary: str
     committed: int
     dead_letters: list[DeadLetter]
+    deferred: list[Deferred] = field(default_factory=list)
+    published: list[Published] = field(default_factory=list)
 
 
 class Drill:
@@ -39,6 +58,9 @@ class Drill:
         self._inputs: list[tuple[str, bytes | None, bytes | None, list[tuple[str, bytes]]]] = []
         self._expectations: list[tuple[str, str]] = []
         self._steps: dict[str, Step] = {}
+        self._published: list[tuple[str, str]] = []
+        self._deferred_count: int | None = None
+        self._retries_deferred = False
 
     def send(
         self,
@@ -49,12 +71,10 @@ class Drill:
         headers: Mapping[str, bytes] | None = None,
     ) -> Self:
         """Adds a record. Bytes are sent unchanged, `None` as a tombstone, and the rest as JSON."""
-        if not isinstance(value, bytes | None):
-            value = TypeAdapter[Any](Any).dump_json(value, by_alias=True)
         if isinstance(key, str):
             key = key.encode()
 
-        self._inputs.append((topic, key, value, list((headers or {}).items())))
+        self._inputs.append((topic, key, encode(value), list((headers or {}).items())))
         return self
 
     def replace_before(self, topic: str, step: Callable[[Message[Any]], object]) -> Self:
@@ -67,6 +87,21 @@ class Drill:
         self._expectations.append((query, rows))
         return self
 
+    def expect_published(self, topic: str, records: str) -> Self:
+        """Requires that exactly these records are published to `topic`: lines of `key|value`."""
+        self._published.append((topic, records))
+        return self
+
+    def expect_deferred(self, count: int) -> Self:
+        """Requires that `count` records are deferred in the end."""
+        self._deferred_count = count
+        return self
+
+    def retry_deferred(self) -> Self:
+        """Retries each deferred record once after the last record, whatever its due time."""
+        self._retries_deferred = True
+        return self
+
     def run(self, service: Service) -> Report:
         """Raises AssertionError if a handler fails or an expectation is not met."""
         return block_on(self.run_async(service))
@@ -74,21 +109,31 @@ class Drill:
     async def run_async(self, service: Service) -> Report:
         """Like `run`, in the current event loop."""
         result = await service._perform(self._start, self._database, self._routes(service))
-        passed, summary, committed, letters = result
+        passed, summary, committed, letters, deferred, published = result
         if not passed:
             raise AssertionError(summary)
-        return Report(summary, committed, [DeadLetter(*fields) for fields in letters])
 
-    def _routes(self, service: Service) -> dict[str, Route]:
-        routes = {topic: copy.copy(route) for topic, route in service._routes.items()}
-        for route in routes.values():
+        return Report(
+            summary,
+            committed,
+            [DeadLetter(*fields) for fields in letters],
+            [Deferred(*fields) for fields in deferred],
+            [Published(*fields) for fields in published],
+        )
+
+    def _routes(self, service: Service) -> list[Route]:
+        routes = [copy.copy(route) for route in service._routes]
+        for route in routes:
             route.is_drilled = True
 
         for topic, step in self._steps.items():
-            if topic not in routes or routes[topic].before is None:
+            replaced = [each for each in routes if each.selection.topic == topic and each.before]
+            if not replaced:
                 raise ValueError(f"the service has no `before` step for topic {topic}")
-            routes[topic].before = step
+            for route in replaced:
+                route.before = step
         return routes
 
     def _start(self, plan: Plan) -> Host:
-        return plan.drill(self._inputs, self._expectations)
+        deferred = self._deferred_count, self._retries_deferred
+        return plan.drill(self._inputs, self._expectations, self._published, *deferred)

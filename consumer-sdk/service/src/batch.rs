@@ -53,17 +53,22 @@ impl Cutter {
         Self { count_max: None, ..earlier.unwrap_or(new) }
     }
 
-    /// `are_rejected` has an item for each uncommitted record, in order.
-    pub(crate) fn cut(&self, are_rejected: impl Iterator<Item = bool>, streak_max: u32) -> Cut {
+    /// `are_rejected` has an item for each uncommitted record, in order. `None` neither extends nor ends a streak.
+    pub(crate) fn cut(
+        &self,
+        are_rejected: impl Iterator<Item = Option<bool>>,
+        streak_max: u32,
+    ) -> Cut {
         let count_max = if self.has_suspects() { 1 } else { self.count_max.unwrap_or(usize::MAX) };
         let (mut count, mut streak) = (0, self.streak);
 
         for is_rejected in are_rejected.take(count_max) {
             match (is_rejected, streak < streak_max, count) {
-                (false, ..) => streak = 0,
-                (true, true, _) => streak += 1,
-                (true, false, 0) => return Cut::Stop { streak },
-                (true, false, _) => break,
+                (None, ..) => {}
+                (Some(false), ..) => streak = 0,
+                (Some(true), true, _) => streak += 1,
+                (Some(true), false, 0) => return Cut::Stop { streak },
+                (Some(true), false, _) => break,
             }
             count += 1;
         }
@@ -105,9 +110,9 @@ mod tests {
         NextOffset::new(number).unwrap()
     }
 
-    /// `x` is a rejected record.
+    /// `x` is a rejected record, and `-` a deferred or skipped one.
     fn cut(cutter: &Cutter, records: &str) -> Cut {
-        cutter.cut(records.chars().map(|record| record == 'x'), 2)
+        cutter.cut(records.chars().map(|record| (record != '-').then_some(record == 'x')), 2)
     }
 
     #[test]
@@ -129,6 +134,13 @@ mod tests {
             cut(&Cutter::at(offset(9), Some(cutter)), "x"),
             Cut::Write { count: 1, streak: 1 }
         );
+    }
+
+    #[test]
+    fn deferred_and_skipped_records_neither_extend_nor_end_a_streak() {
+        let cutter = Cutter::at(offset(0), None);
+        assert_eq!(cut(&cutter, "-----"), Cut::Write { count: 5, streak: 0 });
+        assert_eq!(cut(&cutter, "x-x-x"), Cut::Write { count: 4, streak: 2 });
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::home::Home;
 use crate::permits::{Permit, Permits, Share};
-use crate::rejection;
+use crate::rejection::Fate;
 use crate::route::{Entry, Item, Route, Value};
 
 /// After this long no further step starts, so that the finished ones are committed.
@@ -50,11 +50,11 @@ pub(crate) async fn run_round<H: Home>(
                 failure = Some(HandlerError::failed_at(item.record(), error).into());
             }
             (Err(error), item) => {
-                if let Some(reason) = rejection::reason(&error, home) {
-                    item.reject(reason);
+                if let Some(fate) = Fate::of(&error, home, item.record()) {
+                    item.settle(fate);
                 }
             }
-            (Ok(_), Item::Rejected { .. }) => {}
+            (Ok(_), Item::Settled { .. }) => {}
         }
     }
     (items.iter().take_while(|item| unfinished(item).is_none()).count(), failure)
@@ -63,7 +63,7 @@ pub(crate) async fn run_round<H: Home>(
 fn unfinished(item: &Item) -> Option<&Entry> {
     match item {
         Item::Accepted(entry) if entry.before.is_none() => Some(entry),
-        Item::Accepted(_) | Item::Rejected { .. } => None,
+        Item::Accepted(_) | Item::Settled { .. } => None,
     }
 }
 
@@ -113,7 +113,7 @@ impl<H: Home> Round<'_, '_, H> {
             }
 
             let result = self.step(entry, permit).await;
-            if self.has_failed(&result) {
+            if self.has_failed(entry, &result) {
                 self.failed_at.fetch_min(at, Ordering::Relaxed);
             }
             results.push((at, result));
@@ -124,7 +124,7 @@ impl<H: Home> Round<'_, '_, H> {
     async fn step<'p>(&'p self, entry: &Entry, mut permit: Permit<'p>) -> Result<Value, BoxError> {
         for pause in QUICK_RETRIES {
             let result = self.route.before(entry).await;
-            if !self.has_failed(&result) {
+            if !self.has_failed(entry, &result) {
                 return result;
             }
 
@@ -138,7 +138,7 @@ impl<H: Home> Round<'_, '_, H> {
         self.route.before(entry).await
     }
 
-    fn has_failed(&self, result: &Result<Value, BoxError>) -> bool {
-        result.as_ref().is_err_and(|error| rejection::reason(error, self.home).is_none())
+    fn has_failed(&self, entry: &Entry, result: &Result<Value, BoxError>) -> bool {
+        result.as_ref().is_err_and(|error| Fate::of(error, self.home, &entry.record).is_none())
     }
 }

@@ -4,14 +4,17 @@ use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
+use futures::future::OptionFuture;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
 use tenure_sdk::source::Record;
 
+use crate::delivery::{Delivery, Origin};
 use crate::home::{Claim, Home, Transaction, claim, placeholder};
 use crate::letter_table::{DeadLetter, LetterTable, decode};
-use crate::rejection::describe;
-use crate::route::{Entry, Work};
+use crate::rejection::{Fate, describe};
+use crate::route::{Entry, Route, Work};
+use crate::testing;
 use crate::worker::Worker;
 
 /// The dead letters of a service. Needs only the database, and works while the service runs elsewhere.
@@ -78,15 +81,21 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
 
     /// The inner error concerns only this letter.
     async fn retry_as(&self, claim: &mut Claim<H>, id: &str) -> Result<Result<(), BoxError>> {
-        let work = match self.prepare(id).await {
+        let work = match self.prepare(&claim.grant, id).await {
             Ok(work) => work,
             Err(error) => return Ok(Err(error)),
         };
+        let record = work.entries.first().map(|entry| Arc::clone(&entry.record));
+
         match self.worker.home.write(&mut claim.writer, work, claim.resume).await {
             Err(SinkError::Rejected(error) | SinkError::Transient { source: error, .. }) => {
                 Ok(Err(error))
             }
-            written => Ok(Ok(written?)),
+            written => {
+                written?;
+                OptionFuture::from(record.as_ref().map(|record| record.run_callbacks())).await;
+                Ok(Ok(()))
+            }
         }
     }
 
@@ -95,32 +104,47 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
         decode(rows.first().context("it is not in the table")?)
     }
 
-    async fn prepare(&self, id: &str) -> Result<Work<X>, BoxError> {
-        let Record { partition, offset, .. } = self.get(id).await?.record;
+    async fn prepare(&self, grant: &Grant, id: &str) -> Result<Work<X>, BoxError> {
+        let Record { partition, topic, offset, .. } = self.get(id).await?.record;
         let resource = Resource::of_partition(&self.worker.group, partition);
         let fence = self.worker.home.read(&Grant { resource, ..placeholder() }).await?;
-        if fence.and_then(|fence| fence.next_offset) <= Some(offset) {
+        let is_from_drill = partition.topic_id == testing::topic_id(topic.as_str());
+        if fence.and_then(|fence| fence.next_offset) <= Some(offset) && !is_from_drill {
             return Err("the group's offset is before it, so the service will read it again".into());
         }
 
         // A replay may have handled the letter just before the offset was read.
         let letter = self.get(id).await?;
-        let route = Arc::clone(&self.worker.topic(&letter.record.topic)?.route);
-        let record = Arc::new(letter.record);
+        let route = Arc::clone(&self.worker.topic(&topic)?.route);
+        let record =
+            Delivery::new(letter.record, &Arc::new(grant.clone()), Origin::Letter, u32::MAX);
 
-        let value = route.decode(&[Arc::clone(&record)]).await.pop().context("no value")??;
-        let mut entry = Entry { value, record, before: None };
-        if route.concurrency().is_some() {
-            entry.before = Some(route.before(&entry).await?);
-        }
-
-        let statements = vec![self.table().delete(&[letter.id])];
-        Ok(Work::new(&route, vec![entry], statements, true))
+        let entries = match prepare_entry(&*route, &record).await {
+            Ok(entry) => vec![entry],
+            Err(error) => match Fate::of(&error, &self.worker.home, &record) {
+                Some(Fate::Skipped) => Vec::new(),
+                Some(_) | None => return Err(error),
+            },
+        };
+        let statements = self.table().rows.delete_exactly(&[letter.id]);
+        Ok(self.worker.work(&route, entries, statements, true))
     }
 
     fn table(&self) -> &LetterTable {
         self.worker.letters.as_ref().expect("a fence store is a database")
     }
+}
+
+async fn prepare_entry<X: Transaction>(
+    route: &dyn Route<X>,
+    record: &Arc<Delivery>,
+) -> Result<Entry, BoxError> {
+    let value = route.decode(std::slice::from_ref(record)).await.pop().context("no value")??;
+    let mut entry = Entry { value, record: Arc::clone(record), before: None };
+    if route.concurrency().is_some() {
+        entry.before = Some(route.before(&entry).await?);
+    }
+    Ok(entry)
 }
 
 impl<X: Transaction> fmt::Debug for DeadLetters<X> {

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use tenure_sdk::sink::BoxError;
-use tenure_sdk::source::Record;
 use tracing::Instrument;
 
+use crate::delivery::Delivery;
 use crate::message::Message;
+use crate::rejection::is_skip;
 use crate::route::{Entry, Route, Value};
+use crate::router::Condition;
 use crate::topic::Topic;
 
 type Handled<'a> = BoxFuture<'a, Result<(), BoxError>>;
@@ -69,19 +71,23 @@ where
 {
     fn decode<'a>(
         &'a self,
-        records: &'a [Arc<Record>],
+        records: &'a [Arc<Delivery>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
         Box::pin(async move {
             let mut values = Vec::with_capacity(records.len());
             for record in records {
                 values.push(self.topic.run_decoder(record).await);
                 // After an outage, the next call would probably wait for it too.
-                if values.last().is_some_and(Result::is_err) {
+                if matches!(values.last(), Some(Err(error)) if !is_skip(error)) {
                     break;
                 }
             }
             values
         })
+    }
+
+    fn conditions(&self) -> &[Condition] {
+        &self.topic.conditions
     }
 
     fn concurrency(&self) -> Option<usize> {

@@ -1,8 +1,9 @@
 //! What a service needs from the place that stores its offsets.
 
 use std::error::Error;
+use std::panic::AssertUnwindSafe;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::model::{Epoch, NextOffset};
@@ -12,6 +13,7 @@ use tenure_sdk::sink::{
     BoxError, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter, SinkError, Verified,
 };
 
+use crate::delivery::Origin;
 use crate::letter_table::Dialect;
 use crate::route::Work;
 use crate::settings::Settings;
@@ -123,7 +125,7 @@ pub(crate) fn apply<'a, X: Transaction>(
     works: &'a [&'a Work<X>],
     restore: Option<&'static str>,
 ) -> BoxFuture<'a, Result<(), BoxError>> {
-    Box::pin(async move {
+    Box::pin(works[0].outbox.scope(async move {
         let _attempts: Vec<_> = works.iter().map(|work| work.attempts.enter()).collect();
         for statement in works.iter().flat_map(|work| &work.statements) {
             X::Home::execute_in(transaction, statement).await?;
@@ -132,16 +134,25 @@ pub(crate) fn apply<'a, X: Transaction>(
         let route = &works[0].route;
         let is_singly = restore.is_some() && !route.takes_batches();
         let mut entries: Vec<_> = works.iter().flat_map(|work| &work.entries).cloned().collect();
+        entries.iter().for_each(|entry| entry.record.begin_transaction());
+        let has_stored = entries.iter().any(|entry| entry.record.origin != Origin::Topic);
+
         while !entries.is_empty() {
             let call = entries.drain(..if is_singly { 1 } else { entries.len() }).collect();
-            route.handle(transaction, call).await?;
+            if has_stored {
+                // A panic would restart the partition, which must not wait for a stored record.
+                let handled = AssertUnwindSafe(async { route.handle(transaction, call).await });
+                handled.catch_unwind().await.map_err(|_| "the handler panicked")??;
+            } else {
+                route.handle(transaction, call).await?;
+            }
 
             if let Some(restore) = restore {
                 X::Home::execute_in(transaction, restore).await?;
             }
         }
         Ok(())
-    })
+    }))
 }
 
 /// A grant for calls that concern no partition.

@@ -23,6 +23,16 @@ pub(crate) fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, String> {
     }
 }
 
+/// The undecoded JSON of a record, without a prefix or an envelope.
+pub(crate) fn document(record: &[u8]) -> Result<Box<serde_json::value::RawValue>, String> {
+    let json = without_prefix(record)?;
+    let parsed = match Envelope::parse(json) {
+        Some(envelope) => serde_json::from_str(&envelope.payload()),
+        None => serde_json::from_slice(json),
+    };
+    parsed.map_err(|error| error.to_string())
+}
+
 /// Removes a byte order mark, or the schema ID of Confluent's JSON Schema serializer.
 fn without_prefix(record: &[u8]) -> Result<&[u8], &'static str> {
     match record {

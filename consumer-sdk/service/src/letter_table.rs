@@ -4,8 +4,13 @@ use anyhow::{Context, Result};
 use tenure_sdk::model::{GroupId, NextOffset, Partition, PartitionIndex, TopicId};
 use tenure_sdk::sink::rows::Columns;
 use tenure_sdk::source::{Payload, Record};
+use tenure_sink_postgres::tables;
 
 pub(crate) const TABLE: &str = "tenure_dead_letter";
+
+/// The columns that [`RecordTable::values`] fills.
+pub(crate) const COLUMNS: &str = "group_name, id, topic, partition_index, record_offset, timestamp_ms, \
+    record_key, record_value, headers, reason";
 
 /// Longer reasons are truncated.
 const REASON_CHARS_MAX: usize = 4000;
@@ -35,7 +40,7 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    fn bytes(self, bytes: Option<&[u8]>) -> String {
+    pub(crate) fn bytes(self, bytes: Option<&[u8]>) -> String {
         match (self, bytes.map(hex::encode)) {
             (_, None) => "NULL".into(),
             (Self::Postgres, Some(digits)) => format!("decode('{digits}', 'hex')"),
@@ -43,7 +48,7 @@ impl Dialect {
         }
     }
 
-    fn text(self, text: &str) -> String {
+    pub(crate) fn text(self, text: &str) -> String {
         let text = text.replace('\0', "\\0");
         let bytes = self.bytes(Some(text.as_bytes()));
         match self {
@@ -77,33 +82,29 @@ fn escape(text: &str) -> String {
     escaped.collect()
 }
 
-/// Statements over the dead letters of one group.
+/// Statements over one group's rows in a table of records.
 #[derive(Clone)]
-pub(crate) struct LetterTable {
-    dialect: Dialect,
+pub(crate) struct RecordTable {
+    name: &'static str,
+    pub(crate) dialect: Dialect,
     /// As a literal.
-    group: String,
+    pub(crate) group: String,
 }
 
-impl LetterTable {
-    pub(crate) fn new(dialect: Dialect, group: &GroupId) -> Self {
-        Self { dialect, group: dialect.text(group.as_str()) }
+impl RecordTable {
+    pub(crate) fn new(name: &'static str, dialect: Dialect, group: &GroupId) -> Self {
+        Self { name, dialect, group: dialect.text(group.as_str()) }
     }
 
-    pub(crate) fn create(&self) -> String {
-        let (name, text, bytes, time, options) = match self.dialect {
-            Dialect::Postgres => ("text", "text", "bytea", "timestamptz", ""),
-            Dialect::Sqlite => ("text", "text", "blob", "text", ""),
-            Dialect::Mysql => (
-                "varbinary(255)",
-                "longtext",
-                "longblob",
-                "datetime",
-                " ENGINE = InnoDB CHARACTER SET utf8mb4",
-            ),
+    /// For MySQL and SQLite. `more` defines the columns after [`COLUMNS`].
+    pub(crate) fn create(&self, more: &str) -> String {
+        let (name, text, bytes, options) = if self.dialect == Dialect::Mysql {
+            ("varbinary(255)", "longtext", "longblob", " ENGINE = InnoDB CHARACTER SET utf8mb4")
+        } else {
+            ("text", "text", "blob", "")
         };
         format!(
-            "CREATE TABLE IF NOT EXISTS {TABLE} (
+            "CREATE TABLE IF NOT EXISTS {} (
     group_name      {name} NOT NULL,
     id              {name} NOT NULL,
     topic           {name} NOT NULL,
@@ -114,10 +115,107 @@ impl LetterTable {
     record_value    {bytes},
     headers         {text} NOT NULL,
     reason          {text} NOT NULL,
-    rejected_at     {time} NOT NULL DEFAULT CURRENT_TIMESTAMP,
+    {more},
     PRIMARY KEY (group_name, id)
-){options}"
+){options}",
+            self.name
         )
+    }
+
+    pub(crate) fn values(&self, record: &Record, reason: &str) -> String {
+        let dialect = self.dialect;
+        let headers = record.headers.iter();
+        let headers: Vec<_> =
+            headers.map(|(name, value)| (name, value.as_ref().map(hex::encode))).collect();
+
+        let values = [
+            self.group.clone(),
+            dialect.text(&record.idempotency_key()),
+            dialect.text(record.topic.as_str()),
+            record.partition.index.to_string(),
+            record.offset.to_string(),
+            record.timestamp_ms.map_or("NULL".into(), |time| time.to_string()),
+            dialect.bytes(record.key.as_deref()),
+            dialect.bytes(record.value.as_deref()),
+            dialect.text(&serde_json::json!(headers).to_string()),
+            dialect.text(&reason.chars().take(REASON_CHARS_MAX).collect::<String>()),
+        ];
+        values.join(", ")
+    }
+
+    pub(crate) fn delete(&self, ids: &[String]) -> String {
+        format!("DELETE {}", self.with_ids(ids))
+    }
+
+    /// Fails unless each ID has a row, so that no retry handles a record that another has handled or discarded.
+    pub(crate) fn delete_exactly(&self, ids: &[String]) -> Vec<String> {
+        let (rows, count, delete) = (self.with_ids(ids), ids.len(), self.delete(ids));
+        match self.dialect {
+            // `left` keeps the planner from evaluating the cast.
+            Dialect::Postgres => vec![format!(
+                "WITH deleted AS ({delete} RETURNING 1) \
+                 SELECT ('the record is no longer stored' || left(count(*)::text, 0))::int \
+                 FROM deleted HAVING count(*) <> {count}"
+            )],
+            Dialect::Mysql => vec![
+                format!(
+                    "SELECT IF(count(*) = {count}, 0, (SELECT 1 UNION SELECT 2)) {rows} FOR UPDATE"
+                ),
+                delete,
+            ],
+            Dialect::Sqlite => vec![
+                format!(
+                    "INSERT INTO {} (group_name) SELECT NULL WHERE (SELECT count(*) {rows}) <> {count}",
+                    self.name
+                ),
+                delete,
+            ],
+        }
+    }
+
+    pub(crate) fn select_last(&self) -> String {
+        format!(
+            "SELECT topic, partition_index, max(record_offset) FROM {} WHERE group_name = {} GROUP BY 1, 2",
+            self.name, self.group
+        )
+    }
+
+    pub(crate) fn select(&self) -> String {
+        let (key, value) = (self.dialect.hex("record_key"), self.dialect.hex("record_value"));
+        format!(
+            "SELECT id, topic, partition_index, record_offset, timestamp_ms, {key}, {value}, headers, reason"
+        )
+    }
+
+    pub(crate) fn with_ids(&self, ids: &[String]) -> String {
+        let ids: Vec<_> = ids.iter().map(|id| self.dialect.text(id)).collect();
+        format!(
+            "FROM {} WHERE group_name = {} AND id IN ({})",
+            self.name,
+            self.group,
+            ids.join(", ")
+        )
+    }
+}
+
+/// Statements over the dead letters of one group.
+#[derive(Clone)]
+pub(crate) struct LetterTable {
+    pub(crate) rows: RecordTable,
+}
+
+impl LetterTable {
+    pub(crate) fn new(dialect: Dialect, group: &GroupId) -> Self {
+        Self { rows: RecordTable::new(TABLE, dialect, group) }
+    }
+
+    pub(crate) fn create(&self) -> String {
+        let time = match self.rows.dialect {
+            Dialect::Postgres => return tables::DEAD_LETTERS.trim_end_matches([';', '\n']).into(),
+            Dialect::Mysql => "datetime",
+            Dialect::Sqlite => "text",
+        };
+        self.rows.create(&format!("rejected_at     {time} NOT NULL DEFAULT CURRENT_TIMESTAMP"))
     }
 
     /// Fails without the table or a privilege on it. Changes nothing.
@@ -129,40 +227,9 @@ impl LetterTable {
 
     /// Stores a letter. After an offset reset it replaces the earlier one.
     pub(crate) fn put(&self, record: &Record, reason: &str) -> [String; 2] {
-        let Self { dialect, group } = self;
-        let id = record.idempotency_key();
-        let headers = record.headers.iter();
-        let headers: Vec<_> =
-            headers.map(|(name, value)| (name, value.as_ref().map(hex::encode))).collect();
-
-        let values = [
-            dialect.text(&id),
-            dialect.text(record.topic.as_str()),
-            record.partition.index.to_string(),
-            record.offset.to_string(),
-            record.timestamp_ms.map_or("NULL".into(), |time| time.to_string()),
-            dialect.bytes(record.key.as_deref()),
-            dialect.bytes(record.value.as_deref()),
-            dialect.text(&serde_json::json!(headers).to_string()),
-            dialect.text(&reason.chars().take(REASON_CHARS_MAX).collect::<String>()),
-        ];
-        let insert = format!(
-            "INSERT INTO {TABLE} (group_name, id, topic, partition_index, record_offset, timestamp_ms, \
-             record_key, record_value, headers, reason) VALUES ({group}, {})",
-            values.join(", ")
-        );
-        [self.delete(&[id]), insert]
-    }
-
-    pub(crate) fn delete(&self, ids: &[String]) -> String {
-        format!("DELETE {}", self.with_ids(ids))
-    }
-
-    pub(crate) fn select_last(&self) -> String {
-        format!(
-            "SELECT topic, partition_index, max(record_offset) FROM {TABLE} WHERE group_name = {} GROUP BY 1, 2",
-            self.group
-        )
+        let values = self.rows.values(record, reason);
+        let insert = format!("INSERT INTO {TABLE} ({COLUMNS}) VALUES ({values})");
+        [self.rows.delete(&[record.idempotency_key()]), insert]
     }
 
     pub(crate) fn select_ids(&self) -> String {
@@ -170,34 +237,22 @@ impl LetterTable {
     }
 
     pub(crate) fn select_first(&self, limit: u32) -> String {
-        format!("{} {} LIMIT {limit}", self.select(), self.all())
+        format!("{} {} LIMIT {limit}", self.rows.select(), self.all())
     }
 
     pub(crate) fn select_one(&self, id: &str) -> String {
-        format!("{} {}", self.select(), self.with_ids(&[id.to_owned()]))
-    }
-
-    fn select(&self) -> String {
-        let (key, value) = (self.dialect.hex("record_key"), self.dialect.hex("record_value"));
-        format!(
-            "SELECT id, topic, partition_index, record_offset, timestamp_ms, {key}, {value}, headers, reason"
-        )
+        format!("{} {}", self.rows.select(), self.rows.with_ids(&[id.to_owned()]))
     }
 
     fn all(&self) -> String {
-        let group = &self.group;
+        let group = &self.rows.group;
         format!(
             "FROM {TABLE} WHERE group_name = {group} ORDER BY topic, partition_index, record_offset"
         )
     }
-
-    fn with_ids(&self, ids: &[String]) -> String {
-        let ids: Vec<_> = ids.iter().map(|id| self.dialect.text(id)).collect();
-        format!("FROM {TABLE} WHERE group_name = {} AND id IN ({})", self.group, ids.join(", "))
-    }
 }
 
-/// Decodes a row of [`LetterTable::select`].
+/// Decodes a row of [`RecordTable::select`].
 pub(crate) fn decode(row: &Columns) -> Result<DeadLetter> {
     let optional = |at: usize| row.get(at).and_then(Option::as_deref);
     let required = |at: usize| optional(at).context("a dead letter lacks a required column");

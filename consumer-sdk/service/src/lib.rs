@@ -15,9 +15,13 @@
 
 #![warn(missing_docs)]
 
+mod backlog;
 mod batch;
 mod before;
 mod dead_letters;
+mod deferred;
+mod deferred_table;
+mod delivery;
 mod gauge;
 mod handler;
 mod home;
@@ -25,10 +29,12 @@ mod homes;
 mod json;
 mod letter_table;
 mod message;
+mod outbox;
 mod permits;
 mod probes;
 mod rejection;
 mod route;
+mod router;
 mod service;
 mod settings;
 #[cfg(test)]
@@ -42,6 +48,7 @@ mod worker;
 
 pub use anyhow::{Error, Result};
 pub use dead_letters::{DeadLetters, RetryReport};
+pub use deferred_table::DeferredRecord;
 pub use handler::Handler;
 pub use home::Transaction;
 pub use homes::coordinator::NoTx;
@@ -55,7 +62,9 @@ pub use homes::postgres_sqlx;
 pub use homes::sqlite;
 pub use letter_table::DeadLetter;
 pub use message::Message;
-pub use rejection::reject;
+pub use outbox::publish::Publish;
+pub use outbox::record::OutputRecord;
+pub use rejection::{reject, retry_after, skip};
 pub use service::Service;
 pub use settings::Settings;
 pub use tenure_kafka as kafka;
@@ -66,16 +75,22 @@ pub use topic::Topic;
 pub mod prelude {
     pub use tokio;
 
-    pub use crate::{Message, Result, Service, Settings, Topic, reject};
+    pub use crate::{
+        Message, OutputRecord, Publish as _, Result, Service, Settings, Topic, reject, retry_after,
+        skip,
+    };
 }
 
 /// What a language binding implements. Not part of the public API.
 #[doc(hidden)]
 pub mod backend {
+    pub use crate::delivery::Delivery;
     pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::letter_table::Dialect;
     pub use crate::probes::{Status, maintain_metrics, render_metrics};
+    pub use crate::rejection::{Decision, decide};
     pub use crate::route::{Entry, Route, Value, Work};
+    pub use crate::router::Condition;
     pub use crate::startup::check_coordinator;
 }

@@ -3,15 +3,19 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use tenure_sdk::grant::{Grant, Resource};
+use tenure_sdk::model::Epoch;
 use tenure_sdk::source::Record;
 use tracing::Span;
+
+use crate::delivery::Delivery;
 
 /// A record whose value is decoded as `T`, with the result `B` of its [`before`](crate::Topic::before) step.
 ///
 /// Dereferences to the value. Cheap to clone.
 #[derive(Debug)]
 pub struct Message<T = (), B = ()> {
-    pub(crate) record: Arc<Record>,
+    pub(crate) record: Arc<Delivery>,
     pub(crate) value: Arc<T>,
     pub(crate) before: Arc<B>,
 }
@@ -63,6 +67,47 @@ impl<T, B> Message<T, B> {
     #[must_use]
     pub fn record(&self) -> &Record {
         &self.record
+    }
+
+    /// 1 at first, and one more after each [`retry_after`](crate::retry_after). Rollbacks and errors do not count.
+    #[must_use]
+    pub fn attempt(&self) -> u32 {
+        self.record.attempt()
+    }
+
+    /// The name of the partition's fence. Another system keeps the highest [epoch](Message::epoch) under it.
+    #[must_use]
+    pub fn resource(&self) -> &Resource {
+        &self.grant().resource
+    }
+
+    /// The fencing token, which rises with each owner of the partition.
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        self.grant().epoch
+    }
+
+    /// The grant under which the record is handled. Its `token` is signed if the coordinator has a signing key.
+    #[must_use]
+    pub fn grant(&self) -> &Grant {
+        self.record.grant()
+    }
+
+    /// Runs `callback` once the handler's transaction has committed, and drops it if that rolls back.
+    ///
+    /// It runs at most once: a crash after the commit loses it, and its error is only logged. The partition waits for it,
+    /// and cancels it after 10 s.
+    ///
+    /// # Panics
+    ///
+    /// Outside of a handler.
+    #[track_caller]
+    pub fn after_commit(
+        &self,
+        callback: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+    ) {
+        let is_added = self.record.add_callback(Box::pin(callback));
+        assert!(is_added, "only a running handler can call `after_commit`");
     }
 
     /// Creates a span with the record's position and `traceparent`. Only a batch handler needs to call this; other

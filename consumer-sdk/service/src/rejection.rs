@@ -1,13 +1,14 @@
-//! The error that sends a record to the dead-letter table.
+//! The errors with which the user's code rejects, defers or skips a record, and what any error means for its record.
+
+use std::error::Error;
+use std::fmt;
+use std::time::Duration;
 
 pub(crate) use tenure_sdk::sink::describe;
 use tenure_sdk::sink::{BoxError, ErrorClass, causes};
 
+use crate::delivery::{Delivery, Origin};
 use crate::home::Home;
-
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Rejection(#[source] BoxError);
 
 /// Creates the error with which a decoder, a `before` step or a handler declares a record invalid.
 ///
@@ -16,33 +17,137 @@ struct Rejection(#[source] BoxError);
 ///
 /// Pass a database error itself, not its text: an outage is then recognized and retried.
 pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
-    // Boxing an `anyhow::Error` hides the type of its outermost error, but not of its sources.
-    anyhow::Error::new(Rejection(reason.into())).context("rejected")
+    decide(Decision::Reject, Some(reason.into()))
 }
 
-/// What an error of a decoder, a `before` step or a handler means for its record.
+/// Creates the error with which a decoder, a `before` step or a handler defers a record.
+///
+/// The handler's writes for it are rolled back, the record is stored, and the partition continues, so **later records of
+/// its key overtake it**. The service handles it again after `delay`. The attempt that reaches
+/// [`Settings::attempts_max`](crate::Settings::attempts_max) makes a dead letter instead.
+///
+/// Add a reason for operators with `.context("order 7 has not arrived")`.
+#[must_use]
+pub fn retry_after(delay: Duration) -> anyhow::Error {
+    decide(Decision::Defer(delay), None)
+}
+
+/// Creates the error with which a decoder, a `before` step or a handler ignores a record on purpose.
+///
+/// The record is counted and not stored. From a handler this costs a rollback, so prefer the decoder or
+/// [`Topic::when_header`](crate::Topic::when_header).
+#[must_use]
+pub fn skip() -> anyhow::Error {
+    decide(Decision::Skip, None)
+}
+
+/// What the user's code wants for a record instead of handling it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// As [`reject`].
+    Reject,
+    /// As [`retry_after`].
+    Defer(Duration),
+    /// As [`skip`].
+    Skip,
+}
+
+/// Creates the error of a decision. If `cause` is an outage, the decision does not count.
+#[must_use]
+pub fn decide(decision: Decision, cause: Option<BoxError>) -> anyhow::Error {
+    let name = match decision {
+        Decision::Reject => "rejected",
+        Decision::Defer(_) => "deferred",
+        Decision::Skip => "skipped",
+    };
+    // Boxing an `anyhow::Error` hides the type of its outermost error, but not of its sources.
+    anyhow::Error::new(Decided { decision, cause }).context(name)
+}
+
+/// As [`skip`], without the cost of a backtrace.
+pub(crate) fn skipped() -> BoxError {
+    Box::new(Decided { decision: Decision::Skip, cause: None })
+}
+
+pub(crate) fn is_skip(error: &BoxError) -> bool {
+    causes(&**error)
+        .filter_map(|link| link.downcast_ref())
+        .any(|found: &Decided| found.decision == Decision::Skip)
+}
+
+#[derive(Debug)]
+struct Decided {
+    decision: Decision,
+    cause: Option<BoxError>,
+}
+
+impl fmt::Display for Decided {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.cause, self.decision) {
+            (Some(cause), _) => cause.fmt(f),
+            (None, Decision::Defer(delay)) => write!(f, "retry after {delay:?}"),
+            (None, Decision::Reject | Decision::Skip) => f.write_str("no reason given"),
+        }
+    }
+}
+
+impl Error for Decided {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&**self.cause.as_ref()?)
+    }
+}
+
+/// What an error of a decoder, a `before` step or a handler is.
 pub(crate) enum Verdict {
-    /// It was caused by [`reject`], and not by an outage.
-    DeadLetter(String),
+    /// A decision that no outage caused, and its reason.
+    Decided(Decision, String),
     Outage,
     Failure,
 }
 
 impl Verdict {
     pub(crate) fn of(error: &BoxError, home: &impl Home) -> Self {
-        let rejection = causes(&**error).find(|link| link.is::<Rejection>());
-        match (ErrorClass::of(&**error, |link| home.class_of(link)), rejection) {
-            (ErrorClass::Data, Some(rejection)) => Self::DeadLetter(describe(rejection)),
+        let decided = causes(&**error).find_map(|link| link.downcast_ref::<Decided>());
+        match (ErrorClass::of(&**error, |link| home.class_of(link)), decided) {
+            (ErrorClass::Data, Some(decided)) => {
+                // Without a cause, the reason is in the context around the decision.
+                let reason = if decided.cause.is_some() { decided } else { &**error as &dyn Error };
+                Self::Decided(decided.decision, describe(reason))
+            }
             (class, _) if class.is_outage() => Self::Outage,
             _ => Self::Failure,
         }
     }
 }
 
-/// The reason for a dead letter, if `error` calls for one.
-pub(crate) fn reason(error: &BoxError, home: &impl Home) -> Option<String> {
-    match Verdict::of(error, home) {
-        Verdict::DeadLetter(reason) => Some(reason),
-        Verdict::Outage | Verdict::Failure => None,
+/// What becomes of a record that is not handled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Letter(String),
+    Deferred(Duration, String),
+    /// A stored record met an error. It is retried without using up an attempt, and without blocking its partition.
+    Failed(String),
+    Skipped,
+}
+
+impl Fate {
+    /// `None` if the partition must wait and retry the record.
+    pub(crate) fn of(error: &BoxError, home: &impl Home, record: &Delivery) -> Option<Self> {
+        Self::after(Verdict::of(error, home), error, record)
+    }
+
+    /// As [`Fate::of`], if the verdict on `error` is known.
+    pub(crate) fn after(verdict: Verdict, error: &BoxError, record: &Delivery) -> Option<Self> {
+        Some(match (verdict, record.origin) {
+            (Verdict::Decided(Decision::Reject, reason), _) => Self::Letter(reason),
+            (Verdict::Decided(Decision::Skip, _), _) => Self::Skipped,
+            (Verdict::Decided(Decision::Defer(_), reason), _) if record.is_last_attempt => {
+                Self::Letter(format!("still deferred at attempt {}: {reason}", record.attempt()))
+            }
+            (Verdict::Decided(Decision::Defer(delay), reason), _) => Self::Deferred(delay, reason),
+            (Verdict::Outage | Verdict::Failure, Origin::Topic) => return None,
+            (Verdict::Failure, Origin::Letter) => Self::Letter(describe(&**error)),
+            (Verdict::Outage | Verdict::Failure, _) => Self::Failed(describe(&**error)),
+        })
     }
 }

@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_sdk::sink::BoxError;
-use tenure_sdk::source::Record;
 
+use crate::delivery::{Delivery, Origin};
 use crate::gauge::Gauge;
+use crate::outbox::Outbox;
+use crate::rejection::Fate;
+use crate::router::Condition;
 
 /// The result of a decoder or a `before` step.
 pub type Value = Arc<dyn Any + Send + Sync>;
@@ -17,7 +20,7 @@ pub type Value = Arc<dyn Any + Send + Sync>;
 #[non_exhaustive]
 pub struct Entry {
     /// The record.
-    pub record: Arc<Record>,
+    pub record: Arc<Delivery>,
     /// The result of [`Route::decode`].
     pub value: Value,
     /// The result of [`Route::before`], once that has run.
@@ -29,8 +32,13 @@ pub trait Route<X>: Send + Sync + 'static {
     /// Decodes one or more leading records. It is called again for the rest.
     fn decode<'a>(
         &'a self,
-        records: &'a [Arc<Record>],
+        records: &'a [Arc<Delivery>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>>;
+
+    /// What a record must satisfy to reach this handler.
+    fn conditions(&self) -> &[Condition] {
+        &[]
+    }
 
     /// How many `before` steps may run at once; `None` without that step.
     fn concurrency(&self) -> Option<usize>;
@@ -53,47 +61,41 @@ pub trait Route<X>: Send + Sync + 'static {
 pub struct Work<X> {
     pub(crate) route: Arc<dyn Route<X>>,
     pub(crate) entries: Vec<Entry>,
-    /// Changes to the dead-letter table.
+    /// Changes to the tables of dead letters and deferred records.
     pub(crate) statements: Vec<String>,
     /// Whether it skips the wait for other partitions.
     pub(crate) is_urgent: bool,
     /// Counts the transactions that have locked the fence and apply this work.
     pub(crate) attempts: Arc<Gauge>,
-}
-
-impl<X> Work<X> {
-    pub(crate) fn new(
-        route: &Arc<dyn Route<X>>,
-        entries: Vec<Entry>,
-        statements: Vec<String>,
-        is_urgent: bool,
-    ) -> Self {
-        Self { route: Arc::clone(route), entries, statements, is_urgent, attempts: Arc::default() }
-    }
+    pub(crate) outbox: Arc<Outbox>,
 }
 
 /// A record on its way to the database.
 pub(crate) enum Item {
     Accepted(Entry),
-    Rejected { record: Arc<Record>, reason: String },
+    Settled { record: Arc<Delivery>, fate: Fate },
 }
 
 impl Item {
-    pub(crate) const fn record(&self) -> &Arc<Record> {
+    pub(crate) const fn record(&self) -> &Arc<Delivery> {
         match self {
-            Self::Accepted(Entry { record, .. }) | Self::Rejected { record, .. } => record,
+            Self::Accepted(Entry { record, .. }) | Self::Settled { record, .. } => record,
         }
     }
 
-    /// Why the record is rejected, if it is.
-    pub(crate) fn reason(&self) -> Option<&str> {
+    pub(crate) const fn fate(&self) -> Option<&Fate> {
         match self {
             Self::Accepted(_) => None,
-            Self::Rejected { reason, .. } => Some(reason),
+            Self::Settled { fate, .. } => Some(fate),
         }
     }
 
-    pub(crate) fn reject(&mut self, reason: String) {
-        *self = Self::Rejected { record: Arc::clone(self.record()), reason };
+    /// Whether the record comes from a table, so that it moves no offset.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.record().origin != Origin::Topic
+    }
+
+    pub(crate) fn settle(&mut self, fate: Fate) {
+        *self = Self::Settled { record: Arc::clone(self.record()), fate };
     }
 }

@@ -1,12 +1,15 @@
 //! Describes a service.
 
+mod background;
 mod run;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use tenure_sdk::ConsumerBuilder;
+use tenure_sdk::model::TopicName;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::source::RecordSource;
 
@@ -14,12 +17,13 @@ use crate::dead_letters::DeadLetters;
 use crate::handler::{Call, Handler, TypedRoute};
 use crate::home::Transaction;
 use crate::message::Message;
+use crate::outbox::Outbox;
 use crate::probes::{self, SharedReadiness, Status};
 use crate::route::Route;
 use crate::settings::Settings;
-use crate::startup;
 use crate::topic::Topic;
 use crate::worker::{Routes, Worker};
+use crate::{router, startup};
 
 type Builder = ConsumerBuilder<CoordinatorOffsets>;
 
@@ -34,6 +38,7 @@ pub struct Service<X: Transaction, S = ()> {
 pub(crate) struct Plan<X: Transaction> {
     pub(crate) settings: Settings,
     pub(crate) routes: Vec<(String, Arc<dyn Route<X>>)>,
+    outputs: Vec<String>,
     schema: Vec<String>,
     sink: Option<X::Sink>,
     source: Option<Arc<dyn RecordSource>>,
@@ -56,6 +61,7 @@ impl<X: Transaction> Service<X> {
         let plan = Plan {
             settings,
             routes: Vec::new(),
+            outputs: Vec::new(),
             schema: Vec::new(),
             sink: None,
             source: None,
@@ -106,6 +112,12 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     #[doc(hidden)]
     pub fn route(mut self, topic: String, route: impl Route<X>) -> Self {
         self.plan.routes.push((topic, Arc::new(route)));
+        self
+    }
+
+    /// Allows [publishing](crate::Publish) to `topic`, and makes this service relay its records. PostgreSQL only.
+    pub fn publishes(mut self, topic: impl Into<String>) -> Self {
+        self.plan.outputs.push(topic.into());
         self
     }
 
@@ -180,23 +192,35 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
 impl<X: Transaction> Plan<X> {
     /// Connects to the database only.
     pub(crate) async fn into_worker(self) -> Result<Worker<X>> {
-        let routes = self.validate_routes()?;
+        let (routes, outbox) = (self.validate_routes()?, self.validate_outputs()?);
         let home = startup::open_home::<X>(self.sink, &self.schema, &self.settings).await?;
-        Ok(Worker::new(home, routes, &self.settings))
+        startup::outbox::install(&home, &outbox, &[], &self.settings).await?;
+        Ok(Worker::new(home, routes, &self.settings).publishing(outbox))
+    }
+
+    fn validate_outputs(&self) -> Result<Outbox> {
+        let outbox = Outbox::parse(&self.settings.group, &self.outputs)?;
+        startup::outbox::check_home::<X::Home>(&outbox)?;
+        Ok(outbox)
     }
 
     fn validate_routes(&self) -> Result<Routes<X>> {
         ensure!(!self.routes.is_empty(), "the service has no handler: add one with `on`");
 
-        let mut routes = Routes::new();
+        let mut by_topic = BTreeMap::<TopicName, Vec<_>>::new();
         for (name, route) in &self.routes {
             let topic = name.parse().with_context(|| format!("invalid topic name {name:?}"))?;
             ensure!(
                 route.concurrency() != Some(0),
                 "topic {name}: the concurrency must be at least 1"
             );
-            let is_new = routes.insert(topic, Arc::clone(route)).is_none();
-            ensure!(is_new, "topic {name} has two handlers: call both from one");
+            by_topic.entry(topic).or_default().push(Arc::clone(route));
+        }
+
+        let mut routes = Routes::new();
+        for (topic, handlers) in by_topic {
+            let route = router::combine(&topic, handlers)?;
+            routes.insert(topic, route);
         }
         Ok(routes)
     }

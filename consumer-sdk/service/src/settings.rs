@@ -60,6 +60,8 @@ pub struct Settings {
     pub idle_in_transaction_timeout: Duration,
     /// `TENURE_DEAD_LETTERS_IN_A_ROW`: one more stops the partition; 0 disables the table. Default 10.
     pub dead_letters_in_a_row: u32,
+    /// `TENURE_ATTEMPTS_MAX`: a record that is deferred at this attempt becomes a dead letter. Default 25.
+    pub attempts_max: u32,
     /// `TENURE_STARTUP_TIMEOUT`: how long the startup checks wait for an unreachable server. Default 30 s.
     pub startup_timeout: Duration,
     /// `TENURE_SHUTDOWN_TIMEOUT`. Default 20 s.
@@ -97,6 +99,7 @@ impl Settings {
             connections_max: 16,
             idle_in_transaction_timeout: Duration::from_secs(3),
             dead_letters_in_a_row: 10,
+            attempts_max: 25,
             startup_timeout: Duration::from_secs(30),
             shutdown_timeout: Duration::from_secs(20),
             shares_http_listen: false,

@@ -1,6 +1,7 @@
 //! Checks the source, the database and the coordinator before a service joins its group.
 
 mod missing;
+pub(crate) mod outbox;
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! Tests a service's handlers on a database, without Kafka or a coordinator.
 
 mod faults;
+mod published;
 mod report;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use tenure_sdk::sink::FenceStore;
 use tenure_sdk::source::{Payload, Record};
 
 use self::faults::{Observed, Observer, Stage};
+use self::published::Published;
 pub use self::report::Report;
 use crate::home::{Home, Transaction, placeholder};
 use crate::service::Service;
@@ -25,6 +27,9 @@ pub struct Drill {
     database_url: String,
     inputs: Vec<Input>,
     expectations: Vec<(String, String)>,
+    published: Vec<(String, String)>,
+    deferred_count: Option<usize>,
+    retries_deferred: bool,
 }
 
 #[derive(Clone)]
@@ -39,7 +44,14 @@ impl Drill {
     /// Creates a drill whose URL, such as `sqlite::memory:`, replaces `DATABASE_URL`. It does not replace a
     /// [`Service::sink`].
     pub fn new(database_url: impl Into<String>) -> Self {
-        Self { database_url: database_url.into(), inputs: Vec::new(), expectations: Vec::new() }
+        Self {
+            database_url: database_url.into(),
+            inputs: Vec::new(),
+            expectations: Vec::new(),
+            published: Vec::new(),
+            deferred_count: None,
+            retries_deferred: false,
+        }
     }
 
     /// Adds a record.
@@ -71,6 +83,26 @@ impl Drill {
         self
     }
 
+    /// Requires that exactly these records are published to `topic`, in this order: one line of `key|value` for each.
+    pub fn expect_published(
+        mut self,
+        topic: impl Into<String>,
+        records: impl Into<String>,
+    ) -> Self {
+        self.published.push((topic.into(), records.into()));
+        self
+    }
+
+    /// Requires that `count` records are deferred in the end.
+    pub fn expect_deferred(self, count: usize) -> Self {
+        Self { deferred_count: Some(count), ..self }
+    }
+
+    /// Retries each deferred record once after the last record, without waiting for its due time.
+    pub fn retry_deferred(self) -> Self {
+        Self { retries_deferred: true, ..self }
+    }
+
     /// Runs the drill.
     ///
     /// # Errors
@@ -90,6 +122,7 @@ impl Drill {
         }
 
         let worker = Box::pin(plan.into_worker()).await?;
+        let published = Published::from_now(&worker).await?;
         let mut stage = Stage::open(&worker, &observer).await?;
         for (offset, input) in (0..).zip(self.inputs) {
             if !Box::pin(stage.play(&input.into_record(offset)?)).await {
@@ -97,7 +130,19 @@ impl Drill {
             }
         }
 
+        if self.retries_deferred {
+            Box::pin(stage.retry_deferred()).await;
+        }
+
         let mut report = stage.into_report();
+        report.published = published.read(&worker).await?;
+        for (topic, expected) in &self.published {
+            report.compare_published(topic, expected);
+        }
+        if let Some(count) = self.deferred_count.filter(|count| *count != report.deferred.len()) {
+            let found = report.deferred.len();
+            report.problems.push(format!("expected {count} deferred records, found {found}"));
+        }
         for (query, expected) in &self.expectations {
             match worker.home.query(query).await {
                 Ok(rows) => report.compare(query, expected, &rows),
@@ -114,10 +159,15 @@ impl std::fmt::Debug for Drill {
     }
 }
 
+/// The ID of a topic in a drill.
+pub(crate) fn topic_id(topic: &str) -> TopicId {
+    TopicId::of_text(&format!("drill/{topic}"))
+}
+
 impl Input {
     fn into_record(self, offset: u64) -> Result<Record> {
         let mut partition = placeholder().partition;
-        partition.topic_id = TopicId::of_text(&format!("drill/{}", self.topic));
+        partition.topic_id = topic_id(&self.topic);
 
         Ok(Record {
             partition,

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt};
 use serde::de::DeserializeOwned;
 use tenure_sdk::sink::BoxError;
-use tenure_sdk::source::Record;
 use tracing::Instrument;
 
+use crate::delivery::Delivery;
 use crate::json;
 use crate::message::Message;
 use crate::rejection::reject;
 use crate::route::{Entry, Value};
+use crate::router::Condition;
 
 type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxError>> + Send + Sync>;
 
@@ -21,6 +22,7 @@ type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxErr
 pub struct Topic<T, B = ()> {
     pub(crate) name: String,
     pub(crate) concurrency: Option<usize>,
+    pub(crate) conditions: Vec<Condition>,
     decode: Step<()>,
     before: Step<T>,
     /// Shared by all messages, to save an allocation for each.
@@ -56,6 +58,7 @@ impl<T: Send + Sync + 'static> Topic<T> {
         Self {
             name: name.into(),
             concurrency: None,
+            conditions: Vec::new(),
             decode: erase(decode),
             before: erase(nothing),
             unit: Arc::new(()),
@@ -73,16 +76,43 @@ impl<T: Send + Sync + 'static> Topic<T> {
         F: Fn(Message<T>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = anyhow::Result<B>> + Send + 'static,
     {
-        let Self { name, decode, unit, .. } = self;
+        let Self { name, conditions, decode, unit, .. } = self;
         let concurrency = Some(concurrency);
-        Topic { name, concurrency, decode, before: erase(step), unit, result: PhantomData }
+        Topic {
+            name,
+            concurrency,
+            conditions,
+            decode,
+            before: erase(step),
+            unit,
+            result: PhantomData,
+        }
     }
 }
 
 impl<T: Send + Sync + 'static, B> Topic<T, B> {
+    /// Takes only the records whose header `name` is `value`. Repeat the call to accept several values.
+    ///
+    /// A topic may then have several handlers. The first one whose conditions all hold gets a record, and a record that
+    /// none takes is skipped without being decoded.
+    #[must_use]
+    pub fn when_header(mut self, name: impl Into<String>, value: impl AsRef<[u8]>) -> Self {
+        Condition::Header(name.into(), vec![value.as_ref().to_vec()]).add_to(&mut self.conditions);
+        self
+    }
+
+    /// As [`Topic::when_header`], for a field of the JSON value, such as `type` or `meta.type`.
+    ///
+    /// A field that is not a string is compared as it is written. A value that is not JSON becomes a dead letter.
+    #[must_use]
+    pub fn when_field(mut self, path: impl Into<String>, value: impl Into<String>) -> Self {
+        Condition::Field(path.into(), vec![value.into()]).add_to(&mut self.conditions);
+        self
+    }
+
     pub(crate) fn run_decoder(
         &self,
-        record: &Arc<Record>,
+        record: &Arc<Delivery>,
     ) -> BoxFuture<'_, Result<Value, BoxError>> {
         let (value, before) = (Arc::clone(&self.unit), Arc::clone(&self.unit));
         (self.decode)(Message { record: Arc::clone(record), value, before })

@@ -1,14 +1,17 @@
 //! Takes a partition's records through the decoder, the `before` step and the handler.
 
 mod commit;
+mod due;
 mod replays;
 mod watchdog;
+mod work;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
@@ -20,12 +23,16 @@ use tokio::time::timeout;
 use self::replays::LastLetters;
 use crate::batch::{self, Cutter};
 use crate::before::{self, Ending};
+use crate::deferred::Deferred;
+use crate::deferred_table::DeferredTable;
+use crate::delivery::{Delivery, Origin};
 use crate::gauge::Gauge;
 use crate::home::{Home, Transaction, Writer};
 use crate::letter_table::{Dialect, LetterTable};
+use crate::outbox::Outbox;
 use crate::permits::Permits;
-use crate::rejection;
-use crate::route::{Entry, Item, Route};
+use crate::rejection::{self, Fate};
+use crate::route::{Entry, Item, Route, Work};
 use crate::settings::Settings;
 
 /// Pause before a decoder that failed is called again.
@@ -41,10 +48,13 @@ pub(crate) struct Worker<X: Transaction> {
     pub(crate) home: X::Home,
     pub(crate) group: GroupId,
     pub(crate) letters: Option<LetterTable>,
+    pub(crate) deferred: Option<Deferred>,
+    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) attempts_max: u32,
     topics: BTreeMap<TopicName, Subscription<X>>,
     limits: Limits,
     shares_transactions: bool,
-    dead_letters_in_a_row: u32,
+    pub(crate) dead_letters_in_a_row: u32,
     cutters: Mutex<HashMap<Partition, Cutter>>,
     last_letters: LastLetters,
     /// The partitions of this process, and those of them that have a batch.
@@ -65,7 +75,7 @@ pub(crate) struct Owner<'a, X: Transaction> {
     pub(crate) grant: &'a Grant,
     pub(crate) writer: &'a mut Writer<X>,
     pub(crate) committed: NextOffset,
-    /// Records up to this offset may have a dead letter from an earlier pass.
+    /// Records up to this offset may be stored from an earlier pass, as a dead letter or deferred.
     pub(crate) last_letter: Option<NextOffset>,
     /// Whether the next write skips the wait for other partitions.
     pub(crate) is_urgent: bool,
@@ -84,6 +94,11 @@ impl<X: Transaction> Worker<X> {
             home,
             group: settings.group.clone(),
             letters: dialect.map(|dialect| LetterTable::new(dialect, &settings.group)),
+            deferred: dialect
+                .map(|dialect| Deferred::new(DeferredTable::new(dialect, &settings.group))),
+            outbox: Arc::new(Outbox::new(&settings.group, Vec::new())),
+            // Without a database nothing counts the attempts.
+            attempts_max: dialect.map_or(u32::MAX, |_| settings.attempts_max),
             topics,
             limits: settings.batch,
             shares_transactions: settings.shared_transactions && dialect == Some(Dialect::Postgres),
@@ -93,6 +108,21 @@ impl<X: Transaction> Worker<X> {
             owned: Gauge::default(),
             busy: Gauge::default(),
         }
+    }
+
+    pub(crate) fn publishing(self, outbox: Outbox) -> Self {
+        Self { outbox: Arc::new(outbox), ..self }
+    }
+
+    pub(crate) fn work(
+        &self,
+        route: &Arc<dyn Route<X>>,
+        entries: Vec<Entry>,
+        statements: Vec<String>,
+        is_urgent: bool,
+    ) -> Work<X> {
+        let (route, outbox) = (Arc::clone(route), Arc::clone(&self.outbox));
+        Work { route, entries, statements, is_urgent, attempts: Arc::default(), outbox }
     }
 
     pub(crate) fn topic(&self, name: &TopicName) -> anyhow::Result<&Subscription<X>> {
@@ -118,8 +148,27 @@ impl<X: Transaction> Worker<X> {
 
         let _counted = self.count_partition(owner.topic);
         let (mut limits, mut idle_max) = (self.limits(false), GAP_CHECKS[0]);
+        let due = self.deferred.as_ref().map(|deferred| deferred.watch(&grant));
         loop {
-            let Ok(batch) = timeout(idle_max, input.next_batch(&limits)).await else {
+            // The random choice keeps either kind of backlog from starving the other.
+            let fetched = tokio::select! {
+                fetched = timeout(idle_max, input.next_batch(&limits)) => Some(fetched),
+                Some(()) = OptionFuture::from(due.as_ref().map(|due| due.notified())) => None,
+            };
+            let Some(fetched) = fetched else {
+                let ending = input.ended().map(drop).boxed().shared();
+                if input.ending().is_some() {
+                    return Ok(());
+                }
+
+                let _busy = self.busy.enter();
+                if Box::pin(owner.process_due(&ending)).await? {
+                    due.iter().for_each(|due| due.notify_one());
+                }
+                continue;
+            };
+
+            let Ok(batch) = fetched else {
                 if self.letters.is_some() && input.position() > owner.committed {
                     owner.commit_gap(input.position()).await?;
                 }
@@ -142,10 +191,9 @@ impl<X: Transaction> Worker<X> {
     }
 
     async fn last_letter(&self, grant: &Grant) -> Result<Option<NextOffset>, SinkError> {
-        let Some(table) = self.letters.as_ref().filter(|_| self.dead_letters_in_a_row > 0) else {
-            return Ok(None);
-        };
-        self.last_letters.of(grant, &self.home, table).await
+        let Some(deferred) = &self.deferred else { return Ok(None) };
+        let letters = self.letters.as_ref().filter(|_| self.dead_letters_in_a_row > 0);
+        self.last_letters.of(grant, &self.home, letters, deferred).await
     }
 
     /// Counts a partition as owned until the result is dropped.
@@ -170,6 +218,17 @@ impl<X: Transaction> Owner<'_, X> {
     pub(crate) async fn process(
         &mut self,
         records: Vec<Record>,
+        next: NextOffset,
+        ending: &Ending<'_>,
+    ) -> Result<(), BoxError> {
+        let (grant, attempts_max) = (Arc::new(self.grant.clone()), self.worker.attempts_max);
+        let deliver = |record| Delivery::new(record, &grant, Origin::Topic, attempts_max);
+        self.deliver(records.into_iter().map(deliver).collect(), next, ending).await
+    }
+
+    async fn deliver(
+        &mut self,
+        records: Vec<Arc<Delivery>>,
         next: NextOffset,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
@@ -199,8 +258,7 @@ impl<X: Transaction> Owner<'_, X> {
     }
 
     /// Decodes up to the first error that is not the record's fault.
-    async fn decode(&mut self, records: Vec<Record>) -> (Vec<Item>, Option<BoxError>) {
-        let records: Vec<_> = records.into_iter().map(Arc::new).collect();
+    async fn decode(&mut self, records: Vec<Arc<Delivery>>) -> (Vec<Item>, Option<BoxError>) {
         let mut items = Vec::with_capacity(records.len());
 
         while items.len() < records.len() {
@@ -209,8 +267,8 @@ impl<X: Transaction> Owner<'_, X> {
                 let record = Arc::clone(record);
                 items.push(match decoded {
                     Ok(value) => Item::Accepted(Entry { record, value, before: None }),
-                    Err(error) => match rejection::reason(&error, &self.worker.home) {
-                        Some(reason) => Item::Rejected { record, reason },
+                    Err(error) => match Fate::of(&error, &self.worker.home, &record) {
+                        Some(fate) => Item::Settled { record, fate },
                         None => return (items, Some(decoder_pause(&record, &error))),
                     },
                 });

@@ -132,8 +132,8 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure",
         ours: &[
-            "tenure-identity", "tenure-kafka", "tenure-sdk", "tenure-sink-mysql", "tenure-sink-postgres",
-            "tenure-sink-postgres-sqlx", "tenure-sink-sqlite",
+            "tenure-identity", "tenure-kafka", "tenure-sdk", "tenure-sink-kafka", "tenure-sink-mysql",
+            "tenure-sink-postgres", "tenure-sink-postgres-sqlx", "tenure-sink-sqlite",
         ],
         others: &[
             "anyhow", "axum", "base64", "bytes", "futures", "hex", "humantime", "metrics", "metrics-exporter-prometheus",

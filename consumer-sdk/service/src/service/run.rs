@@ -18,6 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tracing_subscriber::EnvFilter;
 
+use super::background::Background;
 use super::{Builder, Plan};
 use crate::home::{Home, Transaction};
 use crate::settings::Settings;
@@ -40,7 +41,7 @@ impl<X: Transaction> Plan<X> {
             let shutdown_timeout = self.settings.shutdown_timeout;
             let _server = serve_probes(&self.settings, &self.readiness).await?;
 
-            let (consumer, worker) = tokio::select! {
+            let (consumer, worker, background) = tokio::select! {
                 started = self.start() => started?,
                 () = &mut shutdown => return Ok(()),
             };
@@ -53,6 +54,7 @@ impl<X: Transaction> Plan<X> {
             }
 
             let stopped = running.await?;
+            background.stop().await;
             if !stopped.clean {
                 tracing::warn!(
                     stopped.handlers_aborted,
@@ -63,26 +65,33 @@ impl<X: Transaction> Plan<X> {
         })
     }
 
-    async fn start(self) -> Result<(Consumer<<X::Home as Home>::Sink>, Arc<Worker<X>>)> {
-        let routes = self.validate_routes()?;
+    async fn start(
+        self,
+    ) -> Result<(Consumer<<X::Home as Home>::Sink>, Arc<Worker<X>>, Background)> {
+        let (routes, outbox) = (self.validate_routes()?, self.validate_outputs()?);
         let Self { settings, schema, sink, source, configure, readiness, .. } = self;
         let topics: Vec<_> = routes.keys().cloned().collect();
         let has_database = sink.is_some() || settings.database_url.is_some();
         let source = source.map_or_else(|| kafka_source(&settings, has_database), Ok)?;
         ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
 
-        let (home, (), ()) = tokio::try_join!(
+        let (home, (), (), outputs) = tokio::try_join!(
             Box::pin(startup::open_home::<X>(sink, &schema, &settings)),
             Box::pin(startup::check_source(&*source, &topics, &settings)),
             Box::pin(startup::check_coordinator(&settings)),
+            Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
         )?;
+        startup::outbox::install(&home, &outbox, &outputs, &settings).await?;
         tracing::info!(group = %settings.group, "startup checks passed");
 
         let builder = builder(&settings, topics, source)?;
         let builder = configure.into_iter().fold(builder, |builder, change| change(builder));
         let consumer = home.attach(builder).build()?;
         readiness.get_or_init(|| consumer.readiness());
-        Ok((consumer, Arc::new(Worker::new(home, routes, &settings))))
+
+        let worker = Arc::new(Worker::new(home, routes, &settings).publishing(outbox));
+        let background = Background::start(&worker, outputs, consumer.reporter())?;
+        Ok((consumer, worker, background))
     }
 }
 

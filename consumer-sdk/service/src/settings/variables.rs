@@ -50,6 +50,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_CONNECTIONS_MAX" => connections_max = number(text, 2..=1000)?.try_into()?,
     "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?,
     "TENURE_DEAD_LETTERS_IN_A_ROW" => dead_letters_in_a_row = number(text, 0..=u32::MAX)?,
+    "TENURE_ATTEMPTS_MAX" => attempts_max = number(text, 1..=u32::MAX)?,
     "TENURE_STARTUP_TIMEOUT" => startup_timeout = duration(text)?,
     "TENURE_SHUTDOWN_TIMEOUT" => shutdown_timeout = duration(text)?,
     "TENURE_CLIENT_NAME" => consumer.client = Some(text.into()),

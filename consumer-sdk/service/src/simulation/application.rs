@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::database::{Effect, SqlError};
 use super::driver::Tx;
 use super::locks::Mode;
+use crate::delivery::Delivery;
 use crate::reject;
 use crate::route::{Entry, Route, Value};
 
@@ -75,7 +76,7 @@ impl Application {
 impl Route<Tx> for Application {
     fn decode<'a>(
         &'a self,
-        records: &'a [Arc<Record>],
+        records: &'a [Arc<Delivery>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
         let values = records.iter().map(|record| valid_if(self.kind(record) != Kind::Undecodable));
         Box::pin(ready(values.collect()))

@@ -13,10 +13,13 @@ use tenure_sdk::source::Record;
 use tokio::sync::Notify;
 
 use super::Report;
+use crate::deferred_table::DeferredRecord;
+use crate::delivery::Delivery;
 use crate::home::{Claim, Home, Transaction, claim};
 use crate::letter_table::{self};
 use crate::rejection::describe;
 use crate::route::{Entry, Route, Value};
+use crate::router::Condition;
 use crate::worker::{Owner, Worker};
 
 /// A handler that takes longer is reported as stalled.
@@ -40,9 +43,13 @@ pub(super) struct Observed<X> {
 impl<X: Transaction> Route<X> for Observed<X> {
     fn decode<'a>(
         &'a self,
-        records: &'a [Arc<Record>],
+        records: &'a [Arc<Delivery>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
         self.route.decode(records)
+    }
+
+    fn conditions(&self) -> &[Condition] {
+        self.route.conditions()
     }
 
     fn concurrency(&self) -> Option<usize> {
@@ -92,6 +99,9 @@ where
 {
     pub(super) async fn open(worker: &'a Worker<X>, observer: &'a Observer) -> Result<Self> {
         let stage = Self { worker, observer, report: Report::default() };
+        if let Some(deferred) = &worker.deferred {
+            deferred.check(&worker.home).await?;
+        }
         stage.new_owner().await?.writer.reset(NextOffset::ZERO).await?;
         Ok(stage)
     }
@@ -113,6 +123,20 @@ where
         false
     }
 
+    /// Handles each deferred record once.
+    pub(super) async fn retry_deferred(&mut self) {
+        for deferred in std::mem::take(&mut self.report.deferred) {
+            let record = deferred.record.clone();
+            let failure = match tokio::time::timeout(RECORD_MAX, self.retry(deferred)).await {
+                Ok(Ok(())) => continue,
+                Ok(Err(error)) => describe(&*error),
+                Err(_) => format!("stalled for {RECORD_MAX:?}"),
+            };
+            let Record { offset, topic, .. } = record;
+            self.report.problems.push(format!("retry of record {offset} of {topic}: {failure}"));
+        }
+    }
+
     pub(super) fn into_report(self) -> Report {
         Report {
             before_calls: self.observer.before_calls.load(Ordering::Relaxed),
@@ -127,7 +151,7 @@ where
         if self.kill(record).await? {
             self.revoke(record).await?;
         } else {
-            self.note_dead_letter(record).await?;
+            self.note_stored(record).await?;
         }
 
         match self.process(&mut stale, record, pending().boxed()).await {
@@ -139,7 +163,7 @@ where
         Ok(())
     }
 
-    /// Returns false for a rejected record, which is committed without a successful handler.
+    /// Returns false for a record that is committed without a successful handler.
     async fn kill(&mut self, record: &Record) -> Result<bool, BoxError> {
         let mut owner = self.new_owner().await?;
         self.observer.stops_before_commit.store(true, Ordering::Relaxed);
@@ -167,11 +191,30 @@ where
         Ok(())
     }
 
-    async fn note_dead_letter(&mut self, record: &Record) -> Result<()> {
-        let home = &self.worker.home;
-        let table = self.worker.letters.as_ref().expect("a fence store is a database");
-        for row in home.query(&table.select_one(&record.idempotency_key())).await? {
-            self.report.dead_letters.push(letter_table::decode(&row)?);
+    async fn retry(&mut self, deferred: DeferredRecord) -> Result<(), BoxError> {
+        let (record, attempts) = (deferred.record.clone(), deferred.attempts);
+        let (mut claim, ending) = (self.new_owner().await?, pending().boxed().shared());
+        self.owner(&mut claim, &record)?.process_stored(vec![deferred], &ending).await?;
+        self.note_stored(&record).await?;
+
+        // An error does not count as an attempt.
+        match self.report.deferred.last().filter(|last| last.record == record) {
+            Some(again) if again.attempts == attempts => Err(again.reason.as_str().into()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn note_stored(&mut self, record: &Record) -> Result<()> {
+        let (Worker { home, letters, deferred, .. }, id) = (self.worker, record.idempotency_key());
+        if let Some(table) = letters.as_ref().filter(|_| self.worker.dead_letters_in_a_row > 0) {
+            for row in home.query(&table.select_one(&id)).await? {
+                self.report.dead_letters.push(letter_table::decode(&row)?);
+            }
+        }
+        if let Some(deferred) = deferred.as_ref().filter(|deferred| deferred.is_usable()) {
+            for row in home.query(&deferred.table.select_one(&id)).await? {
+                self.report.deferred.push(DeferredRecord::decode(&row)?);
+            }
         }
         Ok(())
     }
@@ -186,15 +229,21 @@ where
         record: &Record,
         ending: BoxFuture<'_, ()>,
     ) -> Result<(), BoxError> {
-        let mut owner = Owner {
+        self.owner(claim, record)?
+            .process(vec![record.clone()], record.next(), &ending.shared())
+            .await
+    }
+
+    fn owner<'c>(&'c self, claim: &'c mut Claim<H>, record: &Record) -> Result<Owner<'c, X>> {
+        Ok(Owner {
             worker: self.worker,
             topic: self.worker.topic(&record.topic)?,
             grant: &claim.grant,
             writer: &mut claim.writer,
             committed: claim.resume,
-            last_letter: None,
+            // An earlier drill may have stored the record.
+            last_letter: Some(record.offset),
             is_urgent: true,
-        };
-        owner.process(vec![record.clone()], record.next(), &ending.shared()).await
+        })
     }
 }

@@ -4,13 +4,15 @@ use std::fmt;
 
 use tenure_sink_postgres::statements::{Columns, Rows};
 
+use crate::deferred_table::DeferredRecord;
 use crate::letter_table::DeadLetter;
+use crate::outbox::record::OutputRecord;
 
 /// What a [`Drill`](super::Drill) observed. `Display` formats it for people.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Report {
-    /// Records that were committed, including dead letters.
+    /// Records that were committed, including rejected, deferred and skipped ones.
     pub committed: usize,
     /// Owners that were killed between the handler and the commit.
     pub kills: usize,
@@ -24,11 +26,22 @@ pub struct Report {
     pub handler_calls: usize,
     /// Records that were rejected.
     pub dead_letters: Vec<DeadLetter>,
+    /// Records that are deferred.
+    pub deferred: Vec<DeferredRecord>,
+    /// Records that were published, in order.
+    pub published: Vec<OutputRecord>,
     /// Failed handlers and unmet expectations.
     pub problems: Vec<String>,
 }
 
 impl Report {
+    pub(super) fn compare_published(&mut self, topic: &str, expected: &str) {
+        let text = |bytes: &Option<Vec<u8>>| Some(String::from_utf8_lossy(bytes.as_ref()?).into());
+        let records = self.published.iter().filter(|record| record.topic == topic);
+        let rows = records.map(|record| vec![text(&record.key), text(&record.value)]).collect();
+        self.compare(&format!("records published to {topic}"), expected, &rows);
+    }
+
     pub(super) fn compare(&mut self, query: &str, expected: &str, rows: &Rows) {
         let found = rows.iter().map(line).collect::<Vec<_>>().join("\n");
         if found != expected {
@@ -60,6 +73,12 @@ impl fmt::Display for Report {
 
         for DeadLetter { record, reason, .. } in &self.dead_letters {
             write!(f, "\n  dead letter: record {} of {}: {reason}", record.offset, record.topic)?;
+        }
+        for DeferredRecord { record, reason, .. } in &self.deferred {
+            write!(f, "\n  deferred: record {} of {}: {reason}", record.offset, record.topic)?;
+        }
+        if !self.published.is_empty() {
+            write!(f, "\n  records published: {}", self.published.len())?;
         }
         self.problems.iter().try_for_each(|problem| write!(f, "\n  problem: {problem}"))
     }

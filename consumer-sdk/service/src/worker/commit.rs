@@ -1,4 +1,4 @@
-//! Commits a batch with its dead letters.
+//! Commits a batch with its dead letters and deferred records.
 
 use std::sync::Arc;
 
@@ -11,13 +11,15 @@ use super::{Owner, watchdog};
 use crate::batch::{Cut, Cutter};
 use crate::before::Ending;
 use crate::home::{Home, Transaction};
-use crate::rejection::Verdict;
-use crate::route::{Item, Work};
+use crate::rejection::{Fate, Verdict, describe};
+use crate::route::Item;
 
 /// Why a transaction did not commit.
 enum Failure {
-    /// The handler rejected one of the records.
-    Rejected(String),
+    /// One of the records is not to be handled. This is the fate of the first, if it is the only one.
+    Settled(Fate),
+    /// A stored record has been discarded since it was read.
+    Gone,
     /// An outage after the fence was locked, which one of the records may have caused.
     InHandler(BoxError),
     /// The partition ended before the transaction got its turn.
@@ -41,25 +43,27 @@ impl<X: Transaction> Owner<'_, X> {
 
         while let Some(first) = items.first() {
             let candidates = if is_singly { &items[..1] } else { &*items };
-            let are_rejected = candidates.iter().map(|item| item.reason().is_some());
-            let (count, streak) = match cutter.cut(are_rejected, self.worker.dead_letters_in_a_row)
-            {
+            let streak_max = self.worker.dead_letters_in_a_row;
+            let (count, streak) = match cutter.cut(candidates.iter().map(is_rejected), streak_max) {
                 Cut::Write { count, streak } => (count, streak),
                 Cut::Stop { streak } => return Err(stop(first, streak).into()),
             };
+            let count = self.prepare_deferrals(&items[..count]).await?;
+
             let next = batch_end.filter(|_| count == items.len());
+            let next = next.or(first.is_stored().then_some(self.committed));
             let next = next.unwrap_or_else(|| items[count - 1].record().next());
 
             match self.write(&items[..count], next, ending).await {
                 Ok(()) => {
                     cutter.committed(next, streak);
                     self.keep(cutter);
-                    self.report_dead_letters(&items[..count]);
+                    self.after_commit(&items[..count]).await;
                     items = &mut items[count..];
                 }
-                Err(Failure::Rejected(reason)) => {
+                Err(Failure::Settled(fate)) => {
                     if cutter.rejected(count) {
-                        items[0].reject(reason);
+                        items[0].settle(fate);
                     }
                 }
                 Err(Failure::InHandler(error)) => {
@@ -68,7 +72,7 @@ impl<X: Transaction> Owner<'_, X> {
                     let named = |error| HandlerError::failed_at(first.record(), error).into();
                     return Err(if is_named { named(error) } else { error });
                 }
-                Err(Failure::Ended) => break,
+                Err(Failure::Ended | Failure::Gone) => break,
                 Err(Failure::Other(error)) => return Err(error),
             }
 
@@ -78,6 +82,25 @@ impl<X: Transaction> Owner<'_, X> {
             self.grant.lease.check().map_err(SinkError::from)?;
         }
         Ok(())
+    }
+
+    /// Makes sure that the deferred ones of `items` can be stored. Returns how many of the items can be written.
+    async fn prepare_deferrals(&mut self, items: &[Item]) -> Result<usize, BoxError> {
+        let first = items.iter().enumerate().find_map(|(at, item)| match item.fate()? {
+            Fate::Deferred(delay, reason) => Some((at, *delay, reason)),
+            Fate::Letter(_) | Fate::Failed(_) | Fate::Skipped => None,
+        });
+
+        match (first, &self.worker.deferred) {
+            (None, _) => {}
+            (Some(_), Some(deferred)) => deferred.install(&self.worker.home).await?,
+            // Without a database, the partition waits.
+            (Some((0, delay, reason)), None) => {
+                return Err(HandlerError::pause_for(delay, reason.clone()).into());
+            }
+            (Some((at, ..)), None) => return Ok(at),
+        }
+        Ok(items.len())
     }
 
     /// Moves the offset over transaction markers and aborted records, which retention would otherwise overtake.
@@ -131,32 +154,26 @@ impl<X: Transaction> Owner<'_, X> {
         let verdict =
             if recorder.has_sink_failure() { Verdict::Outage } else { Verdict::of(&cause, home) };
 
-        Err(match verdict {
-            Verdict::DeadLetter(reason) => Failure::Rejected(reason),
-            Verdict::Outage if attempts.total() > 0 => Failure::InHandler(cause),
-            Verdict::Outage | Verdict::Failure => Failure::Other(cause),
-        })
-    }
+        let is_outage = matches!(verdict, Verdict::Outage);
+        let has_handler = items.iter().any(|item| item.fate().is_none());
+        if !has_handler && !is_outage && items[0].is_stored() {
+            tracing::info!(
+                error = describe(&*cause),
+                "deferred records changed during their retry"
+            );
+            return Err(Failure::Gone);
+        }
 
-    fn work(&self, items: &[Item]) -> Work<X> {
-        let (mut entries, mut statements) = (Vec::with_capacity(items.len()), Vec::new());
-        for item in items {
-            match item {
-                Item::Accepted(entry) => entries.push(entry.clone()),
-                Item::Rejected { record, reason } => {
-                    let table = self.worker.letters.as_ref().expect("admitted only with a table");
-                    statements.extend(table.put(record, reason));
-                }
+        // An outage before the handler is not the fault of a record.
+        let is_in_handler = attempts.total() > 0;
+        let fate = Fate::after(verdict, &cause, items[0].record());
+        Err(match fate.filter(|_| has_handler && (is_in_handler || !is_outage)) {
+            Some(fate) => Failure::Settled(fate),
+            None if is_outage && is_in_handler && !items[0].is_stored() => {
+                Failure::InHandler(cause)
             }
-        }
-
-        let replayed =
-            entries.iter().take_while(|entry| Some(entry.record.offset) <= self.last_letter);
-        let ids: Vec<_> = replayed.map(|entry| entry.record.idempotency_key()).collect();
-        if let Some(table) = self.worker.letters.as_ref().filter(|_| !ids.is_empty()) {
-            statements.push(table.delete(&ids));
-        }
-        Work::new(&self.topic.route, entries, statements, self.is_urgent)
+            None => Failure::Other(cause),
+        })
     }
 
     fn cutter(&self) -> Cutter {
@@ -166,24 +183,20 @@ impl<X: Transaction> Owner<'_, X> {
     fn keep(&self, cutter: Cutter) {
         self.worker.cutters.lock().insert(self.grant.partition, cutter);
     }
+}
 
-    fn report_dead_letters(&self, items: &[Item]) {
-        for item in items {
-            if let Item::Rejected { record, reason } = item {
-                let (topic, partition, offset) =
-                    (&record.topic, record.partition.index, record.offset);
-                tracing::warn!(%topic, %partition, %offset, reason, "record became a dead letter");
-
-                let group = self.worker.group.to_string();
-                metrics::counter!("tenure_consumer_dead_letters_total", "group" => group)
-                    .increment(1);
-            }
-        }
+/// `None` for a record that does not concern the streak of dead letters.
+fn is_rejected(item: &Item) -> Option<bool> {
+    match item.fate() {
+        _ if item.is_stored() => None,
+        None => Some(false),
+        Some(Fate::Letter(_)) => Some(true),
+        Some(Fate::Deferred(..) | Fate::Failed(_) | Fate::Skipped) => None,
     }
 }
 
 fn stop(item: &Item, streak: u32) -> HandlerError {
-    let reason = item.reason().unwrap_or_default();
+    let reason = if let Some(Fate::Letter(reason)) = item.fate() { reason } else { "" };
     let message = if streak == 0 {
         format!("rejected, and the service keeps no dead letters: {reason}")
     } else {

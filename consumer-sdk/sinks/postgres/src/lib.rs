@@ -45,6 +45,7 @@ mod sqlstate;
 #[cfg(feature = "sdk")]
 #[doc(hidden)]
 pub mod statements;
+pub mod tables;
 #[cfg(feature = "driver")]
 mod tls;
 #[cfg(feature = "driver")]

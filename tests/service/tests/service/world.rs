@@ -51,6 +51,10 @@ impl World {
         Pipeline::new(Database::new()?.inner, partition_count).map(Self)
     }
 
+    pub(crate) fn of(pipeline: Pipeline) -> Self {
+        Self(pipeline)
+    }
+
     pub(crate) fn service<X: tenure::Transaction>(&self, overrides: &[(&str, &str)]) -> Service<X> {
         let lookup = |name: &str| {
             let overrides = overrides.iter().map(|(name, value)| (*name, (*value).to_owned()));
@@ -82,6 +86,12 @@ impl Running {
     pub(crate) fn stop(self) {
         drop(self.0);
         RUNTIME.block_on(self.1).unwrap().unwrap();
+    }
+
+    /// Cancels the service without a shutdown.
+    pub(crate) fn abort(self) {
+        self.1.abort();
+        assert!(RUNTIME.block_on(self.1).unwrap_err().is_cancelled());
     }
 
     pub(crate) fn error(self) -> String {

@@ -1,0 +1,75 @@
+"""Inserts a record into the outbox, with the transaction of any PostgreSQL driver."""
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
+from typing import Any
+from uuid import UUID
+
+from ._native import publish_sql
+from ._wires import resolve
+
+Key = str | bytes | int | UUID | None
+Headers = Mapping[str, str | bytes | None]
+
+
+def statement(group: str, topic: str, key: Key, value: object, headers: Headers | None) -> str:
+    if isinstance(key, int | UUID):
+        key = str(key)
+
+    pairs = [(name, _bytes(f"header {name}", each)) for name, each in (headers or {}).items()]
+    return publish_sql(group, topic, _bytes("the key", key), encode(value), pairs)
+
+
+def encode(value: object) -> bytes | None:
+    """Bytes stay unchanged, `None` is a tombstone, and the rest becomes JSON."""
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value)
+    return None if value is None else _json_encoder()(value, by_alias=True)
+
+
+def run(tx: Any, sql: str) -> None:
+    for result in _steps(tx, sql):
+        if inspect.isawaitable(result):
+            getattr(result, "close", lambda: None)()
+            raise TypeError("the transaction is async: use `await service.publish_async(...)`")
+
+
+async def run_async(tx: Any, sql: str) -> None:
+    for result in _steps(tx, sql):
+        await resolve(result)
+
+
+def _steps(tx: Any, sql: str) -> Iterator[object]:
+    """Yields the result of each call of the driver, which may need awaiting."""
+    if hasattr(tx, "run_sync"):
+        yield tx.run_sync(run, sql)
+    elif hasattr(tx, "flush"):
+        # The locks of changed rows must precede the record's ID, which orders it.
+        yield tx.flush()
+        yield from _steps(tx.connection(), sql)
+    elif hasattr(tx, "exec_driver_sql"):
+        yield tx.exec_driver_sql(sql)
+    elif hasattr(tx, "execute"):
+        yield tx.execute(sql)
+    elif hasattr(tx, "cursor"):
+        with tx.cursor() as cursor:
+            yield cursor.execute(sql)
+    else:
+        raise TypeError(f"pass a database connection or session first, not {type(tx).__name__}")
+
+
+def _bytes(subject: str, value: object) -> bytes | None:
+    if isinstance(value, str):
+        return value.encode()
+    if not isinstance(value, bytes | None):
+        raise TypeError(f"{subject} must be str or bytes, not {type(value).__name__}")
+    return value
+
+
+@cache
+def _json_encoder() -> Callable[..., bytes]:
+    # Slow to import.
+    from pydantic import TypeAdapter
+
+    return TypeAdapter[Any](Any).dump_json

@@ -1,0 +1,81 @@
+//! Reports the rows that wait in a service's tables to the coordinator.
+
+use std::time::Duration;
+
+use tenure_sdk::report::{Reporter, RowQueue};
+use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::rows::Rows;
+use tokio::time::{Instant, sleep};
+
+use crate::home::{Home, Transaction};
+use crate::outbox::Driver;
+use crate::worker::Worker;
+
+/// A row is overdue once it has been due for this long.
+pub(crate) const OVERDUE_MS: u32 = 60_000;
+
+const INTERVAL_MIN: Duration = Duration::from_secs(5);
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+/// Counting large tables aims at one part in this many of the time.
+const SHARE: u32 = 50;
+
+/// Never returns. Every process of a group reports the same rows.
+pub(crate) async fn monitor<X: Transaction>(
+    worker: &Worker<X>,
+    relays: &[Driver],
+    reporter: &Reporter,
+) {
+    loop {
+        let started = Instant::now();
+        // The partitions report an outage themselves.
+        if let Ok(rows) = measure_outbox(worker, relays).await {
+            reporter.set_outbox(rows.as_ref());
+        }
+        if let Ok(rows) = measure_deferred(worker).await {
+            reporter.set_deferred(rows.as_ref());
+        }
+        sleep((started.elapsed() * SHARE).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+    }
+}
+
+async fn measure_outbox<X: Transaction>(
+    worker: &Worker<X>,
+    relays: &[Driver],
+) -> Result<Option<RowQueue>, SinkError> {
+    let mut total = RowQueue::default();
+    for relay in relays {
+        let rows = decode(&worker.home.query(&relay.table.select_backlog()).await?);
+        total.pending += rows.pending;
+        total.refused += rows.refused;
+        total.overdue += rows.overdue;
+        total.oldest = total.oldest.max(rows.oldest);
+
+        let refusal = (rows.refused > 0).then_some(rows.last_error);
+        if let Some(error) = relay.error().or(refusal) {
+            total.last_error = format!("topic {}: {error}", relay.topic());
+        }
+    }
+    Ok((!relays.is_empty()).then_some(total))
+}
+
+async fn measure_deferred<X: Transaction>(
+    worker: &Worker<X>,
+) -> Result<Option<RowQueue>, SinkError> {
+    let Some(deferred) = worker.deferred.as_ref().filter(|deferred| deferred.is_usable()) else {
+        return Ok(None);
+    };
+    Ok(Some(decode(&worker.home.query(&deferred.table.select_backlog()).await?)))
+}
+
+/// Decodes the numbers of pending, refused and overdue rows, the milliseconds since the oldest was due, and an error.
+fn decode(rows: &Rows) -> RowQueue {
+    let text = |at: usize| rows.last()?.get(at)?.as_deref();
+    let number = |at| text(at).and_then(|text| text.parse().ok()).unwrap_or(0);
+
+    let mut queue = RowQueue::default();
+    (queue.pending, queue.refused, queue.overdue) = (number(0), number(1), number(2));
+    queue.oldest = Duration::from_millis(number(3));
+    text(4).unwrap_or_default().clone_into(&mut queue.last_error);
+    queue
+}

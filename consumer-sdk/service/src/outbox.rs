@@ -1,0 +1,75 @@
+//! Publishing from a transaction: a record is a row of `tenure_outbox` until a relay has sent it to Kafka.
+
+mod driver;
+mod kafka;
+pub(crate) mod publish;
+pub(crate) mod record;
+mod relay;
+#[cfg(test)]
+mod simulation;
+pub(crate) mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use tenure_sdk::model::{GroupId, TopicName};
+use tenure_sdk::sink::SinkError;
+use tokio::sync::Notify;
+
+pub(crate) use self::driver::Driver;
+pub(crate) use self::kafka::Output;
+
+tokio::task_local! {
+    /// The outbox of the handler that the current task runs.
+    static CURRENT: Arc<Outbox>;
+}
+
+/// The topics that a service publishes to.
+pub(crate) struct Outbox {
+    group: GroupId,
+    /// Each topic with the signal that wakes its relay.
+    topics: BTreeMap<TopicName, Notify>,
+}
+
+impl Outbox {
+    pub(crate) fn new(group: &GroupId, topics: Vec<TopicName>) -> Self {
+        let topics = topics.into_iter().map(|topic| (topic, Notify::new())).collect();
+        Self { group: group.clone(), topics }
+    }
+
+    pub(crate) fn parse(group: &GroupId, names: &[String]) -> Result<Self> {
+        let parse =
+            |name: &String| name.parse().with_context(|| format!("invalid topic name {name:?}"));
+        Ok(Self::new(group, names.iter().map(parse).collect::<Result<_>>()?))
+    }
+
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicName> {
+        self.topics.keys()
+    }
+
+    /// A transaction has committed, and may have published. Relays in other processes notice that at their next poll.
+    pub(crate) fn wake(&self) {
+        self.topics.values().for_each(Notify::notify_one);
+    }
+
+    /// Runs handlers so that they publish here.
+    pub(crate) fn scope<F: Future>(
+        self: &Arc<Self>,
+        handlers: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(Arc::clone(self), handlers)
+    }
+
+    /// The group of the running handler, if its service publishes to `topic`.
+    fn group_for(topic: &str) -> Result<GroupId, SinkError> {
+        let group = CURRENT.try_with(|outbox| {
+            outbox.topics().any(|known| known.as_str() == topic).then(|| outbox.group.clone())
+        });
+        group.ok().flatten().ok_or_else(|| {
+            SinkError::Misconfigured(format!(
+                "the service does not publish to topic {topic}: declare it with `publishes`"
+            ))
+        })
+    }
+}

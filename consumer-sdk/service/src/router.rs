@@ -1,0 +1,209 @@
+//! Selects among the handlers of one topic.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use futures::future::{BoxFuture, OptionFuture};
+use serde_json::value::RawValue;
+use tenure_sdk::sink::BoxError;
+use tenure_sdk::source::Record;
+use tokio::sync::Semaphore;
+
+use crate::delivery::Delivery;
+use crate::json;
+use crate::rejection::{reject, skipped};
+use crate::route::{Entry, Route, Value};
+
+/// Requires that a part of a record has one of several values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// The last header with this name.
+    Header(String, Vec<Vec<u8>>),
+    /// The field of the JSON value at this path, whose parts are separated by dots.
+    Field(String, Vec<String>),
+}
+
+impl Condition {
+    /// Adds `self` to `conditions`. Values for the same header or field are alternatives.
+    pub fn add_to(self, conditions: &mut Vec<Self>) {
+        for known in conditions.iter_mut() {
+            match (known, &self) {
+                (Self::Header(one, values), Self::Header(other, more)) if one == other => {
+                    return values.extend_from_slice(more);
+                }
+                (Self::Field(one, values), Self::Field(other, more)) if one == other => {
+                    return values.extend_from_slice(more);
+                }
+                _ => {}
+            }
+        }
+        conditions.push(self);
+        // A header can exclude a record whose value is not JSON.
+        conditions.sort_by_key(|condition| matches!(condition, Self::Field(..)));
+    }
+
+    /// Fails for a value that is not JSON, which must not be skipped unnoticed.
+    fn holds(&self, record: &Record) -> Result<bool, String> {
+        match self {
+            Self::Header(name, values) => {
+                let header = record.headers.iter().rfind(|(found, _)| found == name);
+                let found = header.and_then(|(_, value)| value.as_deref());
+                Ok(values.iter().any(|value| found == Some(value)))
+            }
+            Self::Field(path, values) => {
+                let Some(payload) = record.value.as_deref() else { return Ok(false) };
+                let document: Box<RawValue> = json::document(payload)?;
+                Ok(field(&document, path).is_some_and(|found| values.contains(&found)))
+            }
+        }
+    }
+
+    /// Whether `self` holds for every record for which `other` does.
+    fn follows_from(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Header(name, wide), Self::Header(other, narrow)) => {
+                name == other && narrow.iter().all(|value| wide.contains(value))
+            }
+            (Self::Field(path, wide), Self::Field(other, narrow)) => {
+                path == other && narrow.iter().all(|value| wide.contains(value))
+            }
+            _ => false,
+        }
+    }
+}
+
+/// A string without its quotes, or any other value as it is written.
+fn field(mut value: &RawValue, path: &str) -> Option<String> {
+    for name in path.split('.') {
+        value = serde_json::from_str::<HashMap<String, &RawValue>>(value.get()).ok()?.get(name)?;
+    }
+    Some(serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned()))
+}
+
+/// Combines the handlers of a topic. The first one whose conditions hold gets a record.
+pub(crate) fn combine<X: Send + 'static>(
+    topic: &impl fmt::Display,
+    mut routes: Vec<Arc<dyn Route<X>>>,
+) -> Result<Arc<dyn Route<X>>> {
+    for (at, route) in routes.iter().enumerate() {
+        let holds = |wide: &Condition| route.conditions().iter().any(|own| wide.follows_from(own));
+        ensure!(
+            !routes[..at].iter().any(|earlier| earlier.conditions().iter().all(holds)),
+            "topic {topic} has two handlers for the same records: call both from one, \
+             or select other records by a header or a field, and add the more general handler last"
+        );
+    }
+
+    if routes.len() == 1 && routes[0].conditions().is_empty() {
+        return Ok(routes.remove(0));
+    }
+    let branch = |route: Arc<dyn Route<X>>| Branch {
+        permits: route.concurrency().map(|count| Semaphore::new(count.min(Semaphore::MAX_PERMITS))),
+        route,
+    };
+    Ok(Arc::new(Router(routes.into_iter().map(branch).collect())))
+}
+
+struct Router<X>(Vec<Branch<X>>);
+
+struct Branch<X> {
+    route: Arc<dyn Route<X>>,
+    /// Bounds the `before` step, if there is one.
+    permits: Option<Semaphore>,
+}
+
+/// A decoded value with the index of its branch.
+struct Routed(usize, Value);
+
+/// A record's branch, if any, or why it cannot be determined.
+type Selection = Result<Option<usize>, String>;
+
+impl<X: Send + 'static> Router<X> {
+    fn select(&self, record: &Record) -> Selection {
+        for (at, branch) in self.0.iter().enumerate() {
+            let mut results = branch.route.conditions().iter().map(|each| each.holds(record));
+            if results.find(|holds| *holds != Ok(true)).unwrap_or(Ok(true))? {
+                return Ok(Some(at));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The entry as its branch knows it.
+    fn unwrap(&self, entry: Entry) -> (usize, Entry) {
+        let Routed(at, value) = entry.value.downcast_ref().expect("the router decoded the value");
+        let before = entry.before.filter(|_| self.0[*at].permits.is_some());
+        (*at, Entry { record: entry.record, value: Arc::clone(value), before })
+    }
+}
+
+impl<X: Send + 'static> Route<X> for Router<X> {
+    fn decode<'a>(
+        &'a self,
+        records: &'a [Arc<Delivery>],
+    ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
+        Box::pin(async move {
+            let selections: Vec<_> = records.iter().map(|record| self.select(record)).collect();
+            let mut decoded = Vec::with_capacity(self.0.len());
+            for (at, branch) in self.0.iter().enumerate() {
+                let own = records.iter().zip(&selections).filter(|(_, to)| **to == Ok(Some(at)));
+                let own: Vec<_> = own.map(|(record, _)| Arc::clone(record)).collect();
+                decoded.push(branch.route.decode(&own).await.into_iter());
+            }
+
+            // The result ends where a branch has stopped.
+            let merge = |selection| match selection {
+                Ok(Some(at)) => {
+                    let result: Result<Value, BoxError> = Iterator::next(&mut decoded[at])?;
+                    Some(result.map(|value| Arc::new(Routed(at, value)) as Value))
+                }
+                Ok(None) => Some(Err(skipped())),
+                Err(cause) => Some(Err(reject(format!("cannot decode JSON: {cause}")).into())),
+            };
+            selections.into_iter().map_while(merge).collect()
+        })
+    }
+
+    fn concurrency(&self) -> Option<usize> {
+        let each = self.0.iter().filter_map(|branch| branch.route.concurrency());
+        each.reduce(usize::saturating_add)
+    }
+
+    fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
+        let (at, entry) = self.unwrap(entry.clone());
+        let Branch { route, permits } = &self.0[at];
+        Box::pin(async move {
+            match OptionFuture::from(permits.as_ref().map(Semaphore::acquire)).await {
+                Some(_permit) => route.before(&entry).await,
+                None => Ok(Arc::new(()) as Value),
+            }
+        })
+    }
+
+    fn takes_batches(&self) -> bool {
+        matches!(self.0.as_slice(), [only] if only.route.takes_batches())
+    }
+
+    fn handle<'a>(
+        &'a self,
+        transaction: &'a mut X,
+        entries: Vec<Entry>,
+    ) -> BoxFuture<'a, Result<(), BoxError>> {
+        let mut runs: Vec<(usize, Vec<Entry>)> = Vec::new();
+        for (at, entry) in entries.into_iter().map(|entry| self.unwrap(entry)) {
+            match runs.last_mut() {
+                Some((last, run)) if *last == at => run.push(entry),
+                Some(_) | None => runs.push((at, vec![entry])),
+            }
+        }
+
+        Box::pin(async move {
+            for (at, run) in runs {
+                self.0[at].route.handle(transaction, run).await?;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,63 @@
+//! The tasks of a service beside its partitions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::future::{OptionFuture, join_all};
+use tenure_sdk::report::Reporter;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::backlog;
+use crate::home::{Home, Transaction};
+use crate::outbox::{Driver, Output};
+use crate::worker::Worker;
+
+/// How long a shutdown waits for the relays. What they leave is sent after a takeover.
+const HANDOVER_MAX: Duration = Duration::from_secs(5);
+
+/// Relays the outbox, finds due records and measures both. Dropping it cancels that.
+pub(super) struct Background {
+    stop: watch::Sender<bool>,
+    relays: JoinSet<()>,
+    _polls: JoinSet<()>,
+}
+
+impl Background {
+    pub(super) fn start<X: Transaction>(
+        worker: &Arc<Worker<X>>,
+        outputs: Vec<Output>,
+        reporter: Reporter,
+    ) -> Result<Self> {
+        let (fence, _) = worker.home.fence_sql().unwrap_or_default();
+        let drivers = outputs.into_iter().map(|output| Driver::new(&fence, &worker.group, output));
+        let drivers: Arc<[Driver]> = drivers.collect::<Result<_>>()?;
+        let (stop, stopped) = watch::channel(false);
+        let (mut relays, mut polls) = (JoinSet::new(), JoinSet::new());
+
+        let (shared, all) = (Arc::clone(worker), Arc::clone(&drivers));
+        relays.spawn(async move {
+            join_all(
+                all.iter().map(|relay| relay.run(&shared.home, &shared.outbox, stopped.clone())),
+            )
+            .await;
+        });
+
+        let shared = Arc::clone(worker);
+        polls.spawn(async move {
+            let due = shared.deferred.as_ref().map(|deferred| deferred.poll(&shared.home));
+            tokio::join!(OptionFuture::from(due), backlog::monitor(&shared, &drivers, &reporter));
+        });
+        Ok(Self { stop, relays, _polls: polls })
+    }
+
+    /// Call this after the last handler has committed.
+    pub(super) async fn stop(mut self) {
+        self.stop.send_replace(true);
+        if timeout(HANDOVER_MAX, self.relays.join_next()).await.is_err() {
+            tracing::warn!("the outbox was not handed over; the next process sends what is left");
+        }
+    }
+}

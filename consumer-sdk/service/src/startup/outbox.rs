@@ -1,0 +1,90 @@
+//! Checks the output topics and installs the outbox.
+
+use anyhow::{Result, ensure};
+use futures::future::try_join_all;
+use tenure_sdk::model::TopicName;
+use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::source::RecordSource;
+use tenure_sink_postgres::tables;
+
+use super::{Problem, check_source, retry};
+use crate::home::Home;
+use crate::letter_table::Dialect;
+use crate::outbox::table::{CHECK_ACCESS, OutboxTable};
+use crate::outbox::{Outbox, Output};
+use crate::settings::Settings;
+
+/// Refuses a home that has no outbox.
+pub(crate) fn check_home<H: Home>(outbox: &Outbox) -> Result<()> {
+    ensure!(
+        H::DIALECT == Some(Dialect::Postgres) || outbox.topics().next().is_none(),
+        "publishing requires PostgreSQL: remove `publishes`, or let the handlers take a PostgreSQL transaction"
+    );
+    Ok(())
+}
+
+/// Checks that the topics exist and that a relay may use them.
+pub(crate) async fn open_outputs(
+    source: &dyn RecordSource,
+    outbox: &Outbox,
+    settings: &Settings,
+) -> Result<Vec<Output>> {
+    let topics: Vec<_> = outbox.topics().cloned().collect();
+    ensure!(
+        topics.is_empty() || !settings.kafka.bootstrap.is_empty(),
+        "publishing requires KAFKA_BOOTSTRAP or KAFKA_CONFIG, even if the service has its own source"
+    );
+    check_source(source, &topics, settings).await?;
+
+    let open = |topic| {
+        retry("Kafka for publishing", settings, move || async move {
+            Ok(Output::open(settings, topic).await?)
+        })
+    };
+    try_join_all(topics.iter().map(open)).await
+}
+
+/// Creates the tables if necessary, and declares the topics with the limits of `outputs`.
+pub(crate) async fn install(
+    database: &impl Home,
+    outbox: &Outbox,
+    outputs: &[Output],
+    settings: &Settings,
+) -> Result<()> {
+    let Some((fence, _)) = database.fence_sql() else { return Ok(()) };
+    let bytes_max =
+        |topic: &TopicName| Some(outputs.iter().find(|output| output.topic == *topic)?.bytes_max);
+
+    let mut statements = vec![CHECK_ACCESS.to_owned()];
+    for topic in outbox.topics() {
+        statements
+            .push(OutboxTable::new(&fence, &settings.group, topic)?.declare(bytes_max(topic)));
+    }
+    if statements.len() > 1 {
+        let script = statements.join("; ");
+        retry("the database", settings, || declare(database, &script)).await?;
+    }
+    Ok(())
+}
+
+async fn declare(database: &impl Home, script: &str) -> Result<(), Problem> {
+    let declared = match database.execute(script).await {
+        Err(error) if error.class() == ErrorClass::Misconfigured => {
+            database.execute(&format!("{}\n{script}", tables::OUTBOX)).await
+        }
+        declared => declared,
+    };
+    let Err(SinkError::Misconfigured(cause)) = declared else { return Ok(declared?) };
+
+    let role = database.query("SELECT quote_ident(current_user)").await?;
+    let role = role.into_iter().flatten().flatten().next().unwrap_or_default();
+    // The sink's own advice does not cover the outbox.
+    let cause = cause.split("; ").next().unwrap_or_default();
+    Err(Problem::Permanent(format!(
+        "{cause}\nHave an administrator run this SQL:\n\n{}\n\
+         GRANT SELECT, INSERT, UPDATE, DELETE ON tenure_outbox TO {role};\n\
+         GRANT SELECT, INSERT, UPDATE ON tenure_outbox_topic TO {role};\n\
+         -- The service cannot start until an administrator has run the SQL above.",
+        tables::OUTBOX
+    )))
+}

@@ -1,0 +1,115 @@
+//! Turns items into the statements and handler calls of one transaction, and reports them after the commit.
+
+use std::time::Duration;
+
+use super::Owner;
+use crate::deferred_table::Retry;
+use crate::delivery::{Delivery, Origin};
+use crate::home::Transaction;
+use crate::rejection::Fate;
+use crate::route::{Item, Work};
+
+/// Pause before a stored record that met an error is retried.
+const FAILURE_DELAY: Duration = Duration::from_secs(10);
+
+impl<X: Transaction> Owner<'_, X> {
+    pub(super) fn work(&self, items: &[Item]) -> Work<X> {
+        let (mut entries, mut statements) = (Vec::with_capacity(items.len()), self.deletes(items));
+        for item in items {
+            match item {
+                Item::Accepted(entry) => entries.push(entry.clone()),
+                Item::Settled { record, fate } => statements.extend(self.store(record, fate)),
+            }
+        }
+        self.worker.work(&self.topic.route, entries, statements, self.is_urgent)
+    }
+
+    /// Removes the rows that the records come from, or that an earlier pass over them has left.
+    fn deletes(&self, items: &[Item]) -> Vec<String> {
+        let (Some(letters), Some(deferred)) = (&self.worker.letters, &self.worker.deferred) else {
+            return Vec::new();
+        };
+        let records = items.iter().map(Item::record);
+
+        if items.first().is_some_and(Item::is_stored) {
+            let ids: Vec<_> = records.map(|record| record.idempotency_key()).collect();
+            return deferred.table.rows.delete_exactly(&ids);
+        }
+
+        let replayed = records.take_while(|record| Some(record.offset) <= self.last_letter);
+        let ids: Vec<_> = replayed.map(|record| record.idempotency_key()).collect();
+        // In this order, a letter that an operator is moving is found in one of the tables.
+        let tables = [
+            (&letters.rows, self.worker.dead_letters_in_a_row > 0),
+            (&deferred.table.rows, deferred.is_usable()),
+        ];
+        let tables = tables.into_iter().filter(|(_, is_used)| *is_used && !ids.is_empty());
+        tables.map(|(table, _)| table.delete(&ids)).collect()
+    }
+
+    fn store(&self, record: &Delivery, fate: &Fate) -> Vec<String> {
+        let (Some(letters), Some(deferred)) = (&self.worker.letters, &self.worker.deferred) else {
+            return Vec::new();
+        };
+
+        let retry = match fate {
+            Fate::Skipped => return Vec::new(),
+            Fate::Letter(reason) if self.worker.dead_letters_in_a_row > 0 => {
+                return letters.put(record, reason).into();
+            }
+            Fate::Deferred(delay, reason) => {
+                Retry { delay: *delay, reason, attempts: record.attempt(), has_failed: false }
+            }
+            // Without dead letters, a record from the topic has stopped its partition instead.
+            Fate::Letter(reason) | Fate::Failed(reason) => {
+                let attempts = record.origin.earlier_attempts();
+                Retry { delay: FAILURE_DELAY, reason, attempts, has_failed: true }
+            }
+        };
+        deferred.table.put(record, &retry).into()
+    }
+
+    /// Reports what a transaction has committed, and runs its callbacks.
+    pub(super) async fn after_commit(&mut self, items: &[Item]) {
+        self.worker.outbox.wake();
+
+        let mut counts = [
+            ("tenure_consumer_dead_letters_total", 0),
+            ("tenure_consumer_deferrals_total", 0),
+            ("tenure_consumer_filtered_records_total", 0),
+        ];
+        for item in items {
+            let (record, fate) = match item {
+                Item::Accepted(entry) => {
+                    entry.record.run_callbacks().await;
+                    continue;
+                }
+                Item::Settled { record, fate } => (record, fate),
+            };
+
+            let (topic, partition, offset) = (&record.topic, record.partition.index, record.offset);
+            match fate {
+                Fate::Letter(reason) if self.worker.dead_letters_in_a_row > 0 => {
+                    tracing::warn!(%topic, %partition, %offset, reason, "record became a dead letter");
+                    counts[0].1 += 1;
+                }
+                Fate::Letter(error) | Fate::Failed(error) => {
+                    debug_assert_ne!(record.origin, Origin::Topic);
+                    tracing::warn!(%topic, %partition, %offset, error, "a deferred record failed, and is retried");
+                }
+                Fate::Deferred(delay, reason) => {
+                    tracing::debug!(%topic, %partition, %offset, ?delay, reason, "record was deferred");
+                    counts[1].1 += 1;
+                }
+                Fate::Skipped => counts[2].1 += 1,
+            }
+        }
+
+        if let Some(deferred) = self.worker.deferred.as_ref().filter(|_| counts[1].1 > 0) {
+            deferred.note_change();
+        }
+        for (name, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+            metrics::counter!(name, "group" => self.worker.group.to_string()).increment(count);
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! The tables of a service beside the fence. Each script may run any number of times.
+
+/// Creates `tenure_dead_letter`.
+pub const DEAD_LETTERS: &str = include_str!("tables/dead_letters.sql");
+
+/// Creates `tenure_deferred`, for records that are retried later.
+pub const DEFERRED: &str = include_str!("tables/deferred.sql");
+
+/// Creates `tenure_outbox` and the functions that publish into it.
+pub const OUTBOX: &str = include_str!("tables/outbox.sql");

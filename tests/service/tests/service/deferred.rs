@@ -1,0 +1,254 @@
+//! Records that are retried later, and the commands for operators.
+
+mod letters;
+
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tenure::mysql::sqlx::{self, AssertSqlSafe};
+use tenure::postgres::Tx;
+use tenure::prelude::*;
+use tenure::testing::Drill;
+use tenure::{NoTx, mysql, sqlite};
+use tenure_harness::pipeline::{Database, Dialect, Pipeline};
+use tenure_harness::process::tenure_bin;
+use tenure_harness::servers::unique_name;
+
+use crate::world::{BILLS, RUNTIME, SCHEMA, World, bill, eventually, start};
+
+const DEFERRED: &str = "SELECT record_offset FROM tenure_deferred ORDER BY 1";
+const MAKE_DUE: &str = "UPDATE tenure_deferred SET due_ms = 0";
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Stores an amount, and defers a negative one for an hour at its first attempt.
+async fn bill_later(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+    tx.execute("INSERT INTO bills VALUES ($1)", &[cents.value()]).await?;
+    if *cents < 0 && cents.attempt() == 1 {
+        return Err(retry_after(HOUR).context("the order has not arrived"));
+    }
+    Ok(())
+}
+
+/// Stores `cents * 10 + attempt`, and defers the record `cents` times.
+fn counted(cents: &Message<i64>) -> (String, Result<()>) {
+    let attempt = i64::from(cents.attempt());
+    let insert = format!("INSERT INTO bills VALUES ({})", **cents * 10 + attempt);
+    let is_deferred = attempt <= **cents;
+    (insert, if is_deferred { Err(retry_after(Duration::from_millis(20))) } else { Ok(()) })
+}
+
+async fn count_in_postgres(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+    let (insert, result) = counted(&cents);
+    tx.execute(&insert, &[]).await?;
+    result
+}
+
+async fn count_in_mysql(cents: Message<i64>, tx: &mut mysql::Tx) -> Result<()> {
+    let (insert, result) = counted(&cents);
+    tx.execute(sqlx::query(AssertSqlSafe(insert))).await?;
+    result
+}
+
+async fn count_in_sqlite(cents: Message<i64>, tx: &mut sqlite::Tx) -> Result<()> {
+    let (insert, result) = counted(&cents);
+    tx.execute(&insert, []).await?;
+    result
+}
+
+#[test]
+fn attempts_are_counted_up_to_the_limit_on_every_database() {
+    for dialect in [Dialect::Postgres, Dialect::Mysql, Dialect::Sqlite] {
+        let Some(pipeline) = Database::new(dialect).and_then(|db| Pipeline::new(db, 2)) else {
+            return;
+        };
+        let world = World::of(pipeline);
+        world.db.sql(SCHEMA);
+        // More deferrals in a row than dead letters are allowed.
+        world.produce(0, &["1", "1", "2", "9", "0"]);
+        world.produce(1, &["2"]);
+
+        let variables = [("TENURE_ATTEMPTS_MAX", "3"), ("TENURE_DEAD_LETTERS_IN_A_ROW", "1")];
+        let topic = &*world.name;
+        let running = match dialect {
+            Dialect::Postgres => start(world.service(&variables).on(topic, count_in_postgres)),
+            Dialect::Mysql => start(world.service(&variables).on(topic, count_in_mysql)),
+            Dialect::Sqlite => start(world.service(&variables).on(topic, count_in_sqlite)),
+        };
+
+        world.db.reaches(BILLS, "1 12 12 23 23");
+        world.db.reaches(DEFERRED, "");
+        let letters = world.db.sql("SELECT record_offset, reason FROM tenure_dead_letter");
+        assert!(letters.starts_with("3|still deferred at attempt 3"), "{dialect:?}: {letters}");
+        running.stop();
+    }
+}
+
+#[test]
+fn deferred_record_waits_for_its_time_and_for_a_paused_or_fenced_partition() {
+    let Some(world) = World::new(2) else { return };
+    world.produce(0, &["-1", "2"]);
+    let _running = start(world.service(&[]).on(&*world.name, bill_later));
+    world.db.reaches(BILLS, "2");
+    let stored = world.db.sql("SELECT attempts, due_ms / 1000 - extract(epoch FROM now()) > 3000, reason FROM tenure_deferred");
+    assert!(stored.starts_with("1|t|the order has not arrived"), "{stored}");
+
+    // Both records become due together, so the row of the other partition shows that the service has polled.
+    world.operate("pause @ @/0");
+    let owner = || world.cluster.describe(&world.name).unwrap().partitions.remove(0).member;
+    eventually(owner, String::is_empty);
+    world.produce(1, &["-3", "4"]);
+    world.db.reaches(BILLS, "2 4");
+    world.db.sql(MAKE_DUE);
+    world.db.reaches(BILLS, "-3 2 4");
+
+    world.operate("fence @ --wait");
+    world.operate("resume @ @/0");
+    assert_eq!(world.db.sql(BILLS), "-3 2 4");
+    world.operate("unfence @");
+    world.db.reaches(BILLS, "-3 -1 2 4");
+    assert_eq!(world.db.sql(DEFERRED), "");
+}
+
+#[test]
+fn failing_or_panicking_deferred_record_blocks_nothing_and_keeps_its_attempts() {
+    async fn broken(cents: Message<i64>, tx: &mut Tx, is_fixed: Arc<AtomicBool>) -> Result<()> {
+        match (*cents, cents.attempt(), is_fixed.load(Ordering::SeqCst)) {
+            (-1, 2, false) => panic!("a bug"),
+            (-2, 2, false) => anyhow::bail!("the provider is down"),
+            (-3, 2, false) => Ok(tx.execute("SELECT FROM absent", &[]).await.map(drop)?),
+            _ => bill_later(cents, tx).await,
+        }
+    }
+
+    let Some(world) = World::new(1) else { return };
+    let is_fixed = Arc::new(AtomicBool::new(false));
+    world.produce(0, &["-1", "-2", "-3", "-4", "5"]);
+    let _running =
+        start(world.service(&[]).with_state(Arc::clone(&is_fixed)).on(&*world.name, broken));
+    world.db.reaches(BILLS, "5");
+
+    world.db.sql(MAKE_DUE);
+    world.db.reaches("SELECT attempts, has_failed FROM tenure_deferred", "1|t 1|t 1|t");
+    world.produce(0, &["6"]);
+    world.db.reaches(BILLS, "-4 5 6");
+
+    is_fixed.store(true, Ordering::SeqCst);
+    world.db.sql(MAKE_DUE);
+    world.db.reaches(BILLS, "-4 -3 -2 -1 5 6");
+}
+
+#[test]
+fn retry_of_a_record_that_is_discarded_meanwhile_rolls_back() {
+    let Some(world) = World::new(1) else { return };
+    world.produce(0, &["-1", "-2", "3"]);
+    let _running = start(world.service(&[]).on(&*world.name, bill_later));
+    world.db.reaches(BILLS, "3");
+
+    // The service reads both rows, and then waits for the lock.
+    world.db.sql("BEGIN; LOCK tenure_fence IN SHARE MODE");
+    let server = tenure_harness::servers::Postgres::shared().unwrap();
+    server.sql(&world.db.name, MAKE_DUE);
+    world.db.reaches("SELECT count(*) > 0 FROM pg_locks WHERE relation = 'tenure_fence'::regclass AND NOT granted", "t");
+    world.db.sql("DELETE FROM tenure_deferred WHERE record_offset = 0; COMMIT");
+
+    world.db.reaches(DEFERRED, "");
+    assert_eq!(world.db.sql(BILLS), "-2 3");
+}
+
+#[test]
+fn deferred_record_is_handled_once_across_a_reset() {
+    let Some(world) = World::new(1) else { return };
+    world.produce(0, &["1", "-2", "3"]);
+    let first = start(world.service(&[]).on(&*world.name, bill_later));
+    world.db.reaches(BILLS, "1 3");
+    first.stop();
+
+    async fn accept(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+        Ok(tx.execute("INSERT INTO bills VALUES ($1)", &[cents.value()]).await.map(drop)?)
+    }
+    world.db.sql(&format!("TRUNCATE bills; UPDATE tenure_fence SET next_offset = 0; {MAKE_DUE}"));
+    let _second = start(world.service(&[]).on(&*world.name, accept));
+
+    world.db.reaches(DEFERRED, "");
+    world.db.reaches(BILLS, "-2 1 3");
+}
+
+#[test]
+fn role_that_cannot_create_the_table_waits_and_names_the_command() {
+    let Some(world) = World::new(1) else { return };
+    let role = unique_name("payer");
+    let script = |command: &str| {
+        let output = Command::new(tenure_bin()).args(command.split(' ')).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    world.db.sql(&script("sink sql postgres"));
+    world.db.sql(&format!(
+        "CREATE ROLE {role} LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC; \
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {role}"
+    ));
+    let url = world.db.url.replace("tenure@", &format!("{role}@"));
+    world.produce(0, &["-1", "2"]);
+    let _running = start(world.service(&[("DATABASE_URL", &url)]).on(&*world.name, bill_later));
+
+    world.why_shows("--deferred");
+    world.db.sql(&script("sink sql postgres --deferred"));
+
+    world.db.reaches(BILLS, "2");
+    assert_eq!(world.db.sql(DEFERRED), "0");
+}
+
+#[test]
+fn without_a_database_the_partition_waits_instead() {
+    type Seen = Arc<std::sync::Mutex<Vec<i64>>>;
+    async fn note(cents: Message<i64>, _: &mut NoTx, seen: Seen) -> Result<()> {
+        let mut seen = seen.lock().unwrap();
+        seen.push(*cents);
+        if *seen == [1, 2] { Err(retry_after(Duration::from_millis(50))) } else { Ok(()) }
+    }
+
+    let Some(world) = World::new(1) else { return };
+    let seen = Seen::default();
+    world.produce(0, &["1", "2", "3"]);
+    let _running = start(world.service(&[]).with_state(Arc::clone(&seen)).on(&*world.name, note));
+
+    let calls = eventually(|| seen.lock().unwrap().clone(), |seen| seen.contains(&3));
+    assert!(calls.ends_with(&[2, 3]) && calls.starts_with(&[1, 2]) && calls.len() > 3, "{calls:?}");
+}
+
+#[test]
+fn drill_reports_and_retries_deferred_records_and_its_letters_can_be_retried() {
+    let Some(db) = Database::postgres("") else { return };
+    let service = || {
+        let mut settings = Settings::new("billing").unwrap();
+        settings.database_url = Some(db.url.clone());
+        Service::new(settings).schema(SCHEMA)
+    };
+    let drill = Drill::new(&db.url).send("orders", "", "-1").send("orders", "", "2");
+
+    let report = RUNTIME
+        .block_on(drill.clone().expect_deferred(1).run(service().on("orders", bill_later)))
+        .unwrap();
+    assert_eq!((report.deferred[0].attempts, db.sql(BILLS)), (1, "2".into()));
+    assert!(
+        RUNTIME
+            .block_on(drill.clone().expect_deferred(0).run(service().on("orders", bill_later)))
+            .is_err()
+    );
+
+    db.sql("TRUNCATE bills");
+    let retrying = drill.clone().retry_deferred().expect_deferred(0).expect(BILLS, "-1\n2");
+    RUNTIME.block_on(retrying.run(service().on("orders", bill_later))).unwrap();
+
+    async fn refund(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+        Ok(tx.execute("INSERT INTO bills VALUES ($1)", &[&-*cents]).await.map(drop)?)
+    }
+    db.sql("TRUNCATE bills");
+    RUNTIME.block_on(async {
+        drill.run(service().on("orders", bill)).await.unwrap();
+        let letters = service().on("orders", refund).dead_letters().await.unwrap();
+        assert_eq!(letters.retry_all().await.unwrap().handled, 1);
+    });
+    assert_eq!(db.sql(BILLS), "1 2");
+}

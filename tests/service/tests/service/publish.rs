@@ -1,0 +1,250 @@
+//! Publishing through the outbox.
+
+mod chain;
+mod faults;
+mod output;
+
+use std::sync::Arc;
+
+use tenure::postgres::Tx;
+use tenure::postgres_sqlx::sqlx;
+use tenure::prelude::*;
+use tenure::testing::Drill;
+use tenure::{NoTx, postgres_sqlx, sqlite};
+use tenure_harness::servers::unique_name;
+
+use self::output::Output;
+use crate::world::{BILLS, Database, RUNTIME, SCHEMA, World, bill, start};
+
+/// Publishes an amount, and then stores or rejects it.
+async fn forward(cents: Message<i64>, tx: &mut Tx, topic: Arc<str>) -> Result<()> {
+    tx.publish(&topic, "key", cents.value()).await?;
+    bill(cents, tx).await
+}
+
+fn forwarding(world: &World, output: &Output, variables: &[(&str, &str)]) -> Service<Tx, Arc<str>> {
+    let service = world.service(variables).publishes(&output.topic);
+    service.with_state(Arc::from(&*output.topic)).on(&*world.name, forward)
+}
+
+/// Publishes as a web handler would.
+fn publish_sql(world: &World, output: &Output, key: &str, value: &str) -> String {
+    OutputRecord::new(&output.topic).key(key).value(value).to_sql(&world.name)
+}
+
+#[test]
+fn only_committed_records_are_published_and_a_retried_letter_publishes_too() {
+    async fn refund(
+        cents: Message<i64>,
+        tx: &mut postgres_sqlx::Tx,
+        topic: Arc<str>,
+    ) -> Result<()> {
+        tx.execute(sqlx::query("SAVEPOINT draft")).await?;
+        tx.publish(&topic, "key", "draft").await?;
+        tx.execute(sqlx::query("ROLLBACK TO draft")).await?;
+        Ok(tx.publish(&topic, "key", cents.value()).await?)
+    }
+
+    let Some(world) = World::new(2) else { return };
+    let output = Output::new(world.kafka, 1, &[]);
+    world.produce(0, &["1", "-2", "3", "x", "4"]);
+    world.produce(1, &["-5"]);
+    let running = start(forwarding(&world, &output, &[]));
+    world.db.reaches(BILLS, "1 3 4");
+    world.db.reaches("SELECT count(*) FROM tenure_dead_letter", "3");
+    output.has(&world, "1 3 4");
+
+    let fixed = world.service(&[]).publishes(&output.topic).with_state(Arc::from(&*output.topic));
+    let letters = RUNTIME.block_on(fixed.on(&*world.name, refund).dead_letters()).unwrap();
+    assert_eq!(RUNTIME.block_on(letters.retry_all()).unwrap().handled, 2);
+    output.has(&world, "1 3 4 -2 -5");
+
+    // A relay that stops sends what is committed, and hands over.
+    world.db.sql(&publish_sql(&world, &output, "key", "6"));
+    running.stop();
+    assert_eq!(
+        world.db.sql("SELECT holder FROM tenure_fence WHERE resource LIKE 'outbox/%'"),
+        "released"
+    );
+    output.has(&world, "1 3 4 -2 -5 6");
+}
+
+#[test]
+fn bytes_headers_and_tombstones_arrive_unchanged_on_the_partition_that_java_would_choose() {
+    const HOSTILE: &[u8] = b"'); DROP TABLE bills; --\\\0\xff%s";
+    fn records(topic: &str) -> [OutputRecord; 3] {
+        let mut tombstone = OutputRecord::new(topic).key("21").header("it's 🙂", HOSTILE);
+        tombstone.headers.extend([("it's 🙂".into(), None), (String::new(), Some(Vec::new()))]);
+        [
+            OutputRecord::new(topic).key("21").value(HOSTILE),
+            tombstone,
+            OutputRecord::new(topic).key("21").value(""),
+        ]
+    }
+    async fn publish(_: Message<i64>, tx: &mut Tx, topic: Arc<str>) -> Result<()> {
+        for record in records(&topic) {
+            tx.publish_record(record).await?;
+        }
+        Ok(())
+    }
+
+    let Some(world) = World::new(1) else { return };
+    let output = Output::new(world.kafka, 7, &[]);
+    let (group, topic) = (&world.name, &*output.topic);
+    world.produce(0, &["1"]);
+    let _running = start(
+        world.service(&[]).publishes(topic).with_state(Arc::from(topic)).on(&**group, publish),
+    );
+    output.wait_for(3);
+
+    for record in records(topic) {
+        world.db.sql(&record.to_sql(group));
+    }
+    world.db.sql(&format!(
+        r#"SELECT tenure_publish_json('{group}', '{topic}', '21', '["\\"]', '{{"a": "ü"}}')"#
+    ));
+
+    let json = OutputRecord::new(topic).key("21").value(r#"["\\"]"#).header("a", "ü");
+    let (partitions, found): (Vec<_>, Vec<_>) = output.wait_for(7).into_iter().unzip();
+    assert_eq!(found, [&records(topic)[..], &records(topic), &[json]].concat());
+    // Kafka's own test has murmur2("21") = -973932308.
+    assert_eq!(partitions, [(-973_932_308 & i32::MAX) % 7; 7]);
+}
+
+#[test]
+fn row_that_commits_late_with_an_early_id_is_sent() {
+    let Some(world) = World::new(1) else { return };
+    let output = Output::new(world.kafka, 1, &[]);
+    world.produce(0, &["1"]);
+    let _running = start(forwarding(&world, &output, &[]));
+    output.has(&world, "1");
+
+    world.db.sql(&format!("BEGIN; {}", publish_sql(&world, &output, "other", "late")));
+    world.produce(0, &["2", "3"]);
+    output.wait_for(3);
+    world.db.sql("COMMIT");
+
+    output.has(&world, "1 2 3 late");
+}
+
+#[test]
+fn oversized_record_fails_in_the_handler_and_the_largest_one_is_sent() {
+    async fn pad(size: Message<usize>, tx: &mut Tx, topic: Arc<str>) -> Result<()> {
+        tx.publish_record(OutputRecord::new(&*topic).value(vec![b'x'; *size])).await.map_err(reject)
+    }
+
+    let Some(world) = World::new(1) else { return };
+    let output = Output::new(world.kafka, 1, &[("max.message.bytes", "5000")]);
+    world.produce(0, &["4900", "4901", "4900", "4900"]);
+    let service = world.service(&[]).publishes(&output.topic).with_state(Arc::from(&*output.topic));
+    let _running = start(service.on(&*world.name, pad));
+
+    assert_eq!(output.wait_for(3).len(), 3);
+    let letters = world.db.sql("SELECT record_offset, reason FROM tenure_dead_letter");
+    assert!(letters.starts_with("1|") && letters.contains("takes at most 5000"), "{letters}");
+}
+
+#[test]
+fn record_that_kafka_refuses_holds_back_only_its_key_until_an_operator_acts() {
+    let Some(world) = World::new(1) else { return };
+    let output = Output::new(world.kafka, 1, &[("max.message.bytes", "1000")]);
+    world.produce(0, &["0"]);
+    let _running = start(forwarding(&world, &output, &[]));
+    output.has(&world, "0");
+
+    // As if the topic's limit had been lowered after the start.
+    world.db.sql("UPDATE tenure_outbox_topic SET bytes_max = 9000");
+    let large = "x".repeat(2000);
+    let records = [("a", "a1"), ("a", &large), ("b", "b1"), ("a", "a3"), ("b", "b2")];
+    world.db.sql(&records.map(|(key, value)| publish_sql(&world, &output, key, value)).join(";"));
+
+    world.db.reaches(
+        "SELECT length(record_value), error IS NOT NULL FROM tenure_outbox ORDER BY id",
+        "2000|t 2|f",
+    );
+    assert_eq!(output.values(4), "0 a1 b1 b2");
+
+    world
+        .db
+        .sql("UPDATE tenure_outbox SET record_value = 'a2', error = NULL WHERE error IS NOT NULL");
+    output.has(&world, "0 a1 b1 b2 a2 a3");
+}
+
+#[test]
+fn undeclared_topic_is_an_outage_even_if_the_handler_rejects_every_error() {
+    async fn careless(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+        tx.publish("invoices", "key", cents.value()).await.map_err(reject)
+    }
+
+    let Some(world) = World::new(1) else { return };
+    world.produce(0, &["1"]);
+    let _running = start(world.service(&[]).on(&*world.name, careless));
+
+    world.why_shows("declare it with `publishes`");
+    assert_eq!(world.db.sql("SELECT count(*) FROM tenure_dead_letter"), "0");
+    assert_eq!(
+        world.db.sql("SELECT to_regclass('tenure_outbox'), to_regclass('tenure_deferred')"),
+        "NULL|NULL"
+    );
+}
+
+#[test]
+fn startup_refuses_other_databases_and_a_missing_topic() {
+    async fn in_sqlite(_: Message<i64>, _: &mut sqlite::Tx) -> Result<()> {
+        Ok(())
+    }
+    async fn nowhere(_: Message<i64>, _: &mut NoTx) -> Result<()> {
+        Ok(())
+    }
+
+    let Some(world) = World::new(1) else { return };
+    let topic = &*world.name;
+    for error in [
+        start(world.service(&[]).publishes(topic).on(topic, in_sqlite)).error(),
+        start(world.service(&[]).publishes(topic).on(topic, nowhere)).error(),
+    ] {
+        assert!(error.contains("publishing requires PostgreSQL"), "{error}");
+    }
+
+    let error = start(world.service(&[]).publishes("absent").on(topic, bill)).error();
+    assert!(error.contains("topic absent does not exist"), "{error}");
+}
+
+#[test]
+fn role_without_privileges_publishes_after_the_printed_sql() {
+    let Some(world) = World::new(1) else { return };
+    let (output, role) = (Output::new(world.kafka, 1, &[]), unique_name("publisher"));
+    world.db.sql(&format!("CREATE ROLE {role} LOGIN; GRANT INSERT ON bills TO {role}"));
+    world.db.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC");
+    let url = world.db.url.replace("tenure@", &format!("{role}@"));
+
+    // First the fence, then the outbox.
+    for _ in 0..2 {
+        let error = start(forwarding(&world, &output, &[("DATABASE_URL", &url)])).error();
+        world.db.sql(error.split_once("run this SQL:").unwrap().1);
+    }
+
+    world.produce(0, &["1"]);
+    let _running = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));
+    output.has(&world, "1");
+}
+
+#[test]
+fn drill_asserts_published_records_without_kafka() {
+    let Some(db) = Database::new() else { return };
+    let run = |expected: &str| {
+        let service = Service::new(Settings::new("billing").unwrap()).schema(SCHEMA);
+        let service = service.publishes("invoices").with_state(Arc::from("invoices"));
+        let drill = ["1", "-2", "3"]
+            .iter()
+            .fold(Drill::new(&db.url), |drill, cents| drill.send("orders", "", cents));
+        RUNTIME.block_on(
+            drill.expect_published("invoices", expected).run(service.on("orders", forward)),
+        )
+    };
+
+    let report = run("key|1\nkey|3").unwrap();
+    assert_eq!(report.published[0], OutputRecord::new("invoices").key("key").value("1"));
+    let error = run("key|1").unwrap_err().to_string();
+    assert!(error.contains(r#"returned "key|1\nkey|3""#), "{error}");
+}

@@ -14,6 +14,7 @@ mod fence;
 mod groups;
 mod history;
 mod kafka_group;
+mod letters;
 mod lock;
 mod manual;
 mod offsets;
@@ -141,6 +142,8 @@ commands! {
     "Group commands" {
         #[command(subcommand)]
         Offsets(offsets::OffsetsCommand) => offsets::run,
+        #[command(subcommand)]
+        Letters(letters::LettersCommand) => letters::run,
         Replay(replay::ReplayArgs) => replay::run,
         Fence(fence::FenceArgs) => fence::run,
         Unfence(unfence::UnfenceArgs) => unfence::run,

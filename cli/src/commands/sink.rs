@@ -18,7 +18,7 @@ use crate::sinks::check::check;
 /// Print a sink's schema, check a sink or list its files.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SinkCommand {
-    /// Print the SQL that creates the fence table and the guard.
+    /// Print the SQL that creates Tenure's tables and the guard.
     #[command(after_help = "Examples:\n  tenure sink sql postgres --guard invoices")]
     Sql(SinkSchemaArgs),
     /// Check the configuration of a sink and test that it refuses a stale owner.

@@ -74,7 +74,7 @@ impl SinkUrl {
     }
 
     /// Refuses a fence table that the sink would refuse, before it becomes part of a statement or a printed command.
-    pub(super) fn check_table(&self, table: &str) -> Result<(), Failure> {
+    pub(crate) fn check_table(&self, table: &str) -> Result<(), Failure> {
         let checked = match self.kind() {
             "postgres" => check_table(table, 2),
             "mysql" => check_table(table, 1),

@@ -38,10 +38,13 @@ pub(crate) fn verdict<'r>(report: &'r Value, check: &str) -> Option<&'r str> {
 
 #[test]
 fn printed_migrations_are_those_of_the_sinks() {
-    use {tenure_sink_mysql::sql as mysql, tenure_sink_sqlite::sql as sqlite};
+    use {
+        tenure_sink_mysql::sql as mysql, tenure_sink_postgres as postgres,
+        tenure_sink_sqlite::sql as sqlite,
+    };
 
     for (dialect, migrate) in [
-        ("postgres", tenure_sink_postgres::sql::MIGRATE.to_owned()),
+        ("postgres", format!("{}\n{}", postgres::sql::MIGRATE, postgres::tables::DEAD_LETTERS)),
         ("mysql", format!("{};\n\n{};\n", mysql::MIGRATE, mysql::MIGRATE_LEADER_EPOCH)),
         ("sqlite", format!("{};\n\n{};\n", sqlite::MIGRATE, sqlite::MIGRATE_LEADER_EPOCH)),
     ] {

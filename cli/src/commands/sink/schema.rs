@@ -1,7 +1,7 @@
 //! The fence table and the guard, as SQL to run.
 
 use clap::{Args, ValueEnum};
-use tenure_sink_postgres::sql as postgres;
+use tenure_sink_postgres::{sql as postgres, tables};
 use tenure_sink_sqlite::sql as sqlite;
 
 use crate::error::Failure;
@@ -25,6 +25,12 @@ pub(crate) struct SinkSchemaArgs {
     /// Add a trigger to this data table that refuses writes from outside the SDK. PostgreSQL only.
     #[arg(long, value_name = "DATA_TABLE")]
     pub(crate) guard: Option<String>,
+    /// Add the table for records that a service retries later. PostgreSQL only.
+    #[arg(long)]
+    pub(crate) deferred: bool,
+    /// Add the tables and functions for publishing. PostgreSQL only.
+    #[arg(long)]
+    pub(crate) outbox: bool,
 }
 
 /// Table name in the constants of the sinks.
@@ -51,7 +57,7 @@ CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
 
 /// Prints the migrations of one sink.
 pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
-    let SinkSchemaArgs { dialect, table, guard } = args;
+    let SinkSchemaArgs { dialect, table, guard, deferred, outbox } = args;
     let schemas = match dialect {
         SqlDialect::Postgres => 1,
         SqlDialect::Mysql | SqlDialect::Sqlite => 0,
@@ -62,8 +68,11 @@ pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
             "--table {table:?}: PostgreSQL's sink takes lower case only"
         )));
     }
+    if *dialect != SqlDialect::Postgres && (*deferred || *outbox) {
+        return Err(Failure::usage("--deferred and --outbox are for postgres"));
+    }
     let mut text = match dialect {
-        SqlDialect::Postgres => postgres::schema(table).trim_end().to_owned(),
+        SqlDialect::Postgres => postgres_tables(table, *deferred, *outbox),
         SqlDialect::Mysql => tables(MYSQL, MYSQL_LEADER_EPOCH, table),
         SqlDialect::Sqlite => tables(sqlite::MIGRATE, sqlite::MIGRATE_LEADER_EPOCH, table),
     };
@@ -78,6 +87,17 @@ pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
     }
     line(text);
     Ok(())
+}
+
+fn postgres_tables(table: &str, deferred: bool, outbox: bool) -> String {
+    let fence = postgres::schema(table);
+    let scripts = [
+        Some(&*fence),
+        Some(tables::DEAD_LETTERS),
+        deferred.then_some(tables::DEFERRED),
+        outbox.then_some(tables::OUTBOX),
+    ];
+    scripts.into_iter().flatten().map(str::trim_end).collect::<Vec<_>>().join("\n\n")
 }
 
 /// Both tables for MySQL or SQLite. A name other than the default is quoted, because it may be a keyword.

@@ -15,6 +15,7 @@ mod locks;
 mod machine;
 mod nodes;
 mod plan;
+mod publish;
 mod python;
 mod recovery;
 mod scale;
@@ -59,6 +60,7 @@ pub const SCENARIOS: &[Scenario] = &[
     steady::SCENARIO,
     consume::SCENARIO,
     service::SCENARIO,
+    publish::SCENARIO,
     handoff::SCENARIO,
     takeover::SCENARIO,
     sink_postgres::SCENARIO,

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod clocks;
+pub(crate) mod condition;
 mod progress;
 
 use std::collections::BTreeMap;
@@ -50,6 +51,7 @@ pub(crate) struct Report {
     pub(crate) clock_skew_ms: Option<i64>,
     /// How long it has lacked an entry of this node.
     pub(crate) behind_for: Duration,
+    pub(crate) condition: Option<form::NodeCondition>,
 }
 
 /// Answers of the last round, by node; empty while another node leads.
@@ -64,7 +66,7 @@ fn read(answer: Bytes, asked_at: Timestamp) -> Option<Report> {
         unix_ms,
         client_address,
         raft_address,
-        condition: _,
+        condition,
     } = form::NodeReport::decode(answer).ok()?;
     let digest = digest.map(StateDigest);
     // Without a level it is not an answer.
@@ -81,6 +83,7 @@ fn read(answer: Bytes, asked_at: Timestamp) -> Option<Report> {
         clock_offset_ms: unix_ms.map(|theirs| clocks::offset_ms(theirs, asked_at, wall_clock())),
         clock_skew_ms: None,
         behind_for: Duration::ZERO,
+        condition,
     })
 }
 

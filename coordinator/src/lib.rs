@@ -24,6 +24,8 @@ pub mod migration;
 mod naming;
 mod net;
 mod node;
+#[doc(hidden)]
+pub mod node_problems;
 mod proposer;
 #[doc(hidden)]
 pub mod raft;

@@ -19,7 +19,7 @@ use tonic::transport::Server;
 
 use crate::access::{Access, Connection};
 use crate::clock::BootClock;
-use crate::cluster_monitor::ClusterMonitor;
+use crate::cluster_monitor::{ClusterMonitor, condition};
 use crate::driver::{Driver, Parts};
 use crate::grpc::{Entrance, Services, Signer};
 use crate::net::admission::{Admitted, PortLimits, admit};
@@ -121,7 +121,11 @@ impl Node {
             let clock = Arc::new(BootClock);
             let keepalive = Some(Duration::from_millis(settings.limits.silence_ms));
             let ground = Ground { clock, clients, others, dial: access.dial(), keepalive };
-            Self::start_on(settings, ground).await
+            let node = Self::start_on(settings, ground).await?;
+
+            let publish = condition::publish(node.raft.clone(), access, node.closing.subscribe());
+            node.tasks.lock().push(tokio::spawn(publish));
+            Ok(node)
         })
     }
 

@@ -1,17 +1,20 @@
 //! `tenure groups`, `describe`, `members` and `partitions`.
 
+use std::num::NonZeroUsize;
+
 use clap::Args;
 use serde_json::{Value, json};
 use tenure_proto::v1;
 
+use crate::client::lookup::unknown_member;
 use crate::client::{Cluster, Ownership, QueryArgs, metadata};
 use crate::error::Failure;
 use crate::render::refresh::repeat;
 use crate::render::tables::{
     diagnosis_json, fence, groups_table, home, member_json, members_table, not_advancing,
-    partitions_json, partitions_table, summary_json,
+    partitions_json, partitions_table, summary_json, topic_json, topics_table, urgency,
 };
-use crate::render::{intents, line, shown};
+use crate::render::{intents, length, line, shown};
 
 /// List groups with their lag and problems.
 #[derive(Debug, Args)]
@@ -45,10 +48,30 @@ pub(crate) struct MembersArgs {
 
 /// List the partitions of a group with their owners, offsets and lag.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  tenure partitions billing --wide")]
+#[command(after_help = "\
+Problems are listed first, and then the largest lags. JSON and YAML keep the order of the partitions, unless --limit is given.
+
+Examples:
+  tenure partitions billing --wide
+  tenure partitions billing --topic orders --lagging --limit 10")]
 pub(crate) struct PartitionsArgs {
     #[command(flatten)]
     group: GroupArgs,
+    /// List only the partitions of this topic.
+    #[arg(long)]
+    topic: Option<String>,
+    /// List only the partitions that this member owns.
+    #[arg(long)]
+    member: Option<String>,
+    /// List only partitions with a problem.
+    #[arg(long)]
+    problems: bool,
+    /// List only partitions with a lag above 0.
+    #[arg(long)]
+    lagging: bool,
+    /// List at most this many partitions.
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<NonZeroUsize>,
 }
 
 #[derive(Debug, Args)]
@@ -88,11 +111,7 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
     let json = json!({
         "group": summary_json(&summary),
         "members": response.members.iter().map(member_json).collect::<Vec<_>>(),
-        "topics": response.topics.iter().map(|topic| json!({
-            "topic": topic.topic,
-            "topic_id": topic.topic_id,
-            "partition_count": topic.partition_count,
-        })).collect::<Vec<_>>(),
+        "topics": response.topics.iter().map(topic_json).collect::<Vec<_>>(),
         "diagnosis": diagnosis_json(response.diagnosis.as_ref()),
         "intents": response.intents.iter().map(intents::json).collect::<Vec<_>>(),
         "target_epoch": response.target_epoch,
@@ -126,6 +145,19 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
         if let Some(found) = response.diagnosis.as_ref().filter(|found| !found.passes) {
             line(format_args!("problem: {}\nnext: {}", shown(&found.cause), shown(&found.next)));
         }
+        if let Some(letters) = summary.dead_letters.as_ref().filter(|letters| letters.count > 0) {
+            let v1::DeadLetters { count, last_record, last_reason, last_ago_ms, .. } = letters;
+            let (record, ago) = (shown(last_record), length(*last_ago_ms));
+            let separator = if last_reason.is_empty() { "" } else { ": " };
+            line(format_args!(
+                "dead letters since the members started: {count}; the last was {record}, {ago} ago{separator}{}",
+                shown(last_reason)
+            ));
+        }
+        if response.topics.len() > 1 {
+            line("");
+            topics_table(&response.topics, cluster.wide);
+        }
         line("");
         members_table(&response.members, cluster.wide);
         line("");
@@ -150,16 +182,56 @@ async fn show_members(args: &GroupArgs) -> Result<(), Failure> {
 }
 
 pub(crate) async fn partitions(args: &PartitionsArgs) -> Result<(), Failure> {
-    repeat(args.group.watch, || show_partitions(&args.group)).await
+    repeat(args.group.watch, || show_partitions(args)).await
 }
 
-async fn show_partitions(args: &GroupArgs) -> Result<(), Failure> {
-    let cluster = Cluster::new(&args.query);
-    let response = cluster.describe(&args.group).await?;
-    let metadata = metadata::read(&cluster, &args.group, &response.partitions).await?;
-    let rows = partitions_json(&response.partitions, &metadata);
-    cluster.print_rows(json!({ "revision": response.revision }), "partitions", rows, || {
-        partitions_table(&response.partitions, &metadata, cluster.wide);
+async fn show_partitions(args: &PartitionsArgs) -> Result<(), Failure> {
+    let (cluster, group) = (Cluster::new(&args.group.query), &args.group.group);
+    let response = cluster.describe(group).await?;
+    args.check_names(&response)?;
+
+    let mut partitions = response.partitions;
+    partitions.retain(|info| args.selects(info));
+    let total = partitions.len();
+    if let Some(limit) = args.limit {
+        partitions.sort_by_key(urgency);
+        partitions.truncate(limit.get());
+    }
+
+    let metadata = metadata::read(&cluster, group, &partitions).await?;
+    let rows = partitions_json(&partitions, &metadata);
+    let json = json!({ "revision": response.revision, "total": total });
+    cluster.print_rows(json, "partitions", rows, || {
+        partitions_table(&partitions, &metadata, cluster.wide);
+        if total > partitions.len() {
+            line(format_args!("and {} more", total - partitions.len()));
+        }
     });
     Ok(())
+}
+
+impl PartitionsArgs {
+    /// A mistyped name must not look like an empty result.
+    fn check_names(&self, found: &v1::DescribeGroupResponse) -> Result<(), Failure> {
+        let group = &self.group.group;
+        if let Some(name) = &self.member
+            && found.members.iter().all(|member| member.member != *name)
+        {
+            return Err(unknown_member(group, name, &found.members));
+        }
+        if let Some(name) = &self.topic
+            && found.topics.iter().all(|topic| topic.topic != *name)
+        {
+            let failure = Failure::failed(format!("group {group} has no topic {}", shown(name)));
+            return Err(failure.next("`tenure describe` lists the topics of a group"));
+        }
+        Ok(())
+    }
+
+    fn selects(&self, info: &v1::PartitionInfo) -> bool {
+        self.topic.as_ref().is_none_or(|topic| info.topic == *topic)
+            && self.member.as_ref().is_none_or(|member| info.member == *member)
+            && (!self.problems || info.diagnosis.as_ref().is_some_and(|found| !found.passes))
+            && (!self.lagging || info.lag.is_some_and(|lag| lag.records > 0))
+    }
 }

@@ -13,7 +13,7 @@ use crate::render::history::{grant_json, grants_table};
 use crate::render::metadata::Metadata;
 use crate::render::tables::{
     diagnosis_json, member_json, members_table, partition_facts, partitions_json, partitions_table,
-    summary_json,
+    summary_json, urgency,
 };
 use crate::render::{count, line, shown};
 
@@ -113,7 +113,7 @@ impl Evidence {
 
     fn print_partitions(&self, wide: bool) {
         let mut sorted = Vec::from_iter(&self.partitions);
-        sorted.sort_by_key(|info| info.diagnosis.as_ref().is_none_or(|found| found.passes));
+        sorted.sort_by_key(|info| urgency(info));
         let limit = if wide { usize::MAX } else { PARTITIONS_SHOWN };
         let first: Vec<_> = sorted.into_iter().take(limit).cloned().collect();
 
@@ -164,6 +164,8 @@ async fn of_cluster(cluster: &Cluster) -> Result<(), Failure> {
 fn group_verdict(group: &v1::GroupSummary) -> Option<String> {
     match &group.diagnosis {
         Some(found) => Some(format!("{}\nnext: {}", shown(&found.cause), shown(&found.next))),
+        None if group.health() == v1::Health::Healthy => None,
+        // A node of an earlier release gives no verdict.
         None if group.members == 0 && group.unowned + group.paused > 0 => {
             Some(format!("the group has no members\nnext: `tenure why {}`", group.group))
         }
@@ -172,7 +174,12 @@ fn group_verdict(group: &v1::GroupSummary) -> Option<String> {
 }
 
 fn are_reported(partitions: &[v1::PartitionInfo]) -> bool {
-    partitions.iter().all(|info| info.error.is_some())
+    partitions.iter().all(is_reported)
+}
+
+/// A new owner has not sent a heartbeat yet, but its partition cannot have stalled either.
+const fn is_reported(info: &v1::PartitionInfo) -> bool {
+    info.not_advancing.is_some()
 }
 
 /// The partitions and members that have a problem.
@@ -243,7 +250,7 @@ async fn of_partition(cluster: &Cluster, group: &str, name: &str) -> Result<Evid
 
     Ok(Evidence {
         diagnosis: info.diagnosis.clone(),
-        is_known: info.error.is_some(),
+        is_known: is_reported(&info),
         partitions: vec![info],
         members,
         grants,

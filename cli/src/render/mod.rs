@@ -10,6 +10,7 @@ pub(crate) mod tables;
 
 use std::borrow::Cow;
 use std::io::{self, Write as _};
+pub(crate) use tenure_coordinator::node_problems::length;
 
 use clap::ValueEnum;
 use comfy_table::{Cell, Color, ColumnConstraint, ContentArrangement, Row, Width};
@@ -273,17 +274,6 @@ pub(crate) fn when(unix_ms: u64, wide: bool) -> String {
     }
     let ago = now_ms().saturating_sub(unix_ms);
     if wide { time(unix_ms) } else { format!("{} ago", length(ago)) }
-}
-
-/// A length in its two largest units, cut.
-pub(crate) fn length(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    match (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60) {
-        (0, 0, 0, seconds) => format!("{seconds} s"),
-        (0, 0, minutes, seconds) => format!("{minutes} min {seconds} s"),
-        (0, hours, minutes, _) => format!("{hours} h {minutes} min"),
-        (days, hours, _, _) => format!("{days} d {hours} h"),
-    }
 }
 
 /// A cell that may be absent.

@@ -1,5 +1,7 @@
 //! Groups, members and partitions as tables and as JSON.
 
+use std::cmp::Reverse;
+
 use serde_json::{Value, json};
 use tenure_proto::v1;
 
@@ -66,6 +68,74 @@ fn add_lag_of_all(json: &mut Value, lag: Option<&v1::Lag>) {
     json["lag_unknown_partitions"] = json!(lag.map(|lag| lag.unknown));
 }
 
+/// Orders partitions: problems first, and then by lag.
+pub(crate) fn urgency(info: &v1::PartitionInfo) -> impl Ord + use<> {
+    let is_fine = info.diagnosis.as_ref().is_none_or(|found| found.passes);
+    (is_fine, Reverse(info.lag.map_or(0, |lag| lag.records)))
+}
+
+/// Null from a node of an earlier release.
+fn health_json(health: v1::Health) -> Value {
+    match health {
+        v1::Health::Unspecified => Value::Null,
+        v1::Health::Healthy => json!("healthy"),
+        v1::Health::Unknown => json!("unknown"),
+        v1::Health::Notice => json!("notice"),
+        v1::Health::Problem => json!("problem"),
+    }
+}
+
+fn dead_letters_json(letters: &v1::DeadLetters) -> Value {
+    let exists = letters.count > 0;
+    json!({
+        "count": letters.count,
+        "last_minute": letters.last_minute,
+        "last_record": exists.then_some(&letters.last_record),
+        "last_reason": Some(&letters.last_reason).filter(|reason| !reason.is_empty()),
+        "last_ago_ms": exists.then_some(letters.last_ago_ms),
+    })
+}
+
+fn dead_letters_cell(letters: Option<&v1::DeadLetters>) -> String {
+    match letters {
+        None | Some(v1::DeadLetters { count: 0, .. }) => "-".to_owned(),
+        Some(v1::DeadLetters { count, last_minute: 0, .. }) => count.to_string(),
+        Some(v1::DeadLetters { count, last_minute, .. }) => format!("{count}, {last_minute}/min"),
+    }
+}
+
+fn rows_json(rows: &v1::RowQueue) -> Value {
+    json!({
+        "pending": rows.pending,
+        "refused": rows.refused,
+        "overdue": rows.overdue,
+        "oldest_ms": rows.oldest_ms,
+        "last_error": rows.last_error,
+    })
+}
+
+pub(crate) fn topic_json(topic: &v1::TopicInfo) -> Value {
+    let mut json = json!({
+        "topic": topic.topic,
+        "topic_id": topic.topic_id,
+        "partition_count": topic.partition_count,
+    });
+    add_lag_of_all(&mut json, topic.lag.as_ref());
+    json
+}
+
+pub(crate) fn topics_table(topics: &[v1::TopicInfo], wide: bool) {
+    let mut topics = Vec::from_iter(topics);
+    topics.sort_by_key(|topic| (Reverse(topic.lag.map(|lag| lag.records)), &topic.topic));
+
+    let mut table = Table::new(&["TOPIC", "PARTITIONS", "LAG", "BEHIND"]).fit(wide, &[]);
+    for topic in topics {
+        let [lag, behind] = lag_cells(topic.lag.as_ref());
+        table.row(vec![topic.topic.clone(), topic.partition_count.to_string(), lag, behind]);
+    }
+    table.print_excerpt(wide);
+}
+
 /// Whether its owner gets no further, as far as the coordinator knows.
 pub(crate) fn stands_still(info: &v1::PartitionInfo) -> bool {
     info.not_advancing == Some(true) || info.error.as_ref().is_some_and(|error| !error.is_empty())
@@ -88,7 +158,7 @@ pub(crate) fn reset_json(reset: &v1::OffsetReset) -> Value {
 
 /// How long the partition stands still, once that is worth a look.
 fn still(info: &v1::PartitionInfo) -> String {
-    match info.still_ms {
+    match info.no_progress_ms.or(info.still_ms) {
         Some(still_ms) if still_ms < STILL_SHOWN_MS => "-".to_owned(),
         still_ms => heard(info, still_ms.map(|still_ms| format!("{} s", still_ms / 1_000))),
     }
@@ -130,6 +200,11 @@ pub(crate) fn summary_json(group: &v1::GroupSummary) -> Value {
         "co_partitioned": group.settings.as_ref().map(|settings| &settings.co_partitioned),
         "removed_in_ms": group.removed_in_ms,
         "diagnosis": diagnosis_json(group.diagnosis.as_ref()),
+        "health": health_json(group.health()),
+        "no_progress_ms": group.no_progress_ms,
+        "dead_letters": group.dead_letters.as_ref().map(dead_letters_json),
+        "outbox": group.outbox.as_ref().map(rows_json),
+        "deferred": group.deferred.as_ref().map(rows_json),
         "paused": group.paused,
         "fence": group.fence.as_ref().map(|fence| json!({
             "actor": fence.actor,
@@ -164,6 +239,7 @@ pub(crate) fn member_json(member: &v1::MemberInfo) -> Value {
         "awaited_by": member.awaited_by,
         "labels": member.labels.as_ref().map(labels_json),
         "diagnosis": diagnosis_json(member.diagnosis.as_ref()),
+        "dead_letters": member.dead_letters.as_ref().map(dead_letters_json),
     });
     add_lag_of_all(&mut json, member.lag.as_ref());
     json
@@ -194,6 +270,8 @@ fn partition_json(info: &v1::PartitionInfo) -> Value {
         "end_offset": info.end_offset,
         "still_ms": info.still_ms,
         "not_advancing": info.not_advancing,
+        "no_progress_ms": info.no_progress_ms,
+        "health": health_json(info.health()),
         "target_member": info.target_member,
         "pinned": info.pinned,
         "paused": info.paused,
@@ -245,12 +323,15 @@ pub(crate) fn groups_table(groups: &[v1::GroupSummary], wide: bool) {
         "STALLED",
         "LAG",
         "BEHIND",
+        "DEAD LETTERS",
         "HOME",
         "REMOVED IN",
         "FENCED",
         "WHY",
     ];
     let mut table = Table::new(&headings).fit(wide, &["EPOCH"]);
+    let mut groups = Vec::from_iter(groups);
+    groups.sort_by_key(|group| Reverse(group.lag.map_or(0, |lag| lag.records)));
     for group in groups {
         let is_stuck = group.not_advancing.is_some_and(|count| count > 0);
         let is_unowned = group.unowned > 0 && group.members > 0;
@@ -267,10 +348,11 @@ pub(crate) fn groups_table(groups: &[v1::GroupSummary], wide: bool) {
             not_advancing(group),
             lag,
             behind,
+            dead_letters_cell(group.dead_letters.as_ref()),
             home(group.settings.as_ref()).to_owned(),
             optional(group.removed_in_ms.map(length)),
             optional(group.fence.as_ref().map(fence)),
-            problem.map_or_else(|| "-".to_owned(), |found| found.cause.clone()),
+            optional(group.diagnosis.as_ref().map(|found| &found.cause)),
         ];
         table.checked_row(is_stuck || is_unowned || problem.is_some(), cells);
     }
@@ -289,13 +371,13 @@ pub(crate) fn members_table(members: &[v1::MemberInfo], wide: bool) {
         return line("no members");
     }
     let mut headings = vec![
-        "MEMBER", "OWNED", "LAG", "BEHIND", "LEASE", "TTL", "JOINED", "DRAINING", "INSTANCE",
-        "LABELS", "CLIENT", "WHY",
+        "MEMBER", "HOST", "OWNED", "LAG", "BEHIND", "LEASE", "TTL", "JOINED", "DRAINING",
+        "INSTANCE", "LABELS", "CLIENT", "WHY",
     ];
     // Only where members are to be even by it.
     let has_load = members.iter().any(|member| member.records_per_second.is_some());
     if has_load {
-        headings.insert(2, "RECORDS/S");
+        headings.insert(3, "RECORDS/S");
     }
     let mut table = Table::new(&headings).fit(wide, &["TTL", "JOINED", "CLIENT"]);
     for member in members {
@@ -303,6 +385,7 @@ pub(crate) fn members_table(members: &[v1::MemberInfo], wide: bool) {
         let [lag, behind] = lag_cells(member.lag.as_ref());
         let mut cells = vec![
             member.member.clone(),
+            or_dash(host(member)),
             member.owned.to_string(),
             lag,
             behind,
@@ -316,11 +399,18 @@ pub(crate) fn members_table(members: &[v1::MemberInfo], wide: bool) {
             why,
         ];
         if has_load {
-            cells.insert(2, known(member.records_per_second));
+            cells.insert(3, known(member.records_per_second));
         }
         table.checked_row(is_wrong, cells);
     }
     table.print();
+}
+
+/// The SDK names a client `HOST:PROCESS`, unless the service has set another name.
+fn host(member: &v1::MemberInfo) -> &str {
+    let named =
+        member.client.rsplit_once(':').filter(|(_, process)| process.parse::<u32>().is_ok());
+    named.map_or(&member.client, |(host, _)| host)
 }
 
 fn lease(member: &v1::MemberInfo) -> String {
@@ -366,6 +456,8 @@ pub(crate) fn partitions_table(partitions: &[v1::PartitionInfo], metadata: &Meta
     ];
     let details = &["EPOCH", "POSITION", "NO PROGRESS", "TARGET", "CAUSE", "ERROR", "METADATA"];
     let mut table = Table::new(&headings).fit(wide, details);
+    let mut partitions = Vec::from_iter(partitions);
+    partitions.sort_by_key(|info| urgency(info));
     for info in partitions {
         let name = partition_name(info.partition.as_ref(), &info.topic);
         let (why, is_wrong) = diagnosis(&name, info.diagnosis.as_ref());

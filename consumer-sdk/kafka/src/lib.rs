@@ -30,6 +30,7 @@ mod mirror;
 mod oauth;
 mod owner;
 mod predecessor;
+mod prober;
 mod properties;
 mod reader;
 mod sender;

@@ -84,6 +84,10 @@ impl Lookup {
         })
     }
 
+    pub(crate) const fn client(&self) -> &RenewingClient {
+        &self.client
+    }
+
     /// Notes whether the brokers answer.
     pub(crate) fn note_trouble(&self, trouble: Option<String>) {
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;

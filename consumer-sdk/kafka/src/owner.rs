@@ -337,6 +337,7 @@ impl Owner {
         } else {
             let reason = message.reason();
             tracing::info!(%topic, partition = index, %code, reason, "partition error that may pass");
+            reader.last_error = Some((reader.next, reason));
         }
     }
 
@@ -403,9 +404,7 @@ impl Owner {
         let (mut ends, mut deferred) = (BTreeMap::new(), BTreeSet::new());
         for (partition, reader) in &mut self.readers {
             let high = client.high(reader);
-            if let Some(end) = reader.end(high) {
-                ends.insert(*partition, end);
-            }
+            ends.insert(*partition, reader.reading(high));
             if reader.is_gone() {
                 gone.push(*partition);
             } else if reader.is_deferred() && reader.unread_for(now) < budget::EXCUSED_MAX {

@@ -7,6 +7,7 @@ use tenure_model::{NextOffset, Partition, TopicName};
 use tenure_sdk::Backoff;
 use tenure_sdk::source::{ReadAhead, RecordStream, SourceError};
 
+use crate::ends::Reading;
 use crate::epochs::History;
 use crate::ffi::{Message, Messages};
 use crate::sender::{BoundedSender, Chunk, ChunkLimit, Gone, Load};
@@ -75,6 +76,8 @@ pub(crate) struct PartitionReader {
     /// The record to fetch next; all before it were put into the stream or are held.
     pub(crate) next: NextOffset,
     pub(crate) chunk_limit: ChunkLimit,
+    /// The last temporary error, and the offset that was being fetched.
+    pub(crate) last_error: Option<(NextOffset, String)>,
     flow: Flow,
     sender: Option<BoundedSender>,
     held: VecDeque<Chunk>,
@@ -104,6 +107,7 @@ impl PartitionReader {
             history: History::default(),
             next: from,
             chunk_limit: sender.chunk_limit(),
+            last_error: None,
             flow: Flow::Fetching,
             sender: Some(sender),
             held: VecDeque::new(),
@@ -261,6 +265,18 @@ impl PartitionReader {
     pub(crate) fn end(&self, high: Option<i64>) -> Option<NextOffset> {
         let high = NextOffset::from_signed(high?).ok()?;
         Some(if self.is_at_end { self.next } else { high.max(self.next) })
+    }
+
+    pub(crate) fn reading(&self, high: Option<i64>) -> Reading {
+        let error = self.last_error.as_ref().filter(|(at, _)| *at == self.next);
+        Reading {
+            topic: self.topic.clone(),
+            next: self.next,
+            end: self.end(high),
+            high: high.and_then(|high| NextOffset::from_signed(high).ok()),
+            is_fetching: self.is_fetching(),
+            error: error.map(|(_, error)| error.clone()),
+        }
     }
 
     /// Ends the partition with `error`, once the reader has room for what was fetched before. The first error counts.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 use tenure_model::{NextOffset, Partition, TopicName};
 use tenure_sdk::source::{
-    ReadAhead, RecordSource, RecordStream, ResetPolicy, SourceError, TopicInfo, async_trait,
+    Hindrance, ReadAhead, RecordSource, RecordStream, ResetPolicy, SourceError, TopicInfo,
+    async_trait,
 };
 use tokio::sync::oneshot;
 
@@ -21,6 +22,7 @@ use crate::identity::Identities;
 use crate::lookup::{LOOKUP_TIMEOUT, Lookup};
 use crate::oauth::{TokenProvider, Tokens};
 use crate::owner::{Owner, Shared};
+use crate::prober::Prober;
 use crate::settings::{BUDGET_DEFAULTS, KafkaSettings, SettingsError};
 use crate::starts::{Questions, Starts};
 
@@ -55,6 +57,9 @@ pub enum StartError {
 /// costs nothing by the record. Records of a transaction that is still open are before the end only until all before
 /// them was read. A tail without records is told to the reader as [`Fetched::Passed`](tenure_sdk::source::Fetched).
 ///
+/// The leaders of silent partitions are asked for their end offsets every 4 s, to tell an idle partition from one that
+/// Kafka cannot serve.
+///
 /// Partitions whose start is looked up at the same time share a request.
 ///
 /// Dropping the source ends all streams.
@@ -65,6 +70,7 @@ pub struct KafkaSource {
     histories: Histories,
     lookup: Mutex<Option<Arc<Lookup>>>,
     starts: Starts,
+    _prober: Prober,
 }
 
 impl KafkaSource {
@@ -140,6 +146,7 @@ impl KafkaSource {
         );
         std::thread::Builder::new().name("tenure-kafka".into()).spawn(move || owner.run())?;
         Ok(Self {
+            _prober: Prober::start(&lookup, Arc::clone(&shared))?,
             commands,
             waker,
             shared,
@@ -228,6 +235,10 @@ impl RecordSource for KafkaSource {
 
     fn end_offset(&self, partition: Partition) -> Option<NextOffset> {
         self.shared.ends.of(partition)
+    }
+
+    fn hindrance(&self, partition: Partition) -> Option<Hindrance> {
+        self.shared.ends.hindrance(partition)
     }
 
     fn is_deferred(&self, partition: Partition) -> bool {

@@ -171,8 +171,7 @@ impl Call {
     /// The digest of the access rules in effect; `None` without an access file.
     #[must_use]
     pub(crate) fn access_digest(&self) -> Option<u64> {
-        let access = self.caller.0.access.as_ref().filter(|access| access.0.files.is_some())?;
-        Some(access.current().table.digest())
+        self.caller.0.access.as_ref()?.digest()
     }
 
     /// What identities have taken of this node: an admin sees all, others see themselves.

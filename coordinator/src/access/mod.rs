@@ -130,6 +130,16 @@ impl Access {
         Arc::clone(&self.0.current.read())
     }
 
+    /// How many errors this node found in its access and TLS files.
+    pub(crate) fn error_count(&self) -> usize {
+        self.current().errors.len()
+    }
+
+    /// The digest of the access rules in effect; `None` without an access file.
+    pub(crate) fn digest(&self) -> Option<u64> {
+        self.0.files.as_ref().map(|_| self.current().table.digest())
+    }
+
     /// How this node reaches the others; nothing: by plain TCP.
     pub(crate) fn dial(&self) -> Option<Dial> {
         let Files { authority, certificate, key, .. } = self.0.files.as_ref()?;

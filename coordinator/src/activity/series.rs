@@ -1,12 +1,14 @@
 //! Samples of each group's lag and throughput.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use tenure_model::{GroupId, MemberId, Timestamp};
 use tenure_proto::v1;
 
 use super::trend::Trend;
 use crate::leader::member_status::Statuses;
+use crate::leader::waits::Waits;
 use crate::views::progress::GroupProgress;
 
 /// The newest samples are all retained. Older ones are thinned to one per `OLD_INTERVAL_MS`.
@@ -25,6 +27,7 @@ pub(crate) struct Series {
 struct GroupSeries {
     samples: VecDeque<v1::ActivitySample>,
     members: BTreeMap<MemberId, Trend>,
+    waits: Arc<Waits>,
 }
 
 impl Series {
@@ -41,8 +44,10 @@ impl Series {
         stalled_after_ms: u64,
     ) {
         let mut previous = std::mem::take(&mut self.groups);
-        for (id, GroupProgress { lag, members }) in groups {
+        for (id, GroupProgress { lag, members, partitions }) in groups {
             let mut series = previous.remove(&id).unwrap_or_default();
+            series.waits = Arc::new(series.waits.after(partitions, steady_ms));
+
             let mut trends = std::mem::take(&mut series.members);
             for progress in members {
                 let member = progress.member.clone();
@@ -63,7 +68,12 @@ impl Series {
         }
     }
 
-    pub(crate) fn add_backlogs(&self, statuses: &mut Statuses) {
+    /// Adds what the samples show: backlogs, and times without progress.
+    pub(crate) fn add_to(&self, statuses: &mut Statuses, group: Option<&GroupId>) {
+        let wanted = self.groups.iter().filter(|(id, _)| group.is_none_or(|group| group == *id));
+        statuses.waits =
+            wanted.map(|(id, series)| (id.clone(), Arc::clone(&series.waits))).collect();
+
         for (id, members) in &mut statuses.members {
             let Some(series) = self.groups.get(id) else { continue };
             for (member, status) in members {

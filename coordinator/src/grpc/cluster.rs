@@ -1,5 +1,6 @@
 //! Service `Cluster`. Changes are done at the raft leader, one at a time; each may be repeated.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,8 +10,11 @@ use tonic::{Request, Response, Status};
 
 use super::{Services, validate};
 use crate::access::Call;
+use crate::clock::wall_clock;
+use crate::cluster_monitor::condition;
 use crate::error::CallError;
 use crate::health::log_lines_dropped;
+use crate::node_problems::node_problems;
 use crate::raft::{ChangeError, NodeAddresses, NodeId, NodeStatus, RaftStatus, Room};
 
 /// How long a change may take until it is answered. Below the patience of a client, so that it hears the reason.
@@ -167,7 +171,20 @@ impl Services {
         if let Some(own) = own {
             own.disk = disk_to_wire(raft.space().room()).into();
         }
+        wire.problems = self.problems(&wire);
         wire
+    }
+
+    fn problems(&self, status: &v1::ClusterStatusResponse) -> Vec<v1::NodeProblem> {
+        let (mut health, mut expiring) = (BTreeMap::new(), Vec::new());
+        for (NodeId(node), report) in self.0.reports.borrow().iter() {
+            let Some(reported) = report.condition else { continue };
+            health.insert(*node, condition::health(reported));
+            expiring.extend(condition::expiring_certificate(*node, reported, wall_clock().0));
+        }
+        health.extend(status.health.clone().map(|own| (status.node, own)));
+
+        [node_problems(status, &health), expiring].concat()
     }
 }
 

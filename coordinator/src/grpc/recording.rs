@@ -35,6 +35,10 @@ impl Services {
         }
     }
 
+    pub(super) fn steady_ms(&self) -> u64 {
+        self.0.clock.now().0 / 1_000_000
+    }
+
     pub(crate) fn event_counts(&self, group: &GroupId) -> Counts {
         self.0.activity.events.lock().counts(group)
     }
@@ -134,7 +138,7 @@ impl Services {
             return SAMPLE_INTERVAL;
         }
 
-        let (heard, steady_ms) = (heard(state, statuses), self.0.clock.now().0 / 1_000_000);
+        let (heard, steady_ms) = (heard(state, statuses), self.steady_ms());
         let groups = state
             .groups
             .iter()

@@ -78,9 +78,10 @@ impl Services {
 
     /// What this node knows besides the state, if it leads.
     pub(super) async fn statuses(&self, group: Option<GroupId>) -> Option<Statuses> {
-        let mut heard = self.0.driver.statuses(group).await?;
-        self.0.activity.series.lock().add_backlogs(&mut heard);
+        let mut heard = self.0.driver.statuses(group.clone()).await?;
+        self.0.activity.series.lock().add_to(&mut heard, group.as_ref());
         Some(Statuses {
+            steady_ms: self.steady_ms(),
             refused_joins: self.0.refused_joins.recent(self.0.clock.now()),
             is_disk_full: self.0.raft.space().room() != Room::Enough,
             ..heard

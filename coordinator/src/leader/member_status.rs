@@ -7,9 +7,11 @@ use tenure_core::State;
 use tenure_core::command::MemberRef;
 use tenure_core::fault::Fault;
 use tenure_model::{Epoch, GroupId, MemberId, NextOffset, Partition};
+use tenure_proto::v1;
 
 use super::health::Concern;
 use super::reported_ends::ReportedEnd;
+use super::waits::Waits;
 use crate::naming::partition_name;
 
 /// Phase of a held partition, as its member says it.
@@ -68,12 +70,25 @@ pub struct Held {
     pub fault: Option<Fault>,
     /// The offset that the home has committed, if the member reports it.
     pub committed: Option<NextOffset>,
+    pub hindrance: Option<Box<Hindrance>>,
+}
+
+/// Why the source delivers nothing of a partition, although its owner reaches the source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Hindrance {
+    Unavailable { reason: String },
+    OpenTransaction { from: NextOffset },
 }
 
 impl Held {
     /// The offset that lag and throughput are measured at. The position stands in for an unknown committed offset.
     pub fn progress(&self) -> u64 {
         self.committed.map_or(self.position, NextOffset::get)
+    }
+
+    /// The end of the partition, unless the owner has lost its source since it learned that.
+    pub fn current_end(&self) -> Option<u64> {
+        self.end_offset.filter(|_| self.fault != Some(Fault::Source))
     }
 
     /// Whether it should advance, and its position has not changed for `bound_ms`.
@@ -101,6 +116,8 @@ pub struct MemberStatus {
     pub concern: Option<Concern>,
     /// Set while it is behind the ends of its partitions.
     pub backlog: Option<Backlog>,
+    /// What its handlers do, if it reports that.
+    pub work: Option<Arc<v1::WorkReport>>,
     /// Grants that were reported as stalled, so that each is reported once.
     pub(crate) stalled: BTreeSet<(Partition, Epoch)>,
 }
@@ -139,6 +156,10 @@ pub struct Statuses {
     pub is_disk_full: bool,
     /// Where partitions end, from whoever asks their source.
     pub ends: BTreeMap<GroupId, BTreeMap<Partition, ReportedEnd>>,
+    /// How long partitions have been without progress.
+    pub waits: BTreeMap<GroupId, Arc<Waits>>,
+    /// The present time on the clock of `waits`.
+    pub steady_ms: u64,
 }
 
 /// Many members that vanished at once.

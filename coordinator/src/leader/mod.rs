@@ -31,6 +31,7 @@ pub mod reported_ends;
 pub mod sessions;
 pub mod static_members;
 mod unreported;
+pub mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -384,6 +385,7 @@ impl Leader {
             takes_as_held,
             setup_error,
             checkpoints,
+            work,
         } = heartbeat;
         let Some(session) = self.sessions.get(id) else { return };
         let heard = self.clock.at_receipt(receipt);
@@ -402,6 +404,7 @@ impl Leader {
         self.health.reported(&session.member, has_outage || !setup_error.is_empty());
         self.observations.add(&session.member, &status.held, checkpoints, state);
         status.setup_error = setup_error;
+        status.work = work;
 
         let waiting = Waiting { is_join: false, heartbeat: Some((sequence, named)), heard };
         self.waiting.add(id, waiting);

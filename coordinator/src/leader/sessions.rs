@@ -7,6 +7,7 @@ use tenure_core::command::MemberRef;
 use tenure_core::fault::Observation;
 use tenure_core::queries::Assignment;
 use tenure_model::{ClusterTime, Epoch, Index, NextOffset, Partition, Tick};
+use tenure_proto::v1;
 
 use super::leases::LeaseId;
 use super::member_status::{Held, MemberStatus, Phase};
@@ -27,6 +28,7 @@ pub struct Heartbeat {
     /// Why the member cannot use its source or a sink. Empty: no known problem.
     pub setup_error: String,
     pub checkpoints: Vec<Checkpoint>,
+    pub work: Option<Arc<v1::WorkReport>>,
 }
 
 /// An offset that a member committed in a sink under a grant.
@@ -144,6 +146,7 @@ fn running<'a>(
         still_ms: 0,
         end_offset: lag.checked_sub(1).map(|lag| position.saturating_add(lag)),
         fault: None,
+        hindrance: None,
         committed: uncommitted
             .checked_sub(1)
             .and_then(|count| NextOffset::new(position.checked_sub(count)?).ok()),

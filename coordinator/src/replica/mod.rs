@@ -4,11 +4,13 @@ pub mod digests;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tenure_core::command::Context;
 use tenure_core::lineage::Lineage;
 use tenure_core::{Applied, Command, Event, State};
 use tenure_model::{Incarnation, Index};
+use tenure_proto::raft::NodeCondition;
 use tokio::sync::{broadcast, watch};
 
 use self::digests::Digests;
@@ -46,6 +48,8 @@ pub struct GroupMachine {
     space: Space,
     /// What this node reports as its addresses.
     advertised: Advertised,
+    /// What this node reports about its disk, access files and certificate.
+    condition: Arc<Mutex<Option<NodeCondition>>>,
 }
 
 impl Default for GroupMachine {
@@ -57,6 +61,7 @@ impl Default for GroupMachine {
             digests: Digests::default(),
             space: Space::default(),
             advertised: Advertised::default(),
+            condition: Arc::default(),
         }
     }
 }
@@ -70,6 +75,10 @@ impl GroupMachine {
 
     pub(crate) fn advertising(self, advertised: Advertised) -> Self {
         Self { advertised, ..self }
+    }
+
+    pub(crate) fn set_condition(&self, condition: NodeCondition) {
+        *self.condition.lock() = Some(condition);
     }
 
     /// The state as applied.
@@ -188,6 +197,7 @@ impl Machine for GroupMachine {
         report.unix_ms = Some(wall_clock().0);
         report.client_address.clone_from(&self.advertised.client_address);
         report.raft_address.clone_from(&self.advertised.raft_address);
+        report.condition = *self.condition.lock();
         report.encode_to_vec()
     }
 }

@@ -159,11 +159,12 @@ impl Session {
         Ok(self.enqueue(request, command))
     }
 
-    fn heartbeat(&self, beat: v1::Heartbeat, receipt: Tick) -> Result<Received, CallError> {
+    fn heartbeat(&self, mut beat: v1::Heartbeat, receipt: Tick) -> Result<Received, CallError> {
         let (session, sequence, takes_as_held) = (self.id, beat.sequence, beat.takes_as_held);
         let setup_error =
             validate::text("heartbeat.setup_error", &beat.setup_error, ERROR_TEXT_BYTES_MAX)?;
         let checkpoints = validate::checkpoints(&beat.checkpoints)?;
+        let work = beat.work.take().map(validate::work).transpose()?;
         let report = validate::report(beat)?;
         Ok(Received::Heartbeat(Heartbeat {
             session,
@@ -173,6 +174,7 @@ impl Session {
             takes_as_held,
             setup_error,
             checkpoints,
+            work,
         }))
     }
 

@@ -1,6 +1,7 @@
 //! Converts the messages of a member to commands. An error names the malformed field.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 use tenure_core::command::{
@@ -23,7 +24,7 @@ use tenure_proto::convert::{
 };
 use tenure_proto::v1;
 
-use crate::leader::member_status::{Held, Phase};
+use crate::leader::member_status::{Held, Hindrance, Phase};
 use crate::leader::sessions::{Checkpoint, Report};
 
 /// Reads a join; lengths that are 0 are the coordinator's.
@@ -206,6 +207,7 @@ fn held(wire: &[v1::HeldPartition]) -> Result<Vec<Held>, Malformed> {
                 error: text(FIELD, &held.error, ERROR_TEXT_BYTES_MAX)?,
                 still_ms: held.still_ms,
                 fault: fault(FIELD, held.fault)?,
+                hindrance: hindrance(FIELD, held)?.map(Box::new),
                 committed: held.committed.map(|next| next_offset(FIELD, next)).transpose()?,
                 end_offset: match held.end_offset {
                     Some(end) => Some(next_offset(FIELD, end)?.get()),
@@ -214,6 +216,24 @@ fn held(wire: &[v1::HeldPartition]) -> Result<Vec<Held>, Malformed> {
             })
         })
         .collect()
+}
+
+fn hindrance(
+    field: &'static str,
+    held: &v1::HeldPartition,
+) -> Result<Option<Hindrance>, Malformed> {
+    if !held.unavailable.is_empty() {
+        let reason = text(field, &held.unavailable, ERROR_TEXT_BYTES_MAX)?;
+        return Ok(Some(Hindrance::Unavailable { reason }));
+    }
+    let from = held.open_transaction.map(|from| next_offset(field, from)).transpose()?;
+    Ok(from.map(|from| Hindrance::OpenTransaction { from }))
+}
+
+/// Bounds the size of a work report.
+pub fn work(wire: v1::WorkReport) -> Result<Arc<v1::WorkReport>, Malformed> {
+    at_most("heartbeat.work", prost::Message::encoded_len(&wire), 2 * ERROR_TEXT_BYTES_MAX)?;
+    Ok(Arc::new(wire))
 }
 
 /// Reads the word that a member is prepared.

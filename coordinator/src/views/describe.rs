@@ -10,13 +10,13 @@ use tenure_core::fault::Fault;
 use tenure_core::intent::{Intent, IntentId, Scope, Selector};
 use tenure_core::reset::OffsetReset;
 use tenure_core::state::{Group, Member, Ownership, PartitionState};
-use tenure_model::{GroupId, InstanceId, MemberId, Partition};
+use tenure_model::{GroupId, InstanceId, MemberId, Partition, PartitionIndex};
 use tenure_proto::convert::{
     group_settings_to_wire, offset_move_to_wire, offset_target_to_wire, partition_to_wire,
 };
 use tenure_proto::v1;
 
-use super::diagnosis::{Diagnosis, Known, is_sink_unreachable};
+use super::diagnosis::{Diagnosis, Known, health, is_sink_unreachable};
 use super::heard::{self, Heard, held_by};
 use super::history::operated;
 use super::lag::Lags;
@@ -32,16 +32,15 @@ const SAMPLE_SIZE: usize = 100;
 
 /// All groups.
 pub(crate) fn list_groups(state: &State, heard: Heard<'_>) -> v1::ListGroupsResponse {
-    let groups = state.groups.iter().map(|(id, group)| v1::GroupSummary {
-        not_advancing: heard.stalled(id, group),
-        diagnosis: Known { state, id, group, heard }.at_a_glance().map(|found| found.to_wire()),
-        lag: Lags::new(id, group, heard).sum(group.partitions.keys()),
-        ..summary(state, id, group)
+    let groups = state.groups.iter().map(|(id, group)| {
+        let known = Known { state, id, group, heard };
+        summary(known, &Lags::new(id, group, heard), known.verdict().as_ref())
     });
     v1::ListGroupsResponse { groups: groups.collect(), revision: state.applied.0 }
 }
 
-fn summary(state: &State, id: &GroupId, group: &Group) -> v1::GroupSummary {
+fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1::GroupSummary {
+    let Known { state, id, group, heard } = known;
     let owned: usize = group.members.values().map(|member| member.owned.len()).sum();
     let paused = group.paused_count();
     v1::GroupSummary {
@@ -52,8 +51,8 @@ fn summary(state: &State, id: &GroupId, group: &Group) -> v1::GroupSummary {
         unowned: count(group.partitions.len() - owned - paused - group.idle_resource_count()),
         revoking: count(group.revoking().count()),
         settings: Some(group_settings_to_wire(&group.settings)),
-        not_advancing: None,
-        lag: None,
+        not_advancing: heard.stalled(id, group),
+        lag: lags.sum(group.partitions.keys()),
         halted: group
             .halt
             .as_ref()
@@ -65,7 +64,12 @@ fn summary(state: &State, id: &GroupId, group: &Group) -> v1::GroupSummary {
             reason: fence.reason.clone(),
             missing: count(group.partitions.values().filter(|state| !group.is_shut(state)).count()),
         }),
-        ..v1::GroupSummary::default()
+        diagnosis: verdict.map(Diagnosis::to_wire),
+        health: health(verdict).into(),
+        no_progress_ms: known.longest_wait_ms(),
+        dead_letters: known.dead_letters(),
+        outbox: known.outbox(),
+        deferred: known.deferred(),
     }
 }
 
@@ -84,7 +88,7 @@ pub(crate) fn describe_group(
     });
     v1::DescribeGroupResponse {
         partitions: partitions.collect(),
-        ..overview(known, &lags, &diagnoses, None)
+        ..overview(known, &lags, &diagnoses)
     }
 }
 
@@ -93,7 +97,7 @@ pub(super) fn sampled_overview(known: Known<'_>) -> v1::DescribeGroupResponse {
     let Known { id, group, heard, .. } = known;
     let lags = Lags::new(id, group, heard);
     if group.partitions.len() <= DIAGNOSED_MAX {
-        return overview(known, &lags, &diagnose(known, group.partitions.iter()), None);
+        return overview(known, &lags, &diagnose(known, group.partitions.iter()));
     }
 
     let mut sample = Vec::from_iter(group.partitions.iter().take(SAMPLE_SIZE));
@@ -106,7 +110,7 @@ pub(super) fn sampled_overview(known: Known<'_>) -> v1::DescribeGroupResponse {
             sample.extend(group.partitions.get(partition).map(|found| (partition, found)));
         }
     }
-    overview(known, &lags, &diagnose(known, sample.into_iter()), known.at_a_glance())
+    overview(known, &lags, &diagnose(known, sample.into_iter()))
 }
 
 fn diagnose<'a>(
@@ -129,6 +133,11 @@ pub(super) fn describe_partition(
     let mut info = partition_info(id, group, partition, found, heard);
     info.offset_reset = found.offset_reset.as_deref().map(|reset| reset_info(state, reset));
     info.diagnosis = diagnosis.map(Diagnosis::to_wire);
+    info.health = health(diagnosis).into();
+    if diagnosis.is_some() {
+        let held = known.held(partition, found);
+        info.no_progress_ms = known.no_progress_ms(partition, found, held.as_ref());
+    }
 
     if group.awaits_former_leases() && found.ownership.owner().is_none() {
         info.cause = format!("leases from before the restore may last; {}", info.cause);
@@ -150,12 +159,11 @@ pub(super) fn describe_partition(
     info
 }
 
-/// Everything but the partitions. `other` is a problem that `diagnoses` may lack.
+/// Everything but the partitions.
 fn overview(
     known: Known<'_>,
     lags: &Lags<'_>,
     diagnoses: &BTreeMap<Partition, Diagnosis>,
-    other: Option<Diagnosis>,
 ) -> v1::DescribeGroupResponse {
     let Known { state, id, group, heard } = known;
     let members: Vec<(v1::MemberInfo, Option<Diagnosis>)> = group
@@ -169,16 +177,16 @@ fn overview(
             (v1::MemberInfo { lag, ..member_info(id, name, member, heard) }, diagnosis)
         })
         .collect();
-    let gravest = known.of_group().or_else(|| {
-        let of_members = members.iter().filter_map(|(_, diagnosis)| diagnosis.as_ref());
-        let of_all = known.of_refused_join().into_iter().chain(known.of_moves()).chain(other);
-        diagnoses.values().chain(of_members).min().cloned().into_iter().chain(of_all).min()
-    });
-    let topics = group.topics.iter().map(|(topic_id, topic)| v1::TopicInfo {
-        topic: topic.name.to_string(),
-        topic_id: topic_id.to_string(),
-        partition_count: topic.partition_count,
-        lag: None,
+    let gravest = diagnoses.values().min().cloned().into_iter().chain(known.verdict()).min();
+    let topics = group.topics.iter().map(|(topic_id, topic)| {
+        let first = PartitionIndex::new(0).map(|index| Partition { topic_id: *topic_id, index });
+        let partitions = group.partitions.iter_from(first).map(|(partition, _)| partition);
+        v1::TopicInfo {
+            topic: topic.name.to_string(),
+            topic_id: topic_id.to_string(),
+            partition_count: topic.partition_count,
+            lag: lags.sum(partitions.take_while(|partition| partition.topic_id == *topic_id)),
+        }
     });
     let intents = group.intents.iter();
     let intents = intents.map(|(intent_id, intent)| v1::Intent {
@@ -188,12 +196,7 @@ fn overview(
         ..intent_info(state, group, intent_id, intent)
     });
     v1::DescribeGroupResponse {
-        summary: Some(v1::GroupSummary {
-            not_advancing: heard.stalled(id, group),
-            diagnosis: gravest.as_ref().map(Diagnosis::to_wire),
-            lag: lags.sum(group.partitions.keys()),
-            ..summary(state, id, group)
-        }),
+        summary: Some(summary(known, lags, gravest.as_ref())),
         members: members
             .into_iter()
             .map(|(info, diagnosis)| v1::MemberInfo {
@@ -272,7 +275,7 @@ fn member_info(
         labels: Some(labels_to_wire(&member.labels)),
         diagnosis: None,
         records_per_second: status.and_then(|status| status.records_per_second),
-        dead_letters: None,
+        dead_letters: status.and_then(|status| status.work.as_ref()?.dead_letters.clone()),
     }
 }
 

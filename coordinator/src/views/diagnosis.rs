@@ -10,10 +10,10 @@ use tenure_core::history::PastGrant;
 use tenure_core::intent::{Intent, IntentId};
 use tenure_core::state::{Group, Member, Ownership, PartitionState, Topic};
 use tenure_model::limits::SINK_UNREACHABLE_AFTER;
-use tenure_model::{GroupId, MemberId, Partition, TopicName};
+use tenure_model::{GroupId, MemberId, NextOffset, Partition, TopicName};
 use tenure_proto::v1;
 
-use super::heard::Heard;
+use super::heard::{Heard, committed};
 use super::operations::target_text;
 use super::wire::count;
 use crate::naming::{partition_name, with_topic_names};
@@ -25,17 +25,18 @@ mod legacy;
 mod members;
 mod owned;
 mod problem;
+mod progress;
+mod verdict;
+mod work;
 
 use problem::Problem;
+pub(super) use verdict::health;
 
 /// From how many owners in a row on that a partition has lost it may be what ends them.
 const OWNERS_LOST: usize = 3;
 
 /// How long that is told of, in milliseconds, after the last of them.
 const OWNERS_LOST_TOLD_MS: u64 = 600_000;
-
-/// Partitions that a list of groups looks at, of each group.
-const LOOKED_AT: usize = 100;
 
 /// One problem, with names and numbers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,11 +46,26 @@ pub(super) struct Diagnosis {
     rank: Reverse<u64>,
     cause: String,
     next: String,
+    /// The name of the partition that it concerns; empty: no single one.
+    partition: String,
+    /// The one record that fails, and whether `next` advises to skip it.
+    record: Option<(NextOffset, bool)>,
 }
 
 impl Diagnosis {
     fn new(problem: Problem, cause: String, next: impl Into<String>) -> Self {
-        Self { problem, rank: Reverse(0), cause, next: next.into() }
+        let (rank, partition) = (Reverse(0), String::new());
+        Self { problem, rank, cause, next: next.into(), partition, record: None }
+    }
+
+    /// Whether it is temporary or intended.
+    pub(super) fn passes(&self) -> bool {
+        self.problem >= Problem::LeasesBeforeRestore
+    }
+
+    /// 0 for the most severe problem.
+    pub(super) const fn severity(&self) -> u64 {
+        self.problem as u64
     }
 
     pub(super) fn to_wire(&self) -> v1::Diagnosis {
@@ -57,8 +73,9 @@ impl Diagnosis {
             problem: self.problem.as_str().to_owned(),
             cause: self.cause.clone(),
             next: self.next.clone(),
-            passes: self.problem >= Problem::LeasesBeforeRestore,
-            ..v1::Diagnosis::default()
+            passes: self.passes(),
+            partition: self.partition.clone(),
+            skip_offset: self.record.filter(|(_, skip)| *skip).map(|(record, _)| record.get()),
         }
     }
 }
@@ -106,45 +123,6 @@ impl Known<'_> {
         ))
     }
 
-    /// The gravest problem, as far as a look at a few partitions tells: for lists of many groups.
-    pub(super) fn at_a_glance(&self) -> Option<Diagnosis> {
-        let group = self.group;
-        // Its consumers may have ended for good.
-        if group.members.is_empty() {
-            return self.of_group().or_else(|| self.of_refused_join());
-        }
-        let looked = |partition| {
-            let found = group.partitions.get(&partition)?;
-            self.of_partition(partition, found)
-        };
-        // Failures first: of what only does not run there may be many for one good reason.
-        let (mut failed, mut suspects) = (Vec::new(), Vec::new());
-        for (partition, found) in &group.partitions {
-            let may_be_wrong = || {
-                !found.runs() || found.preparation.is_some() || self.lost_owners(found).is_some()
-            };
-            if found.failed_acquires.is_some() || found.is_stopped() {
-                failed.push(*partition);
-            } else if suspects.len() < LOOKED_AT && may_be_wrong() {
-                suspects.push(*partition);
-            }
-            if failed.len() == LOOKED_AT {
-                break;
-            }
-        }
-        let suspects = group.quarantined().take(LOOKED_AT).chain(failed).chain(suspects);
-        let members = group.members.iter();
-        let wrong = members.clone().filter_map(|(name, _)| self.heard.report(self.id, name));
-        let wrong = wrong
-            .flat_map(|report| report.held.iter())
-            .filter(|held| !held.error.is_empty() || held.is_stalled(self.heard.stalled_after_ms));
-        let wrong = wrong.map(|held| held.partition).take(LOOKED_AT);
-        let of_members = members.filter_map(|(name, member)| self.of_member(name, member));
-        let all = suspects.chain(wrong).filter_map(looked).chain(of_members);
-        let all = all.chain(self.of_refused_join()).chain(self.of_moves());
-        self.of_group().or_else(|| all.min())
-    }
-
     /// Members that have more to do than others, for longer than need be.
     pub(super) fn of_moves(&self) -> Option<Diagnosis> {
         let (id, load) = (self.id, &self.group.settings.load);
@@ -182,6 +160,20 @@ impl Known<'_> {
         found: &PartitionState,
     ) -> Option<Diagnosis> {
         let name = partition_name(self.state, self.id, partition);
+        let diagnosis = self.of_ownership(&name, partition, found);
+        let mut diagnosis = self.of_progress(&name, partition, found, diagnosis)?;
+        if diagnosis.partition.is_empty() && self.of_group().is_none() {
+            diagnosis.partition = name;
+        }
+        Some(diagnosis)
+    }
+
+    fn of_ownership(
+        &self,
+        name: &str,
+        partition: Partition,
+        found: &PartitionState,
+    ) -> Option<Diagnosis> {
         if let Some(seen) = self.state.epoch_not_given(found) {
             let counter = self.state.epoch_counter;
             return Some(Diagnosis::new(
@@ -197,24 +189,24 @@ impl Known<'_> {
             && found.is_stopped()
             && topic.frozen_by.is_none()
         {
-            return Some(self.of_divergence(&name, **divergence));
+            return Some(self.of_divergence(name, **divergence));
         }
         let diagnosis = match &found.ownership {
             Ownership::Free => {
-                self.of_group().or_else(|| self.of_free(&name, topic, partition, found))
+                self.of_group().or_else(|| self.of_free(name, topic, partition, found))
             }
             Ownership::Held { member, .. } | Ownership::Revoking { member } => {
-                self.of_owned(&name, member, partition, found)
+                self.of_owned(name, member, partition, found)
             }
         };
-        let mut diagnosis = diagnosis.into_iter().chain(self.of_lost_owners(&name, found)).min()?;
+        let mut diagnosis = diagnosis.into_iter().chain(self.of_lost_owners(name, found)).min()?;
         if let Some(reset) = found.offset_reset.as_ref().filter(|reset| reset.is_pending()) {
             diagnosis.cause += &match reset.shift {
                 Some(shift) => format!("; its next owner shifts its offset by {shift}"),
                 None => format!("; its next owner resets its offset to {}", target_text(reset.to)),
             };
             diagnosis.next +=
-                &format!("; {} cancels the reset", self.change("offsets undo", Some(&name), &[]));
+                &format!("; {} cancels the reset", self.change("offsets undo", Some(name), &[]));
         }
         Some(diagnosis)
     }
@@ -267,14 +259,17 @@ impl Known<'_> {
         }
         let topic_name = &topic.name;
         if let Some(pause) = group.paused_by(partition) {
-            if let Some(found) = group.intents.get(&pause).filter(|found| found.is_automatic()) {
-                let again = found.until.map_or(0, |until| until.since(self.state.time));
+            if let Some(intent) = group.intents.get(&pause).filter(|found| found.is_automatic()) {
+                let again = intent.until.map_or(0, |until| until.since(self.state.time));
                 let next = format!(
                     "check why their processes exited; after the fix, run {}; the next retry is in {}",
                     self.lift(&pause),
                     seconds(again)
                 );
-                return diagnosis(Problem::Quarantined, found.reason.clone(), next);
+                let offset = first_unprocessed(found)
+                    .map(|offset| format!("; the first unprocessed record is at offset {offset}"));
+                let why = intent.reason.clone() + &offset.unwrap_or_default();
+                return diagnosis(Problem::Quarantined, why, next);
             }
             let why = format!("it is paused{}", self.by(&pause));
             return diagnosis(Problem::PartitionPaused, why, self.lift(&pause));
@@ -457,6 +452,13 @@ pub(super) fn is_sink_unreachable(
     let may_own = |member: &&MemberId| group.may_own(member, partition);
     let members = count(group.members.keys().filter(may_own).count()).max(1);
     failed.last.sink.is_some() && failed.count >= members.min(SINK_UNREACHABLE_AFTER)
+}
+
+/// Where the owners of a partition stopped, or else where the last one started.
+fn first_unprocessed(found: &PartitionState) -> Option<u64> {
+    let mut past = found.past.iter().flat_map(|past| past.grants.iter().rev());
+    committed(found, None)
+        .or_else(|| past.find_map(|grant| grant.records.first).map(NextOffset::get))
 }
 
 fn seconds(ms: u64) -> String {

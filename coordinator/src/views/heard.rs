@@ -5,11 +5,13 @@ use tenure_core::command::Failure;
 use tenure_core::fault::Fault;
 use tenure_core::state::{Group, PartitionState};
 use tenure_model::{GroupId, MemberId, NextOffset, Partition, Timestamp};
+use tenure_proto::v1;
 
 use super::wire::count;
 use crate::leader::member_status::{
     Held, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses, Vanished,
 };
+use crate::leader::waits::Waits;
 
 /// What the raft leader knows from the heartbeats of members; nothing where it was not asked.
 #[derive(Clone, Copy)]
@@ -69,6 +71,18 @@ impl Heard<'_> {
         let range = found.records.first.zip(held.and_then(|held| held.end_offset));
         let is_idle = range.is_some_and(|(first, end)| end <= first.get());
         (!found.runs() || (self.is_new(found) && !is_idle)).then_some(failure)
+    }
+
+    /// The waits of a group, and the present time on their clock.
+    pub(super) fn waits(&self, group: &GroupId) -> Option<(&Waits, u64)> {
+        let statuses = self.statuses?;
+        Some((statuses.waits.get(group)?, statuses.steady_ms))
+    }
+
+    /// The work reports of a group's members.
+    pub(super) fn work(&self, group: &GroupId) -> impl Iterator<Item = &v1::WorkReport> {
+        let members = self.statuses.and_then(|statuses| statuses.members.get(group));
+        members.into_iter().flatten().filter_map(|(_, status)| status.work.as_deref())
     }
 
     /// Targets of a group that were refused one after the other.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tenure_core::state::{Group, PartitionState};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
-use tenure_model::{GroupId, Partition};
+use tenure_model::{GroupId, MemberId, Partition};
 use tenure_proto::convert::{Malformed, at_most, name, next_offset, partition};
 use tenure_proto::v1;
 
@@ -43,6 +43,7 @@ impl<'a> Lags<'a> {
     pub(super) fn new(id: &GroupId, group: &'a Group, heard: Heard<'_>) -> Self {
         let Some(statuses) = heard.statuses else { return Self { group, known: BTreeMap::new() } };
         let members = statuses.members.get(id).into_iter().flatten();
+        let members = members.filter(|(name, _)| !is_silent(group, name));
         let reported = statuses.ends.get(id);
         let held = members.flat_map(|(_, status)| status.held.iter()).filter(|held| {
             let has_end = held.end_offset.is_some() || reported.is_some();
@@ -84,7 +85,7 @@ impl<'a> Lags<'a> {
                     all_timed &= lag.waiting_ms.is_some();
                     sum.age_ms = sum.age_ms.max(lag.age_ms);
                 }
-                None => unknown += u32::from(self.has_records(*partition)),
+                None => unknown += u32::from(has_records(self.group, *partition)),
             }
         }
 
@@ -93,25 +94,30 @@ impl<'a> Lags<'a> {
         let waiting_ms = sum.waiting_ms.filter(|ms| *ms > 0 || (all_timed && unknown == 0));
         Some(v1::Lag { unknown, waiting_ms, ..sum })
     }
+}
 
-    /// Whether it has records for the group to read: a name that is owned has none, and those of an earlier life of a topic
-    /// are gone.
-    fn has_records(&self, partition: Partition) -> bool {
-        let topic = self.group.topics.get(&partition.topic_id);
-        topic.is_some_and(|topic| {
-            topic.frozen_by.is_none() && !topic.is_resource(partition.topic_id)
-        })
-    }
+/// Whether it has records for the group to read: a name that is owned has none, and those of an earlier life of a topic
+/// are gone.
+pub(super) fn has_records(group: &Group, partition: Partition) -> bool {
+    let topic = group.topics.get(&partition.topic_id);
+    topic.is_some_and(|topic| topic.frozen_by.is_none() && !topic.is_resource(partition.topic_id))
+}
+
+/// The last heartbeat of a silent member is no evidence of the present lag.
+fn is_silent(group: &Group, member: &MemberId) -> bool {
+    group.members.get(member).is_some_and(|member| member.silent_until.is_some())
 }
 
 /// The lag of one partition, without a pass over its group.
 pub(super) fn of_partition(
     id: &GroupId,
+    group: &Group,
     partition: Partition,
     found: &PartitionState,
     heard: Heard<'_>,
 ) -> Option<v1::Lag> {
-    let report = found.ownership.owner().and_then(|owner| heard.report(id, owner));
+    let owner = found.ownership.owner().filter(|owner| !is_silent(group, owner));
+    let report = owner.and_then(|owner| heard.report(id, owner));
     let held = report.and_then(|report| held_by(report, partition, found));
     let reported = heard.statuses?.ends.get(id).and_then(|ends| ends.get(&partition));
     lag(found, held.as_ref().filter(|held| is_reading(held.phase)), reported)
@@ -125,7 +131,7 @@ fn lag(
 ) -> Option<v1::Lag> {
     let position = held.map(Held::progress).or_else(|| committed(found, None));
     let position = position.or_else(|| reported?.position)?;
-    let end = held.and_then(|held| held.end_offset);
+    let end = held.and_then(Held::current_end);
     let (end, age_ms) = match (end, reported) {
         (Some(end), _) => (end, 0),
         (None, Some(reported)) => (reported.end_offset, reported.age_ms),
@@ -168,6 +174,7 @@ mod tests {
             end_offset: Some(100),
             fault: None,
             committed: None,
+            hindrance: None,
         }
     }
 

@@ -92,7 +92,7 @@ pub(crate) fn query_group(
         let info = describe_partition(known, *partition, found, diagnosis.as_ref());
         if !query.only_problems || diagnosis.is_some() || info.error.is_none() {
             partitions.push(v1::PartitionInfo {
-                lag: lag::of_partition(id, *partition, found, heard),
+                lag: lag::of_partition(id, group, *partition, found, heard),
                 ..info
             });
         }

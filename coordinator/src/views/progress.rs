@@ -1,17 +1,24 @@
 //! The positions and lags of a group at one moment.
 
-use tenure_core::state::Group;
+use std::collections::BTreeMap;
+
+use tenure_core::state::{Group, PartitionState};
 use tenure_model::{Epoch, GroupId, MemberId, Partition};
 use tenure_proto::v1;
 
-use super::heard::{Heard, is_reading};
-use super::lag::Lags;
-use crate::leader::member_status::{Held, MemberStatus};
+use super::heard::{Heard, committed, is_reading};
+use super::lag::{Lags, has_records};
+use crate::leader::member_status::{Held, Hindrance, MemberStatus};
+use crate::leader::waits::{Evidence, STILL_REPORTED_MS, Sample};
+
+/// An older end offset is no evidence that nothing waits. A reporter sends one every 10 s.
+const END_FRESH_MS: u64 = 25_000;
 
 pub(crate) struct GroupProgress {
     pub(crate) lag: Option<v1::Lag>,
     /// The members that have sent a heartbeat.
     pub(crate) members: Vec<MemberProgress>,
+    pub(crate) partitions: Vec<Sample>,
 }
 
 pub(crate) struct MemberProgress {
@@ -39,16 +46,60 @@ pub(crate) fn of_group(id: &GroupId, group: &Group, heard: Heard<'_>) -> GroupPr
         lag: lags.of(held.partition).map(|lag| lag.records),
     };
 
-    let mut members = Vec::new();
+    let (mut members, mut reported) = (Vec::new(), BTreeMap::new());
     for (name, member) in &group.members {
         let Some(report) = heard.report(id, name) else { continue };
+        if member.silent_until.is_none() {
+            reported.extend(report.held.iter().map(|held| ((held.partition, held.epoch), held)));
+        }
+
         let mut grants: Vec<_> = being_read(group, report).map(progress).collect();
         grants.sort_unstable_by_key(|grant| grant.epoch);
 
         let heartbeat_interval_ms = member.heartbeat_interval_ms;
         members.push(MemberProgress { member: name.clone(), heartbeat_interval_ms, grants });
     }
-    GroupProgress { lag: lags.sum(group.partitions.keys()), members }
+
+    let mut partitions = Vec::new();
+    for (&partition, found) in &group.partitions {
+        let grant = found.ownership.owner().and(found.epoch).map(|epoch| (partition, epoch));
+        let held = grant.and_then(|grant| reported.get(&grant)).copied();
+        let evidence = evidence(group, partition, found, held, lags.of(partition));
+        partitions.push(Sample { partition, committed: committed(found, held), evidence });
+    }
+    GroupProgress { lag: lags.sum(group.partitions.keys()), members, partitions }
+}
+
+/// What is known at this moment about the progress of a partition.
+pub(super) fn evidence(
+    group: &Group,
+    partition: Partition,
+    found: &PartitionState,
+    held: Option<&Held>,
+    lag: Option<v1::Lag>,
+) -> Evidence {
+    let pause = group.paused_by(partition).and_then(|pause| group.intents.get(&pause));
+    let is_stopped = group.is_fenced() || pause.is_some_and(|pause| !pause.is_automatic());
+    if is_stopped || !has_records(group, partition) {
+        return Evidence::NothingWaits;
+    }
+
+    let for_ms = held.map_or(0, |held| held.still_ms);
+    // Without a committed offset, the lag omits the records that a stuck handler holds.
+    let is_exact = held.is_none() || for_ms < STILL_REPORTED_MS || committed(found, held).is_some();
+    if is_exact && lag.is_some_and(|lag| lag.records == 0 && lag.age_ms < END_FRESH_MS) {
+        return Evidence::NothingWaits;
+    }
+
+    let is_unhindered = |held: &Held| {
+        held.fault.is_none()
+            && !matches!(held.hindrance.as_deref(), Some(Hindrance::Unavailable { .. }))
+    };
+    if found.runs() && for_ms < STILL_REPORTED_MS && held.is_some_and(is_unhindered) {
+        Evidence::Active
+    } else {
+        Evidence::Missing { for_ms }
+    }
 }
 
 /// The grants in a heartbeat that are current and have a position.

@@ -9,7 +9,7 @@ use tenure_model::{Epoch, GroupId, MemberId, Partition};
 use tenure_proto::v1::{self, PartitionOrder};
 
 use super::describe::describe_partition;
-use super::diagnosis::Known;
+use super::diagnosis::{Diagnosis, Known};
 use super::heard::Heard;
 use super::history::history;
 use super::lag::{self, Lags};
@@ -25,13 +25,17 @@ pub(crate) fn search(
 ) -> Result<v1::SearchPartitionsResponse, Rejection> {
     let known = Known { state, id, group: state.group(id)?, heard };
     let filter = Filter::parse(request.search.trim(), known.group);
-    let keys = Keys::new(known, request.order());
+    let keys = Keys::new(known, request);
 
     let mut rows = Vec::new();
     for (partition, found) in &known.group.partitions {
         let Some(topic) = known.group.topics.get(&partition.topic_id) else { continue };
         let row = Row { topic: topic.name.as_str(), partition: *partition, found, key: None };
-        if filter.matches(&row) {
+        let is_wanted = filter.matches(&row)
+            && (!request.only_lagging || keys.lag(&row).is_some_and(|lag| lag > 0))
+            && (!request.only_problems
+                || keys.diagnosis(&row).is_some_and(|found| !found.passes()));
+        if is_wanted {
             rows.push(Row { key: keys.of(&row), ..row });
         }
     }
@@ -116,12 +120,14 @@ struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    fn new(known: Known<'a>, order: PartitionOrder) -> Self {
-        let Known { id, group, heard, .. } = known;
-        let lags = (order == PartitionOrder::Lag).then(|| Lags::new(id, group, heard));
+    fn new(known: Known<'a>, request: &v1::SearchPartitionsRequest) -> Self {
+        let (Known { id, group, heard, .. }, order) = (known, request.order());
+        let needs_lags =
+            request.only_lagging || matches!(order, PartitionOrder::Lag | PartitionOrder::State);
+        let lags = needs_lags.then(|| Lags::new(id, group, heard));
 
         let mut held = BTreeMap::new();
-        if matches!(order, PartitionOrder::State | PartitionOrder::Position)
+        if order == PartitionOrder::Position
             && let Some(reports) = heard.statuses.and_then(|statuses| statuses.members.get(id))
         {
             let grants = reports.values().flat_map(|report| being_read(group, report));
@@ -140,28 +146,25 @@ impl<'a> Keys<'a> {
                 Some(held) => held.position,
                 None => super::heard::committed(row.found, None)?,
             },
-            PartitionOrder::Lag => self.lags.as_ref()?.of(row.partition)?.records,
+            PartitionOrder::Lag => self.lag(row)?,
             PartitionOrder::Changed => row.found.changed_at.0,
         };
         Some(("", number))
     }
 
-    fn state_rank(&self, row: &Row<'_>) -> u64 {
-        let Known { group, heard, .. } = self.known;
-        let is_stalled =
-            |held: &&Held| !held.error.is_empty() || held.is_stalled(heard.stalled_after_ms);
-        if row.found.failed_acquires.is_some()
-            || self.held.get(&row.partition).is_some_and(is_stalled)
-        {
-            return 0;
-        }
+    fn lag(&self, row: &Row<'_>) -> Option<u64> {
+        Some(self.lags.as_ref()?.of(row.partition)?.records)
+    }
 
-        match row.owner() {
-            None if !group.is_fenced() && group.paused_by(row.partition).is_none() => 1,
-            Some(_) if !row.found.runs() => 2,
-            None => 3,
-            Some(_) => 4,
-        }
+    fn diagnosis(&self, row: &Row<'_>) -> Option<Diagnosis> {
+        self.known.of_partition(row.partition, row.found)
+    }
+
+    /// The severity in the highest byte, and the inverted lag below it.
+    fn state_rank(&self, row: &Row<'_>) -> u64 {
+        const LAG_MAX: u64 = u64::MAX >> 8;
+        let severity = self.diagnosis(row).map_or(u8::MAX.into(), |found| found.severity());
+        severity << 56 | LAG_MAX.saturating_sub(self.lag(row).unwrap_or(0))
     }
 }
 
@@ -169,7 +172,7 @@ fn describe(known: Known<'_>, row: &Row<'_>, with_history: bool) -> v1::FoundPar
     let Row { partition, found, .. } = *row;
     let diagnosis = known.of_partition(partition, found);
     let info = v1::PartitionInfo {
-        lag: lag::of_partition(known.id, partition, found, known.heard),
+        lag: lag::of_partition(known.id, known.group, partition, found, known.heard),
         ..describe_partition(known, partition, found, diagnosis.as_ref())
     };
 

@@ -49,11 +49,13 @@ pub(super) async fn scrape(services: &Services, call: &Call) -> Result<Vec<u8>, 
         }
     }
     of_peers(&facts, &status.nodes)?;
+    of_node_problems(&facts, &status.problems)?;
 
     let mut groups = services.groups().await;
     groups.retain(|group| call.sees(&group.group));
     gauge("tenure_groups", "Groups of consumers", number(groups.len() as u64))?;
     of_groups(&facts, &groups)?;
+    of_rows(&facts, &groups)?;
     of_events(&facts, services, &groups)?;
     of_identities(&facts, call)?;
     let mut text = Vec::new();
@@ -96,6 +98,18 @@ fn of_peers(facts: &Registry, nodes: &[v1::ClusterNode]) -> Result<(), prometheu
     facts.register(Box::new(gauges))
 }
 
+fn of_node_problems(
+    facts: &Registry,
+    problems: &[v1::NodeProblem],
+) -> Result<(), prometheus::Error> {
+    let help = "1 for each problem of a node, as `tenure cluster` names it";
+    let gauges = GaugeVec::new(Opts::new("tenure_node_problem", help), &["node_id", "problem"])?;
+    for v1::NodeProblem { node, kind, .. } in problems {
+        gauges.with_label_values(&[&node.to_string(), kind]).set(1.0);
+    }
+    facts.register(Box::new(gauges))
+}
+
 type OfEvents = (&'static str, &'static str, fn(Counts) -> u64);
 
 const OF_EVENTS: [OfEvents; 4] = [
@@ -133,7 +147,34 @@ fn of_events(
 /// A fact about each group; nothing where it is not known.
 type OfGroup = (&'static str, &'static str, fn(&v1::GroupSummary) -> Option<f64>);
 
-const OF_GROUPS: [OfGroup; 11] = [
+const OF_GROUPS: [OfGroup; 17] = [
+    (
+        "tenure_group_healthy",
+        "1 while there is evidence that all partitions make progress",
+        |group| {
+            let is_known = group.no_progress_ms.is_some() && group.health() != v1::Health::Unknown;
+            is_known.then(|| u8::from(group.health() == v1::Health::Healthy).into())
+        },
+    ),
+    (
+        "tenure_group_no_progress_seconds",
+        "Longest time that a partition has waited for a commit",
+        |group| group.no_progress_ms.map(seconds),
+    ),
+    ("tenure_group_dead_letters", "Dead letters since the running members started", |group| {
+        Some(number(group.dead_letters.as_ref()?.count))
+    }),
+    ("tenure_group_dead_letters_per_minute", "Dead letters in the last minute", |group| {
+        Some(number(group.dead_letters.as_ref()?.last_minute))
+    }),
+    ("tenure_group_outbox_oldest_seconds", "How long the oldest outbox row has waited", |group| {
+        Some(seconds(group.outbox.as_ref()?.oldest_ms))
+    }),
+    (
+        "tenure_group_deferred_oldest_seconds",
+        "How long the oldest deferred row has been due",
+        |group| Some(seconds(group.deferred.as_ref()?.oldest_ms)),
+    ),
     ("tenure_group_members", "Members of a group", |group| Some(group.members.into())),
     ("tenure_group_partitions", "Partitions of a group", |group| Some(group.partitions.into())),
     (
@@ -154,7 +195,8 @@ const OF_GROUPS: [OfGroup; 11] = [
         Some(u8::from(!group.halted.is_empty()).into())
     }),
     ("tenure_group_lag_records", "Records that a group has not read, as far as known", |group| {
-        group.lag.map(|lag| number(lag.records))
+        // A zero would hide the partitions whose lag is unknown.
+        group.lag.filter(|lag| lag.records > 0 || lag.unknown == 0).map(|lag| number(lag.records))
     }),
     ("tenure_group_lag_seconds", "How long the oldest of these has waited", |group| {
         group.lag?.waiting_ms.map(|waiting_ms| number(waiting_ms) / 1_000.0)
@@ -187,6 +229,30 @@ fn of_groups(facts: &Registry, groups: &[v1::GroupSummary]) -> Result<(), promet
             .set(f64::from(u8::from(found.is_some())));
     }
     facts.register(Box::new(problems))
+}
+
+type OfRows = (&'static str, &'static str, fn(&v1::GroupSummary) -> Option<&v1::RowQueue>);
+
+const OF_ROWS: [OfRows; 2] = [
+    ("tenure_group_outbox_rows", "Rows that wait to be published", |group| group.outbox.as_ref()),
+    ("tenure_group_deferred_rows", "Rows that wait to be handled", |group| group.deferred.as_ref()),
+];
+
+fn of_rows(facts: &Registry, groups: &[v1::GroupSummary]) -> Result<(), prometheus::Error> {
+    for (name, help, rows) in OF_ROWS {
+        let gauges = GaugeVec::new(Opts::new(name, help), &["group", "state"])?;
+        for group in groups {
+            let Some(&v1::RowQueue { pending, refused, overdue, .. }) = rows(group) else {
+                continue;
+            };
+            for (state, count) in [("pending", pending), ("refused", refused), ("overdue", overdue)]
+            {
+                gauges.with_label_values(&[&group.group, state]).set(number(count));
+            }
+        }
+        facts.register(Box::new(gauges))?;
+    }
+    Ok(())
 }
 
 fn of_identities(facts: &Registry, call: &Call) -> Result<(), prometheus::Error> {

@@ -144,7 +144,6 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
     ann.until("both partitions", |assignment| assignment.partitions.len() == 2).await;
     let refused = call(&node, "Ownership/DescribeGroup", &json!({ "group": "nobody" })).await;
     assert_eq!(refused.0, 404);
-    ann.heartbeat_with(Vec::new()).await.unwrap();
     let end = v1::PartitionEnd {
         partition: Some(partition(0)),
         end_offset: 12,
@@ -152,19 +151,31 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         waiting_ms: Some(3_000),
     };
     let ends = v1::ReportEndsRequest { group: GROUP.to_owned(), ends: vec![end] };
+    let work = v1::WorkReport {
+        dead_letters: Some(v1::DeadLetters::default()),
+        outbox: Some(v1::RowQueue::default()),
+        deferred: Some(v1::RowQueue::default()),
+        ..Default::default()
+    };
     let lag = format!("tenure_group_lag_records{{group=\"{GROUP}\"}} 7");
     let deadline = std::time::Instant::now() + Duration::from_secs(60);
     // The node applies a report after it has responded.
     let text = loop {
+        ann.sequence += 1;
+        let beat = v1::Heartbeat {
+            sequence: ann.sequence,
+            work: Some(work.clone()),
+            ..Default::default()
+        };
+        ann.send(Up::Heartbeat(beat)).await;
         client.offsets.report_ends(ends.clone()).await.unwrap();
         let (status, text) = get(&node, "/metrics", "").await;
         assert_eq!(status, 200);
-        if text.contains(&lag) {
+        if text.contains(&lag) && text.contains("tenure_group_outbox_rows") {
             break text;
         }
 
         assert!(std::time::Instant::now() < deadline, "{text}");
-        ann.heartbeat_with(Vec::new()).await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert!(text.contains("\ntenure_raft_leader 1\n"), "{text}");
@@ -172,11 +183,12 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
     assert!(text.contains("tenure_refusals_total{code=\"UNKNOWN_GROUP\"} 1"), "{text}");
     let mut exported: BTreeSet<&str> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
-    // These need TLS, an access file or a backup; the suites `page` and `demo` cover them.
+    // These need TLS, an access file, a backup or a faulty node; the suites `page` and `demo` cover them.
     exported.extend([
         "tenure_access_digest",
         "tenure_certificate_expiry_timestamp_seconds",
         "tenure_last_backup_timestamp_seconds",
+        "tenure_node_problem",
     ]);
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let read = |name: &str| std::fs::read_to_string(docs.join(name)).unwrap();

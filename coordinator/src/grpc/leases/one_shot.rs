@@ -158,6 +158,7 @@ fn first_heartbeat(
         end_offset: None,
         fault: None,
         committed: None,
+        hindrance: None,
     };
     Heartbeat {
         session,
@@ -167,6 +168,7 @@ fn first_heartbeat(
         takes_as_held: false,
         setup_error: String::new(),
         checkpoints: Vec::new(),
+        work: None,
     }
 }
 

@@ -25,6 +25,7 @@ fn heartbeat(rig: &Rig, session: SessionId) -> Heartbeat {
         takes_as_held: false,
         setup_error: String::new(),
         checkpoints: Vec::new(),
+        work: None,
     }
 }
 

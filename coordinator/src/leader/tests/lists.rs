@@ -15,6 +15,7 @@ pub(super) fn running(partition: Partition, epoch: Epoch) -> Held {
         end_offset: None,
         fault: None,
         committed: None,
+        hindrance: None,
     }
 }
 

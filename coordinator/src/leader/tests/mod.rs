@@ -253,6 +253,7 @@ impl Rig {
             takes_as_held,
             setup_error: String::new(),
             checkpoints: Vec::new(),
+            work: None,
         };
         self.step(vec![Input::Heartbeat(heartbeat)]);
     }

@@ -1,35 +1,64 @@
 //! Members that are behind the ends of their partitions.
 
+use std::cmp::Reverse;
+
 use tenure_model::MemberId;
 
+use super::progress::connection_limit;
 use super::{Diagnosis, Known, Problem, seconds};
-use crate::leader::member_status::{Backlog, Growth};
+use crate::leader::member_status::{Backlog, Growth, Held};
 use crate::naming::partition_name;
 
 /// A backlog that takes longer than this to clear needs attention.
 const CATCH_UP_MS_MAX: u64 = 3_600_000;
 
+/// A partition with this share of its owner's lag is hot.
+const HOT_PERCENT: u64 = 80;
+
 impl Known<'_> {
     pub(super) fn of_backlog(&self, member: &MemberId) -> Option<Diagnosis> {
-        let Backlog { records, largest, growth } = self.heard.status(self.id, member)?.backlog?;
-        let largest = partition_name(self.state, self.id, largest);
+        let status = self.heard.status(self.id, member)?;
+        let Backlog { records, largest, growth } = status.backlog?;
+        let name = partition_name(self.state, self.id, largest);
         let (problem, trend) = trend(records, growth);
+        let mut cause = format!("{member} is {records} records behind, most on {name}; {trend}");
+
+        let held = self.group.partitions.get(&largest).and_then(|found| self.held(largest, found));
+        let largest_lag = held.as_ref().map_or(0, lag);
+        let advice = if problem != Problem::Lagging {
+            "wait".to_owned()
+        } else if largest_lag.saturating_mul(100) >= records.saturating_mul(HOT_PERCENT) {
+            cause += &format!("; {name} is a hot partition");
+            format!(
+                "speed up the handler of {member}, or spread the keys over more partitions: more members cannot share one partition"
+            )
+        } else {
+            let (limit, raise) =
+                connection_limit(status.work.as_ref().and_then(|work| work.slow_batches));
+            cause += &limit;
+            format!("check the handler and the sinks of {member}, or add members{raise}")
+        };
 
         let partitions = self.query("partitions", None);
-        let advice = if problem == Problem::Lagging {
-            format!("check the handler and the sinks of {member}, or add members")
-        } else {
-            "wait".to_owned()
-        };
+        let next = format!("{advice}; {partitions} shows the lag of each partition");
         Some(Diagnosis {
-            rank: std::cmp::Reverse(records),
-            ..Diagnosis::new(
-                problem,
-                format!("{member} is {records} records behind, most on {largest}; {trend}"),
-                format!("{advice}; {partitions} shows the lag of each partition"),
-            )
+            rank: Reverse(records),
+            partition: name,
+            ..Diagnosis::new(problem, cause, next)
         })
     }
+
+    /// A member's backlog is also that of its partitions with more than half of an even share.
+    pub(super) fn of_share(&self, member: &MemberId, held: &Held) -> Option<Diagnosis> {
+        let status = self.heard.status(self.id, member)?;
+        let has_share =
+            lag(held).saturating_mul(2 * status.held.len() as u64) > status.backlog?.records;
+        has_share.then(|| self.of_backlog(member))?
+    }
+}
+
+fn lag(held: &Held) -> u64 {
+    held.end_offset.unwrap_or(0).saturating_sub(held.progress())
 }
 
 fn trend(lag: u64, growth: Option<Growth>) -> (Problem, String) {

@@ -1,4 +1,6 @@
 //! Diagnoses of failures. Only a failure that its owner narrowed down to one record leads to the advice to skip.
+//!
+//! If an outage could cause the same error, other partitions must show that the sink works.
 
 use tenure_core::command::ReleaseReason;
 use tenure_core::deadline::Deadline;
@@ -40,7 +42,7 @@ impl Known<'_> {
         match last.fault.or(was_handler.then_some(Fault::Handler { record: None })) {
             // The stop has its own diagnosis, and ends before this record of it does.
             Some(Fault::LogDiverged(_)) => None,
-            Some(fault) => Some(self.of_fault(name, fault, error, &retry)),
+            Some(fault) => Some(self.of_fault(name, partition, fault, error, &retry)),
             None => Some(Diagnosis::new(
                 Problem::AcquireFails,
                 format!("{name} is not running: attempt {count} to acquire it failed: {error}"),
@@ -50,7 +52,21 @@ impl Known<'_> {
     }
 
     /// A failure of a known class. `retry` tells when the partition is retried.
-    pub(super) fn of_fault(&self, name: &str, fault: Fault, error: &str, retry: &str) -> Diagnosis {
+    pub(super) fn of_fault(
+        &self,
+        name: &str,
+        partition: Partition,
+        fault: Fault,
+        error: &str,
+        retry: &str,
+    ) -> Diagnosis {
+        let record = match fault {
+            Fault::Handler { record } => record.map(|record| (record, true)),
+            Fault::SinkAt { record } => Some((record, self.do_others_advance(partition))),
+            Fault::Sink | Fault::Source | Fault::LogDiverged(_) => None,
+        };
+        let may_skip = record.is_some_and(|(_, may_skip)| may_skip);
+
         let (problem, what, fix) = match fault {
             Fault::LogDiverged(divergence) => return self.of_divergence(name, divergence),
             Fault::Sink => (
@@ -61,10 +77,13 @@ impl Known<'_> {
             Fault::SinkAt { record } => (
                 Problem::SinkUnreachable,
                 format!("the record at offset {record} keeps failing, or a sink is unavailable"),
-                format!(
-                    "fix the sink or the handler; if the record is at fault, skip it with {}",
-                    self.skip(name, record)
-                ),
+                match may_skip {
+                    true => format!(
+                        "fix the sink or the handler; other partitions advance, so if the record is at fault, skip it with {}",
+                        self.skip(name, record)
+                    ),
+                    false => "fix the sink or the handler".to_owned(),
+                },
             ),
             Fault::Source => (
                 Problem::SourceUnreachable,
@@ -77,11 +96,8 @@ impl Known<'_> {
                 self.fix_handler(name, record),
             ),
         };
-        Diagnosis::new(
-            problem,
-            format!("{name} is not running: {what}: {error}"),
-            format!("{fix}; {retry}"),
-        )
+        let cause = format!("{name} is not running: {what}: {error}");
+        Diagnosis { record, ..Diagnosis::new(problem, cause, format!("{fix}; {retry}")) }
     }
 
     pub(super) fn fix_handler(&self, name: &str, record: Option<NextOffset>) -> String {

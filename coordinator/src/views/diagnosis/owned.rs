@@ -7,8 +7,9 @@ use tenure_model::{MemberId, Partition};
 
 use super::failures::at_offset;
 use super::{Diagnosis, Known, Problem, seconds};
-use crate::leader::member_status::{Held, Phase};
+use crate::leader::member_status::{Held, Hindrance, Phase};
 use crate::views::heard::{fault, held_by};
+use crate::views::lag::has_records;
 
 impl Known<'_> {
     pub(super) fn of_owned(
@@ -67,11 +68,12 @@ impl Known<'_> {
                 let record =
                     if let Some(Fault::Handler { record }) = fault { record } else { None };
                 let resume = self.change("resume", Some(name), &[]);
-                Some(Diagnosis::new(
+                let diagnosis = Diagnosis::new(
                     Problem::Parked,
                     format!("{name} is parked by {owner}{}{error}", at_offset(record)),
                     format!("{}; {resume} retries it", self.fix_handler(name, record)),
-                ))
+                );
+                Some(Diagnosis { record: record.map(|record| (record, true)), ..diagnosis })
             }
             (Phase::Frozen, _) => {
                 let cause = format!("{name} is owned by {owner} and cannot be read{error}");
@@ -79,11 +81,21 @@ impl Known<'_> {
             }
             (_, Some(fault)) => Some(self.of_fault(
                 name,
+                held.partition,
                 fault,
                 &held.error,
                 &format!("{owner} retries automatically"),
             )),
-            (_, None) => None,
+            (_, None) => match held.hindrance.as_deref()? {
+                Hindrance::Unavailable { reason } => Some(Diagnosis::new(
+                    Problem::PartitionUnavailable,
+                    format!("Kafka cannot serve {name}: {reason}"),
+                    format!(
+                        "check the partition with `kafka-topics.sh --describe`, and the connection from {owner} to its leader; it resumes automatically"
+                    ),
+                )),
+                Hindrance::OpenTransaction { .. } => None,
+            },
         }
     }
 
@@ -167,12 +179,48 @@ impl Known<'_> {
             ));
         }
 
-        let preparation = found.preparation.as_ref().filter(|one| !one.ready)?;
-        Some(Diagnosis::new(
-            Problem::Preparing,
-            format!("{name} moves from {owner} to {}, which prepares for it", preparation.member),
-            "wait",
-        ))
+        if let Some(preparation) = found.preparation.as_ref().filter(|one| !one.ready) {
+            return Some(Diagnosis::new(
+                Problem::Preparing,
+                format!(
+                    "{name} moves from {owner} to {}, which prepares for it",
+                    preparation.member
+                ),
+                "wait",
+            ));
+        }
+        self.of_share(owner, held).or_else(|| self.of_unmeasured(name, owner, found, held))
+    }
+
+    /// A running partition with neither a recent commit nor an end offset.
+    fn of_unmeasured(
+        &self,
+        name: &str,
+        owner: &MemberId,
+        found: &PartitionState,
+        held: &Held,
+    ) -> Option<Diagnosis> {
+        if held.phase == Phase::Resuming {
+            let cause = format!(
+                "{owner} has been loading the state of {name} for {}",
+                seconds(held.phase_ms)
+            );
+            let is_long = held.phase_ms >= self.no_progress_after_ms();
+            return is_long.then(|| Diagnosis::new(Problem::Acquiring, cause, "wait"));
+        }
+
+        let age_ms = self.heard.now.0.saturating_sub(found.granted.time.0);
+        let is_unknown = held.end_offset.is_none()
+            && age_ms >= self.no_progress_after_ms()
+            && has_records(self.group, held.partition)
+            && !self.has_recent_commit(held.partition);
+        is_unknown.then(|| {
+            Diagnosis::new(
+                Problem::NotReported,
+                format!("the progress of {name} is unknown: {owner} reports neither a recent commit nor the end of the partition"),
+                format!("check that {owner} can read the partition"),
+            )
+        })
     }
 
     fn can_take(&self, member: &MemberId, partition: Partition) -> bool {

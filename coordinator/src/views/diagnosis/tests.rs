@@ -1,4 +1,5 @@
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tenure_core::command::{Failure, ReleaseReason};
 use tenure_core::event::FreeCause;
@@ -17,8 +18,10 @@ use super::super::describe::{describe_group, list_groups};
 use super::*;
 use crate::leader::health::Concern;
 use crate::leader::member_status::{
-    Backlog, Growth, Held, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses, Vanished,
+    Backlog, Growth, Held, Hindrance, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses,
+    Vanished,
 };
+use crate::leader::waits::{Evidence, Sample, Waits};
 
 /// `ann` runs `orders/0` of the group `billing`, and nothing is wrong.
 struct Scene {
@@ -100,6 +103,7 @@ impl Scene {
             end_offset: None,
             fault: None,
             committed: None,
+            hindrance: None,
         };
         Self {
             group,
@@ -182,6 +186,48 @@ impl Scene {
         (self.held.error, self.held.fault) = ("refused".to_owned(), Some(fault));
     }
 
+    /// The partition has had no commit for 25 s. Another one committed `other_ago_ms` ago.
+    fn wait(&mut self, other_ago_ms: u64) {
+        let other = Partition { index: PartitionIndex::new(1).unwrap(), ..partition() };
+        let samples = |committed| {
+            let for_ms = 0;
+            vec![
+                Sample {
+                    partition: partition(),
+                    committed: None,
+                    evidence: Evidence::Missing { for_ms },
+                },
+                Sample { partition: other, committed: Some(committed), evidence: Evidence::Active },
+            ]
+        };
+        let waits =
+            Waits::default().after(samples(1), 75_000).after(samples(2), 100_000 - other_ago_ms);
+        self.statuses.waits.insert(billing(), Arc::new(waits));
+        self.statuses.steady_ms = 100_000;
+        self.held.end_offset = Some(12);
+    }
+
+    fn work(&mut self) -> &mut v1::WorkReport {
+        Arc::make_mut(self.status.work.get_or_insert_default())
+    }
+
+    fn lock_table(&mut self) {
+        let (user, table) = ("eve".to_owned(), "bills".to_owned());
+        self.work().lock =
+            Some(v1::BlockingLock { process: 77, user, table, ..Default::default() });
+    }
+
+    fn slow_down(&mut self, waiting: u32) {
+        self.work().slow_batches = Some(v1::SlowBatches {
+            waiting,
+            handling: 8,
+            oldest_ms: 24_000,
+            oldest_records: 500,
+            database_responds: true,
+            ..Default::default()
+        });
+    }
+
     /// The gravest problem.
     fn diagnosis(mut self) -> Option<v1::Diagnosis> {
         self.group.rebuild_derived();
@@ -197,11 +243,7 @@ impl Scene {
         let heard = Heard { statuses: Some(&statuses), now: self.now, stalled_after_ms: 30_000 };
         let found = describe_group(&state, &id, &state.groups[&id], heard).diagnosis;
         let listed = list_groups(&state, heard).groups.remove(0).diagnosis;
-        // In a list, a group without members may have ended for good; a small one is looked at as a whole.
-        let wrong = found
-            .clone()
-            .filter(|found| !matches!(found.problem.as_str(), "no-members" | "not-reported"));
-        assert_eq!(listed, wrong);
+        assert_eq!(listed, found);
         found
     }
 }
@@ -214,6 +256,97 @@ fn failure(sink: Option<&str>, seen_epoch: Option<Epoch>) -> Failure {
 type Case = (fn(&mut Scene), Problem, &'static str);
 
 const CASES: &[Case] = &[
+    (|scene| scene.wait(0), Problem::NoProgress, "orders/0 has made no progress for 25 s"),
+    (
+        |scene| {
+            scene.wait(0);
+            scene.found().ownership = Ownership::Held { member: name("ann"), acquired: false };
+        },
+        Problem::NoProgress,
+        "no progress for 25 s; ann is acquiring orders/0",
+    ),
+    (
+        |scene| scene.now = Timestamp(60_000),
+        Problem::NotReported,
+        "ann reports neither a recent commit nor the end",
+    ),
+    (
+        |scene| {
+            scene.report(Fault::SinkAt { record: NextOffset::new(41).unwrap() });
+            scene.lock_table();
+        },
+        Problem::BlockedByLock,
+        "process 77 (user eve) holds a database lock on bills; the record at offset 41 keeps failing; last error: refused",
+    ),
+    (
+        |scene| {
+            let reason = "it has no leader".to_owned();
+            scene.held.hindrance = Some(Box::new(Hindrance::Unavailable { reason }));
+        },
+        Problem::PartitionUnavailable,
+        "Kafka cannot serve orders/0: it has no leader",
+    ),
+    (
+        |scene| {
+            scene.wait(0);
+            let from = NextOffset::new(5).unwrap();
+            scene.held.hindrance = Some(Box::new(Hindrance::OpenTransaction { from }));
+        },
+        Problem::TransactionOpen,
+        "a Kafka transaction is open at offset 5, and 7 records wait",
+    ),
+    (
+        |scene| {
+            scene.held.still_ms = 40_000;
+            scene.slow_down(0);
+        },
+        Problem::SlowHandler,
+        "the handler of ann is slow or hangs, and has not finished a batch of 500 records in 24 s",
+    ),
+    (
+        |scene| {
+            scene.report(Fault::Sink);
+            scene.slow_down(24);
+        },
+        Problem::SlowHandler,
+        "use all database connections, and 24 more of its partitions wait",
+    ),
+    (
+        |scene| {
+            scene.lag(Some(900));
+            scene.held.end_offset = Some(4_400_000);
+        },
+        Problem::Lagging,
+        "orders/0 is a hot partition",
+    ),
+    (
+        |scene| {
+            let (last_record, last_reason) = ("orders/0@9".to_owned(), "negative".to_owned());
+            let letters = v1::DeadLetters {
+                count: 70,
+                last_minute: 10,
+                last_record,
+                last_reason,
+                last_ago_ms: 0,
+            };
+            scene.work().dead_letters = Some(letters);
+        },
+        Problem::DeadLetters,
+        "10 records became dead letters in the last minute, and 70 since the members started; the last was orders/0@9: negative",
+    ),
+    (
+        |scene| {
+            scene.work().outbox =
+                Some(v1::RowQueue { pending: 9, refused: 1, ..Default::default() })
+        },
+        Problem::OutboxStuck,
+        "of 9 pending outbox rows, 1 were refused",
+    ),
+    (
+        |scene| scene.work().deferred = Some(v1::RowQueue { overdue: 2, ..Default::default() }),
+        Problem::DeferredStuck,
+        "2 are overdue",
+    ),
     (
         |scene| {
             scene.free();
@@ -608,22 +741,40 @@ fn skip_is_advised_only_for_one_known_record() {
 }
 
 #[test]
-fn record_that_fails_like_an_outage_is_named_together_with_the_outage() {
+fn record_that_fails_like_an_outage_is_named_and_may_be_skipped_only_while_others_advance() {
     let fault = Fault::SinkAt { record: NextOffset::new(41).unwrap() };
-    let [mut retrying, mut released, mut moved] = [(); 3].map(|()| Scene::new());
-    retrying.report(fault);
-    released.free();
-    moved.report(Fault::Sink);
-    for scene in [&mut released, &mut moved] {
-        scene.fail(1, Failure { fault: Some(fault), ..Failure::of("refused") });
-    }
+    for (other_ago_ms, may_skip) in [(2_000, true), (23_000, false)] {
+        let [mut retrying, mut released, mut moved] = [(); 3].map(|()| Scene::new());
+        retrying.report(fault);
+        released.free();
+        moved.report(Fault::Sink);
+        for scene in [&mut released, &mut moved] {
+            scene.fail(1, Failure { fault: Some(fault), ..Failure::of("refused") });
+        }
 
-    for scene in [retrying, released, moved] {
-        let v1::Diagnosis { problem, cause, next, .. } = scene.diagnosis().unwrap();
-        assert_eq!(problem, "sink-unreachable");
-        assert!(cause.contains("offset 41 keeps failing, or a sink is unavailable"), "{cause}");
-        assert!(next.contains("offsets skip billing orders/0 --at 41 "), "{next}");
+        for mut scene in [retrying, released, moved] {
+            scene.wait(other_ago_ms);
+            let v1::Diagnosis { problem, cause, next, skip_offset, .. } =
+                scene.diagnosis().unwrap();
+            assert_eq!(problem, "sink-unreachable");
+            assert!(cause.contains("offset 41 keeps failing, or a sink is unavailable"), "{cause}");
+            assert_eq!(next.contains("offsets skip billing orders/0 --at 41 "), may_skip, "{next}");
+            assert_eq!(skip_offset, may_skip.then_some(41));
+        }
     }
+}
+
+#[test]
+fn wait_is_no_problem_once_nothing_waits_or_an_operator_has_paused_the_partition() {
+    let [mut drained, mut paused] = [(); 2].map(|()| Scene::new());
+    drained.wait(0);
+    drained.held.end_offset = Some(5);
+    assert_eq!(drained.diagnosis(), None);
+
+    paused.wait(0);
+    paused.free();
+    paused.intend(IntentId::Pause(Scope::Group));
+    assert_eq!(paused.diagnosis().unwrap().problem, "partition-paused");
 }
 
 #[test]

@@ -1,0 +1,203 @@
+//! Checks that the silence of a partition means that it has no records.
+//!
+//! librdkafka reports neither a successful empty fetch nor a partition that it cannot fetch, and keeps its last watermark.
+//! So this thread asks the leaders of silent partitions for their end offsets, on the look-up client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use rdkafka::consumer::Consumer;
+use rdkafka::error::KafkaResult;
+use rdkafka::{Offset, TopicPartitionList};
+use tenure_model::{NextOffset, Partition, TopicName};
+
+use crate::ends::{Ends, Reading, Unavailable};
+use crate::lookup::Lookup;
+use crate::owner::Shared;
+
+const INTERVAL: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a partition must fail its probes. An ordinary leader election takes less.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(7);
+
+type Readings = BTreeMap<Partition, Reading>;
+
+/// The end offset of each partition, or why its leader gave none.
+type Probes = BTreeMap<Partition, Result<i64, String>>;
+
+/// The thread ends when this is dropped.
+pub(crate) struct Prober {
+    _alive: Sender<()>,
+}
+
+impl Prober {
+    pub(crate) fn start(lookup: &Arc<Lookup>, shared: Arc<Shared>) -> std::io::Result<Self> {
+        let ((alive, dropped), lookup) = (channel(), Arc::downgrade(lookup));
+        std::thread::Builder::new()
+            .name("tenure-kafka-ends".into())
+            .spawn(move || run(&lookup, &shared.ends, &dropped))?;
+        Ok(Self { _alive: alive })
+    }
+}
+
+fn run(lookup: &Weak<Lookup>, ends: &Ends, dropped: &Receiver<()>) {
+    let (mut before, mut suspects) = (Readings::new(), Suspects::default());
+    while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        let Some(lookup) = lookup.upgrade() else { return };
+        let (readings, started) = (ends.readings(), Instant::now());
+
+        let mut silent = readings.clone();
+        silent.retain(|partition, reading| {
+            reading.is_fetching && before.get(partition).is_none_or(|old| old.next == reading.next)
+        });
+        let probes = probe(&lookup, &silent);
+        ends.set_unavailable(suspects.update(&silent, probes, started, Instant::now()));
+        before = readings;
+    }
+}
+
+/// The partitions that failed their last probe: at which offset, since when, and whether that was reported.
+#[derive(Default)]
+struct Suspects(BTreeMap<Partition, (NextOffset, Instant, bool)>);
+
+impl Suspects {
+    fn update(
+        &mut self,
+        silent: &Readings,
+        probes: Probes,
+        started: Instant,
+        now: Instant,
+    ) -> Unavailable {
+        let (earlier, mut unavailable) = (std::mem::take(&mut self.0), Unavailable::new());
+        for (partition, probe) in probes {
+            let Some(reading) = silent.get(&partition) else { continue };
+            let Some(reason) = problem(reading, probe) else { continue };
+
+            let known = earlier.get(&partition).filter(|(next, ..)| *next == reading.next);
+            let (since, was_reported) =
+                known.map_or((started, false), |(_, since, was)| (*since, *was));
+            let is_confirmed = known.is_some() && now - since >= CONFIRMED_AFTER;
+            self.0.insert(partition, (reading.next, since, is_confirmed));
+
+            if is_confirmed && !was_reported {
+                let (topic, partition) = (&reading.topic, partition.index);
+                tracing::warn!(%topic, %partition, reason, "kafka cannot serve the partition");
+            }
+            unavailable.extend(is_confirmed.then_some((partition, (reading.next, reason))));
+        }
+        unavailable
+    }
+}
+
+fn problem(reading: &Reading, probe: Result<i64, String>) -> Option<String> {
+    match probe {
+        Err(reason) => Some(reason),
+        Ok(end) if end > reading.next.signed() => {
+            let error =
+                reading.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+            Some(format!(
+                "it has records from offset {} on, but fetches return none{error}",
+                reading.next
+            ))
+        }
+        Ok(_) => None,
+    }
+}
+
+/// Sends one request to each leader, because one that fails would fail a common request.
+fn probe(lookup: &Lookup, silent: &Readings) -> Probes {
+    let topics: BTreeSet<&TopicName> = silent.values().map(|reading| &reading.topic).collect();
+    let leaders: BTreeMap<_, _> =
+        topics.into_iter().map(|topic| (topic, leaders(lookup, topic))).collect();
+
+    let (mut probes, mut by_leader) = (Probes::new(), BTreeMap::<i32, Vec<_>>::new());
+    for (partition, reading) in silent {
+        // The topic checker reports brokers that do not respond, and deleted topics.
+        match leaders[&reading.topic].get(&index(*partition)) {
+            None => {}
+            Some(..0) => drop(probes.insert(*partition, Err("it has no leader".to_owned()))),
+            Some(leader) => {
+                by_leader.entry(*leader).or_default().push((*partition, &reading.topic))
+            }
+        }
+    }
+
+    for (leader, partitions) in by_leader {
+        let failed =
+            |error| format!("its leader, broker {leader}, does not report its end: {error}");
+        let ends = end_offsets(lookup, &partitions);
+        for (partition, topic) in partitions {
+            let end = match &ends {
+                Ok(ends) => ends.get(&(topic.to_string(), index(partition))).cloned(),
+                Err(error) => Some(Err(error.clone())),
+            };
+            probes.extend(end.map(|end| (partition, end.map_err(failed))));
+        }
+    }
+    probes
+}
+
+/// The leader of each partition; negative without one.
+fn leaders(lookup: &Lookup, topic: &TopicName) -> BTreeMap<i32, i32> {
+    let metadata = lookup.client().get().fetch_metadata(Some(topic.as_str()), TIMEOUT);
+    let partitions =
+        metadata.iter().flat_map(|metadata| metadata.topics()).flat_map(|topic| topic.partitions());
+    partitions.map(|partition| (partition.id(), partition.leader())).collect()
+}
+
+fn end_offsets(
+    lookup: &Lookup,
+    partitions: &[(Partition, &TopicName)],
+) -> KafkaResult<BTreeMap<(String, i32), KafkaResult<i64>>> {
+    let mut list = TopicPartitionList::with_capacity(partitions.len());
+    for (partition, topic) in partitions {
+        list.add_partition(topic.as_str(), index(*partition)).set_offset(Offset::End)?;
+    }
+
+    let mut ends = BTreeMap::new();
+    for found in lookup.client().get().offsets_for_times(list, TIMEOUT)?.elements() {
+        let end = found.error().map(|()| found.offset().to_raw().unwrap_or(-1));
+        ends.insert((found.topic().to_owned(), found.partition()), end);
+    }
+    Ok(ends)
+}
+
+fn index(partition: Partition) -> i32 {
+    i32::try_from(partition.index.get()).unwrap_or(i32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_model::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    /// Whether the partition is unavailable after each round, in which its reader is at an offset and its probe has a result.
+    fn verdicts<const N: usize>(rounds: [(u64, Option<i64>); N]) -> [bool; N] {
+        let partition =
+            Partition { topic_id: TopicId::from_bits(7), index: PartitionIndex::new(0).unwrap() };
+        let (mut suspects, mut now) = (Suspects::default(), Instant::now());
+        rounds.map(|(next, end)| {
+            now += INTERVAL;
+            let (topic, next) = ("orders".parse().unwrap(), NextOffset::new(next).unwrap());
+            let reading =
+                Reading { topic, next, end: None, high: None, is_fetching: true, error: None };
+            let probes = [(partition, end.ok_or_else(String::new))].into();
+            !suspects.update(&[(partition, reading)].into(), probes, now, now).is_empty()
+        })
+    }
+
+    #[test]
+    fn only_a_lasting_failure_at_one_offset_makes_a_partition_unavailable() {
+        assert_eq!(
+            verdicts([(5, None), (5, None), (5, None), (5, Some(5))]),
+            [false, false, true, false]
+        );
+        assert_eq!(verdicts([(5, Some(9)); 3]), [false, false, true]);
+        assert_eq!(verdicts([(5, Some(9)), (6, Some(9)), (7, Some(9))]), [false; 3]);
+        assert_eq!(verdicts([(5, Some(5)); 3]), [false; 3]);
+    }
+}

@@ -1,0 +1,250 @@
+//! Partitions without evidence of progress, and what members know about the cause.
+
+use tenure_core::state::PartitionState;
+use tenure_model::Partition;
+use tenure_proto::v1;
+
+use super::{Diagnosis, Known, Problem, seconds};
+use crate::leader::member_status::{Held, Hindrance};
+use crate::leader::waits::{Evidence, STILL_REPORTED_MS};
+use crate::views::heard::{committed, held_by};
+use crate::views::{lag, progress};
+
+/// The shortest time without progress that is a problem. With a heartbeat's delay, it is reported within 30 s.
+const NO_PROGRESS_MS_MIN: u64 = 20_000;
+
+/// A batch that takes this long can make other partitions time out while they wait for a connection.
+const SLOW_BATCH_MS: u64 = 4_000;
+
+/// How long a commit of another partition counts as evidence that the sink works.
+const SINK_PROVEN_MS: u64 = 60_000;
+
+impl Known<'_> {
+    /// Names the cause of a partition's lack of progress, and reports one that `diagnosis` misses or calls temporary.
+    pub(super) fn of_progress(
+        &self,
+        name: &str,
+        partition: Partition,
+        found: &PartitionState,
+        diagnosis: Option<Diagnosis>,
+    ) -> Option<Diagnosis> {
+        let held = self.held(partition, found);
+        let held = held.as_ref();
+        let waited_ms = self.no_progress_ms(partition, found, held);
+        let problem = diagnosis.as_ref().map(|found| found.problem);
+
+        if matches!(problem, Some(Problem::SinkUnreachable | Problem::AcquireFails)) {
+            return diagnosis.map(|failure| self.explain_failure(name, found, held, failure));
+        }
+        let waited_ms = match (waited_ms, held) {
+            (_, Some(held)) if problem == Some(Problem::Stalled) => {
+                waited_ms.unwrap_or(held.still_ms)
+            }
+            (Some(ms), _) if problem.is_none_or(|problem| problem > Problem::NoProgress) => ms,
+            (_, _) => return diagnosis,
+        };
+
+        let stuck = format!("{name} has made no progress for {}", seconds(waited_ms));
+        let named = self.of_lock(&stuck).or_else(|| of_transaction(&stuck, held?));
+        if let Some(named) = named.or_else(|| self.of_slow_handler(&stuck, found, false)) {
+            return Some(named);
+        }
+        Some(match diagnosis {
+            Some(stalled) if stalled.problem == Problem::Stalled => stalled,
+            Some(Diagnosis { cause, next, .. }) => {
+                Diagnosis::new(Problem::NoProgress, format!("{stuck}; {cause}"), next)
+            }
+            None => {
+                let owner = found.ownership.owner().map_or("its owner", |owner| owner.as_str());
+                let history = self.query("history", Some(name));
+                let next = format!(
+                    "check the handler and the log of {owner}; {history} shows earlier owners"
+                );
+                Diagnosis::new(Problem::NoProgress, stuck, next)
+            }
+        })
+    }
+
+    /// How long a partition has been without progress, if that is long enough to be a problem.
+    pub(in crate::views) fn no_progress_ms(
+        &self,
+        partition: Partition,
+        found: &PartitionState,
+        held: Option<&Held>,
+    ) -> Option<u64> {
+        let waited_ms = self.waited_ms(partition, found, held);
+        if waited_ms < self.no_progress_after_ms() {
+            return None;
+        }
+
+        // The last sample may be older than the last heartbeat or pause.
+        let lag = lag::of_partition(self.id, self.group, partition, found, self.heard);
+        let evidence = progress::evidence(self.group, partition, found, held, lag);
+        (evidence != Evidence::NothingWaits).then_some(waited_ms)
+    }
+
+    /// The longest [`Known::no_progress_ms`] of the group; `None` unless this node leads.
+    pub(in crate::views) fn longest_wait_ms(&self) -> Option<u64> {
+        self.heard.statuses?;
+        let longest = self.longest_waits().into_iter().find_map(|partition| {
+            let found = self.group.partitions.get(&partition)?;
+            self.no_progress_ms(partition, found, self.held(partition, found).as_ref())
+        });
+        Some(longest.unwrap_or(0))
+    }
+
+    pub(super) fn longest_waits(&self) -> Vec<Partition> {
+        let Some((waits, now_ms)) = self.heard.waits(self.id) else { return Vec::new() };
+        waits.longer_than(self.no_progress_after_ms(), now_ms)
+    }
+
+    pub(super) fn no_progress_after_ms(&self) -> u64 {
+        NO_PROGRESS_MS_MIN.max(self.heard.stalled_after_ms / 3 * 2)
+    }
+
+    /// From when on a lack of progress that an owner reports is a problem.
+    pub(super) fn stall_bound_ms(&self) -> u64 {
+        self.no_progress_after_ms().min(self.heard.stalled_after_ms)
+    }
+
+    pub(super) fn has_recent_commit(&self, partition: Partition) -> bool {
+        let age =
+            self.heard.waits(self.id).and_then(|(waits, now)| waits.commit_age(partition, now));
+        age.is_some_and(|age_ms| age_ms < self.no_progress_after_ms())
+    }
+
+    /// Whether other partitions of the topic have committed recently, and after this one began to fail.
+    pub(super) fn do_others_advance(&self, partition: Partition) -> bool {
+        let Some((waits, now_ms)) = self.heard.waits(self.id) else { return false };
+        let Some(waited_ms) = waits.of(partition, None, now_ms) else { return false };
+
+        // Commits from before the failure arrive with the next heartbeat of each member.
+        let intervals = self.group.members.values().map(|member| member.heartbeat_interval_ms);
+        let delay_ms = intervals.max().unwrap_or(0) + STILL_REPORTED_MS;
+        let bound_ms = waited_ms.saturating_sub(delay_ms).min(SINK_PROVEN_MS);
+        waits.topic_commit_age(partition.topic_id, now_ms).is_some_and(|age_ms| age_ms < bound_ms)
+    }
+
+    /// What the owner's last heartbeat reports about the partition.
+    pub(in crate::views) fn held(
+        &self,
+        partition: Partition,
+        found: &PartitionState,
+    ) -> Option<Held> {
+        held_by(self.heard.report(self.id, found.ownership.owner()?)?, partition, found)
+    }
+
+    fn waited_ms(&self, partition: Partition, found: &PartitionState, held: Option<&Held>) -> u64 {
+        let sampled = self.heard.waits(self.id);
+        let sampled =
+            sampled.and_then(|(waits, now)| waits.of(partition, committed(found, held), now));
+        let reported = held.filter(|held| held.phase.should_advance()).map(|held| held.still_ms);
+        sampled.max(reported).unwrap_or(0)
+    }
+
+    /// A timeout looks like an outage of the sink, also if a lock or a slow handler causes it.
+    fn explain_failure(
+        &self,
+        name: &str,
+        found: &PartitionState,
+        held: Option<&Held>,
+        failure: Diagnosis,
+    ) -> Diagnosis {
+        let stuck = format!("{name} is not running");
+        let is_sink = failure.problem == Problem::SinkUnreachable && failure.record.is_none();
+        let named = self.of_lock(&stuck);
+        let named = named.or_else(|| self.of_slow_handler(&stuck, found, true).filter(|_| is_sink));
+        let Some(mut named) = named else { return failure };
+
+        if let Some((record, _)) = failure.record {
+            named.cause += &format!("; the record at offset {record} keeps failing");
+        }
+        let reported = held.map(|held| &held.error).filter(|error| !error.is_empty());
+        let earlier = found.failed_acquires.as_ref().map(|failed| &failed.last.error);
+        if let Some(error) = reported.or(earlier) {
+            named.cause += &format!("; last error: {error}");
+        }
+        named
+    }
+
+    /// Any member's report counts, because a blocked partition keeps changing owners.
+    fn of_lock(&self, stuck: &str) -> Option<Diagnosis> {
+        let lock = self.heard.work(self.id).find_map(|work| work.lock.as_ref())?;
+        let v1::BlockingLock { process, user, application, table, transaction_ms } = lock;
+        let table = if table.is_empty() { String::new() } else { format!(" on {table}") };
+        if *process == 0 {
+            let cause = format!("{stuck}: a prepared transaction holds a database lock{table}");
+            let next = "find it in pg_prepared_xacts, and commit it or roll it back";
+            return Some(Diagnosis::new(Problem::BlockedByLock, cause, next));
+        }
+
+        let mut facts = Vec::new();
+        facts.extend((!user.is_empty()).then(|| format!("user {user}")));
+        facts.extend((!application.is_empty()).then(|| format!("application {application}")));
+        facts.extend(transaction_ms.map(|ms| format!("in a transaction for {}", seconds(ms))));
+        let facts =
+            if facts.is_empty() { String::new() } else { format!(" ({})", facts.join(", ")) };
+        Some(Diagnosis::new(
+            Problem::BlockedByLock,
+            format!("{stuck}: process {process}{facts} holds a database lock{table}"),
+            format!(
+                "let that transaction finish, or end it with `SELECT pg_terminate_backend({process})`; the partition resumes automatically"
+            ),
+        ))
+    }
+
+    fn of_slow_handler(
+        &self,
+        stuck: &str,
+        found: &PartitionState,
+        needs_database: bool,
+    ) -> Option<Diagnosis> {
+        let owner = found.ownership.owner()?;
+        let batches = self.heard.status(self.id, owner)?.work.as_ref()?.slow_batches?;
+        let v1::SlowBatches { handling, oldest_ms, oldest_records, database_responds, .. } =
+            batches;
+        if oldest_ms < SLOW_BATCH_MS || (needs_database && !(database_responds && handling > 0)) {
+            return None;
+        }
+
+        let (step, fix) = match handling {
+            0 => ("decoder or `before` step", "give its calls a timeout"),
+            _ => ("handler", "give its calls a timeout, and move slow ones to a `before` step"),
+        };
+        let records = if oldest_records == 1 { "record" } else { "records" };
+        let (age, (limit, raise)) = (seconds(oldest_ms), connection_limit(Some(batches)));
+        Some(Diagnosis::new(
+            Problem::SlowHandler,
+            format!(
+                "{stuck}: the {step} of {owner} is slow or hangs, and has not finished a batch of {oldest_records} {records} in {age}{limit}"
+            ),
+            format!("find what the {step} waits for; {fix}{raise}"),
+        ))
+    }
+}
+
+/// What to add to a cause and to its next step if handlers occupy all connections.
+pub(super) fn connection_limit(batches: Option<v1::SlowBatches>) -> (String, &'static str) {
+    match batches {
+        Some(v1::SlowBatches { waiting: waiting @ 1.., handling: 1.., .. }) => (
+            format!(
+                "; its handlers use all database connections, and {waiting} more of its partitions wait for one"
+            ),
+            "; TENURE_CONNECTIONS_MAX sets how many handlers run at once",
+        ),
+        Some(_) | None => (String::new(), ""),
+    }
+}
+
+fn of_transaction(stuck: &str, held: &Held) -> Option<Diagnosis> {
+    let Hindrance::OpenTransaction { from } = held.hindrance.as_deref()? else { return None };
+    let withheld = held.end_offset.unwrap_or(0).saturating_sub(from.get());
+    (held.position >= from.get()).then(|| {
+        Diagnosis::new(
+            Problem::TransactionOpen,
+            format!("{stuck}: a Kafka transaction is open at offset {from}, and {withheld} records wait for its end"),
+            "find its producer with `kafka-transactions.sh describe-producers`, and let it commit or abort; \
+             `kafka-transactions.sh find-hanging` finds a transaction that the broker does not time out",
+        )
+    })
+}

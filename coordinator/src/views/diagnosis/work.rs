@@ -1,0 +1,84 @@
+//! Dead letters, outbox rows and deferred rows, as the members of a group report them.
+
+use tenure_proto::v1;
+
+use super::{Diagnosis, Known, Problem, seconds};
+
+/// Fewer dead letters in a minute are counted, but are no problem of the group.
+const DEAD_LETTERS_PER_MINUTE: u64 = 10;
+
+impl Known<'_> {
+    pub(super) fn of_work(&self) -> Option<Diagnosis> {
+        let outbox = || {
+            let next = "fix the cause of the error, or the access to Kafka; publishing resumes automatically";
+            of_rows(Problem::OutboxStuck, "outbox", &self.outbox()?, next)
+        };
+        let deferred = || {
+            let next = "fix the cause of the error; the rows are retried automatically";
+            of_rows(Problem::DeferredStuck, "deferred", &self.deferred()?, next)
+        };
+        self.of_dead_letters().or_else(outbox).or_else(deferred)
+    }
+
+    /// The sum over the members, with the newest letter.
+    pub(in crate::views) fn dead_letters(&self) -> Option<v1::DeadLetters> {
+        let all = || self.heard.work(self.id).filter_map(|work| work.dead_letters.as_ref());
+        let sum = |of: fn(&v1::DeadLetters) -> u64| all().map(of).fold(0, u64::saturating_add);
+        let newest = all().min_by_key(|letters| (letters.count == 0, letters.last_ago_ms))?;
+        Some(v1::DeadLetters {
+            count: sum(|letters| letters.count),
+            last_minute: sum(|letters| letters.last_minute),
+            ..newest.clone()
+        })
+    }
+
+    pub(in crate::views) fn outbox(&self) -> Option<v1::RowQueue> {
+        largest(self.heard.work(self.id).filter_map(|work| work.outbox.as_ref()))
+    }
+
+    pub(in crate::views) fn deferred(&self) -> Option<v1::RowQueue> {
+        largest(self.heard.work(self.id).filter_map(|work| work.deferred.as_ref()))
+    }
+
+    fn of_dead_letters(&self) -> Option<Diagnosis> {
+        let v1::DeadLetters { count, last_minute, last_record, last_reason, .. } =
+            self.dead_letters()?;
+        if last_minute < DEAD_LETTERS_PER_MINUTE {
+            return None;
+        }
+
+        let reason = if last_reason.is_empty() { last_reason } else { format!(": {last_reason}") };
+        Some(Diagnosis::new(
+            Problem::DeadLetters,
+            format!(
+                "{last_minute} records became dead letters in the last minute, and {count} since the members started; the last was {last_record}{reason}"
+            ),
+            "fix the producer or the handler, and then retry the dead letters",
+        ))
+    }
+}
+
+fn of_rows(problem: Problem, kind: &str, rows: &v1::RowQueue, next: &str) -> Option<Diagnosis> {
+    let v1::RowQueue { pending, refused, overdue, oldest_ms, last_error } = rows;
+    if *refused == 0 && *overdue == 0 {
+        return None;
+    }
+
+    let error = if last_error.is_empty() { String::new() } else { format!(": {last_error}") };
+    let cause = format!(
+        "of {pending} pending {kind} rows, {refused} were refused and {overdue} are overdue; the oldest has waited for {}{error}",
+        seconds(*oldest_ms)
+    );
+    Some(Diagnosis::new(problem, cause, next))
+}
+
+/// Members count the same table, so their figures are not added.
+fn largest<'a>(reports: impl Iterator<Item = &'a v1::RowQueue>) -> Option<v1::RowQueue> {
+    reports.cloned().reduce(|left, right| v1::RowQueue {
+        pending: left.pending.max(right.pending),
+        refused: left.refused.max(right.refused),
+        overdue: left.overdue.max(right.overdue),
+        oldest_ms: left.oldest_ms.max(right.oldest_ms),
+        last_error: left.last_error.max(right.last_error),
+    })
+}

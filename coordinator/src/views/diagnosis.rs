@@ -428,6 +428,14 @@ impl Known<'_> {
         Diagnosis::new(Problem::AllFull, why, format!("start another member, or {next}"))
     }
 
+    /// A member's name; with its host and process if the name is generated.
+    fn who(&self, name: &MemberId) -> String {
+        match self.group.members.get(name).filter(|_| name.as_str().starts_with("m-")) {
+            Some(Member { client, .. }) if !client.is_empty() => format!("{name} ({client})"),
+            Some(_) | None => name.to_string(),
+        }
+    }
+
     /// Who made an intent, and why.
     fn by(&self, id: &IntentId) -> String {
         let intent = self.group.intents.get(id);

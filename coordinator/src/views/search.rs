@@ -17,6 +17,9 @@ use super::progress::being_read;
 use super::wire::count;
 use crate::leader::member_status::Held;
 
+/// Smaller lags come and go, and would reorder the rows of a healthy group at each refresh.
+const RANKED_LAG_MIN: u64 = 100;
+
 pub(crate) fn search(
     state: &State,
     id: &GroupId,
@@ -164,7 +167,8 @@ impl<'a> Keys<'a> {
     fn state_rank(&self, row: &Row<'_>) -> u64 {
         const LAG_MAX: u64 = u64::MAX >> 8;
         let severity = self.diagnosis(row).map_or(u8::MAX.into(), |found| found.severity());
-        severity << 56 | LAG_MAX.saturating_sub(self.lag(row).unwrap_or(0))
+        let lag = self.lag(row).filter(|lag| *lag >= RANKED_LAG_MIN).unwrap_or(0);
+        severity << 56 | LAG_MAX.saturating_sub(lag)
     }
 }
 

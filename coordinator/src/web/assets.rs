@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = embed![
     "group.js",
     "health.js",
     "icon.svg",
+    "location.js",
     "main.js",
     "overview.js",
     "owners.js",

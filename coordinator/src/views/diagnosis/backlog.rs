@@ -21,7 +21,8 @@ impl Known<'_> {
         let Backlog { records, largest, growth } = status.backlog?;
         let name = partition_name(self.state, self.id, largest);
         let (problem, trend) = trend(records, growth);
-        let mut cause = format!("{member} is {records} records behind, most on {name}; {trend}");
+        let who = self.who(member);
+        let mut cause = format!("{who} is {records} records behind, most on {name}; {trend}");
 
         let held = self.group.partitions.get(&largest).and_then(|found| self.held(largest, found));
         let largest_lag = held.as_ref().map_or(0, lag);

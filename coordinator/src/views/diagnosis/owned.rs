@@ -160,7 +160,7 @@ impl Known<'_> {
                 "{name} has been stalled for {}, although its owner {owner} is alive{error}",
                 seconds(held.still_ms)
             );
-            let mut next = format!("check the handler of {owner}");
+            let mut next = format!("check the handler of {}", self.who(owner));
             let mut others = self.group.members.keys().filter(|member| *member != owner);
             if let Some(other) = others.find(|other| self.can_take(other, held.partition)) {
                 next += &format!(

@@ -55,7 +55,8 @@ impl Known<'_> {
                 Diagnosis::new(Problem::NoProgress, format!("{stuck}; {cause}"), next)
             }
             None => {
-                let owner = found.ownership.owner().map_or("its owner", |owner| owner.as_str());
+                let owner =
+                    found.ownership.owner().map_or("its owner".to_owned(), |owner| self.who(owner));
                 let history = self.query("history", Some(name));
                 let next = format!(
                     "check the handler and the log of {owner}; {history} shows earlier owners"
@@ -201,6 +202,7 @@ impl Known<'_> {
     ) -> Option<Diagnosis> {
         let owner = found.ownership.owner()?;
         let batches = self.heard.status(self.id, owner)?.work.as_ref()?.slow_batches?;
+        let owner = self.who(owner);
         let v1::SlowBatches { handling, oldest_ms, oldest_records, database_responds, .. } =
             batches;
         if oldest_ms < SLOW_BATCH_MS || (needs_database && !(database_responds && handling > 0)) {

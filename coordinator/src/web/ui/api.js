@@ -78,3 +78,16 @@ async function post(method, request, signal) {
     throw new Error((await response.text()).slice(0, 200) || `HTTP ${response.status}`);
   throw new ApiError((await response.json()).error);
 }
+
+/**
+ * @param {string} group
+ * @param {string} name TOPIC/INDEX.
+ */
+export async function findPartition(group, name) {
+  const [, topic, index] = /^(.+)\/(\d{1,9})$/.exec(name) ?? [];
+  if (!topic) return undefined;
+
+  // A recreated topic has partitions of the same name.
+  const { partitions } = await call("Ownership/QueryGroup", { group, topic, index: Number(index), limit: 100 });
+  return partitions.find(({ replaced }) => !replaced) ?? partitions.at(0);
+}

@@ -1,7 +1,7 @@
 // The columns of the tables on a group's page.
 
 /** @import { Details } from "./details.js" */
-/** @import { GroupActivity, Intent, MemberInfo, PartitionInfo } from "./protocol.js" */
+/** @import { GroupActivity, Intent, MemberInfo, PartitionInfo, TopicInfo } from "./protocol.js" */
 /** @import { Column } from "./table.js" */
 
 import { subjectOf, undo } from "./actions.js";
@@ -36,16 +36,15 @@ export const PARTITION_ORDERS = {
 
 /**
  * @param {PartitionInfo[]} rows
- * @param {MemberInfo[]} members
  * @param {number} now
  * @param {Details} details
  * @returns {Column<PartitionInfo>[]}
  */
-export function partitionColumns(rows, members, now, details) {
+export function partitionColumns(rows, now, details) {
   /** @type {Column<PartitionInfo>[]} */
   const columns = [
     { title: "Partition", cell: (info) => linkButton(partitionName(info), () => details.open(info)) },
-    { title: "Status", cell: (info) => badge(partitionHealth(info, members)) },
+    { title: "Status", cell: (info) => badge(partitionHealth(info)) },
     {
       title: "Owner",
       optional: true,
@@ -113,6 +112,20 @@ export function memberColumns(members, activity, details) {
       cell: ({ lease_remaining_ms: ms }) => (ms === undefined ? UNKNOWN : duration(ms)),
     },
     { title: "Client", optional: true, cell: ({ client }) => h("span.muted", {}, client) },
+  ];
+}
+
+/**
+ * @param {TopicInfo[]} topics
+ * @param {(topic: string) => void} onSelect
+ * @returns {Column<TopicInfo>[]}
+ */
+export function topicColumns(topics, onSelect) {
+  return [
+    { title: "Topic", key: ({ topic }) => topic, cell: ({ topic }) => linkButton(topic, () => onSelect(topic)) },
+    { title: "Lag", numeric: true, key: ({ lag }) => lag?.records, cell: ({ lag }) => lagBar(lag, topics) },
+    { title: "Oldest unread", numeric: true, optional: true, cell: ({ lag }) => behind(lag) },
+    { title: "Partitions", numeric: true, cell: (topic) => number(topic.partition_count) },
   ];
 }
 

@@ -8,13 +8,14 @@
 /** @typedef {{ info: PartitionInfo, history?: { grants: Grant[], why: string }, removed?: boolean }} SelectedPartition */
 
 import { move, pause, restrict, undo } from "./actions.js";
-import { call } from "./api.js";
+import { call, findPartition } from "./api.js";
 import { actionButton } from "./dialog.js";
 import { byId, h, render } from "./dom.js";
-import { behind, dateTime, duration, grantLines, lag, number, partitionName, position } from "./format.js";
+import { behind, dateTime, deadLetters, duration, grantLines, lag, number, partitionName, position } from "./format.js";
 import { badge, explanation, memberHealth, partitionHealth } from "./health.js";
+import { option, setOptions } from "./location.js";
 import { ownerLabel, ownerStyle } from "./owners.js";
-import { resetPartition, undoReset } from "./reset.js";
+import { resetPartition, skipRecord, undoReset } from "./reset.js";
 import { redraw, refresh } from "./updates.js";
 import { button } from "./widgets.js";
 
@@ -23,18 +24,35 @@ const panel = /** @type {HTMLDialogElement} */ (byId("details"));
 export class Details {
   /** @type {SelectedPartition | string} A partition, or the name of a member. */
   #selected = "";
+  #linked = { partition: option("partition"), member: option("member") };
 
   /** @param {PartitionInfo | string} subject */
   open(subject) {
     this.#selected = typeof subject === "string" ? subject : { info: subject };
+    setOptions(typeof subject === "string" ? { member: subject } : { partition: partitionName(subject) });
+    panel.onclose = () => !panel.open && setOptions({ partition: "", member: "" });
     redraw();
     panel.onclick = ({ target }) => target === panel && panel.close();
     panel.showModal();
     refresh();
   }
 
+  /**
+   * @param {string} group
+   * @param {string} name TOPIC/INDEX.
+   */
+  async openPartition(group, name) {
+    const info = await findPartition(group, name);
+    if (info) this.open(info);
+  }
+
   /** @param {string} group */
   async load(group) {
+    const linked = this.#linked;
+    this.#linked = { partition: "", member: "" };
+    if (linked.partition) await this.openPartition(group, linked.partition);
+    else if (linked.member) this.open(linked.member);
+
     const selected = this.#selected;
     if (!panel.open || typeof selected === "string") return;
 
@@ -101,6 +119,8 @@ function partitionContent({ info, history, removed }, { summary: { group }, memb
   const actions = intents.filter((intent) => partitionName(intent) === title).map((intent) => undo(group, intent));
   if (!info.paused && members.length > 0) actions.push(move(group, info, members));
   if (!info.paused) actions.push(pause(group, info));
+  const skip = skipRecord(group, info.diagnosis);
+  if (skip) actions.unshift(skip);
   actions.push(resetPartition(group, info));
   if (info.offset_reset) actions.push(undoReset(group, info));
 
@@ -120,7 +140,7 @@ function partitionContent({ info, history, removed }, { summary: { group }, memb
   const grants = h("ol.grants", {}, history?.grants.toReversed().map(grantItem));
   return {
     title,
-    health: partitionHealth(info, members),
+    health: partitionHealth(info),
     diagnosis: info.diagnosis,
     actions,
     body: [list, h("h3", {}, "Owners"), grants],
@@ -153,6 +173,7 @@ function memberContent(name, { summary: { group }, members, intents }) {
   const body = facts({
     Partitions: number(info.owned),
     Lag: lag(info.lag),
+    "Dead letters": info.dead_letters && deadLetters(info.dead_letters),
     Topics: info.topics.join(", "),
     Client: info.client,
     Instance: info.instance_id,

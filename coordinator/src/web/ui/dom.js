@@ -95,5 +95,13 @@ function isElement(node) {
 function toNodes(children) {
   return children
     .flat(2)
-    .map((child) => (child instanceof Node ? child : new Text(child === false ? "" : String(child ?? ""))));
+    .map((child) => (child instanceof Node ? child : new Text(child === false ? "" : visible(String(child ?? "")))));
+}
+
+/**
+ * Escapes the characters that are invisible or change the direction of the text around them.
+ * @param {string} text
+ */
+export function visible(text) {
+  return text.replace(/(?![\n\t])[\p{Cc}\p{Cf}\u2028\u2029]/gu, (char) => `\\u{${char.codePointAt(0)?.toString(16)}}`);
 }

@@ -1,10 +1,10 @@
 // Formats values for display. An unknown value is never shown as zero.
 
-/** @import { Grant, Lag, Partition } from "./protocol.js" */
+/** @import { DeadLetters, Grant, Lag, Partition } from "./protocol.js" */
 
 export const UNKNOWN = "unknown";
 
-export const LAG_OLD_MS = 30_000;
+const LAG_OLD_MS = 30_000;
 const EXACT = new Intl.NumberFormat("en");
 const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
 const CLOCK = new Intl.DateTimeFormat("en", { timeStyle: "medium", hourCycle: "h23" });
@@ -62,6 +62,12 @@ export function lag(value) {
  */
 export function behind(value) {
   return value?.waiting_ms === undefined ? UNKNOWN : duration(value.waiting_ms);
+}
+
+/** @param {DeadLetters | undefined} letters */
+export function deadLetters(letters) {
+  if (!letters) return UNKNOWN;
+  return number(letters.count) + (letters.last_minute > 0 ? ` (${number(letters.last_minute)}/min)` : "");
 }
 
 /**

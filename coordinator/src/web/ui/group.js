@@ -7,31 +7,39 @@
 import { pause, rebalance, undo } from "./actions.js";
 import { call } from "./api.js";
 import { chart } from "./chart.js";
-import { PARTITION_ORDERS, intentColumns, memberColumns, partitionColumns } from "./columns.js";
+import { PARTITION_ORDERS, intentColumns, memberColumns, partitionColumns, topicColumns } from "./columns.js";
 import { Details } from "./details.js";
 import { actionButton } from "./dialog.js";
 import { h } from "./dom.js";
 import { EventLog } from "./events.js";
-import { behind, compact, count, dateTime, lag, number } from "./format.js";
+import { behind, compact, count, dateTime, duration, lag, number } from "./format.js";
 import { badge, explanation, groupHealth } from "./health.js";
-import { assignColors } from "./owners.js";
-import { resetGroup, undoReset } from "./reset.js";
+import { option, setOptions } from "./location.js";
+import { assignColors, noteHosts } from "./owners.js";
+import { resetGroup, skipRecord, undoReset } from "./reset.js";
 import { Paging, table } from "./table.js";
 import { timeline, visibleOwners } from "./timeline.js";
 import { refresh } from "./updates.js";
-import { card, searchBox, toggle } from "./widgets.js";
+import { button, card, searchBox, toggle } from "./widgets.js";
 
 const PERIODS = { "1 min": 60_000, "5 min": 300_000, "15 min": 900_000, "1 h": 3_600_000, "24 h": 86_400_000 };
-const LANE_ORDERS = { "By name": "Partition", "Last moved": "Changed" };
+const LANE_ORDERS = { "Problems first": "Status", "By name": "Partition", "Last moved": "Changed" };
+const SELECTIONS = { All: "", Problems: "problems", "With lag": "lagging" };
 const SPAN_MS_MIN = 20_000;
 
 export class GroupPage {
   /** @type {Data | undefined} */
   #data;
   #periodMs = PERIODS["15 min"];
-  #search = "";
-  #lanes = new Paging(16, "Partition");
-  #rows = new Paging(25, "Status");
+  #search = option("filter");
+  #selection = option("show");
+  #lanes = new Paging(16, "Status");
+  #rows = new Paging(
+    25,
+    Object.hasOwn(PARTITION_ORDERS, option("sort")) ? option("sort") : "Status",
+    option("order") === "descending",
+  );
+  #topics = new Paging(10, "Lag", true);
   #members = new Paging(15, "Status");
   #intents = new Paging(10);
   #details = new Details();
@@ -44,6 +52,14 @@ export class GroupPage {
 
   async load() {
     const { group } = this;
+    const { sortBy, descending } = this.#rows;
+    setOptions({
+      filter: this.#search,
+      show: this.#selection,
+      sort: sortBy === "Status" ? "" : sortBy,
+      order: descending ? "descending" : "",
+    });
+
     const [{ overview }, activity, lanes, rows] = await Promise.all([
       call("Ownership/QueryGroup", { group, overview: true }),
       call("Monitoring/Activity", { groups: [group], max_age_ms: this.#periodMs, details: true }),
@@ -52,6 +68,7 @@ export class GroupPage {
       this.#details.load(group),
     ]);
     this.#data = { overview, activity, lanes, rows };
+    noteHosts(overview.members);
     this.#events.follow(overview);
   }
 
@@ -80,7 +97,7 @@ export class GroupPage {
         badge(groupHealth(overview.summary)),
         canOperate && this.#actions(data),
       ),
-      explanation(overview.summary.diagnosis),
+      this.#explanation(overview.summary, canOperate),
       overview.intents.length > 0 && this.#intentCard(data, canOperate),
       h(
         "div.bar",
@@ -92,8 +109,10 @@ export class GroupPage {
           toggle("Period", PERIODS, this.#periodMs, (ms) => this.#setPeriod(ms)),
         ),
       ),
+      lastDeadLetter(overview.summary),
       charts(data, span),
       this.#timelineCard(data, span),
+      overview.topics.length > 1 && this.#topicCard(data),
       this.#memberCard(data),
       this.#partitionCard(data),
       this.#events.render(),
@@ -109,6 +128,8 @@ export class GroupPage {
     return call("Monitoring/SearchPartitions", {
       group: this.group,
       search: this.#search,
+      only_problems: this.#selection === "problems",
+      only_lagging: this.#selection === "lagging",
       order,
       descending,
       skip,
@@ -150,11 +171,37 @@ export class GroupPage {
   }
 
   #filter() {
-    return searchBox("Filter by partition or owner", this.#search, (text) => {
-      this.#search = text;
-      this.#lanes.skip = 0;
-      this.#rows.set();
-    });
+    return searchBox("Filter by partition or owner", this.#search, (text) => this.#select(text, this.#selection));
+  }
+
+  /**
+   * @param {string} search
+   * @param {string} selection
+   */
+  #select(search, selection) {
+    [this.#search, this.#selection] = [search, selection];
+    this.#lanes.skip = 0;
+    this.#rows.set();
+  }
+
+  /**
+   * @param {GroupSummary} summary
+   * @param {boolean} canOperate
+   */
+  #explanation({ group, diagnosis }, canOperate) {
+    const [name, skip] = [diagnosis?.partition, skipRecord(group, diagnosis)];
+    const tools = name && [
+      button(`Show ${name}`, () => void this.#details.openPartition(group, name)),
+      canOperate && skip && actionButton(skip),
+    ];
+    return explanation(diagnosis, tools);
+  }
+
+  /** @param {Data} data */
+  #topicCard({ overview: { topics } }) {
+    const columns = topicColumns(topics, (topic) => this.#select(topic, this.#selection));
+    const list = table(columns, this.#topics.select(topics, columns), this.#topics);
+    return card("topics", "Topics", undefined, list, this.#topics.pager(topics.length));
   }
 
   /**
@@ -209,11 +256,12 @@ export class GroupPage {
   }
 
   /** @param {Data} data */
-  #partitionCard({ overview, activity, rows }) {
+  #partitionCard({ activity, rows }) {
     const infos = rows.partitions.map(({ info }) => info);
-    const columns = partitionColumns(infos, overview.members, activity.now_unix_ms, this.#details);
+    const columns = partitionColumns(infos, activity.now_unix_ms, this.#details);
     const list = rows.total > 0 ? table(columns, infos, this.#rows) : h("p.empty", {}, "No partitions.");
-    return card("partitions", "Partitions", this.#filter(), list, this.#rows.pager(rows.total));
+    const selection = toggle("Show", SELECTIONS, this.#selection, (value) => this.#select(this.#search, value));
+    return card("partitions", "Partitions", [this.#filter(), selection], list, this.#rows.pager(rows.total));
   }
 }
 
@@ -224,6 +272,19 @@ function totals({ members, partitions, unowned, revoking, paused, not_advancing 
     if (value) parts.push(`${number(value)} ${state}`);
   }
   return h("p.muted", { id: "totals" }, parts.join(" · "));
+}
+
+/** @param {GroupSummary} summary */
+function lastDeadLetter({ dead_letters: letters, diagnosis }) {
+  if (!letters?.count || diagnosis?.problem === "dead-letters") return undefined;
+
+  const last = `${letters.last_record}, ${duration(letters.last_ago_ms)} ago`;
+  const reason = letters.last_reason && `: ${letters.last_reason}`;
+  return h(
+    "p.note",
+    {},
+    `${count(letters.count, "dead letter")} since the members started. The last was ${last}${reason}`,
+  );
 }
 
 /**

@@ -1,27 +1,26 @@
 // Classifies health. Only these levels use red and green.
 
-/** @import { ClusterNode, ClusterStatus, Diagnosis, GroupSummary, MemberInfo, PartitionInfo } from "./protocol.js" */
+/** @import { ClusterNode, ClusterStatus, Diagnosis, GroupSummary, MemberInfo, NodeProblem, PartitionInfo } from "./protocol.js" */
+/** @import { Child } from "./dom.js" */
 /** @typedef {{ level: keyof typeof LEVELS, label: string }} Health */
 
 import { h } from "./dom.js";
-import { LAG_OLD_MS, capitalize, count, duration, words } from "./format.js";
+import { capitalize, count, words } from "./format.js";
 
 /** Most urgent first. */
 const LEVELS = { problem: "Needs attention", notice: "Temporary or intended", unknown: "Not measured", ok: "Healthy" };
 
-const NODE_BEHIND_MS = 10_000;
+/** @type {Health} */
+const NOT_REPORTED = { level: "unknown", label: "Not reported" };
 
 /**
+ * The node gives the verdict. A Raft leader of an earlier release gives none, so its groups are never shown as healthy.
  * @param {GroupSummary} group
  * @returns {Health}
  */
 export function groupHealth(group) {
   if (group.diagnosis) return diagnosed(group.diagnosis);
-  if (group.members === 0) return { level: group.lag?.records ? "problem" : "notice", label: "No members" };
-  if (group.not_advancing === undefined) return { level: "unknown", label: "Not reported" };
-  if (!group.lag || group.lag.unknown > 0) return { level: "unknown", label: "Lag unknown" };
-  if (group.lag.age_ms >= LAG_OLD_MS) return { level: "unknown", label: "Lag outdated" };
-  return { level: "ok", label: "Healthy" };
+  return group.health === "HEALTH_HEALTHY" ? { level: "ok", label: "Healthy" } : NOT_REPORTED;
 }
 
 /**
@@ -30,50 +29,50 @@ export function groupHealth(group) {
  */
 export function memberHealth(member) {
   if (member.diagnosis) return diagnosed(member.diagnosis);
-  if (member.lease_remaining_ms === undefined) return { level: "unknown", label: "Not reported" };
-  return member.lag ? { level: "ok", label: "Healthy" } : { level: "unknown", label: "Lag unknown" };
+  return member.lease_remaining_ms === undefined ? NOT_REPORTED : { level: "ok", label: "Healthy" };
 }
 
 /**
  * @param {PartitionInfo} info
- * @param {MemberInfo[]} members
  * @returns {Health}
  */
-export function partitionHealth(info, members) {
+export function partitionHealth(info) {
   if (info.diagnosis) return diagnosed(info.diagnosis);
   if (!info.member) return { level: "notice", label: "Free" };
-  if (info.error === undefined) return { level: "unknown", label: "Not reported" };
-
-  // Lag is diagnosed per member. It applies to the partitions with at least half of an even share.
-  const { diagnosis, lag, owned = 0 } = members.find(({ member }) => member === info.member) ?? {};
-  const hasShare = lag && info.lag && 2 * owned * info.lag.records > lag.records;
-  if (hasShare && (diagnosis?.problem === "lagging" || diagnosis?.problem === "backlog")) return diagnosed(diagnosis);
-  return { level: "ok", label: "Running" };
+  return info.health === "HEALTH_HEALTHY" ? { level: "ok", label: "Running" } : NOT_REPORTED;
 }
 
 /**
  * @param {ClusterNode} node
+ * @param {NodeProblem[]} problems Of all nodes.
  * @returns {Health}
  */
-export function nodeHealth({ unreachable, disk, clock_skew_ms, behind_for_ms = 0 }) {
-  if (unreachable === undefined) return { level: "unknown", label: "Unknown" };
+export function nodeHealth({ node, unreachable }, problems) {
   if (unreachable) return { level: "problem", label: "Unreachable" };
-  if (disk === "DISK_RESERVE" || disk === "DISK_FULL") return { level: "problem", label: "Disk full" };
-  if (clock_skew_ms) return { level: "problem", label: `Clock off by ${duration(Math.abs(clock_skew_ms))}` };
-  if (behind_for_ms > NODE_BEHIND_MS) return { level: "notice", label: `${duration(behind_for_ms)} behind` };
-  return { level: "ok", label: "Up" };
+
+  const problem = problems.find((found) => found.node === node);
+  if (problem) return { level: nodeProblemLevel(problem), label: capitalize(words(problem.kind)) };
+  return unreachable === undefined ? { level: "unknown", label: "Unknown" } : { level: "ok", label: "Up" };
+}
+
+/**
+ * `tenure cluster` also exits with 0 while a certificate is valid.
+ * @param {NodeProblem} problem
+ */
+function nodeProblemLevel({ kind }) {
+  return kind === "certificate_expiring" ? "notice" : "problem";
 }
 
 /**
  * @param {ClusterStatus} status
  * @returns {Health}
  */
-export function clusterHealth({ node, leader, no_majority, nodes }) {
+export function clusterHealth({ node, leader, no_majority, nodes, problems }) {
   if (no_majority) return { level: "problem", label: "No majority" };
   if (leader !== node) return { level: "problem", label: "No leader" };
 
-  const [worst] = nodes.toSorted((a, b) => urgency(nodeHealth(b)) - urgency(nodeHealth(a)));
-  const { level, label } = nodeHealth(worst);
+  const [worst] = nodes.toSorted((a, b) => urgency(nodeHealth(b, problems)) - urgency(nodeHealth(a, problems)));
+  const { level, label } = nodeHealth(worst, problems);
   return {
     level,
     label: level === "ok" ? `${count(nodes.length, "node")} up` : `Node ${worst.node}: ${label.toLowerCase()}`,
@@ -102,18 +101,33 @@ export function healthLegend() {
 /**
  * The cause and the next step, as `tenure why` prints them.
  * @param {Diagnosis | undefined} diagnosis
+ * @param {Child} [tools]
  */
-export function explanation(diagnosis) {
-  if (!diagnosis) return undefined;
+export function explanation(diagnosis, tools) {
+  return diagnosis && advice(diagnosed(diagnosis).level, diagnosis.cause, diagnosis.next, tools);
+}
 
+/** @param {NodeProblem} problem */
+export function nodeExplanation(problem) {
+  return advice(nodeProblemLevel(problem), problem.message, problem.next);
+}
+
+/**
+ * @param {string} level
+ * @param {string} cause
+ * @param {string} next
+ * @param {Child} [tools]
+ */
+function advice(level, cause, next, tools) {
   // A quoted argument of a command may contain a backtick.
-  const parts = diagnosis.next.split(/`((?:'[^']*'|"(?:\\.|[^"\\])*"|[^`'"])*)`/);
-  const next = parts.map((text, index) => (index % 2 ? h("code", {}, text) : text));
+  const parts = next.split(/`((?:'[^']*'|"(?:\\.|[^"\\])*"|[^`'"])*)`/);
+  const steps = parts.map((text, index) => (index % 2 ? h("code", {}, text) : text));
   return h(
     "div.diagnosis",
-    { "data-level": diagnosed(diagnosis).level },
-    h("strong", {}, diagnosis.cause),
-    h("p", {}, "Next: ", next),
+    { "data-level": level },
+    h("strong", {}, cause),
+    h("p", {}, "Next: ", steps),
+    tools && h("p.shortcuts", {}, tools),
   );
 }
 

@@ -7,6 +7,7 @@ import { byId, h, render } from "./dom.js";
 import { dateTime } from "./format.js";
 import { GroupPage } from "./group.js";
 import { badge, clusterHealth, healthLegend } from "./health.js";
+import { groupName } from "./location.js";
 import { OverviewPage, nodeList } from "./overview.js";
 import { account, signInForm } from "./session.js";
 import { updates } from "./updates.js";
@@ -30,10 +31,6 @@ let updatedAt = 0;
 let nextPollAt = 0;
 let isLoading = false;
 let isRequested = false;
-
-function groupName() {
-  return new URLSearchParams(`group=${location.hash.slice(1)}`).get("group") ?? "";
-}
 
 /** Discards the current page and its data. */
 function resetPage() {

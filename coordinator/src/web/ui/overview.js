@@ -6,8 +6,9 @@
 import { call } from "./api.js";
 import { line } from "./chart.js";
 import { h } from "./dom.js";
-import { behind, compact, count, lag, number } from "./format.js";
-import { badge, groupHealth, nodeHealth, urgency } from "./health.js";
+import { behind, compact, count, deadLetters, lag, number } from "./format.js";
+import { badge, groupHealth, nodeExplanation, nodeHealth, urgency } from "./health.js";
+import { option, setOptions } from "./location.js";
 import { Paging, table } from "./table.js";
 import { card, searchBox } from "./widgets.js";
 
@@ -18,7 +19,7 @@ export class OverviewPage {
   #groups;
   /** @type {Activity | undefined} */
   #activity;
-  #search = "";
+  #search = option("filter");
   #paging = new Paging(25, "Status");
 
   async load() {
@@ -37,6 +38,7 @@ export class OverviewPage {
     const title = count(this.#groups.length, "group") + (problems > 0 ? `, ${number(problems)} with problems` : "");
     const search = searchBox("Search groups", this.#search, (text) => {
       this.#search = text;
+      setOptions({ filter: text });
       this.#paging.set();
     });
 
@@ -76,6 +78,13 @@ export class OverviewPage {
         cell: ({ group }) => compact(this.#samples(group).at(-1)?.records_per_second),
       },
       {
+        title: "Dead letters",
+        numeric: true,
+        optional: true,
+        key: (group) => group.dead_letters?.count,
+        cell: (group) => deadLetters(group.dead_letters),
+      },
+      {
         title: "Members",
         numeric: true,
         optional: true,
@@ -111,19 +120,16 @@ export class OverviewPage {
 }
 
 /** @param {ClusterStatus} status */
-export function nodeList({ nodes, leader }) {
-  return h(
-    "section.nodes",
-    { id: "nodes", "aria-label": "Nodes" },
-    nodes.map((node) => nodeCard(node, leader)),
-  );
+export function nodeList(status) {
+  const cards = status.nodes.map((node) => nodeCard(node, status));
+  return [h("section.nodes", { id: "nodes", "aria-label": "Nodes" }, cards), ...status.problems.map(nodeExplanation)];
 }
 
 /**
  * @param {ClusterNode} node
- * @param {number} leader
+ * @param {ClusterStatus} status
  */
-function nodeCard(node, leader) {
+function nodeCard(node, { leader, problems }) {
   const role = node.node === leader ? "leader" : node.voter ? "follower" : "learner";
   return h(
     "div.card",
@@ -132,7 +138,7 @@ function nodeCard(node, leader) {
       "div.bar",
       {},
       h("h2", {}, `Node ${node.node}`, h("span.tag", {}, role)),
-      h("div.tools", {}, badge(nodeHealth(node))),
+      h("div.tools", {}, badge(nodeHealth(node, problems))),
     ),
     h("p.muted", {}, node.client_address, node.version && ` · version ${node.version}`),
   );

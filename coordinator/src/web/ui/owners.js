@@ -1,5 +1,7 @@
 // Gives each owner a color that stays the same while the owner is shown.
 
+/** @import { MemberInfo } from "./protocol.js" */
+
 import { h } from "./dom.js";
 
 /** No red and no green: those mean health. */
@@ -40,7 +42,24 @@ export function ownerStyle(owner) {
   return `--owner: ${colors.get(owner) ?? "var(--muted)"};`;
 }
 
+/** @type {Map<string, string>} The hosts of the members that this page has seen. */
+const hosts = new Map();
+
+/** @param {MemberInfo[]} members */
+export function noteHosts(members) {
+  for (const { member, client } of members) hosts.set(member, client.replace(/:\d+$/, ""));
+}
+
+/**
+ * A generated member ID tells nothing, so the host comes first.
+ * @param {string} owner
+ */
+export function ownerName(owner) {
+  const host = hosts.get(owner);
+  return host && /^m-[0-9a-f]{16}/.test(owner) ? `${host} (${owner.slice(0, 6)})` : owner;
+}
+
 /** @param {string} owner */
 export function ownerLabel(owner) {
-  return h("span.owner", { style: ownerStyle(owner), title: owner }, owner);
+  return h("span.owner", { style: ownerStyle(owner), title: owner }, ownerName(owner));
 }

@@ -22,6 +22,29 @@ export interface Diagnosis {
   cause: string;
   next: string;
   passes: boolean;
+  partition: string;
+  skip_offset?: number;
+}
+
+export interface DeadLetters {
+  count: number;
+  last_minute: number;
+  last_record: string;
+  last_reason: string;
+  last_ago_ms: number;
+}
+
+export interface TopicInfo {
+  topic: string;
+  partition_count: number;
+  lag?: Lag;
+}
+
+export interface NodeProblem {
+  kind: string;
+  node: number;
+  message: string;
+  next: string;
 }
 
 export interface GroupSummary {
@@ -32,6 +55,8 @@ export interface GroupSummary {
   revoking: number;
   paused: number;
   not_advancing?: number;
+  health: string;
+  dead_letters?: DeadLetters;
   lag?: Lag;
   diagnosis?: Diagnosis;
 }
@@ -47,6 +72,7 @@ export interface MemberInfo {
   joined_at_unix_ms: number;
   lease_remaining_ms?: number;
   labels: { labels: Label[] };
+  dead_letters?: DeadLetters;
   lag?: Lag;
   diagnosis?: Diagnosis;
 }
@@ -63,6 +89,7 @@ export interface PartitionInfo {
   since_unix_ms: number;
   cause: string;
   error?: string;
+  health: string;
   pinned: boolean;
   paused: boolean;
   replaced: boolean;
@@ -88,7 +115,7 @@ export interface Intent {
 export interface GroupOverview {
   summary: GroupSummary;
   members: MemberInfo[];
-  topics: { topic: string }[];
+  topics: TopicInfo[];
   intents: Intent[];
   revision: number;
 }
@@ -156,10 +183,7 @@ export interface ClusterNode {
   client_address: string;
   voter: boolean;
   version?: string;
-  disk: string;
   unreachable?: boolean;
-  clock_skew_ms?: number;
-  behind_for_ms?: number;
 }
 
 export interface ClusterStatus {
@@ -168,6 +192,7 @@ export interface ClusterStatus {
   leader: number;
   no_majority: boolean;
   nodes: ClusterNode[];
+  problems: NodeProblem[];
 }
 
 export interface Caller {

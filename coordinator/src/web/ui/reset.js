@@ -1,10 +1,10 @@
 // Offset resets, with a preview of the records that they skip or repeat.
 
 /** @import { Action, Values } from "./dialog.js" */
-/** @import { PartitionInfo } from "./protocol.js" */
+/** @import { Diagnosis, PartitionInfo } from "./protocol.js" */
 /** @typedef {{ earliest?: true, latest?: true, at?: number, since_unix_ms?: number }} Target */
 
-import { call } from "./api.js";
+import { call, findPartition } from "./api.js";
 import { PREVIEW_ROWS_MAX, omittedRows, selectField } from "./dialog.js";
 import { h } from "./dom.js";
 import { UNKNOWN, count, number, partitionName } from "./format.js";
@@ -50,6 +50,29 @@ export function undoReset(group, info) {
     ...reset("Undo reset", info ? partitionName(info) : group),
     effect: "Returns to the offsets from before the last reset, or cancels it if it is still pending.",
     plan: () => ({ request: { group, partitions: info ? [info.partition] : [] } }),
+  };
+}
+
+/**
+ * The action that skips the record which a diagnosis blames, if it does.
+ * @param {string} group
+ * @param {Diagnosis | undefined} diagnosis
+ * @returns {Action | undefined}
+ */
+export function skipRecord(group, diagnosis) {
+  if (diagnosis?.skip_offset === undefined) return undefined;
+
+  const { partition: name, skip_offset: past } = diagnosis;
+  return {
+    verb: "Skip",
+    subject: `offset ${past} of ${name}`,
+    effect: "The record is not processed and becomes no dead letter. The partition continues with the next one.",
+    method: "Operator/ResetOffsets",
+    plan: async () => {
+      const info = await findPartition(group, name);
+      if (!info) throw new Error(`${name} is no longer in the group.`);
+      return { request: { group, to: { past }, partitions: [info.partition] }, preview: h("p", {}, "Skips 1 record.") };
+    },
   };
 }
 

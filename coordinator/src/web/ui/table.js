@@ -22,13 +22,14 @@ const COLLATOR = new Intl.Collator("en", { numeric: true });
 /** The order and the current page of a list. */
 export class Paging {
   skip = 0;
-  descending = false;
 
   /**
    * @param {number} limit
    * @param {string} [sortBy] The title of a column.
+   * @param {boolean} [descending]
    */
-  constructor(limit, sortBy = "") {
+  constructor(limit, sortBy = "", descending = false) {
+    this.descending = descending;
     this.limit = limit;
     this.sortBy = sortBy;
   }

@@ -6,7 +6,7 @@
 import { cover, percent, timeAxis } from "./chart.js";
 import { h } from "./dom.js";
 import { clock, dateTime, duration, grantLines, number, partitionName, shortEpoch } from "./format.js";
-import { ownerLabel, ownerStyle } from "./owners.js";
+import { ownerLabel, ownerName, ownerStyle } from "./owners.js";
 import { linkButton } from "./widgets.js";
 
 const LEGEND_OWNERS_MAX = 10;
@@ -79,7 +79,7 @@ function bar(grant, span) {
   return h(
     "div.grant",
     { style, "data-tip": tip },
-    h("span", {}, h("b", {}, grant.member), ` epoch ${shortEpoch(grant.epoch)}`),
+    h("span", {}, h("b", {}, ownerName(grant.member)), ` epoch ${shortEpoch(grant.epoch)}`),
   );
 }
 

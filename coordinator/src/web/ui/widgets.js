@@ -3,7 +3,7 @@
 /** @import { Child } from "./dom.js" */
 /** @import { Lag } from "./protocol.js" */
 
-import { byId, h } from "./dom.js";
+import { byId, h, visible } from "./dom.js";
 import { lag } from "./format.js";
 
 /**
@@ -87,7 +87,7 @@ export function showTooltip({ target, clientX, clientY }) {
   tooltip.hidden = !text;
   if (!text) return;
 
-  tooltip.textContent = text;
+  tooltip.textContent = visible(text);
   const above = clientY - tooltip.offsetHeight - 12;
   tooltip.style.left = `${Math.max(0, Math.min(clientX + 12, innerWidth - tooltip.offsetWidth - 20))}px`;
   tooltip.style.top = `${above < 0 ? clientY + 20 : above}px`;

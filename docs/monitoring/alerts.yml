@@ -44,12 +44,51 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.group }} are owned and do not advance."
           next: Run `tenure why {{ $labels.group }}`, and check the handler that it names.
-      - alert: TenureGroupProblem
-        expr: max by (group, problem) (tenure_group_problem) > 0
+      # A group without members pages if records are known to wait, or in the hour after its last member.
+      # The maximum over time bridges the election of a Raft leader, which measures again from zero.
+      - alert: TenureNoProgress
+        expr: >-
+          max by (group) (max_over_time(tenure_group_no_progress_seconds[30s])) > 30
+          and (max by (group) (max_over_time(tenure_group_members[1h])) > 0 or max by (group) (tenure_group_lag_records) > 0)
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "A partition of {{ $labels.group }} has committed nothing for {{ $value | humanizeDuration }}."
+          next: Run `tenure why {{ $labels.group }}`, which names the cause and the next step.
+      - alert: TenureDeadLetters
+        expr: max by (group) (max_over_time(tenure_group_dead_letters_per_minute[10m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "Records of {{ $labels.group }} became dead letters, up to {{ $value }} per minute."
+          next: Run `tenure describe {{ $labels.group }}`, which shows the last reason.
+      - alert: TenureDeadLetterFlood
+        expr: max by (group) (tenure_group_dead_letters_per_minute) >= 100
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} records of {{ $labels.group }} become dead letters per minute."
+          next: Run `tenure why {{ $labels.group }}`, which shows the last reason.
+      - alert: TenureRowsOverdue
+        expr: max by (group) (tenure_group_outbox_rows{state="overdue"}) > 0 or max by (group) (tenure_group_deferred_rows{state="overdue"}) > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} outbox or deferred rows of {{ $labels.group }} are overdue."
+          next: Run `tenure why {{ $labels.group }}`, which shows the last error.
+      - alert: TenureNodeProblem
+        expr: max by (node_id, problem) (tenure_node_problem{problem!~"access_rejected|certificate_expiring"}) > 0
         for: 2m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.group }}: {{ $labels.problem }}."
+          summary: "Node {{ $labels.node_id }}: {{ $labels.problem }}."
+          next: Run `tenure cluster`, which names the cause and the next step.
+      # Without the label `problem`, so that a change of the problem does not restart the timer.
+      - alert: TenureGroupProblem
+        expr: max by (group) (tenure_group_problem) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.group }} has a problem."
           next: Run `tenure why {{ $labels.group }}`, which names the cause and the next step.
       - alert: TenureGroupHalted
         expr: max by (group) (tenure_group_halted) > 0

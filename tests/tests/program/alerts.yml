@@ -74,6 +74,76 @@ tests:
       - *silent
       - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureGroupProblem"}', value: 1}]}
 
+  - name: problem that changes every minute
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_problem{group="billing",problem="stalled"}', values: _x31 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale}
+      - {series: 'tenure_group_problem{group="billing",problem="lagging"}', values: _x31 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureGroupProblem"}', value: 1}]}
+
+  - name: no progress, beside a group that was abandoned long ago
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_members{group="billing"}', values: 2x60}
+      - {series: 'tenure_group_no_progress_seconds{group="billing"}', values: 0x30 60+60x30}
+      - {series: 'tenure_group_members{group="old"}', values: 0x60}
+      - {series: 'tenure_group_no_progress_seconds{group="old"}', values: 90000+60x60}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureNoProgress"}', value: 1}]}
+
+  - name: records that arrive for a group without members
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_members{group="billing"}', values: 0x60}
+      - {series: 'tenure_group_no_progress_seconds{group="billing"}', values: 0x30 60+60x30}
+      - {series: 'tenure_group_lag_records{group="billing"}', values: 0x30 5x30}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureNoProgress"}', value: 1}]}
+
+  - name: one dead letter
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_dead_letters_per_minute{group="billing"}', values: 0x55 1 0x4}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureDeadLetters"}', value: 1}]}
+
+  - name: flood of dead letters
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_dead_letters_per_minute{group="billing"}', values: 0x30 3600x30}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureDeadLetterFlood"}', value: 1}, {labels: '{alertname="TenureDeadLetters"}', value: 1}]}
+
+  - name: overdue outbox rows
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_outbox_rows{group="billing",state="pending"}', values: 9x60}
+      - {series: 'tenure_group_outbox_rows{group="billing",state="overdue"}', values: 0x30 9x30}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureRowsOverdue"}', value: 1}]}
+
+  - name: revocation that missed a node
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_node_problem{node_id="3",problem="access_differs"}', values: _x31 1x30}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureNodeProblem"}', value: 1}]}
+
   - name: halted group
     interval: 1m
     input_series:

@@ -87,12 +87,19 @@ async fn told_by(
             metadata.insert("tenure-forwarded", "1".parse().unwrap());
         }
     }
-    let listed = client.ownership.list_groups(list).await.unwrap().into_inner();
+    let mut listed = client.ownership.list_groups(list).await.unwrap().into_inner();
     let mut described = client.ownership.describe_group(describe).await.unwrap().into_inner();
     described.revision = 0;
     for member in &mut described.members {
         // Both leases were renewed a moment ago, and are 30 s long.
         member.lease_remaining_ms = member.lease_remaining_ms.map(|left| left.div_ceil(30_000));
+    }
+
+    // Times without progress grow between two requests.
+    let summaries = listed.groups.iter_mut().chain(&mut described.summary);
+    let waits = summaries.map(|summary| &mut summary.no_progress_ms);
+    for wait in waits.chain(described.partitions.iter_mut().map(|info| &mut info.no_progress_ms)) {
+        *wait = wait.map(|_| 0);
     }
     (listed.groups, described)
 }

@@ -12,7 +12,7 @@ use super::health::{Concern, Concerns};
 /// How many running members one healthy member substitutes for. Beyond that, overloading it is the greater risk.
 const SUBSTITUTIONS_MAX: usize = 3;
 
-/// Changes the input of a plan so that unhealthy members get no new partitions.
+/// Changes the input of a plan so that unhealthy members get no new partitions, and those that cannot work at all lose theirs.
 pub(super) fn apply(input: &mut Input, group: &Group, concerns: &Concerns) {
     if concerns.is_empty() || group.is_fenced() {
         return;
@@ -23,9 +23,10 @@ pub(super) fn apply(input: &mut Input, group: &Group, concerns: &Concerns) {
         let Some(member) = input.members.get_mut(&name) else { continue };
         if topics == *member.topics {
             member.cordoned = true;
-            member.draining |= concern == Concern::Crashed;
+            member.draining |= matches!(concern, Concern::Crashed | Concern::CutOff);
             avoided.insert(name, concern);
-        } else if matches!(concern, Concern::Probation { .. } | Concern::Crashed) {
+        } else if matches!(concern, Concern::Probation { .. } | Concern::Crashed | Concern::CutOff)
+        {
             // It is needed for a topic that no healthy member reads, and gets only that.
             member.topics = Arc::new(&*member.topics - &topics);
         }

@@ -14,6 +14,8 @@ use tenure_core::state::{Group, PartitionState};
 use tenure_core::{Event, State};
 use tenure_model::{ClusterTime, GroupId, LoadUnit, MemberId};
 
+use super::cut_off::{Access, CutOff};
+
 /// Consecutive early deaths that make a crash loop.
 const LOOP_DEATHS: usize = 2;
 
@@ -37,6 +39,8 @@ pub enum Concern {
     Probation { until: ClusterTime },
     /// It cannot use its source or a sink.
     Unavailable,
+    /// It has been unable to reach its source for a while, so it gives up the partitions that it has.
+    CutOff,
     /// It closed its connection.
     Disconnected,
     /// It died in a crash loop. A successor with its instance ID must not inherit its partitions.
@@ -82,6 +86,7 @@ struct GroupHealth {
     disconnected: BTreeSet<MemberId>,
     /// Members whose last heartbeat reported an outage.
     failing: BTreeSet<MemberId>,
+    cut_off: CutOff,
     /// Members that released a partition because of an outage, and until when that counts.
     released: BTreeMap<MemberId, ClusterTime>,
     /// The concerns of the last plan.
@@ -134,6 +139,9 @@ impl GroupHealth {
         }
         for member in self.failing.iter().chain(self.released.keys()) {
             concerns.insert(member.clone(), Concern::Unavailable);
+        }
+        for member in self.cut_off.members(now) {
+            concerns.insert(member.clone(), Concern::CutOff);
         }
         for member in &self.disconnected {
             concerns.insert(member.clone(), Concern::Disconnected);
@@ -243,11 +251,21 @@ impl Health {
     }
 
     /// Notes whether a member's heartbeat reports an outage.
-    pub(super) fn reported(&mut self, named: &MemberRef, has_outage: bool) {
-        if has_outage {
+    pub(super) fn reported(
+        &mut self,
+        named: &MemberRef,
+        has_outage: bool,
+        access: Access,
+        now: ClusterTime,
+    ) {
+        if has_outage || access.check_fails {
             self.group(&named.group).failing.insert(named.member.clone());
         } else if let Some(health) = self.groups.get_mut(&named.group) {
             health.failing.remove(&named.member);
+        }
+
+        if let Some(health) = self.groups.get_mut(&named.group) {
+            health.cut_off.reported(&named.member, access, now);
         }
     }
 
@@ -256,6 +274,7 @@ impl Health {
         health.newcomers.remove(member);
         health.disconnected.remove(member);
         health.failing.remove(member);
+        health.cut_off.forget(member);
         health.released.remove(member);
         health.planned.remove(member);
     }
@@ -305,7 +324,7 @@ fn affects_target(group: &Group, member: &MemberId, concern: Concern) -> bool {
     let mut owned = group.members.get(member).into_iter().flat_map(|member| &member.owned);
     group.derived.waiting.contains_key(member)
         || match concern {
-            Concern::Crashed => true,
+            Concern::Crashed | Concern::CutOff => true,
             Concern::Unavailable => owned
                 .any(|owned| group.partitions.get(owned).is_some_and(PartitionState::is_acquiring)),
             Concern::Probation { .. } | Concern::Disconnected => false,

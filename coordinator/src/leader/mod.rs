@@ -14,6 +14,7 @@ mod assignment;
 mod avoidance;
 pub mod clock;
 mod closures;
+mod cut_off;
 mod explanation;
 mod follow;
 pub mod health;
@@ -45,6 +46,7 @@ use tenure_model::{
 
 use self::clock::LeaderClock;
 use self::closures::Closures;
+use self::cut_off::Access;
 use self::health::Health;
 use self::leases::{Answer, LeaseId, Leases, Notice};
 use self::member_status::{MemberStatus, Statuses, Vanished};
@@ -401,7 +403,11 @@ impl Leader {
         }
 
         let has_outage = status.held.iter().any(|held| held.fault.is_some_and(Fault::is_outage));
-        self.health.reported(&session.member, has_outage || !setup_error.is_empty());
+        let access = Access {
+            check_fails: !setup_error.is_empty(),
+            source_fails: status.held.iter().any(|held| held.fault == Some(Fault::Source)),
+        };
+        self.health.reported(&session.member, has_outage, access, self.time);
         self.observations.add(&session.member, &status.held, checkpoints, state);
         status.setup_error = setup_error;
         status.work = work;

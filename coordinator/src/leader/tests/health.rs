@@ -96,6 +96,45 @@ fn group_is_planned_again_when_an_avoided_member_recovers() {
     assert_eq!(rig.plans[0].concerns, [(member("ann").member, Concern::Unavailable)].into());
 }
 
+/// Ann cannot read her partition. Bob and Cec report a failing check in the seconds of `others_fail`. Returns the member
+/// that is to own the partition after `seconds`.
+fn owner_after(seconds: u64, others_fail: std::ops::Range<u64>) -> String {
+    let mut rig = rig();
+    let sessions = ["ann", "bob", "cec"].map(|name| rig.join(name));
+    let held = Held { fault: Some(Fault::Source), ..running(partition(), Epoch::FIRST) };
+
+    for second in 0..seconds {
+        for session in sessions {
+            let mut beat = heartbeat(&rig, session);
+            if session == sessions[0] {
+                beat.report = Report::List(vec![held.clone()]);
+            }
+            if session == sessions[0] || others_fail.contains(&second) {
+                "no broker responds".clone_into(&mut beat.setup_error);
+            }
+            rig.step(vec![Input::Heartbeat(beat)]);
+        }
+        rig.pass_to((second + 1) * 1_000);
+
+        while let Some(plan) = rig.plans.pop() {
+            let question = planner_input::question(&rig.state, &group(), plan).unwrap();
+            let outcome = question.answer(false).first().map(|command| rig.apply(command).result);
+            rig.step(vec![Input::PlanEnded { group: group(), outcome }]);
+        }
+    }
+    rig.state.groups[&group()].target[&partition()].to_string()
+}
+
+#[test]
+fn member_that_cannot_read_steps_aside_only_for_one_that_can() {
+    assert_eq!(owner_after(7, 0..0), "ann");
+    assert_ne!(owner_after(12, 0..0), "ann");
+
+    // The others notice the same outage later, and its end earlier.
+    assert_eq!(owner_after(36, 6..30), "ann");
+    assert_ne!(owner_after(42, 6..30), "ann");
+}
+
 #[test]
 fn only_the_owner_can_stop_a_partition() {
     for (name, is_stopped) in [("ann", true), ("bob", false)] {

@@ -31,11 +31,11 @@ BEGIN
 END $$;
 
 -- Version of these functions. A newer one takes every call that an older one takes.
-CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 2';
+CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 3';
 
 -- Shuts out earlier owners, under the epoch that a coordinator gave; without one, under the next epoch. Answers the row:
--- next_offset is where to go on. May be repeated. An earlier owner of the same role loses its connection once it has
--- spent `patience` in one statement or between two.
+-- next_offset is where to go on. May be repeated. An earlier owner loses its connection once it has spent
+-- `patience` in one statement or between two, if the caller's login role or current role may terminate it.
 CREATE OR REPLACE FUNCTION tenure_fence_register(
     resource_name text, new_epoch bigint, new_holder text, patience interval DEFAULT '500 ms'
 ) RETURNS tenure_fence LANGUAGE plpgsql SET lock_timeout = 0 AS $$
@@ -45,6 +45,8 @@ DECLARE
     pause interval := patience;
     owner int;
     awake_for interval;
+    current_role_setting text := current_setting('role');
+    acting_role text;
 BEGIN
     -- A power cut or a failover must not take the registration back and let the earlier owner in again.
     IF current_setting('synchronous_commit') IN ('off', 'local') THEN
@@ -62,20 +64,29 @@ BEGIN
                     USING ERRCODE = 'TN002', DETAIL = fence.epoch;
             END IF;
             PERFORM pg_stat_clear_snapshot();
-            SELECT pid, state_change + patience - clock_timestamp() INTO owner, awake_for
-            FROM pg_locks JOIN pg_stat_activity USING (pid)
-            WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database()
-              AND (classid::bigint << 32 | objid::bigint) = key
-              AND pg_has_role(usesysid, 'USAGE')
-              -- An owner that is flushing its commit is about to finish.
-              AND coalesce(wait_event, '') !~* '^(wal|syncrep)';
-            IF awake_for > '0' THEN
-                pause := awake_for;
-            ELSIF FOUND THEN
-                PERFORM pg_terminate_backend(owner);
-            ELSE
+            -- A connection belongs to its login role, whatever role is set.
+            FOREACH acting_role IN ARRAY ARRAY['none', current_role_setting] LOOP
+                BEGIN
+                    IF acting_role <> current_role_setting THEN PERFORM set_config('role', acting_role, true); END IF;
+                    -- The activity of another role is NULL without pg_read_all_stats.
+                    SELECT pid, state_change + patience - clock_timestamp() INTO owner, awake_for
+                    FROM pg_locks JOIN pg_stat_activity USING (pid)
+                    WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database()
+                      AND (classid::bigint << 32 | objid::bigint) = key
+                      -- An owner that is flushing its commit is about to finish.
+                      AND coalesce(wait_event, '') !~* '^(wal|syncrep)';
+                    IF owner IS NOT NULL AND (awake_for > '0') IS NOT TRUE THEN PERFORM pg_terminate_backend(owner); END IF;
+                    IF acting_role <> current_role_setting THEN PERFORM set_config('role', current_role_setting, true); END IF;
+                    EXIT;
+                EXCEPTION WHEN insufficient_privilege THEN
+                    owner := NULL;
+                END;
+            END LOOP;
+            IF owner IS NULL THEN
                 -- Busy owners: this one has lost its place in their queue, and waits longer for the next.
                 pause := pause * 2;
+            ELSIF awake_for > '0' THEN
+                pause := awake_for;
             END IF;
         END;
     END LOOP;

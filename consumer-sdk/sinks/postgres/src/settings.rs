@@ -29,7 +29,7 @@ pub struct PostgresSettings {
     /// if that is shorter. At least [`TIMEOUT_MIN`]. Default 3 s.
     pub idle_in_transaction_timeout: Duration,
     /// How long an owner may sleep in its transaction while the next one waits, which then ends its connection. It may do so
-    /// if both connect as the same role. Default 500 ms.
+    /// if both log in as the same role, or with `pg_signal_backend`. Default 500 ms.
     pub patience: Duration,
     /// Switches the fence **off**: an old owner's write goes through and damages the data. Only for negative controls
     /// that show the damage. Default false.

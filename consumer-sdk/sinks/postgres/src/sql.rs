@@ -16,7 +16,7 @@ use tenure_model::{Epoch, NextOffset};
 pub const MIGRATE: &str = include_str!("fence.sql");
 
 /// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` answers.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 
 /// Opens a transaction; names the isolation, because a database may have another default.
 pub const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";

@@ -74,11 +74,11 @@ impl Statements {
 
     /// Returns a row if the [`Lock`] of `grant` has holders, and each has recently begun or ended a statement.
     ///
-    /// The holder of another role is not visible, and counts as stalled.
+    /// The holder of another login role is not visible, and counts as stalled.
     pub(crate) fn select_active_holders(grant: &Grant) -> String {
         let [group, topic] = serial_keys(grant);
         format!(
-            "SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) \
+            "SET LOCAL ROLE NONE; SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) \
              WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database() \
              AND (classid::bigint << 32 | objid::bigint) IN ({group}, {topic}) \
              HAVING bool_and((state_change > clock_timestamp() - interval '1.2 s' OR wait_event = 'advisory') IS TRUE)"

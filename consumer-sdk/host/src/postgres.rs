@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tenure::backend::{Combined, postgres_settings};
 use tenure::sdk::grant::Grant;
-use tenure::sdk::sink::{ErrorClass, SinkError};
+use tenure::sdk::sink::{ErrorClass, Reconnect, SinkError};
 use tenure::{Settings, Transaction};
 use tenure_sink_postgres::statements::{Rows, Statements, refused_login};
 use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_session, refusal};
@@ -27,6 +27,9 @@ pub(crate) struct Postgres {
     /// Never runs user code, so that epochs are registered while all handlers are stalled.
     reserved: Arc<Lanes>,
     handlers: Arc<Lanes>,
+    /// The time that a lane may need for its connection.
+    connect_timeout: Duration,
+    is_pool: bool,
 }
 
 impl Postgres {
@@ -39,10 +42,14 @@ impl Postgres {
         let handler_count = handler_connections(settings.connections_max.into());
         let handler_count = u16::try_from(handler_count).unwrap_or(u16::MAX);
         let reserved_count = if is_pool { 1 } else { settings.connections_max - handler_count };
+        let statements = Statements::new(postgres_settings(settings), &PostgresUrl::default())?;
         Ok(Self {
-            statements: Statements::new(postgres_settings(settings), &PostgresUrl::default())?,
-            reserved: Lanes::new(mailbox, reserved_count),
-            handlers: Lanes::new(mailbox, handler_count),
+            reserved: Lanes::connected(mailbox, reserved_count, statements.reconnect()),
+            handlers: Lanes::connected(mailbox, handler_count, statements.reconnect()),
+            connect_timeout: statements.settings().connect_timeout
+                + settings.database_login.timeout(),
+            statements,
+            is_pool,
         })
     }
 
@@ -55,12 +62,19 @@ impl Postgres {
         let settings = self.statements.settings();
         let mut tx = Tx {
             lane: lanes.acquire_within(settings.connect_timeout).await?,
+            reconnect: Arc::clone(self.statements.reconnect()),
             grant: grant.clone(),
             response_timeout: settings.answer_timeout(&grant.lease),
             idle_timeout_at: Instant::now() + settings.idle_in_transaction_timeout,
         };
 
-        let rows = tx.sql(command, settings.connect_timeout + tx.response_timeout).await?;
+        // A silent connection should not cost the time of a login too.
+        let limit = if self.is_pool || tx.lane.is_new() {
+            self.connect_timeout + tx.response_timeout
+        } else {
+            self.connect_timeout.max(tx.response_timeout)
+        };
+        let rows = tx.sql(command, limit).await?;
         Ok((tx, rows))
     }
 }
@@ -101,6 +115,7 @@ impl Driver for Postgres {
 
 pub(crate) struct Tx {
     lane: Lane,
+    reconnect: Arc<Reconnect>,
     grant: Grant,
     response_timeout: Duration,
     /// From then on, the server may have ended the transaction for being idle.
@@ -115,6 +130,7 @@ impl Tx {
             Ok(Err(failure)) => Err(sink_error(failure, &self.grant)),
             Err(_) => {
                 self.lane.disconnect();
+                self.reconnect.note_silence();
                 Err(SinkError::transient(format!(
                     "no response from the database within {limit:.1?}"
                 )))

@@ -137,6 +137,8 @@ pub struct Context {
     config: ClientConfig,
     /// Of the credentials that the client was created with.
     fingerprint: u64,
+    /// The OAuth token that the client has. librdkafka keeps it until it is about to expire, even if it is refused.
+    token: Mutex<Option<String>>,
     fault: Mutex<Option<(Fault, Instant)>>,
 }
 
@@ -145,7 +147,8 @@ impl Context {
     #[must_use]
     pub fn new(config: &ClientConfig, tokens: &Tokens) -> Self {
         let (config, fingerprint) = (config.clone(), credentials::fingerprint(config));
-        Self { tokens: tokens.clone(), config, fingerprint, fault: Mutex::default() }
+        let (token, fault) = (Mutex::default(), Mutex::default());
+        Self { tokens: tokens.clone(), config, fingerprint, token, fault }
     }
 
     /// Returns the most significant fault since [`Context::clear_fault`].
@@ -165,7 +168,9 @@ impl Context {
         if fault.is_permanent {
             credentials::reload(&self.config);
         }
+        let refused = self.token().clone().filter(|_| fault.is_permanent);
         credentials::fingerprint(&self.config) != self.fingerprint
+            || refused.is_some_and(|token| self.tokens.has_other_than(&token))
     }
 
     /// Whether waiting for a response is pointless.
@@ -181,6 +186,8 @@ impl Context {
     fn record(&self, fault: Fault) {
         if fault.is_permanent {
             credentials::reload(&self.config);
+            let refused = self.token().clone();
+            refused.inspect(|token| self.tokens.note_refused(token));
         }
 
         let mut current = self.lock();
@@ -190,6 +197,10 @@ impl Context {
         if fault.is_permanent || !current.as_ref().is_some_and(has_priority) {
             *current = Some((fault, Instant::now()));
         }
+    }
+
+    fn token(&self) -> MutexGuard<'_, Option<String>> {
+        self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<(Fault, Instant)>> {
@@ -227,10 +238,12 @@ impl ClientContext for Context {
     }
 
     fn generate_oauth_token(&self, _config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
-        self.tokens.get().map_err(|error| {
+        let token = self.tokens.get().map_err(|error| {
             tracing::warn!(%error, "cannot obtain an OAuth token for Kafka");
             error as Box<dyn Error>
-        })
+        })?;
+        *self.token() = Some(token.token.clone());
+        Ok(token)
     }
 }
 

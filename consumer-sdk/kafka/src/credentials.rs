@@ -1,5 +1,6 @@
 //! Detects renewed credentials. librdkafka reads them only when it creates a client.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -90,11 +91,19 @@ pub(crate) fn fingerprint(config: &ClientConfig) -> u64 {
 
     for path in LOCATIONS.iter().filter_map(|key| config.get(key)) {
         // Reading a pipe would take its content from librdkafka.
-        if Path::new(path).is_file() {
-            std::fs::read(path).ok().hash(&mut hasher);
+        for file in files_at(Path::new(path)).iter().filter(|file| file.is_file()) {
+            std::fs::read(file).ok().hash(&mut hasher);
         }
     }
     hasher.finish()
+}
+
+/// The entries of a directory of CA certificates, or else `path` itself.
+fn files_at(path: &Path) -> BTreeSet<PathBuf> {
+    match path.read_dir() {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+        Err(_) => [path.to_owned()].into(),
+    }
 }
 
 /// `None` also if several files supplied the same credentials: the client must not get another's identity.

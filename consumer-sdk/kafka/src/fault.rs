@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use tenure_sdk::sink::LOGIN_FAILED;
+
 /// Why a client cannot use the brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -50,7 +52,7 @@ impl Fault {
             );
             return Self { message, is_permanent: false };
         };
-        Self { message, is_permanent: true }
+        Self { message: format!("{LOGIN_FAILED}{message}"), is_permanent: true }
     }
 }
 

@@ -17,6 +17,8 @@ pub(crate) const TOKEN_COMMAND: &str = "tenure.oauth.token.command";
 
 /// Assumed lifetime of a token that does not state when it expires.
 const OPAQUE_LIFETIME: Duration = Duration::from_secs(60);
+/// How long a token is reused although a broker has refused it, which limits the calls of the provider.
+const REFUSED_REUSE: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Supplies tokens for `sasl.mechanism=OAUTHBEARER`. Closures implement this trait.
@@ -112,6 +114,30 @@ impl Tokens {
             (None, Some(command)) => OAuthToken::parse(&run(command)?),
             _ => Err(format!("set either {TOKEN_FILE} or {TOKEN_COMMAND}").into()),
         }))
+    }
+
+    /// Stops reusing a token that a broker has refused.
+    pub(crate) fn note_refused(&self, refused: &str) {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((token, reuse_until)) = &mut cache.current
+            && token.value == refused
+        {
+            *reuse_until = (SystemTime::now() + REFUSED_REUSE).min(*reuse_until);
+        }
+    }
+
+    /// Whether another token than `refused` is available.
+    pub(crate) fn has_other_than(&self, refused: &str) -> bool {
+        self.note_refused(refused);
+        let other = self.get().map(|current| current.token != refused);
+        other.unwrap_or_else(|_| {
+            // The next call must not follow at once.
+            let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some((_, reuse_until)) = &mut cache.current {
+                *reuse_until = SystemTime::now() + REFUSED_REUSE;
+            }
+            false
+        })
     }
 
     pub(crate) fn get(&self) -> Result<rdkafka::client::OAuthToken, BoxError> {

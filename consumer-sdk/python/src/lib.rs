@@ -1,4 +1,5 @@
-//! The module `tenure._native`, which converts between `tenure-host` and Python. No function blocks.
+//! The module `tenure._native`, which converts between `tenure-host` and Python. Only the reading of a
+//! database login blocks.
 //!
 //! Its types are declared in `tenure/_native.pyi`.
 

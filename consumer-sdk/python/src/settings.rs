@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
+use pyo3::exceptions::PyConnectionError;
 use pyo3::prelude::*;
 use tenure::kafka::KafkaSettings;
 use tenure::sdk::sink::SinkError;
@@ -48,6 +49,23 @@ impl Settings {
     #[getter]
     fn database_url(&self) -> Option<&str> {
         self.0.database_url.as_deref()
+    }
+
+    #[getter]
+    fn has_database_login(&self) -> bool {
+        self.0.database_login.is_set()
+    }
+
+    /// Returns the current `user` and `password`, where they come from a file or a command. Blocks.
+    fn read_database_login(&self, py: Python<'_>) -> PyResult<HashMap<&'static str, String>> {
+        let login =
+            py.detach(|| tenure_host::read_login(&self.0)).map_err(|cause| match cause {
+                SinkError::Misconfigured(problem) => error(problem),
+                // Counts as an outage.
+                other => PyConnectionError::new_err(other.to_string()),
+            })?;
+        let values = [("user", login.user), ("password", login.password)];
+        Ok(values.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
     }
 
     fn sqlite_path(&self) -> PyResult<&str> {

@@ -10,7 +10,8 @@ use tenure_sdk::model::{Epoch, NextOffset};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{
-    BoxError, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter, SinkError, Verified,
+    BoxError, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter, Reconnect, SinkError,
+    Verified,
 };
 
 use crate::delivery::Origin;
@@ -80,6 +81,11 @@ pub trait Home: Send + Sync + Sized + 'static {
     /// A query that returns a row unless a transaction has locked the fence of `grant`. `None` if the database never ends
     /// a transaction.
     fn select_unlocked(&self, _grant: &Grant) -> Option<String> {
+        None
+    }
+
+    /// What is known about the connections. `None` if they cannot go silent.
+    fn reconnect(&self) -> Option<&Reconnect> {
         None
     }
 

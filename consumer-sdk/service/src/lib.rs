@@ -69,6 +69,7 @@ pub use service::Service;
 pub use settings::Settings;
 pub use tenure_kafka as kafka;
 pub use tenure_sdk as sdk;
+pub use tenure_sdk::sink::{Login, Secret};
 pub use topic::Topic;
 
 /// What most services import. It includes `tokio`, so `#[tokio::main]` needs no further dependency.

@@ -13,7 +13,7 @@ use tenure_sdk::Limits;
 use tenure_sdk::lease::LeaseCheck;
 use tenure_sdk::model::{GroupId, InstanceId, LabelName, LeaseSettings};
 use tenure_sdk::session::Credentials;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{Login, SinkError};
 use tenure_sdk::source::ResetPolicy;
 
 use self::consumer::ConsumerSettings;
@@ -26,6 +26,8 @@ pub struct Settings {
     pub group: GroupId,
     /// `DATABASE_URL`.
     pub database_url: Option<String>,
+    /// `DATABASE_USER_FILE`, and `DATABASE_PASSWORD_FILE` or `DATABASE_PASSWORD_COMMAND`. Default: those of the URL.
+    pub database_login: Login,
     /// The properties file `KAFKA_CONFIG`, and `KAFKA_BOOTSTRAP`, which overrides its brokers.
     pub kafka: KafkaSettings,
     /// `TENURE_COORDINATORS`. Default `127.0.0.1:7400`.
@@ -82,6 +84,7 @@ impl Settings {
         Ok(Self {
             group: group.parse().context("invalid group name")?,
             database_url: None,
+            database_login: Login::default(),
             kafka: KafkaSettings::new(""),
             coordinators: vec!["127.0.0.1:7400".into()],
             credentials: None,

@@ -189,6 +189,9 @@ impl Driver {
 
     fn send_status(&mut self, status: Status) {
         if status != self.status {
+            if let Some(Fault { kind: FaultKind::Sink | FaultKind::Source, .. }) = status.fault {
+                self.scope.running.parts.setup.recheck();
+            }
             self.status = status.clone();
             let Grant { partition, epoch, .. } = self.scope.grant;
             self.scope.running.coordinator.act(Act::Status { partition, epoch, status });
@@ -402,9 +405,6 @@ impl Driver {
         let committed = next_offset.or_else(|| scope.committed()).or(self.status.committed);
         let truncation = committed.and_then(|committed| scope.pending_truncation(committed));
         let fault = truncation.or_else(|| self.machine.fault().cloned());
-        if let Some(Fault { kind: FaultKind::Sink | FaultKind::Source, .. }) = fault {
-            scope.running.parts.setup.recheck();
-        }
 
         let mut status = scope.status(committed, fault);
         // An aborted or failed handler may have left a commit in flight.

@@ -21,6 +21,7 @@ mod policy;
 mod prepare;
 mod probe;
 mod publish;
+mod refusal;
 mod resets;
 mod run;
 mod scope;
@@ -330,11 +331,19 @@ impl fmt::Debug for Readiness {
 }
 
 impl Readiness {
-    /// Whether the consumer has reached its source and sinks once, has joined, and has a live lease or
-    /// [continues without one](ConsumerBuilder::continue_for). Of several consumers, whether that holds for all.
+    /// Whether the consumer has reached its source and sinks once, is not [refused](Self::is_refused), has joined, and has
+    /// a live lease or [continues without one](ConsumerBuilder::continue_for). Of several consumers, whether that holds
+    /// for all.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.is_in_group() && self.setups.iter().all(|setup| setup.has_passed())
+        self.is_in_group()
+            && self.setups.iter().all(|setup| setup.has_passed() && !setup.is_refused())
+    }
+
+    /// Whether the source or a sink has failed to log in for 15 seconds, because of credentials or certificates.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        self.setups.iter().any(|setup| setup.is_refused())
     }
 
     fn is_in_group(&self) -> bool {

@@ -109,6 +109,7 @@ impl Running {
 #[derive(Debug, Default)]
 pub(crate) struct Setup {
     has_passed: AtomicBool,
+    is_refused: AtomicBool,
     recheck: Notify,
 }
 
@@ -125,6 +126,17 @@ impl Setup {
 
     pub(super) fn pass(&self) {
         self.has_passed.store(true, Ordering::SeqCst);
+        self.is_refused.store(false, Ordering::SeqCst);
+    }
+
+    /// Whether a server has refused the credentials for a while.
+    pub(super) fn is_refused(&self) -> bool {
+        self.is_refused.load(Ordering::SeqCst)
+    }
+
+    /// Notes a lasting refusal, and returns whether it is new.
+    pub(super) fn refuse(&self) -> bool {
+        !self.is_refused.swap(true, Ordering::SeqCst)
     }
 
     pub(super) async fn recheck_requested(&self) {

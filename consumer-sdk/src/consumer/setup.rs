@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_model::{Epoch, GroupId, TopicName};
+use tokio::time::Instant;
 
 use super::parts::Running;
+use super::refusal::Refusal;
 use crate::backoff::Backoff;
 use crate::failure::describe;
 use crate::grant::{Grant, Resource};
@@ -21,7 +23,10 @@ const CHECK_MAX: Duration = Duration::from_secs(8);
 /// Pauses between checks that fail.
 const RETRIES: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(3) };
 
-/// Checks at the start and on request; never returns.
+/// How often the source is asked whether it reaches its brokers.
+const TROUBLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Checks at the start, on request, and when the source is in trouble; never returns.
 pub(super) async fn watch(running: Arc<Running>, group: GroupId) {
     let grant = placeholder(group, running.topics.names().into_iter().next());
     loop {
@@ -29,7 +34,17 @@ pub(super) async fn watch(running: Arc<Running>, group: GroupId) {
         running.parts.setup.pass();
 
         tokio::time::sleep(RETRIES.max).await;
-        running.parts.setup.recheck_requested().await;
+        tokio::select! {
+            () = running.parts.setup.recheck_requested() => {}
+            () = trouble_begins(&*running.parts.source) => {}
+        }
+    }
+}
+
+/// A member without partitions must report trouble too, or it would get those of a member that steps aside.
+async fn trouble_begins(source: &dyn RecordSource) {
+    while source.trouble().is_none() {
+        tokio::time::sleep(TROUBLE_INTERVAL).await;
     }
 }
 
@@ -43,7 +58,7 @@ fn placeholder(group: GroupId, topic: Option<TopicName>) -> Grant {
 
 async fn check_until_passed(running: &Running, grant: &Grant) {
     let mut pauses = RETRIES.start();
-    let mut reported = None;
+    let (mut reported, mut refusal) = (None, Refusal::default());
     loop {
         let error = check(running, grant).await;
         if error != reported {
@@ -52,6 +67,13 @@ async fn check_until_passed(running: &Running, grant: &Grant) {
                 None => tracing::info!(group = %grant.group, "access check passed"),
             }
             running.coordinator.act(Act::SetupError { error: error.clone() });
+        }
+        if refusal.has_lasted(error.as_deref(), Instant::now()) && running.parts.setup.refuse() {
+            tracing::error!(
+                group = %grant.group, error,
+                "the login keeps failing, so this member is not ready; credentials from a file or a command are \
+                 read again at each attempt, and a restart is needed to change any others"
+            );
         }
         if error.is_none() {
             return;
@@ -78,6 +100,10 @@ async fn check_sink(sink: &dyn RegisterOnly, grant: &Grant) -> Option<String> {
 }
 
 async fn check_source(source: &dyn RecordSource, topics: &[TopicName]) -> Vec<String> {
+    if let Some(trouble) = source.trouble() {
+        return vec![trouble];
+    }
+
     let access = join_all(topics.iter().map(|topic| in_time(source.check_access(topic))));
     let (access, found) = tokio::join!(access, in_time(source.topics(topics)));
 

@@ -72,8 +72,11 @@ impl Failure {
         let refused = wire::refused(&error);
         let leader = Some(error.leader_address).filter(|leader| !leader.is_empty());
         let is_in_doubt = refused.code.retry_class() == RetryClass::Unknown;
-        // Behind a load balancer, only a new connection can reach another node.
-        let is_broken = matches!(refused.code, ErrorCode::Unknown | ErrorCode::NotLeader);
+        // Behind a load balancer, only a new connection can reach another node. It also reads the credentials again.
+        let is_broken = matches!(
+            refused.code,
+            ErrorCode::Unknown | ErrorCode::NotLeader | ErrorCode::Unauthenticated
+        );
         let broken = is_broken.then(|| address.to_owned());
         Self { refused, leader, broken, silent: None, is_in_doubt, is_of_credentials: false }
     }

@@ -521,7 +521,10 @@ impl Machine {
         if self.leaving {
             return self.close(EndCause::Left, out);
         }
-        if !self.settings.rejoin || !is_of_membership(refused.code) {
+        // Credentials that worked once may be about to be renewed, and each connection reads them again.
+        let has_joined = self.member_epoch.is_some() || self.memberships > 0;
+        let may_be_renewed = has_joined && refused.code == ErrorCode::Unauthenticated;
+        if !self.settings.rejoin || !(is_of_membership(refused.code) || may_be_renewed) {
             let Refused { code, message, .. } = refused;
             return self.close(EndCause::Refused { code, message }, out);
         }

@@ -9,6 +9,8 @@ mod driver;
 mod error;
 mod fence;
 mod legacy;
+mod login;
+mod reconnect;
 mod recorder;
 #[doc(hidden)]
 pub mod rows;
@@ -20,6 +22,9 @@ pub use error::{BoxError, SinkError};
 pub use fence::{Fencing, Role, Standing};
 #[allow(deprecated, reason = "re-exports deprecated names")]
 pub use legacy::{epoch_from_column, epoch_to_column};
+pub use login::{LOGIN_FAILED, Login, LoginValues, Secret};
+#[doc(hidden)]
+pub use reconnect::{Reconnect, is_timeout};
 pub use recorder::Recorder;
 pub use store::{FenceStore, FenceTransaction, FenceWriter, WriteAtOnce};
 pub use tenure_model::FenceRow;

@@ -52,8 +52,13 @@ impl Pipeline {
     /// Creates the topic. `None` if Kafka is missing and the test is skipped.
     #[must_use]
     pub fn new(db: Database, partition_count: u16) -> Option<Self> {
+        Some(Self::on(require(Kafka::shared())?, db, partition_count))
+    }
+
+    /// Creates the topic on another broker than the shared one.
+    #[must_use]
+    pub fn on(kafka: &'static Kafka, db: Database, partition_count: u16) -> Self {
         static CLUSTER: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
-        let kafka = require(Kafka::shared())?;
         let name = kafka.new_topic("orders", partition_count);
         let producer = kafka.client_config().set("enable.idempotence", "true").create();
         db.sql(&audit::schema(db.dialect));
@@ -63,7 +68,7 @@ impl Pipeline {
         *shared = Arc::downgrade(&cluster);
 
         let (topics, producer) = (vec![name.clone()], producer.expect("the settings are valid"));
-        Some(Self { name, topics, db, kafka, cluster, producer, script_count: AtomicU64::new(0) })
+        Self { name, topics, db, kafka, cluster, producer, script_count: AtomicU64::new(0) }
     }
 
     /// Creates another topic for the workers that start afterwards.

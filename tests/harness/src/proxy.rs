@@ -7,6 +7,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use socket2::SockRef;
+
 /// Longest pattern of [`Proxy::hold_answers_after`], in bytes.
 pub const PATTERN_MAX_BYTES: usize = 256;
 
@@ -33,6 +35,7 @@ pub enum Direction {
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
+    listener: TcpListener,
     shared: Arc<Shared>,
     accept: Option<JoinHandle<()>>,
 }
@@ -49,10 +52,11 @@ impl Proxy {
         let address = listener.local_addr().expect("a listener has an address");
         let shared = Arc::new(Shared::default());
         let accept = thread::spawn({
-            let shared = Arc::clone(&shared);
+            let (shared, listener) =
+                (Arc::clone(&shared), listener.try_clone().expect("a descriptor"));
             move || accept_all(&listener, server, &shared)
         });
-        Self { address, shared, accept: Some(accept) }
+        Self { address, listener, shared, accept: Some(accept) }
     }
 
     /// As [`Proxy::start`], to a port of 127.0.0.1.
@@ -81,6 +85,30 @@ impl Proxy {
     /// Holds one direction of all connections, later ones too.
     pub fn hold(&self, direction: Direction) {
         self.shared.change(|state| *state.held_mut(direction) = true);
+    }
+
+    /// Holds both directions of the open connections for good. New connections work.
+    pub fn hold_open_connections(&self) {
+        self.shared.change(|state| {
+            state.connections.values_mut().for_each(|connection| connection.is_silent = true);
+        });
+    }
+
+    /// Makes the kernel discard the packets of the open connections, as a firewall does that has lost its state.
+    pub fn drop_packets_of_open_connections(&self) {
+        self.shared.change(|state| {
+            for connection in state.connections.values_mut() {
+                connection.is_silent = true;
+                drop_packets(&SockRef::from(&connection.client));
+            }
+        });
+    }
+
+    /// Also discards the packets of new connections, as a host does that has lost power.
+    pub fn drop_all_packets(&self) {
+        drop_packets(&SockRef::from(&self.listener));
+        self.shared.change(|state| (state.to_server_held, state.to_client_held) = (true, true));
+        self.drop_packets_of_open_connections();
     }
 
     /// Ends every hold and forgets a pattern that has not been seen.
@@ -162,6 +190,8 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.change(|state| state.stopping = true);
         self.cut();
+        #[cfg(target_os = "linux")]
+        let _may_have_none = SockRef::from(&self.listener).detach_filter();
         // Wakes the accepting thread, which then sees that it is to stop.
         let woken = TcpStream::connect(self.address).is_ok();
         if let Some(accept) = self.accept.take().filter(|_| woken) {
@@ -203,6 +233,7 @@ struct Connection {
     client: TcpStream,
     server: TcpStream,
     answers_held: bool,
+    is_silent: bool,
     to_server_cut: bool,
     to_client_cut: bool,
 }
@@ -234,6 +265,19 @@ impl Connection {
     }
 }
 
+#[cfg(target_os = "linux")]
+fn drop_packets(socket: &SockRef<'_>) {
+    /// The BPF instruction that returns a constant: how many bytes of the packet to keep.
+    const RETURN: u16 = 6;
+    let filter = [socket2::SockFilter::new(RETURN, 0, 0, 0)];
+    socket.attach_filter(&filter).expect("the kernel has socket filters");
+}
+
+#[cfg(not(target_os = "linux"))]
+fn drop_packets(_socket: &SockRef<'_>) {
+    panic!("dropping packets requires Linux");
+}
+
 /// Shuts a socket; one that its peer has closed already needs no more.
 fn shut(socket: &TcpStream, how: Shutdown) {
     if let Err(error) = socket.shutdown(how) {
@@ -258,7 +302,7 @@ impl State {
         };
         if connection.is_cut(direction) {
             Verdict::Drop
-        } else if held {
+        } else if held || connection.is_silent {
             Verdict::Wait
         } else {
             Verdict::Pass
@@ -337,6 +381,7 @@ fn connect(client: TcpStream, server: SocketAddr, shared: &Arc<Shared>) -> io::R
         client,
         server,
         answers_held: false,
+        is_silent: false,
         to_server_cut: false,
         to_client_cut: false,
     };

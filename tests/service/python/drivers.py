@@ -1,6 +1,7 @@
 """How each driver runs a statement. A function imports only its own library."""
 
 import os
+import sys
 from collections.abc import Callable
 from contextlib import closing
 from typing import NamedTuple
@@ -82,6 +83,36 @@ def sqlalchemy_psycopg2():
 
 def sqlalchemy_asyncpg():
     return sqlalchemy_async("asyncpg")
+
+
+def sqlalchemy_from_url():
+    """The service creates the engine, with the first of its libraries that can be imported."""
+    from sqlalchemy import text
+    from sqlalchemy.orm import Session
+
+    def outside(sql):
+        raise NotImplementedError
+
+    return Driver(Session, lambda tx, sql: tx.execute(text(sql)), outside)
+
+
+def sqlalchemy_async_from_url():
+    from sqlalchemy.ext.asyncio import AsyncSession
+
+    async def outside(sql):
+        raise NotImplementedError
+
+    return sqlalchemy_from_url()._replace(transaction=AsyncSession, outside=outside)
+
+
+def sqlalchemy_psycopg2_from_url():
+    sys.modules["psycopg"] = None
+    return sqlalchemy_from_url()
+
+
+def sqlalchemy_asyncpg_from_url():
+    sys.modules["psycopg"] = None
+    return sqlalchemy_async_from_url()
 
 
 def asyncpg():

@@ -68,7 +68,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "tenure-sdk",
-        ours: &["tenure-model", "tenure-proto", "tenure-identity", "tenure-platform"],
+        ours: &["tenure-model", "tenure-proto", "tenure-identity", "tenure-platform", "tenure-text"],
         others: &[
             "async-trait", "bytes", "dashmap", "futures", "metrics", "parking_lot", "rand", "regex",
             "thiserror", "tokio", "tokio-stream", "tonic", "tracing",

@@ -50,6 +50,11 @@ def package_of(route: Route) -> str | None:
 def select(route: Route, database: object, configured: object, settings: Settings) -> Driver:
     """`database` is the service's own, which is `configured`, or that of a drill."""
     package, is_async = package_of(route), route.handler.is_async
+    if settings.has_database_login and (package == "django" or database is not None):
+        logger.warning(
+            "DATABASE_USER_FILE, DATABASE_PASSWORD_FILE and DATABASE_PASSWORD_COMMAND are ignored, "
+            "because the application makes its own connections"
+        )
     if package == "django":
         from . import django
 

@@ -9,6 +9,7 @@ import asyncpg
 from .._native import Settings
 from .._wires.asyncpg import AsyncpgWire, check_parameters, connect
 from .base import Driver
+from .hosts import Hosts
 from .layered import Attempt, Guarded, Layered
 from .url import connection_parameters
 
@@ -47,7 +48,7 @@ class Asyncpg(Layered):
 def connector(settings: Settings) -> Callable[[], Awaitable[Any]]:
     parameters = connection_parameters(settings)
     check_parameters(parameters)
-    return partial(connect, parameters)
+    return Hosts(settings, parameters, connect, is_async=True).connect
 
 
 def driver(pool: Any, settings: Settings) -> Driver:

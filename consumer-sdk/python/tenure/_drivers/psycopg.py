@@ -13,6 +13,7 @@ from .._native import Error, Settings
 from .._wires import Rows, resolve
 from .._wires.psycopg import PsycopgWire
 from .base import Driver
+from .hosts import Hosts
 from .layered import Attempt, Guarded, Layered, enter
 from .url import connection_parameters
 
@@ -119,19 +120,19 @@ def _refuse(_connection: object) -> NoReturn:
     )
 
 
-def libpq_parameters(settings: Settings) -> dict[str, Any]:
+def hosts_of(settings: Settings, is_async: bool) -> Hosts:
     parameters = connection_parameters(settings, conninfo_to_dict)
     if psycopg.pq.version() < 140000 and parameters["target_session_attrs"] == "primary":
         parameters["target_session_attrs"] = "read-write"
-    return parameters
+
+    kind: Any = psycopg.AsyncConnection if is_async else psycopg.Connection
+    return Hosts(settings, parameters, lambda each: kind.connect(**each), is_async)
 
 
 def driver(is_async: bool, pool: Any, settings: Settings) -> Driver:
     adapter = AsyncPsycopg if is_async else SyncPsycopg
     if pool is None:
-        kind: Any = psycopg.AsyncConnection if is_async else psycopg.Connection
-        connect = partial(kind.connect, **libpq_parameters(settings))
-        return Driver("postgres", partial(adapter, connect))
+        return Driver("postgres", partial(adapter, hosts_of(settings, is_async).connect))
 
     if not hasattr(pool, "getconn") or inspect.iscoroutinefunction(pool.getconn) != is_async:
         expected = "AsyncConnectionPool" if is_async else "ConnectionPool"

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
+from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
@@ -10,9 +11,10 @@ from sqlalchemy.orm import Session
 
 from .._log import logger
 from .._native import Error, Settings
-from .._wires import Library, Rows, Wire, resolve, wire_of
+from .._wires import Library, Wire, resolve, wire_of
 from .._wires.sqlite import PRAGMAS
 from .base import Callback, Driver
+from .hosts import Hosts
 from .layered import Attempt, Layered, enter
 from .sqlalchemy_session import CallSession
 from .url import connection_parameters
@@ -119,14 +121,14 @@ class SqlAlchemy(Layered):
         if not self._connection.closed:
             await resolve(self._connection.invalidate())
 
-    async def execute(self, sql: str) -> Rows:
-        try:
-            return await super().execute(sql)
-        except Exception:
-            # The idle connections have probably failed too.
-            if self._is_own and self._wire.is_closed:
-                await resolve(self._engine.dispose())
-            raise
+    async def close(self) -> None:
+        wire = self._connected
+        is_lost = wire is not None and (wire.is_closed or wire.is_interrupted)
+        await super().close()
+
+        # The idle connections have probably failed too.
+        if is_lost and self._is_own and self._engine.name != "sqlite":
+            await resolve(self._engine.dispose())
 
     async def _block(self, function: Callable[[], None]) -> None:
         if not self._engine.dialect.is_async:
@@ -196,11 +198,16 @@ def _create_engine(is_async: bool, settings: Settings) -> Any:
 
         return create("postgresql+asyncpg://", async_creator=connector(settings))
     if not find_spec("psycopg") and not is_async and find_spec("psycopg2"):
-        return create("postgresql+psycopg2://", connect_args=connection_parameters(settings))
+        library, parameters = import_module("psycopg2"), connection_parameters(settings)
+        hosts = Hosts(settings, parameters, lambda each: library.connect(**each), is_async)
+        return create("postgresql+psycopg2://", creator=hosts.connect_blocking)
 
-    from .psycopg import libpq_parameters
+    from .psycopg import hosts_of
 
-    return create("postgresql+psycopg://", connect_args=libpq_parameters(settings))
+    hosts = hosts_of(settings, is_async)
+    if is_async:
+        return create("postgresql+psycopg://", async_creator=hosts.connect)
+    return create("postgresql+psycopg://", creator=hosts.connect_blocking)
 
 
 def _validate_sessions(sessions: Any, is_async: bool) -> None:

@@ -9,7 +9,14 @@ from typing import Any
 
 from .._native import Error, Settings, parse_postgres_url
 
-DEFAULTS = {"connect_timeout": "5", "target_session_attrs": "primary"}
+DEFAULTS = {
+    "target_session_attrs": "primary",
+    # The kernel gives up a connection after about 5 s of lost packets, instead of 15 minutes.
+    "tcp_user_timeout": "5000",
+    "keepalives_idle": "2",
+    "keepalives_interval": "1",
+    "keepalives_count": "3",
+}
 
 
 def connection_parameters(

@@ -2,7 +2,6 @@
 
 import asyncio
 import io
-import random
 import re
 import socket
 import ssl
@@ -124,20 +123,8 @@ def check_parameters(parameters: dict[str, str]) -> None:
 
 
 async def connect(parameters: dict[str, str]) -> Any:
-    """Tries each host under its own timeout, as libpq does."""
-    hosts, ports = (parameters.get(name, "").split(",") for name in ("host", "port"))
-    addresses = list(zip(hosts, ports * len(hosts) if len(ports) == 1 else ports, strict=True))
-    if parameters.get("load_balance_hosts") == "random":
-        random.shuffle(addresses)
-
-    unavailable = OSError, asyncpg.CannotConnectNowError, asyncpg.TargetServerAttributeNotMatched
-    for address in addresses[:-1]:
-        with suppress(*unavailable):
-            return await _connect_to(*address, parameters)
-    return await _connect_to(*addresses[-1], parameters)
-
-
-async def _connect_to(host: str, port: str, parameters: dict[str, str]) -> Any:
+    """Connects to one host."""
+    host, port = parameters.get("host"), parameters.get("port")
     url = "postgres://?" + urlencode(
         {name: value for name, value in parameters.items() if name in URL_PARAMETERS}
     )

@@ -7,8 +7,10 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::Rows;
-use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, SinkError};
-use tenure_sink_postgres::{Combiner, CombinerSettings, Driver, Part, PostgresSettings, sql};
+use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, Reconnect, SinkError};
+use tenure_sink_postgres::{
+    Combiner, CombinerSettings, Driver, Part, PostgresSettings, PostgresUrl, sql,
+};
 
 use crate::home::{Home, Pending, Transaction, apply, placeholder};
 use crate::letter_table::Dialect;
@@ -41,7 +43,8 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     fn connect(settings: &Settings) -> Pending<'_, D> {
         Box::pin(async {
             let url = settings.require_database("postgres://USER@HOST/DATABASE")?;
-            D::connect_url(url, postgres_settings(settings)).await
+            let url = url.parse::<PostgresUrl>()?.with_login(settings.database_login.clone());
+            D::connect_to(url, postgres_settings(settings)).await
         })
     }
 
@@ -93,6 +96,10 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     fn select_unlocked(&self, grant: &Grant) -> Option<String> {
         let read = self.driver().statements().settings().fence().read(grant.resource.as_str());
         Some(format!("{read} FOR SHARE SKIP LOCKED"))
+    }
+
+    fn reconnect(&self) -> Option<&Reconnect> {
+        Some(self.driver().statements().reconnect())
     }
 
     fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {

@@ -3,15 +3,15 @@
 use std::error::Error;
 
 use sqlx::mysql::MySqlRow;
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::{AssertSqlSafe, Connection, Row};
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::{Columns, Rows};
-use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, SinkError};
+use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, Reconnect, SinkError};
 pub use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlTransaction as Tx, sqlx};
-use tenure_sink_mysql::{classify, sql};
+use tenure_sink_mysql::{classify, connect_options, sql};
 
 use crate::home::{Home, Pending, Transaction, write_separately};
 use crate::letter_table::Dialect;
@@ -38,7 +38,8 @@ impl Home for MysqlSink {
         };
         Box::pin(async {
             let url = settings.require_database("mysql://USER@HOST/DATABASE")?;
-            MysqlSink::connect_url(url, of_sink).await
+            MysqlSink::connect_as(connect_options(url)?, settings.database_login.clone(), of_sink)
+                .await
         })
     }
 
@@ -83,6 +84,10 @@ impl Home for MysqlSink {
         ))
     }
 
+    fn reconnect(&self) -> Option<&Reconnect> {
+        Some(self.reconnect())
+    }
+
     fn execute_in<'a>(tx: &'a mut Tx, statement: &'a str) -> Pending<'a, ()> {
         let query = sqlx::query(AssertSqlSafe(statement)).persistent(false);
         Box::pin(async move { tx.execute(query).await.map(drop) })
@@ -90,7 +95,8 @@ impl Home for MysqlSink {
 
     fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {
         Box::pin(async move {
-            let mut transaction = self.pool().begin().await.map_err(classify)?;
+            let mut connection = self.acquire().await?;
+            let mut transaction = connection.begin().await.map_err(classify)?;
             let fetch = sqlx::raw_sql(AssertSqlSafe(query)).fetch_all(&mut *transaction);
             let rows = fetch.await.map_err(classify)?;
 

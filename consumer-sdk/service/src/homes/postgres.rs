@@ -6,7 +6,7 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sink_postgres::statements::{Rows, Statements};
 pub use tenure_sink_postgres::{
-    Combiner, CombinerSettings, Part, PostgresSettings, PostgresSink, tokio_postgres,
+    Combiner, CombinerSettings, Part, PostgresSettings, PostgresSink, PostgresUrl, tokio_postgres,
 };
 use tenure_sink_postgres::{Driver, PgTransaction};
 use tokio_postgres::types::ToSql;
@@ -71,8 +71,8 @@ impl From<PostgresSink> for TxDriver {
 impl Driver for TxDriver {
     type Transaction = Tx;
 
-    async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
-        PostgresSink::connect_url(url, settings).await.map(Self)
+    async fn connect_to(url: PostgresUrl, settings: PostgresSettings) -> Result<Self, SinkError> {
+        PostgresSink::connect_to(url, settings).await.map(Self)
     }
 
     fn statements(&self) -> &Statements {

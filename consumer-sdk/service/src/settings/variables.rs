@@ -11,6 +11,7 @@ use tenure_kafka::KafkaSettings;
 use tenure_sdk::consumer::TruncationPolicy;
 use tenure_sdk::lease::LeaseCheck;
 use tenure_sdk::model::{LabelName, LeaseSettings, LoadSettings, LoadUnit, Takeover};
+use tenure_sdk::sink::{Login, Secret};
 use tenure_sdk::source::{ReadAhead, ResetPolicy};
 
 use super::Settings;
@@ -85,8 +86,36 @@ pub(super) fn read(
         Err(error) => problems.push(format!("{error:#}")),
     }
 
+    match database_login(&get) {
+        Ok(login) => settings.database_login = login,
+        Err(error) => problems.push(format!("{error:#}")),
+    }
+
     ensure!(problems.is_empty(), "invalid settings:\n  {}", problems.join("\n  "));
     Ok(settings)
+}
+
+fn database_login(get: &dyn Fn(&str) -> Option<String>) -> Result<Login> {
+    let [user, file, command] =
+        ["DATABASE_USER_FILE", "DATABASE_PASSWORD_FILE", "DATABASE_PASSWORD_COMMAND"].map(get);
+    let mut login = Login::default();
+
+    if let Some(user) = user {
+        secret_file(&user).context("DATABASE_USER_FILE")?;
+        login = login.user(Secret::file(user));
+    }
+
+    match (file, command) {
+        (Some(_), Some(_)) => {
+            bail!("set only one of DATABASE_PASSWORD_FILE and DATABASE_PASSWORD_COMMAND")
+        }
+        (Some(file), None) => {
+            secret_file(&file).context("DATABASE_PASSWORD_FILE")?;
+            Ok(login.password(Secret::file(file)))
+        }
+        (None, Some(command)) => Ok(login.password(Secret::command(command))),
+        (None, None) => Ok(login),
+    }
 }
 
 fn credentials(get: &dyn Fn(&str) -> Option<String>) -> Result<Option<Credentials>> {

@@ -1,5 +1,7 @@
 //! Notices writes that are no longer worth waiting for.
 
+mod silence;
+
 use std::future::pending;
 use std::time::Duration;
 
@@ -18,9 +20,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const ABANDON_AFTER: Duration = Duration::from_secs(30);
 
 /// Completes when the running one of `attempts` must be abandoned.
-///
-/// An idle connection reports nothing to most drivers, so this checks whether the fence is still locked.
 pub(super) async fn abandoned(home: &impl Home, grant: &Grant, attempts: &Gauge) -> SinkError {
+    tokio::select! {
+        biased;
+        error = silence::cuts_off(home, grant, attempts) => error,
+        error = outlives_transaction(home, grant, attempts) => error,
+    }
+}
+
+/// An idle connection reports nothing to most drivers, so this checks whether the fence is still locked.
+async fn outlives_transaction(home: &impl Home, grant: &Grant, attempts: &Gauge) -> SinkError {
     let running = || (attempts.current() > 0).then(|| attempts.total());
     loop {
         sleep(CHECK_INTERVAL).await;

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use sqlx::Error;
 use sqlx::error::DatabaseError;
 use sqlx::mysql::MySqlDatabaseError;
-use tenure_sdk::sink::{ErrorClass, Recorder, SinkError};
+use tenure_sdk::sink::{ErrorClass, LOGIN_FAILED, Recorder, SinkError};
 
 /// Numbers of what may pass.
 const PASSING: [u16; 28] = [
@@ -117,16 +117,18 @@ fn is_tls(error: &Error) -> bool {
 
 fn describe(error: &Error) -> String {
     let fix = match number(error) {
-        Some(1045 | 3159) => "; check the user name, the password and ssl-mode",
+        Some(1045 | 1698 | 3159) => "; check the user name, the password and ssl-mode",
+        Some(1820 | 1862 | 3118 | 4151) => "; the password has expired, or the account is locked",
         Some(1044 | 1049) => "; check the database name and the user's grants",
         None if is_tls(error) => {
             "; check ssl-mode, that ssl-ca is the server's CA, and that its certificate names this host"
         }
         Some(_) | None => "",
     };
+    let start = if fix.is_empty() { "" } else { LOGIN_FAILED };
     match database_error(error) {
-        Some(cause) => format!("{} ({}){fix}", cause.message(), cause.number()),
-        None => format!("{error}{fix}"),
+        Some(cause) => format!("{start}{} ({}){fix}", cause.message(), cause.number()),
+        None => format!("{start}{error}{fix}"),
     }
 }
 

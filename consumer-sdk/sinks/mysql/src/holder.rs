@@ -6,9 +6,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use sqlx::{AssertSqlSafe, Connection, MySqlConnection, MySqlPool, Row};
+use sqlx::{AssertSqlSafe, Connection, Row};
 use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::BoxError;
 
+use crate::pool::Pool;
 use crate::sql::Literal;
 
 /// Fails where named locks are not available, as on some Galera clusters.
@@ -22,7 +24,7 @@ pub(crate) fn lock_name(table: &str, grant: &Grant) -> String {
 
 /// After each `patience`, ends the connection that holds the fence under an epoch below that of `grant`.
 pub(crate) async fn evict(
-    pool: &MySqlPool,
+    pool: &Pool,
     table: &str,
     grant: &Grant,
     patience: Duration,
@@ -35,9 +37,9 @@ pub(crate) async fn evict(
     }
 }
 
-async fn kill(pool: &MySqlPool, table: &str, grant: &Grant) -> Result<(), sqlx::Error> {
+async fn kill(pool: &Pool, table: &str, grant: &Grant) -> Result<(), BoxError> {
     // Waiting registrations can occupy the whole pool.
-    let mut connection = MySqlConnection::connect_with(&pool.connect_options()).await?;
+    let mut connection = pool.connect().await?;
     let find = format!(
         "SELECT CAST(IS_USED_LOCK({}) AS SIGNED) FROM `{table}` WHERE resource = {} AND epoch < {}",
         lock_name(table, grant),
@@ -50,5 +52,5 @@ async fn kill(pool: &MySqlPool, table: &str, grant: &Grant) -> Result<(), sqlx::
             sqlx::raw_sql(AssertSqlSafe(format!("KILL {holder}"))).execute(&mut connection).await?;
         }
     }
-    connection.close().await
+    Ok(connection.close().await?)
 }

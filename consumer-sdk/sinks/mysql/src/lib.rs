@@ -31,6 +31,7 @@
 mod error;
 mod holder;
 mod implicit_commit;
+mod pool;
 mod settings;
 mod sink;
 pub mod sql;

@@ -3,17 +3,19 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 
-use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions, MySqlRow};
-use sqlx::{AssertSqlSafe, Executor, MySqlPool, Row};
+use sqlx::mysql::{MySqlConnectOptions, MySqlRow};
+use sqlx::pool::PoolConnection;
+use sqlx::{AssertSqlSafe, MySql, MySqlPool, Row};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
-    SinkError, StoredLeaderEpoch, Takeover,
+    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Login, Reconnect,
+    Recorder, Role, SinkError, StoredLeaderEpoch, Takeover,
 };
 
 use crate::error::{class_of, classify, of_fence};
 use crate::holder;
+use crate::pool::Pool;
 use crate::settings::{Flavour, MysqlSettings, TIMEOUT_MIN};
 use crate::sql::{self, Literal, fill};
 use crate::transaction::{MysqlTransaction, READ_ONLY, decode};
@@ -31,7 +33,7 @@ pub struct MysqlSink {
     settings: Arc<MysqlSettings>,
     /// Never [`Flavour::Detect`].
     flavour: Flavour,
-    pool: MySqlPool,
+    pool: Pool,
     has_named_locks: bool,
     /// Whether the user can use the leader epoch table, as of the last acquire.
     stores_leader_epochs: Arc<AtomicBool>,
@@ -58,15 +60,21 @@ impl MysqlSink {
         options: MySqlConnectOptions,
         settings: MysqlSettings,
     ) -> Result<Self, SinkError> {
+        Self::connect_as(options, Login::default(), settings).await
+    }
+
+    /// As [`MysqlSink::connect`], with a user name or a password that is read again when the server refuses it.
+    ///
+    /// # Errors
+    ///
+    /// As [`MysqlSink::connect`] and [`Login::read`].
+    pub async fn connect_as(
+        options: MySqlConnectOptions,
+        login: Login,
+        settings: MysqlSettings,
+    ) -> Result<Self, SinkError> {
         settings.validate()?;
-        let pool = MySqlPoolOptions::new()
-            .max_connections(settings.connections_max)
-            .acquire_timeout(settings.connect_timeout)
-            // Without it, a statement after one that ended the transaction would be committed alone, unfenced.
-            .after_connect(|connection, _| {
-                Box::pin(async move { connection.execute("SET autocommit = 0").await.map(drop) })
-            })
-            .connect_lazy_with(options);
+        let pool = Pool::new(options, login, &settings).await?;
         let flavour = look(&pool, settings.flavour).await?;
         let has_named_locks = match ask(&pool, holder::PROBE.to_owned()).await {
             Err(SinkError::Misconfigured(_)) => false,
@@ -91,7 +99,7 @@ impl MysqlSink {
     /// Any [`SinkError`].
     pub async fn migrate(&self) -> Result<(), SinkError> {
         let create =
-            |table| sqlx::raw_sql(AssertSqlSafe(self.over(table, &[]))).execute(&self.pool);
+            |table| sqlx::raw_sql(AssertSqlSafe(self.over(table, &[]))).execute(self.pool());
         // `IF NOT EXISTS` requires the CREATE privilege even if the table exists.
         if !self.check_table().await? {
             create(sql::MIGRATE).await.map_err(of_fence)?;
@@ -114,7 +122,20 @@ impl MysqlSink {
     /// The sink's pool. Statements on it are not fenced, and `autocommit` is off.
     #[must_use]
     pub const fn pool(&self) -> &MySqlPool {
-        &self.pool
+        &self.pool.inner
+    }
+
+    /// Takes a connection of the pool, with the current credentials.
+    #[doc(hidden)]
+    pub async fn acquire(&self) -> Result<PoolConnection<MySql>, SinkError> {
+        self.pool.acquire().await
+    }
+
+    /// What is known about the connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reconnect(&self) -> &Reconnect {
+        &self.pool.reconnect
     }
 
     /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
@@ -166,8 +187,8 @@ fn leader_epoch(row: &MySqlRow) -> Option<StoredLeaderEpoch> {
 }
 
 /// Asks one question outside of all writes.
-async fn ask(pool: &MySqlPool, query: String) -> Result<Option<MySqlRow>, SinkError> {
-    let mut connection = pool.acquire().await.map_err(classify)?;
+async fn ask(pool: &Pool, query: String) -> Result<Option<MySqlRow>, SinkError> {
+    let mut connection = pool.acquire().await?;
     let row = sqlx::raw_sql(AssertSqlSafe(query)).fetch_optional(&mut *connection).await;
     // Without autocommit the question has opened a transaction.
     sqlx::raw_sql("ROLLBACK").execute(&mut *connection).await.map_err(classify)?;
@@ -175,7 +196,7 @@ async fn ask(pool: &MySqlPool, query: String) -> Result<Option<MySqlRow>, SinkEr
 }
 
 /// Looks at the server once: what it is, and whether it takes writes and keeps them.
-async fn look(pool: &MySqlPool, flavour: Flavour) -> Result<Flavour, SinkError> {
+async fn look(pool: &Pool, flavour: Flavour) -> Result<Flavour, SinkError> {
     const LOOK: &str = "\
 SELECT version(), CAST(@@global.read_only AS SIGNED), CAST(@@global.innodb_flush_log_at_trx_commit AS SIGNED)";
 

@@ -1,15 +1,17 @@
 //! One connection with an open transaction, bounded in time.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sqlx::mysql::{MySqlArguments, MySqlRow};
 use sqlx::pool::PoolConnection;
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Executor, MySql, MySqlConnection, MySqlPool, Row};
-use tenure_sdk::sink::{FenceRow, Recorder, SinkError, answer_within};
+use sqlx::{AssertSqlSafe, Executor, MySql, MySqlConnection, Row};
+use tenure_sdk::sink::{FenceRow, Reconnect, Recorder, SinkError, answer_within};
 
 use crate::error::{classify, is_read_only, of_fence};
 use crate::implicit_commit;
+use crate::pool::Pool;
 use crate::settings::{Bounds, Flavour};
 
 /// What a call waits beyond the bound that the server keeps itself.
@@ -39,12 +41,13 @@ pub struct MysqlTransaction {
     /// Releases the named lock of a write, which outlives its transaction.
     unlock: String,
     recorder: Recorder,
+    reconnect: Arc<Reconnect>,
 }
 
 impl MysqlTransaction {
     /// Takes a connection, runs the first statements on it and then takes the named `lock`. Returns their last row.
     pub(crate) async fn open(
-        pool: &MySqlPool,
+        pool: &Pool,
         flavour: Flavour,
         bounds: Bounds,
         recorder: Recorder,
@@ -54,10 +57,10 @@ impl MysqlTransaction {
         let (lock, unlock) = lock
             .map(|name| (format!("; DO GET_LOCK({name}, 0)"), format!("DO RELEASE_LOCK({name}); ")))
             .unwrap_or_default();
-        let connection = Some(pool.acquire().await.map_err(classify)?);
-        let limit = bounds.statement + ANSWER_GRACE;
+        let connection = Some(pool.acquire().await?);
+        let (limit, reconnect) = (bounds.statement + ANSWER_GRACE, Arc::clone(&pool.reconnect));
         let mut transaction =
-            Self { connection, limit, flavour, rejected: false, unlock, recorder };
+            Self { connection, limit, flavour, rejected: false, unlock, recorder, reconnect };
 
         // `read_only` does not stop an administrator's writes, so it is queried too.
         let statements = format!(
@@ -65,7 +68,8 @@ impl MysqlTransaction {
             limits(flavour, bounds)
         );
         let call = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_all(transaction.connection()?);
-        match answer_within(limit, call, of_fence).await {
+        let opened = pool.reconnect.unless_silent(answer_within(limit, call, of_fence)).await;
+        match pool.reconnect.observe(opened) {
             Ok(rows) if rows.first().is_some_and(is_off) => {
                 Ok((transaction, rows.into_iter().skip(1).next_back()))
             }
@@ -73,7 +77,7 @@ impl MysqlTransaction {
             Ok(_) | Err(_) => {
                 // New connections resolve the host name again. The idle ones probably lead to the same server.
                 drop(Closing(transaction.connection.take()));
-                while let Some(idle) = pool.try_acquire() {
+                while let Some(idle) = pool.inner.try_acquire() {
                     drop(idle.detach());
                 }
                 Err(SinkError::transient(READ_ONLY))
@@ -130,7 +134,7 @@ impl MysqlTransaction {
             self.rejected = matches!(error, SinkError::Rejected(_));
             self.roll_back();
         }
-        self.recorder.record(result)
+        self.recorder.record(self.reconnect.observe(result))
     }
 
     /// Runs the last statements, of which the last must change one row, then `more`, and sends COMMIT. After an error of
@@ -141,9 +145,10 @@ impl MysqlTransaction {
         more: Option<String>,
     ) -> Result<(), SinkError> {
         let statements = format!("{}{statements}", self.unlock);
-        let limit = self.limit;
+        let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
         let call = sqlx::raw_sql(AssertSqlSafe(statements)).execute(self.connection()?);
-        let moved = answer_within(limit, call, of_fence).await?.rows_affected();
+        let moved = reconnect.unless_silent(answer_within(limit, call, of_fence)).await;
+        let moved = self.reconnect.observe(moved)?.rows_affected();
         if moved != 1 {
             return Err(SinkError::Misconfigured(format!(
                 "the offset's update touched {moved} rows under the lock: a trigger?"
@@ -152,7 +157,8 @@ impl MysqlTransaction {
         let mut closing = Closing(self.connection.take());
         let commit = more.map_or_else(|| "COMMIT".to_owned(), |more| format!("{more}; COMMIT"));
         let call = sqlx::raw_sql(AssertSqlSafe(commit)).execute(closing.connection());
-        answer_within(limit, call, classify).await.map_err(SinkError::in_doubt)?;
+        let committed = reconnect.commit_unless_silent(answer_within(limit, call, classify)).await;
+        self.reconnect.observe(committed).map_err(SinkError::in_doubt)?;
         match self.flavour {
             Flavour::Detect | Flavour::MariaDb => closing.keep(),
             Flavour::MySql => closing.end_with(RESTORE.to_owned()),
@@ -163,9 +169,9 @@ impl MysqlTransaction {
     /// Commits what [`MysqlTransaction::open`] ran.
     pub(crate) async fn commit_opening(mut self) -> Result<(), SinkError> {
         let limit = self.limit;
-        answer_within(limit, sqlx::raw_sql("COMMIT").execute(self.connection()?), classify)
-            .await
-            .map(drop)
+        let call = sqlx::raw_sql("COMMIT").execute(self.connection()?);
+        let committed = answer_within(limit, call, classify).await;
+        self.reconnect.observe(committed).map(drop)
     }
 
     fn roll_back(&mut self) {

@@ -7,7 +7,7 @@ use sqlx::Error;
 use sqlx::error::DatabaseError;
 use sqlx::postgres::PgDatabaseError;
 use tenure_model::Epoch;
-use tenure_sdk::sink::{ErrorClass, Recorder, SinkError};
+use tenure_sdk::sink::{ErrorClass, LOGIN_FAILED, Recorder, SinkError};
 use tenure_sink_postgres::statements::{TLS_FIX, refused_login};
 use tenure_sink_postgres::{Meaning, is_stale_session, refusal};
 
@@ -83,7 +83,7 @@ pub(crate) fn of_connect(error: Error) -> SinkError {
     if matches!(&error, Error::Io(cause) if of_tls.contains(&cause.kind()))
         || matches!(error, Error::Tls(_))
     {
-        return SinkError::Misconfigured(format!("{error}; {TLS_FIX}"));
+        return SinkError::Misconfigured(format!("{LOGIN_FAILED}{error}; {TLS_FIX}"));
     }
 
     let refused =

@@ -29,6 +29,7 @@
 #![warn(missing_docs)]
 
 mod error;
+mod pool;
 mod sink;
 mod transaction;
 mod url;
@@ -36,6 +37,8 @@ mod url;
 pub use error::classify;
 pub use sink::{SqlxSink, SqlxTx, SqlxWriter};
 pub use sqlx;
-pub use tenure_sink_postgres::{Combiner, CombinerSettings, Part, PostgresSettings, sql};
+pub use tenure_sink_postgres::{
+    Combiner, CombinerSettings, Part, PostgresSettings, PostgresUrl, sql,
+};
 pub use transaction::SqlxTransaction;
 pub use url::connect_options;

@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use sqlx::postgres::PgPoolOptions;
-use sqlx::{AssertSqlSafe, PgPool};
+use sqlx::{AssertSqlSafe, PgPool, PgTransaction};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
     ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
-    SinkError, StoredLeaderEpoch, Takeover, answer_within,
+    SinkError, StoredLeaderEpoch, Takeover, answer_within, is_timeout,
 };
 use tenure_sink_postgres::statements::{Columns, INSPECT, Rows, Statements, fence_row};
 use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, sql};
 
 use crate::error::{class_of, is_stale, of_call, of_connect, server_link};
+use crate::pool::Origin;
 use crate::transaction::{SqlxTransaction, decode};
-use crate::url::options_of;
 
 const READ_COMMITTED: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
@@ -30,23 +29,33 @@ pub type SqlxTx<'w> = FenceTransaction<'w, SqlxSink>;
 pub struct SqlxSink {
     statements: Arc<Statements>,
     pool: PgPool,
+    /// `None` for the user's own pool.
+    origin: Option<Arc<Origin>>,
 }
 
 impl SqlxSink {
-    /// Creates a pool for a [URL](crate::connect_options). Call [`SqlxSink::migrate`] before the first grant.
+    /// Creates a pool for a [URL](crate::connect_options), which may list several hosts. Call [`SqlxSink::migrate`] before the first grant.
     ///
     /// # Errors
     ///
     /// As [`SqlxSink::over`]; [`SinkError::Misconfigured`] for an invalid URL or a refused password or certificate.
     pub async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
-        let url: PostgresUrl = url.parse()?;
+        Self::connect_to(url.parse()?, settings).await
+    }
+
+    /// As [`SqlxSink::connect_url`], with a URL that is already parsed and may have a [login](PostgresUrl::with_login).
+    ///
+    /// # Errors
+    ///
+    /// As [`SqlxSink::connect_url`].
+    pub async fn connect_to(
+        url: PostgresUrl,
+        settings: PostgresSettings,
+    ) -> Result<Self, SinkError> {
         let statements = Statements::new(settings, &url)?;
-        let pool = PgPoolOptions::new()
-            .max_connections(
-                u32::try_from(statements.settings().connections_max).unwrap_or(u32::MAX),
-            )
-            .connect_lazy_with(options_of(&url)?);
-        Self { statements, pool }.inspect().await
+        let origin = Origin::new(url, &statements)?;
+        let pool = Box::pin(origin.pool(statements.settings())).await?;
+        Self { statements, pool, origin: Some(Arc::new(origin)) }.inspect().await
     }
 
     /// Takes a pool of the service's own. Call [`SqlxSink::migrate`] before the first grant.
@@ -59,9 +68,8 @@ impl SqlxSink {
     /// [`SinkError::Misconfigured`] for a bad setting or a server that is a replica; [`SinkError::Transient`] when it is
     /// not reachable.
     pub async fn over(pool: PgPool, settings: PostgresSettings) -> Result<Self, SinkError> {
-        Self { statements: Statements::new(settings, &PostgresUrl::default())?, pool }
-            .inspect()
-            .await
+        let statements = Statements::new(settings, &PostgresUrl::default())?;
+        Self { statements, pool, origin: None }.inspect().await
     }
 
     async fn inspect(self) -> Result<Self, SinkError> {
@@ -104,20 +112,45 @@ impl SqlxSink {
         text: String,
     ) -> Result<(SqlxTransaction, Rows), SinkError> {
         // READ WRITE comes later: after a failed BEGIN, sqlx returns a connection to a standby to the pool.
-        let begin = self.pool.begin_with(begin);
-        let transaction = answer_within(self.settings().connect_timeout, begin, of_connect).await?;
+        let transaction = self.begin_on_primary(begin).await?;
         let limit = self.settings().answer_timeout(&grant.lease);
-        let mut open = SqlxTransaction::new(transaction, limit, Recorder::new(grant, Role::Also));
+        let (recorder, reconnect) = (Recorder::new(grant, Role::Also), self.statements.reconnect());
+        let mut open = SqlxTransaction::new(transaction, limit, recorder, Arc::clone(reconnect));
 
         let rows = open.call(format!("SET TRANSACTION READ WRITE; {text}"), grant.epoch).await;
         if rows.as_ref().is_err_and(is_stale) {
             drop(open.call(sql::END_SESSION.to_owned(), grant.epoch).await);
+            reconnect.request();
             // The idle connections probably lead to the same server.
             while let Some(idle) = self.pool.try_acquire() {
                 drop(idle.detach());
             }
         }
         Ok((open, rows?))
+    }
+
+    /// After a failure, tries once more with the current credentials and primary.
+    async fn begin_on_primary(
+        &self,
+        statement: &'static str,
+    ) -> Result<PgTransaction<'static>, SinkError> {
+        let timeout = self.settings().connect_timeout;
+        let begin = || answer_within(timeout, self.pool.begin_with(statement), of_connect);
+        let Some(origin) = &self.origin else { return begin().await };
+
+        origin.renew(&self.pool).await?;
+        let error = match begin().await {
+            Ok(transaction) => return Ok(transaction),
+            Err(error) => error,
+        };
+
+        self.statements.reconnect().request();
+        // A second timeout would exceed the deadlines of the callers.
+        if is_timeout(&error) {
+            return Err(error);
+        }
+        origin.renew(&self.pool).await?;
+        begin().await
     }
 
     /// Runs calls in a transaction of their own.
@@ -189,8 +222,8 @@ impl FenceStore for SqlxSink {
 impl Driver for SqlxSink {
     type Transaction = SqlxTransaction;
 
-    async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
-        Self::connect_url(url, settings).await
+    async fn connect_to(url: PostgresUrl, settings: PostgresSettings) -> Result<Self, SinkError> {
+        Self::connect_to(url, settings).await
     }
 
     fn statements(&self) -> &Statements {

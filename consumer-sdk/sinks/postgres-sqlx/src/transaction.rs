@@ -1,12 +1,14 @@
 //! One connection with an open transaction, bounded in time.
 
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection, Execute, PgConnection, PgTransaction, Postgres, Row};
 use tenure_model::Epoch;
-use tenure_sdk::sink::{Recorder, SinkError, answer_within};
+use tenure_sdk::sink::{Reconnect, Recorder, SinkError, answer_within};
 use tenure_sink_postgres::statements::{Columns, Rows, check_statement};
 
 use crate::error::{classify, of_call};
@@ -18,6 +20,7 @@ pub struct SqlxTransaction {
     transaction: Option<PgTransaction<'static>>,
     limit: Duration,
     recorder: Recorder,
+    reconnect: Arc<Reconnect>,
 }
 
 impl SqlxTransaction {
@@ -25,8 +28,9 @@ impl SqlxTransaction {
         transaction: PgTransaction<'static>,
         limit: Duration,
         recorder: Recorder,
+        reconnect: Arc<Reconnect>,
     ) -> Self {
-        Self { transaction: Some(transaction), limit, recorder }
+        Self { transaction: Some(transaction), limit, recorder, reconnect }
     }
 
     /// Runs one statement and returns the number of changed rows.
@@ -43,7 +47,7 @@ impl SqlxTransaction {
     ) -> Result<u64, SinkError> {
         let query = self.recorder.record(checked(query))?;
         let result = answer_within(self.limit, query.execute(self.connection()), classify).await;
-        Ok(self.recorder.record(result)?.rows_affected())
+        Ok(self.recorder.record(self.reconnect.observe(result))?.rows_affected())
     }
 
     /// As [`SqlxTransaction::execute`], for a query that returns rows.
@@ -57,7 +61,7 @@ impl SqlxTransaction {
     ) -> Result<Vec<PgRow>, SinkError> {
         let query = self.recorder.record(checked(query))?;
         let result = answer_within(self.limit, query.fetch_all(self.connection()), classify).await;
-        self.recorder.record(result)
+        self.recorder.record(self.reconnect.observe(result))
     }
 
     /// The connection inside the transaction, for any statement of sqlx; errors are for [`classify`].
@@ -72,18 +76,22 @@ impl SqlxTransaction {
         let limit = self.limit;
         // Texts of the sink, over a table whose name the settings have let through.
         let call = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(self.connection());
-        let rows = answer_within(limit, call, |error| of_call(error, ours)).await?;
-        rows.iter().map(decode).collect()
+        let rows = answer_within(limit, call, |error| of_call(error, ours)).await;
+        self.reconnect.observe(rows)?.iter().map(decode).collect()
     }
 
     /// Drops the connection's cache of prepared statements.
     pub(crate) async fn forget_statements(&mut self) -> Result<(), SinkError> {
-        answer_within(self.limit, self.connection().clear_cached_statements(), classify).await
+        let cleared =
+            answer_within(self.limit, self.connection().clear_cached_statements(), classify).await;
+        self.reconnect.observe(cleared)
     }
 
     pub(crate) async fn commit(mut self) -> Result<(), SinkError> {
         let transaction = self.transaction.take().expect("taken only by commit and drop");
-        answer_within(self.limit, transaction.commit(), classify).await
+        // The connection returns to the pool when this is dropped, which must be after a silence is noted.
+        let mut commit = pin!(transaction.commit());
+        self.reconnect.observe(answer_within(self.limit, &mut commit, classify).await)
     }
 }
 
@@ -93,9 +101,14 @@ impl Drop for SqlxTransaction {
         let Some(mut transaction) = self.transaction.take() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
 
-        let limit = self.limit;
+        let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
         drop(runtime.spawn(async move {
-            drop(tokio::time::timeout(limit, transaction.clear_cached_statements()).await);
+            let clear = async {
+                transaction.clear_cached_statements().await?;
+                // The pool would wait for an interrupted statement without a timeout.
+                transaction.ping().await
+            };
+            drop(reconnect.observe(answer_within(limit, clear, classify).await));
         }));
     }
 }

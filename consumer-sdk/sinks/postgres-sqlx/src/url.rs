@@ -13,12 +13,12 @@ use crate::error::classify;
 /// [`SinkError::Misconfigured`] for an invalid URL, several hosts, `channel_binding=require` or a variable that
 /// [`PostgresUrl::check_variables`] refuses.
 pub fn connect_options(url: &str) -> Result<PgConnectOptions, SinkError> {
-    options_of(&url.parse()?)
+    let url: PostgresUrl = url.parse()?;
+    url.check_variables()?;
+    options_of(&url)
 }
 
 pub(crate) fn options_of(url: &PostgresUrl) -> Result<PgConnectOptions, SinkError> {
-    url.check_variables()?;
-
     // PgBouncer refuses `extra_float_digits` by default, and PostgreSQL 12 and later do not need it.
     let defaults = PgConnectOptions::new_without_pgpass().extra_float_digits(None);
     let options = url.parameters().try_fold(defaults, apply)?;

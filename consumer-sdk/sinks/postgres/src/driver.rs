@@ -7,6 +7,7 @@ use tenure_sdk::sink::{ErrorClass, SinkError};
 
 use crate::settings::PostgresSettings;
 use crate::statements::{Rows, Statements};
+use crate::url::PostgresUrl;
 
 /// A client library that a [`Combiner`](crate::Combiner) runs on. Implemented by Tenure's sinks and language bindings.
 ///
@@ -18,8 +19,8 @@ pub trait Driver: Send + Sync + 'static {
 
     /// Creates a pool. A language binding has its own.
     #[doc(hidden)]
-    fn connect_url(
-        _url: &str,
+    fn connect_to(
+        _url: PostgresUrl,
         _settings: PostgresSettings,
     ) -> impl Future<Output = Result<Self, SinkError>> + Send
     where

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 
 use deadpool_postgres::{HookError, PoolError, TimeoutType};
 use tenure_model::Epoch;
-use tenure_sdk::sink::{ErrorClass, Recorder, SinkError};
+use tenure_sdk::sink::{ErrorClass, LOGIN_FAILED, Recorder, SinkError};
 use tokio_postgres::Error;
 use tokio_postgres::error::DbError;
 use tokio_postgres::types::WrongType;
@@ -104,9 +104,11 @@ pub(crate) fn of_connect(error: Error) -> SinkError {
             })
         }
         None if is_network(&error) => SinkError::transient(text),
-        None if text.contains("TLS") => SinkError::Misconfigured(format!("{text}; {TLS_FIX}")),
+        None if text.contains("TLS") => {
+            SinkError::Misconfigured(format!("{LOGIN_FAILED}{text}; {TLS_FIX}"))
+        }
         None => SinkError::Misconfigured(format!(
-            "{text}; check the credentials and options of the URL"
+            "{LOGIN_FAILED}{text}; check the credentials and options of the URL"
         )),
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use deadpool_postgres::{
     ClientWrapper, Connect, Hook, HookError, Manager, ManagerConfig, Pool, QueueMode, Runtime,
 };
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{LoginValues, SinkError};
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::{Client, Config, Error};
@@ -22,6 +22,14 @@ use crate::tls::Tls;
 use crate::transaction::{Boxed, last_row};
 use crate::url::PostgresUrl;
 
+/// Defaults with which the kernel gives up a connection after about 5 s of lost packets, instead of 15 minutes.
+const TCP_DEFAULTS: [(&str, &str); 4] = [
+    ("tcp_user_timeout", "5000"),
+    ("keepalives_idle", "2"),
+    ("keepalives_interval", "1"),
+    ("keepalives_count", "3"),
+];
+
 impl PostgresUrl {
     /// Opens a single connection, outside of any sink.
     ///
@@ -31,6 +39,7 @@ impl PostgresUrl {
     /// reachable.
     pub async fn connect(&self) -> Result<Client, SinkError> {
         let config = self.config(PostgresSettings::default().connect_timeout)?;
+        self.login().read().await?;
         Ok(Connector::new(self).connect(&config).await.map_err(of_connect)?.0)
     }
 
@@ -62,12 +71,15 @@ impl PostgresUrl {
         let Ok(config) = self.unchecked_config(timeout) else { return timeout };
         let host_count = u32::try_from(config.get_hosts().len()).unwrap_or(u32::MAX);
         let login_count = if host_count > 1 { host_count.saturating_add(1) } else { 1 };
-        timeout.max(config.get_connect_timeout().unwrap_or(&timeout).saturating_mul(login_count))
+        let logins = config.get_connect_timeout().unwrap_or(&timeout).saturating_mul(login_count);
+        timeout.max(logins).saturating_add(self.login().timeout())
     }
 
     /// The driver's configuration. Without `connect_timeout` in the URL, the hosts share `timeout`.
     fn unchecked_config(&self, timeout: Duration) -> Result<Config, SinkError> {
-        let keywords: String = self.parameters().filter_map(driver_keyword).collect();
+        // A later keyword replaces an earlier one.
+        let parameters = TCP_DEFAULTS.into_iter().chain(self.parameters());
+        let keywords: String = parameters.filter_map(driver_keyword).collect();
         let mut config: Config =
             keywords.parse().map_err(|error| SinkError::Misconfigured(describe(&error)))?;
 
@@ -113,7 +125,7 @@ pub(crate) fn build(
     url: &PostgresUrl,
 ) -> Result<Pool, SinkError> {
     let settings = statements.settings();
-    let shared = Arc::clone(statements);
+    let (shared, reconnect) = (Arc::clone(statements), Arc::clone(statements.reconnect()));
     Pool::builder(manager)
         .max_size(settings.connections_max)
         // Under a light load one session does the work, and its caches stay warm.
@@ -123,6 +135,11 @@ pub(crate) fn build(
         .create_timeout(Some(url.create_timeout(settings.connect_timeout)))
         .post_create(Hook::async_fn(move |client, _| {
             Box::pin(inspect(client, Arc::clone(&shared)))
+        }))
+        .pre_recycle(Hook::sync_fn(move |_, metrics| {
+            reconnect
+                .check_age(metrics.age())
+                .map_err(|error| HookError::message(error.to_string()))
         }))
         .build()
         .map_err(|error| SinkError::Misconfigured(error.to_string()))
@@ -167,6 +184,11 @@ impl Connect for Connector {
                 _ => self.last_writable.load(Ordering::Relaxed),
             } % targets.len();
 
+            let login = self.tls.0.login().read().await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "logging in with the credentials of the URL");
+                LoginValues::default()
+            });
+
             let (mut read_only, mut failure) = (None, None);
             for (tried, index) in (first..targets.len()).chain(0..first).enumerate() {
                 let (url, mut writable) = targets[index].clone();
@@ -176,9 +198,9 @@ impl Connect for Connector {
                 let is_last =
                     tried + 1 == targets.len() && read_only.is_none() && failure.is_none();
                 let limit = writable.get_connect_timeout().copied().filter(|_| !is_last);
-                let login = self.log_in((url, writable));
+                let attempt = self.log_in((url, writable), &login);
 
-                match tokio::time::timeout(limit.unwrap_or(Duration::MAX), login).await {
+                match tokio::time::timeout(limit.unwrap_or(Duration::MAX), attempt).await {
                     Ok(Ok(connected)) => {
                         self.last_writable.store(index, Ordering::Relaxed);
                         return Ok(connected);
@@ -186,14 +208,18 @@ impl Connect for Connector {
                     Ok(Err(error)) if io_kind(&error) == Some(ErrorKind::PermissionDenied) => {
                         read_only.get_or_insert(index);
                     }
-                    Ok(Err(error)) => failure = Some(error),
+                    // A refusal says more than a host that is down.
+                    Ok(Err(error)) if failure.as_ref().is_none_or(is_network) => {
+                        failure = Some(error);
+                    }
+                    Ok(Err(_)) => {}
                     Err(_) => tracing::warn!(host = url.get("host"), "PostgreSQL does not respond"),
                 }
             }
 
             match read_only {
                 // A primary with `default_transaction_read_only` is usable: transactions request READ WRITE.
-                Some(index) => self.log_in(targets[index].clone()).await,
+                Some(index) => self.log_in(targets[index].clone(), &login).await,
                 None => Err(failure.expect("without another result, the last login is awaited")),
             }
         })
@@ -213,8 +239,11 @@ impl Connector {
         targets.filter(|all| all.len() > 1).unwrap_or_else(|| vec![(&self.tls.0, config.clone())])
     }
 
-    async fn log_in(&self, (url, mut config): Target<'_>) -> Connected {
-        if let Some(password) = url.password_from_file() {
+    async fn log_in(&self, (url, mut config): Target<'_>, login: &LoginValues) -> Connected {
+        if let Some(user) = &login.user {
+            config.user(user);
+        }
+        if let Some(password) = login.password.clone().or_else(|| url.password_from_file()) {
             config.password(password);
         }
         self.negotiate(config).await

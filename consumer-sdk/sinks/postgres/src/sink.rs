@@ -45,7 +45,7 @@ impl PostgresSink {
         Self::connect_to(url.parse()?, settings).await
     }
 
-    /// As [`PostgresSink::connect_url`], with a URL that is already parsed.
+    /// As [`PostgresSink::connect_url`], with a URL that is already parsed and may have a [login](PostgresUrl::with_login).
     ///
     /// # Errors
     ///
@@ -55,6 +55,7 @@ impl PostgresSink {
         settings: PostgresSettings,
     ) -> Result<Self, SinkError> {
         let manager = url.manager(url.config(settings.connect_timeout)?);
+        url.login().read().await?;
         Self::open(manager, settings, url).await
     }
 
@@ -132,7 +133,7 @@ impl PostgresSink {
     }
 
     async fn connection(&self, grant: &Grant) -> Result<PgTransaction, SinkError> {
-        PgTransaction::on(&self.pool, self.settings(), grant).await
+        PgTransaction::on(&self.pool, &self.statements, grant).await
     }
 
     /// Runs calls in a transaction of their own. It is READ WRITE, so a standby refuses it and returns no outdated row.
@@ -261,8 +262,8 @@ impl FenceStore for PostgresSink {
 impl Driver for PostgresSink {
     type Transaction = PgTransaction;
 
-    async fn connect_url(url: &str, settings: PostgresSettings) -> Result<Self, SinkError> {
-        Self::connect_url(url, settings).await
+    async fn connect_to(url: PostgresUrl, settings: PostgresSettings) -> Result<Self, SinkError> {
+        Self::connect_to(url, settings).await
     }
 
     fn statements(&self) -> &Statements {

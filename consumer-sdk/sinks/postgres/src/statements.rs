@@ -10,7 +10,9 @@ use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 pub use tenure_sdk::sink::rows::{Columns, Rows, fence_row};
 use tenure_sdk::sink::rows::{leader_epoch, text};
-use tenure_sdk::sink::{ErrorClass, FenceRow, SinkError, StoredLeaderEpoch};
+use tenure_sdk::sink::{
+    ErrorClass, FenceRow, LOGIN_FAILED, Reconnect, SinkError, StoredLeaderEpoch,
+};
 
 pub(crate) use self::many::{CHECK_FAILED, Lock, Move};
 pub use self::session::Session;
@@ -44,6 +46,7 @@ pub struct Statements {
     is_pooled: AtomicBool,
     stores_leader_epochs: AtomicBool,
     session: Session,
+    reconnect: Arc<Reconnect>,
     warning: Once,
 }
 
@@ -56,6 +59,7 @@ impl Statements {
             is_pooled: AtomicBool::new(url.get("pgbouncer") == Some("true")),
             stores_leader_epochs: AtomicBool::new(false),
             session: Session::default(),
+            reconnect: Arc::default(),
             warning: Once::new(),
         }))
     }
@@ -68,6 +72,11 @@ impl Statements {
     /// What handlers have done to their sessions.
     pub const fn session(&self) -> &Session {
         &self.session
+    }
+
+    /// What is known about the connections.
+    pub const fn reconnect(&self) -> &Arc<Reconnect> {
+        &self.reconnect
     }
 
     /// Reads the response to [`INSPECT`], and refuses a standby.
@@ -194,7 +203,7 @@ pub fn refused_login(code: &str, message: &str) -> Option<SinkError> {
         } else {
             return None;
         };
-    Some(SinkError::Misconfigured(format!("{message} ({code}); {fix}")))
+    Some(SinkError::Misconfigured(format!("{LOGIN_FAILED}{message} ({code}); {fix}")))
 }
 
 impl From<Meaning> for ErrorClass {

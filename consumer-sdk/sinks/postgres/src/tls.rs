@@ -1,6 +1,7 @@
 //! The TLS modes of libpq on rustls.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -15,6 +16,9 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::url::PostgresUrl;
+
+/// How long the system's CAs are reused. Parsing them costs more than a handshake.
+const SYSTEM_REUSE: Duration = Duration::from_secs(5);
 
 /// Connector that reads the files of a URL for each connection, so that renewed certificates need no restart.
 #[derive(Clone, Debug)]
@@ -57,17 +61,23 @@ impl Tls {
 
     /// The trusted CAs; `None` in the modes that encrypt without verifying.
     fn roots(&self) -> Result<Option<Arc<RootCertStore>>, String> {
-        static SYSTEM: LazyLock<Arc<RootCertStore>> =
-            LazyLock::new(|| store(rustls_native_certs::load_native_certs().certs));
-
         if !matches!(self.0.get("sslmode"), Some("verify-ca" | "verify-full")) {
             return Ok(None);
         }
         Ok(Some(match self.0.get("sslrootcert") {
             Some(path) => store(read_certificates("sslrootcert", path)?),
-            None => Arc::clone(&SYSTEM),
+            None => system_store(),
         }))
     }
+}
+
+fn system_store() -> Arc<RootCertStore> {
+    static LAST: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
+
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    last.take_if(|(at, _)| at.elapsed() >= SYSTEM_REUSE);
+    let load = || (Instant::now(), store(rustls_native_certs::load_native_certs().certs));
+    Arc::clone(&last.get_or_insert_with(load).1)
 }
 
 fn store(certificates: Vec<CertificateDer<'static>>) -> Arc<RootCertStore> {

@@ -1,21 +1,21 @@
 //! One connection with an open transaction, bounded in time.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use deadpool_postgres::{Client, Object, Pool};
 use tenure_model::Epoch;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{Recorder, Role, SinkError, answer_within};
+use tenure_sdk::sink::{Reconnect, Recorder, Role, SinkError, answer_within};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row, SimpleQueryMessage, ToStatement};
 
 use crate::error::{classify, no_connection, of_call};
-use crate::settings::PostgresSettings;
 use crate::sql;
 use crate::sqlstate::is_stale_session;
-use crate::statements::{Columns, Rows, check_statement};
+use crate::statements::{Columns, Rows, Statements, check_statement};
 
 /// Longest wait for a rollback; after it the connection is closed, which the server takes as one.
 const ROLLBACK_MAX: Duration = Duration::from_secs(2);
@@ -33,6 +33,7 @@ pub struct PgTransaction {
     limit: Duration,
     epoch: Epoch,
     recorder: Recorder,
+    reconnect: Arc<Reconnect>,
     opened_at: Instant,
     idle_max: Duration,
     /// Whether the session must not be reused.
@@ -51,15 +52,17 @@ impl PgTransaction {
     /// Takes a connection for `grant`. There is no transaction yet.
     pub(crate) fn on<'a>(
         pool: &'a Pool,
-        settings: &'a PostgresSettings,
+        statements: &'a Statements,
         grant: &'a Grant,
     ) -> Boxed<'a, Result<Self, SinkError>> {
         Box::pin(async move {
+            let settings = statements.settings();
             Ok(Self {
                 client: Some(pool.get().await.map_err(no_connection)?),
                 limit: settings.answer_timeout(&grant.lease),
                 epoch: grant.epoch,
                 recorder: Recorder::new(grant, Role::Also),
+                reconnect: Arc::clone(statements.reconnect()),
                 opened_at: Instant::now(),
                 idle_max: grant.lease.within(settings.idle_in_transaction_timeout),
                 is_stale: AtomicBool::new(false),
@@ -77,8 +80,7 @@ impl PgTransaction {
     pub(crate) fn rows<'a>(&'a self, text: &'a str) -> Boxed<'a, Result<Rows, SinkError>> {
         Box::pin(async move {
             let meaning = |error| self.failed(error, |error| of_call(error, self.epoch));
-            let response =
-                answer_within(self.limit, self.client().simple_query(text), meaning).await?;
+            let response = self.wait_for(self.client().simple_query(text), meaning).await?;
             Ok(response.iter().filter_map(columns).collect())
         })
     }
@@ -100,6 +102,9 @@ impl PgTransaction {
         };
         let pipeline = async { tokio::join!(biased; client.batch_execute(begin), write) };
         let responses = tokio::time::timeout(self.limit, pipeline).await;
+        if responses.is_err() {
+            self.reconnect.note_silence();
+        }
 
         match responses.map_err(|elapsed| SinkError::Unknown(elapsed.into()))? {
             (_, Ok(())) => {
@@ -187,10 +192,17 @@ impl PgTransaction {
         &self,
         statement: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, SinkError> {
-        let result =
-            answer_within(self.limit, statement, |error| self.failed(error, classify)).await;
+        let result = self.wait_for(statement, |error| self.failed(error, classify)).await;
         self.was_rejected.store(matches!(result, Err(SinkError::Rejected(_))), Ordering::Relaxed);
         self.recorder.record(result)
+    }
+
+    async fn wait_for<T>(
+        &self,
+        call: impl Future<Output = Result<T, Error>>,
+        meaning: impl FnOnce(Error) -> SinkError,
+    ) -> Result<T, SinkError> {
+        self.reconnect.observe(answer_within(self.limit, call, meaning).await)
     }
 
     /// Classifies an error by what happened earlier in the transaction, or else by `meaning`.

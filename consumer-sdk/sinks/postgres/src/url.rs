@@ -5,10 +5,11 @@ mod variables;
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::time::Duration;
 use std::{env, fmt};
 
 use percent_encoding::percent_decode_str;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{Login, SinkError};
 
 use self::variables::Unsupported;
 
@@ -59,6 +60,7 @@ const CHOICES: [(&str, &[&str]); 6] = [
 pub struct PostgresUrl {
     parameters: BTreeMap<String, String>,
     variables: Unsupported,
+    login: Login,
 }
 
 impl FromStr for PostgresUrl {
@@ -111,6 +113,45 @@ impl PostgresUrl {
         )))
     }
 
+    /// Takes the user name or the password for each new connection from `login`.
+    #[must_use]
+    pub fn with_login(self, login: Login) -> Self {
+        Self { login, ..self }
+    }
+
+    /// Returns the URL with the current values of its [login](Self::with_login): for configuring another driver.
+    ///
+    /// # Errors
+    ///
+    /// As [`Login::read`].
+    pub async fn with_current_login(&self) -> Result<Self, SinkError> {
+        let (values, mut url) = (self.login.read().await?, self.clone());
+        url.set("user", &values.user.unwrap_or_default());
+        url.set("password", &values.password.unwrap_or_default());
+        Ok(url)
+    }
+
+    #[cfg(feature = "driver")]
+    pub(crate) const fn login(&self) -> &Login {
+        &self.login
+    }
+
+    /// The time for the whole login to one host: `connect_timeout` of the URL, or else its share of `total`.
+    ///
+    /// # Errors
+    ///
+    /// [`SinkError::Misconfigured`] if `connect_timeout` is not a number.
+    #[doc(hidden)]
+    pub fn host_timeout(&self, total: Duration) -> Result<Duration, SinkError> {
+        let seconds = self.get("connect_timeout").unwrap_or("0").parse::<i64>().map_err(|_| {
+            SinkError::Misconfigured("connect_timeout must be a number of seconds".into())
+        })?;
+        Ok(match u64::try_from(seconds) {
+            Ok(seconds @ 1..) => Duration::from_secs(seconds),
+            Ok(0) | Err(_) => total / u32::try_from(self.by_host().len()).unwrap_or(u32::MAX),
+        })
+    }
+
     /// Reads the first host's password from `passfile`. Returns `None` if the URL has a password, or the file has none.
     #[must_use]
     pub fn password_from_file(&self) -> Option<String> {
@@ -128,10 +169,11 @@ impl PostgresUrl {
     }
 
     /// Returns one URL for each host of the list.
-    #[cfg(feature = "driver")]
-    pub(crate) fn by_host(&self) -> Vec<Self> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn by_host(&self) -> Vec<Self> {
         let list = |name| self.get(name).map_or_else(Vec::new, |list| list.split(',').collect());
-        let mut urls = vec![self.clone(); list("host").len().max(list("hostaddr").len())];
+        let mut urls = vec![self.clone(); list("host").len().max(list("hostaddr").len()).max(1)];
 
         for (index, url) in urls.iter_mut().enumerate() {
             for name in ["host", "hostaddr", "port"] {

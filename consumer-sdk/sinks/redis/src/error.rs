@@ -1,7 +1,7 @@
 //! What an error of Redis means.
 
 use redis::{ErrorKind, RedisError, ServerErrorKind};
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{LOGIN_FAILED, SinkError};
 
 /// Codes at the head of a refusal that may pass: out of memory, too few replicas, a disk that fails, a long script,
 /// a server that starts, a failover.
@@ -40,7 +40,8 @@ pub(crate) fn classify(error: RedisError) -> SinkError {
     } else {
         ""
     };
-    SinkError::Misconfigured(format!("{text}{fix}"))
+    let start = if fix.is_empty() || fix == ACL_FIX { "" } else { LOGIN_FAILED };
+    SinkError::Misconfigured(format!("{start}{text}{fix}"))
 }
 
 const ACL_FIX: &str = "; allow the command and the key with ACL SETUSER";

@@ -4,14 +4,32 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, FromRedisValue, RedisError, RedisResult};
+use tenure_sdk::sink::{Login, SinkError};
 use tokio::sync::Mutex;
 
-use crate::error::{is_demoted, is_lost};
+use crate::error::{classify, is_demoted, is_lost};
 use crate::settings::RedisSettings;
+use crate::url;
+
+/// Where new connections lead.
+pub(crate) enum Server {
+    Fixed(Box<Client>),
+    /// Its certificate files and the login are read for each connection.
+    Url(String, Login),
+}
+
+impl Server {
+    async fn client(&self) -> Result<Client, SinkError> {
+        match self {
+            Self::Fixed(client) => Ok((**client).clone()),
+            Self::Url(url, login) => url::with_login(&url::client(url)?, login.read().await?),
+        }
+    }
+}
 
 /// Connection shared by all writers of a sink: commands go out in the order of the calls and are answered so.
 pub(crate) struct Link {
-    client: Client,
+    server: Server,
     config: AsyncConnectionConfig,
     current: Mutex<Current>,
 }
@@ -35,29 +53,28 @@ pub(crate) struct Lent {
 }
 
 impl Link {
-    pub(crate) fn new(client: Client, settings: &RedisSettings) -> Self {
+    pub(crate) fn new(server: Server, settings: &RedisSettings) -> Self {
         // WAIT answers late by design.
         let waits = if settings.replicas_min > 0 { settings.wait_timeout } else { Duration::ZERO };
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(settings.connect_timeout))
             .set_response_timeout(Some(settings.response_timeout + waits));
-        Self { client, config, current: Mutex::default() }
+        Self { server, config, current: Mutex::default() }
     }
 
     /// Connects if need be; after an error nothing was sent.
-    pub(crate) async fn lend(&self) -> RedisResult<Lent> {
+    pub(crate) async fn lend(&self) -> Result<Lent, SinkError> {
         let mut current = self.current.lock().await;
         let number = current.number;
         if let Some(connection) = &current.connection {
             return Ok(Lent { number, connection: connection.clone() });
         }
-        let made = self.client.get_multiplexed_async_connection_with_config(&self.config);
-        let mut connection = made.await?;
+        let client = self.server.client().await?;
+        let made = client.get_multiplexed_async_connection_with_config(&self.config);
+        let mut connection = made.await.map_err(classify)?;
         // A replica would return an outdated fence. The sink checks its first connection more thoroughly.
-        if number > 0 && is_replica(&mut connection).await? {
-            return Err(
-                std::io::Error::other("the server is a replica: waiting for the primary").into()
-            );
+        if number > 0 && is_replica(&mut connection).await.map_err(classify)? {
+            return Err(SinkError::transient("the server is a replica: waiting for the primary"));
         }
         current.number += 1;
         current.connection = Some(connection.clone());

@@ -7,11 +7,12 @@ use redis::{IntoConnectionInfo, ScriptInvocation, Value};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{
-    Enforcement, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, SinkError, Takeover,
+    Enforcement, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Login, SinkError,
+    Takeover,
 };
 
 use crate::error::{classify, is_lost};
-use crate::link::{Lent, Link};
+use crate::link::{Lent, Link, Server};
 use crate::row::{Stored, epoch_text};
 use crate::script::{FIELDS, Scripts};
 use crate::settings::RedisSettings;
@@ -55,7 +56,7 @@ impl Shared {
         call: &ScriptInvocation<'_>,
         copies: bool,
     ) -> Result<Value, SinkError> {
-        let mut lent = self.link.lend().await.map_err(classify)?;
+        let mut lent = self.link.lend().await?;
         let value = match self.link.script(&mut lent, call).await {
             Ok(value) => value,
             Err(error) if is_lost(&error) => return Err(SinkError::Unknown(Box::new(error))),
@@ -97,7 +98,20 @@ impl RedisSink {
     ///
     /// As [`RedisSink::connect`]; [`SinkError::Misconfigured`] for an invalid URL or a refused password or certificate.
     pub async fn connect_url(url: &str, settings: RedisSettings) -> Result<Self, SinkError> {
-        Self::connect(url::client(url)?.get_connection_info().clone(), settings).await
+        Self::connect_as(url, Login::default(), settings).await
+    }
+
+    /// As [`RedisSink::connect_url`], with a user name or a password that is read for each new connection.
+    ///
+    /// # Errors
+    ///
+    /// As [`RedisSink::connect_url`] and [`Login::read`].
+    pub async fn connect_as(
+        url: &str,
+        login: Login,
+        settings: RedisSettings,
+    ) -> Result<Self, SinkError> {
+        Self::open(Server::Url(url.to_owned(), login), settings).await
     }
 
     /// Connects and looks at the server. There is nothing to migrate.
@@ -110,9 +124,12 @@ impl RedisSink {
         server: impl IntoConnectionInfo,
         settings: RedisSettings,
     ) -> Result<Self, SinkError> {
+        Self::open(Server::Fixed(Box::new(url::open(server)?)), settings).await
+    }
+
+    async fn open(server: Server, settings: RedisSettings) -> Result<Self, SinkError> {
         settings.validate()?;
-        let client = url::open(server)?;
-        let link = Link::new(client, &settings);
+        let link = Link::new(server, &settings);
         let scripts = Scripts::new();
         let sink = Self { shared: Arc::new(Shared { settings, scripts, link }) };
         sink.look().await?;
@@ -134,7 +151,7 @@ impl RedisSink {
     /// Looks at the server once. INFO has the policy too, and unlike CONFIG it is rarely forbidden.
     async fn look(&self) -> Result<(), SinkError> {
         let link = &self.shared.link;
-        let mut lent = link.lend().await.map_err(classify)?;
+        let mut lent = link.lend().await?;
         let info: String = link.command(&mut lent, &redis::cmd("INFO")).await.map_err(classify)?;
         let value = |name: &str| {
             info.lines().find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
@@ -199,7 +216,7 @@ impl FenceStore for RedisSink {
 
     async fn read(&self, grant: &Grant) -> Result<Option<FenceRow>, SinkError> {
         let link = &self.shared.link;
-        let mut lent = link.lend().await.map_err(classify)?;
+        let mut lent = link.lend().await?;
         let mut command = redis::cmd("HMGET");
         command.arg(self.shared.fence_key(&grant.resource)).arg(&FIELDS);
         let value = link.command(&mut lent, &command).await.map_err(classify)?;

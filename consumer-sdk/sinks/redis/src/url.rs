@@ -1,7 +1,7 @@
 //! Connection URLs.
 
 use redis::{Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, TlsCertificates};
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{LoginValues, SinkError};
 
 use crate::error::classify;
 
@@ -44,6 +44,18 @@ pub fn client(url: &str) -> Result<Client, SinkError> {
     };
     let client = Client::build_with_tls(parsed, TlsCertificates { client_tls, root_cert });
     open(client.map_err(|error| invalid(&error.to_string()))?.get_connection_info().clone())
+}
+
+pub(crate) fn with_login(client: &Client, login: LoginValues) -> Result<Client, SinkError> {
+    let server = client.get_connection_info().clone();
+    let mut settings = server.redis_settings().clone();
+    if let Some(user) = login.user {
+        settings = settings.set_username(user);
+    }
+    if let Some(password) = login.password {
+        settings = settings.set_password(password);
+    }
+    open(server.set_redis_settings(settings))
 }
 
 pub(crate) fn open(server: impl IntoConnectionInfo) -> Result<Client, SinkError> {

@@ -2,7 +2,7 @@
 
 use rusqlite::types::Value;
 use tempfile::TempDir;
-use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
 use super::{TIMEOUT, eventually};
 use crate::cluster::block_on;
@@ -32,8 +32,8 @@ pub struct Database {
 }
 
 enum Session {
-    /// One connection, so that a test can keep a transaction open.
-    Postgres(&'static Postgres, Client),
+    /// The port and one connection, so that a test can keep a transaction open.
+    Postgres(u16, Client),
     Mysql(&'static MariaDb),
     Sqlite {
         _directory: TempDir,
@@ -71,27 +71,31 @@ impl Database {
     pub fn postgres(options: &str) -> Option<Self> {
         let (server, name) = (require(Postgres::shared())?, unique_name("t"));
         server.sql("postgres", &format!("CREATE DATABASE {name} {options}"));
-        let url = server.url_of(&name, server.port());
+        Some(Self::connect(&server.url_of(&name, server.port())))
+    }
 
+    /// An existing PostgreSQL database that needs no password.
+    #[must_use]
+    pub fn connect(url: &str) -> Self {
+        let config: Config = url.parse().expect("the URL is valid");
         let client = block_on(async {
-            let (client, connection) =
-                tokio_postgres::connect(&url, NoTls).await.expect("PostgreSQL accepts");
+            let (client, connection) = config.connect(NoTls).await.expect("PostgreSQL accepts");
             tokio::spawn(connection);
             client
         });
-        Some(Self {
+        Self {
             dialect: Dialect::Postgres,
-            name,
-            url,
-            session: Session::Postgres(server, client),
-        })
+            name: config.get_dbname().expect("the URL names a database").to_owned(),
+            url: url.to_owned(),
+            session: Session::Postgres(config.get_ports()[0], client),
+        }
     }
 
     /// Starts a proxy to the server, and returns it with the URL that leads through it.
     #[must_use]
     pub fn proxy(&self) -> (Proxy, String) {
         let port = match self.session {
-            Session::Postgres(server, _) => server.port(),
+            Session::Postgres(port, _) => port,
             Session::Mysql(server) => server.port(),
             Session::Sqlite { .. } => panic!("SQLite has no server"),
         };

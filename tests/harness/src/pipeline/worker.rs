@@ -16,6 +16,8 @@ pub struct Worker {
     pub process: Process,
     /// Has a file for each closed gate.
     gates: TempDir,
+    /// Where it serves its probes.
+    address: String,
 }
 
 impl Pipeline {
@@ -27,6 +29,7 @@ impl Pipeline {
         let address = format!("127.0.0.1:{}", free_port());
         let mut worker =
             self.spawn(program, &[overrides, &[("TENURE_HTTP_LISTEN", &address)]].concat());
+        worker.address.clone_from(&address);
 
         let is_ready = || {
             assert_eq!(worker.process.wait(std::time::Duration::ZERO), None, "the worker exited");
@@ -49,11 +52,17 @@ impl Pipeline {
         let gates = TempDir::new().expect("a temporary directory");
         program.env("GROUP", &self.name).env("TOPICS", self.topics.join(","));
         program.env("GATES", gates.path()).envs(self.variables()).envs(overrides.iter().copied());
-        Worker { process: Process::spawn("worker", &mut program), gates }
+        Worker { process: Process::spawn("worker", &mut program), gates, address: String::new() }
     }
 }
 
 impl Worker {
+    /// The whole response of a probe, such as `/ready`.
+    #[must_use]
+    pub fn get(&self, path: &str) -> String {
+        get(&self.address, path)
+    }
+
     /// Makes scripts wait at the gate `name`, in this process only.
     pub fn close_gate(&self, name: &str) {
         fs::write(self.gates.path().join(name), "").expect("the directory is writable");

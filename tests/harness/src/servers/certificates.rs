@@ -4,6 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::sync::LazyLock;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
@@ -18,6 +19,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 #[derive(Debug)]
 pub struct Certificates {
     files: Vec<(String, String)>,
+    issuer: Issuer<'static, KeyPair>,
 }
 
 impl Certificates {
@@ -36,6 +38,21 @@ impl Certificates {
     #[must_use]
     pub fn pem(&self, file: &str) -> &str {
         &self.files.iter().find(|(name, _)| name == file).expect("the file is in the table").1
+    }
+
+    /// Issues another client certificate, and returns it with its key.
+    #[must_use]
+    pub fn client_until(&self, expires_at: SystemTime) -> (String, String) {
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name.push(DnType::CommonName, Self::CLIENT);
+        parameters.not_before = rcgen::date_time_ymd(1970, 1, 1);
+        parameters.not_after =
+            parameters.not_before + expires_at.duration_since(UNIX_EPOCH).unwrap_or_default();
+
+        let key = KeyPair::generate().expect("the algorithm is supported");
+        let certificate =
+            parameters.signed_by(&key, &self.issuer).expect("the parameters are valid");
+        (certificate.pem(), key.serialize_pem())
     }
 
     /// Writes all files into `directory`, readable by its owner only.
@@ -61,7 +78,7 @@ impl Certificates {
             files.push((format!("{file}.pem"), parameters.signed_by(&key, &issuer)?.pem()));
             files.push((format!("{file}.key"), key.serialize_pem()));
         }
-        Ok(Self { files })
+        Ok(Self { files, issuer })
     }
 }
 

@@ -1,11 +1,11 @@
-//! A throw-away MariaDB.
+//! A throw-away MariaDB, or the MySQL whose programs are in the directory `TENURE_TEST_MYSQL`.
 
-use std::env;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
+use std::{env, fs};
 
 use super::guarded::{Guarded, User};
 use super::{
@@ -32,6 +32,7 @@ struct Programs {
     server: PathBuf,
     install: PathBuf,
     client: PathBuf,
+    is_mysql: bool,
 }
 
 impl MariaDb {
@@ -152,9 +153,9 @@ impl MariaDb {
             "--skip-name-resolve".into(),
             "--max-connections=300".into(),
             "--innodb-buffer-pool-size=64M".into(),
-            // Otherwise a paused client that is cut off fills the log.
-            "--log-warnings=1".into(),
         ];
+        // With more warnings, a paused client that is cut off fills the log.
+        command.push(if programs.is_mysql { "--mysqlx=OFF" } else { "--log-warnings=1" }.into());
         if has_tls {
             Certificates::shared().write_to(folder.path());
             let files = [("ca", "ca.pem"), ("cert", "server.pem"), ("key", "server.key")];
@@ -173,7 +174,16 @@ impl MariaDb {
 
 fn install(programs: &Programs, folder: &Path, user: Option<User>) {
     let mut install = Command::new(&programs.install);
-    install.args(["--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db"]);
+    install.arg("--no-defaults");
+    if programs.is_mysql {
+        // Its own root may connect only through the socket.
+        let script = folder.join("init.sql");
+        let root = "CREATE USER root;\nGRANT ALL ON *.* TO root WITH GRANT OPTION;\n";
+        fs::write(&script, root).expect("the directory is writable");
+        install.arg("--initialize-insecure").arg(format!("--init-file={}", script.display()));
+    } else {
+        install.args(["--auth-root-authentication-method=normal", "--skip-test-db"]);
+    }
     install.arg(format!("--datadir={}", folder.join("data").display())).current_dir(folder);
     if let Some(user) = user {
         user.apply(&mut install);
@@ -189,6 +199,11 @@ fn install(programs: &Programs, folder: &Path, user: Option<User>) {
 
 impl Programs {
     fn find() -> Option<Self> {
+        if let Some(named) = env::var_os("TENURE_TEST_MYSQL").map(PathBuf::from) {
+            let (server, client) = (named.join("mysqld"), named.join("mysql"));
+            return Some(Self { install: server.clone(), server, client, is_mysql: true });
+        }
+
         let path = env::var_os("PATH").unwrap_or_default();
         let folders: Vec<PathBuf> =
             env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]).collect();
@@ -199,6 +214,7 @@ impl Programs {
             server: find("mariadbd")?,
             install: find("mariadb-install-db")?,
             client: find("mariadb")?,
+            is_mysql: false,
         })
     }
 }

@@ -1,5 +1,7 @@
 //! A throw-away PostgreSQL.
 
+mod failover;
+
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,6 +11,7 @@ use std::{env, fs};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+pub use self::failover::Frozen;
 use super::guarded::{Guarded, User};
 use super::{
     Certificates, Missing, PASSWORD, SERVICE, free_port, refuse_in_fast_tier, unique_name,
@@ -260,8 +263,12 @@ fn init_secured(programs: &Path, directory: &Path, user: Option<User>) {
     }
 }
 
-/// Folder with initdb, postgres and psql: Debian's newest version, else what is in `PATH`.
+/// Folder with initdb, postgres and psql: `TENURE_TEST_POSTGRES`, else Debian's newest version, else what is in `PATH`.
 fn find_programs() -> Option<PathBuf> {
+    if let Some(named) = env::var_os("TENURE_TEST_POSTGRES") {
+        return Some(named.into());
+    }
+
     let version =
         |folder: &PathBuf| -> Option<u32> { folder.parent()?.file_name()?.to_str()?.parse().ok() };
     let mut debian: Vec<PathBuf> = fs::read_dir("/usr/lib/postgresql")

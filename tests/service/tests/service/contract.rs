@@ -3,7 +3,7 @@
 //! Records are scripts that tell a worker what to do, and each test audits the database against the topic. To add a
 //! driver, teach `src/worker/drivers.rs` or `python/drivers.py` to run a statement, and add a row below.
 
-mod driver;
+pub(crate) mod driver;
 mod faults;
 mod isolation;
 mod records;

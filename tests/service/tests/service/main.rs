@@ -13,6 +13,7 @@ mod messages;
 mod operating;
 mod publish;
 mod read_ahead;
+mod rotation;
 mod routing;
 mod startup;
 mod world;

@@ -95,5 +95,7 @@ async fn run_shared<D: Driver>(
 
 async fn run<D: Driver>(driver: &D, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
     let bounds = driver.statements().settings().bounds(&grant.lease);
-    driver.run(grant, &format!("{bounds}; {text}")).await
+    // Two calls on silent connections would block every acquire.
+    let text = format!("{bounds}; {text}");
+    driver.statements().reconnect().unless_silent(driver.run(grant, &text)).await
 }

@@ -158,13 +158,15 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         let limit = ticket.attempt.is_bounded.then_some(SHARED_MAX);
         let (begin, end) = statements.begin_and_end(grant, moves, lock, limit);
 
-        let mut transaction = match self.driver.begin_with(grant, &begin).await {
-            Ok(transaction) => transaction,
-            Err(error) => {
-                ticket.end = self.end_before_handler(grant, lock, &error).await;
-                return Err(error);
-            }
-        };
+        let reconnect = statements.reconnect();
+        let mut transaction =
+            match reconnect.unless_silent(self.driver.begin_with(grant, &begin)).await {
+                Ok(transaction) => transaction,
+                Err(error) => {
+                    ticket.end = self.end_before_handler(grant, lock, &error).await;
+                    return Err(error);
+                }
+            };
 
         let started = Instant::now();
         let handled = tokio::select! {
@@ -190,7 +192,8 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         }
 
         check()?;
-        let (end, result) = match self.driver.commit_with(grant, transaction, &end.text).await {
+        let commit = self.driver.commit_with(grant, transaction, &end.text);
+        let (end, result) = match reconnect.commit_unless_silent(commit).await {
             Ok(()) => (End::Committed(took), Ok(())),
             // The server has responded, so the outcome is known.
             Err(SinkError::Unknown(cause)) if Self::is_conflict(&*cause) => {

@@ -24,6 +24,7 @@ struct State {
     api_to_delay: Option<u8>,
     delayed: Option<Vec<u8>>,
     clients: Vec<TcpStream>,
+    is_blocked: bool,
     is_closed: bool,
 }
 
@@ -74,6 +75,12 @@ impl KafkaProxy {
         }
     }
 
+    /// Closes all connections. While it is blocked, it closes new ones too.
+    pub fn set_blocked(&self, is_blocked: bool) {
+        self.0.lock().is_blocked = is_blocked;
+        self.reset();
+    }
+
     /// Withholds the next request with this API key and closes its connection.
     pub fn delay_next(&self, api_key: u8) {
         self.0.lock().api_to_delay = Some(api_key);
@@ -118,6 +125,9 @@ impl Shared {
         let advertised = (endpoint(self.broker), endpoint(self.address));
         loop {
             let request = wire::read_frame(client)?;
+            if self.lock().is_blocked {
+                return Ok(());
+            }
             if self.lock().api_to_delay.take_if(|key| *key == request[1]).is_some() {
                 self.lock().delayed = Some(request);
                 return Ok(());

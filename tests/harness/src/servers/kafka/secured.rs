@@ -3,7 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenure_kafka::KafkaSettings;
 
 use super::{CALL_TIMEOUT, Kafka, wire};
@@ -89,6 +92,15 @@ impl SecuredKafka {
     #[must_use]
     pub fn settings(&self) -> KafkaSettings {
         KafkaSettings::from_file(self.properties_file()).expect("the file is valid")
+    }
+
+    /// An unsigned token for OAUTHBEARER. The broker refuses one with an empty `subject`.
+    #[must_use]
+    pub fn token(subject: &str, expires_at: SystemTime) -> String {
+        let expiry = expires_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let parts =
+            [r#"{"alg":"none"}"#.into(), format!(r#"{{"sub":"{subject}","exp":{expiry}}}"#)];
+        parts.map(|part| URL_SAFE_NO_PAD.encode::<String>(part) + ".").concat()
     }
 
     /// Adds an ACL and waits until the broker applies it.

@@ -7,41 +7,41 @@ use tenure_harness::servers::python::Package;
 use tenure_harness::servers::require;
 
 /// Gives a worker a `before` step.
-pub(super) const STEPS: (&str, &str) = ("STEPS", "16");
+pub(crate) const STEPS: (&str, &str) = ("STEPS", "16");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Language {
+pub(crate) enum Language {
     Rust,
     Python,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Driver {
+pub(crate) struct Driver {
     /// The worker's first argument.
-    pub(super) name: &'static str,
-    pub(super) language: Language,
-    pub(super) dialect: Dialect,
+    pub(crate) name: &'static str,
+    pub(crate) language: Language,
+    pub(crate) dialect: Dialect,
 }
 
 impl Driver {
     /// `None` if a server or Python is missing and the test is skipped.
-    pub(super) fn pipeline(self, partition_count: u16) -> Option<Pipeline> {
+    pub(crate) fn pipeline(self, partition_count: u16) -> Option<Pipeline> {
         self.pipeline_on(Database::new(self.dialect)?, partition_count)
     }
 
-    pub(super) fn pipeline_on(self, db: Database, partition_count: u16) -> Option<Pipeline> {
+    pub(crate) fn pipeline_on(self, db: Database, partition_count: u16) -> Option<Pipeline> {
         if self.language == Language::Python {
             require(Package::shared())?;
         }
         Pipeline::new(db, partition_count)
     }
 
-    pub(super) fn start(self, pipeline: &Pipeline, variables: &[(&str, &str)]) -> Worker {
+    pub(crate) fn start(self, pipeline: &Pipeline, variables: &[(&str, &str)]) -> Worker {
         pipeline.start_worker(self.program(), variables)
     }
 
     /// Retries all dead letters with their scripts disabled, and returns the worker's summary.
-    pub(super) fn retry(self, pipeline: &Pipeline) -> String {
+    pub(crate) fn retry(self, pipeline: &Pipeline) -> String {
         let mut program = self.program();
         program.arg("retry");
         pipeline.run_worker(program, &[STEPS], "retried ")

@@ -1,0 +1,84 @@
+//! The sink's connections. sqlx connects with fixed options, so the credentials are replaced after a failure.
+
+use std::sync::Arc;
+
+use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions};
+use sqlx::pool::PoolConnection;
+use sqlx::{Connection, Executor, MySql, MySqlConnection, MySqlPool};
+use tenure_sdk::sink::{Login, Reconnect, SinkError};
+
+use crate::error::classify;
+use crate::settings::MysqlSettings;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Pool {
+    pub(crate) inner: MySqlPool,
+    pub(crate) reconnect: Arc<Reconnect>,
+    login: Login,
+}
+
+impl Pool {
+    pub(crate) async fn new(
+        options: MySqlConnectOptions,
+        login: Login,
+        settings: &MysqlSettings,
+    ) -> Result<Self, SinkError> {
+        let reconnect = Arc::<Reconnect>::default();
+        let (idle, released) = (Arc::clone(&reconnect), Arc::clone(&reconnect));
+        let inner = MySqlPoolOptions::new()
+            .max_connections(settings.connections_max)
+            .acquire_timeout(settings.connect_timeout)
+            // Without it, a statement after one that ended the transaction would be committed alone, unfenced.
+            .after_connect(|connection, _| {
+                Box::pin(async move { connection.execute("SET autocommit = 0").await.map(drop) })
+            })
+            // sqlx's own pings have no timeout.
+            .test_before_acquire(false)
+            .before_acquire(move |connection, about| {
+                let idle = Arc::clone(&idle);
+                Box::pin(async move {
+                    idle.check_idle(about.age, connection.ping()).await.map(|()| true)
+                })
+            })
+            .after_release(move |_, about| {
+                let checked = released.check_age(about.age);
+                Box::pin(async move { Ok(checked.map(|()| true)?) })
+            })
+            .connect_lazy_with(with_login(options, &login).await?);
+        Ok(Self { inner, reconnect, login })
+    }
+
+    /// Takes a connection. After a refusal it tries once more, with the current credentials.
+    pub(crate) async fn acquire(&self) -> Result<PoolConnection<MySql>, SinkError> {
+        match self.inner.acquire().await {
+            Err(sqlx::Error::Database(_)) if self.login.is_set() => {
+                self.inner.set_connect_options(self.current_options().await?);
+                self.inner.acquire().await.map_err(classify)
+            }
+            acquired => acquired.map_err(classify),
+        }
+    }
+
+    /// Opens a connection outside the pool.
+    pub(crate) async fn connect(&self) -> Result<MySqlConnection, SinkError> {
+        MySqlConnection::connect_with(&self.current_options().await?).await.map_err(classify)
+    }
+
+    async fn current_options(&self) -> Result<MySqlConnectOptions, SinkError> {
+        with_login((*self.inner.connect_options()).clone(), &self.login).await
+    }
+}
+
+async fn with_login(
+    mut options: MySqlConnectOptions,
+    login: &Login,
+) -> Result<MySqlConnectOptions, SinkError> {
+    let values = login.read().await?;
+    if let Some(user) = &values.user {
+        options = options.username(user);
+    }
+    if let Some(password) = &values.password {
+        options = options.password(password);
+    }
+    Ok(options)
+}

@@ -1,0 +1,159 @@
+//! A service recovers from renewed credentials, failovers and lost connections, without a restart.
+//!
+//! Every test ends with an audit. The full tier also requires that all partitions run again within [`RECOVERY_MAX`].
+
+mod coordinator;
+mod eviction;
+mod failover;
+mod kafka;
+mod login;
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::PathBuf;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use tempfile::TempDir;
+use tenure_harness::pipeline::Dialect::{Mysql, Postgres};
+use tenure_harness::pipeline::{Database, Pipeline, Script};
+use tenure_harness::servers::unique_name;
+use tenure_harness::tier::Tier;
+
+use crate::contract::driver::Driver;
+use crate::contract::driver::Language::{Python, Rust};
+
+const RECOVERY_MAX: Duration = Duration::from_secs(15);
+const PARTITIONS: u16 = 4;
+
+/// Declares a module for each driver, with tests that run in CI and tests that run only in the full tier.
+macro_rules! rotation {
+    ($($name:ident($language:ident, $dialect:ident): ci [$($ci:ident),*], full [$($full:ident),*];)*) => {$(
+        mod $name {
+            use super::*;
+
+            const DRIVER: Driver = Driver { name: stringify!($name), language: $language, dialect: $dialect };
+            $($ci!(#[test]);)*
+            $($full!(#[test] #[ignore = "full tier"]);)*
+        }
+    )*};
+}
+
+/// Declares a macro for each group of tests. The macro takes the attributes of those tests.
+macro_rules! groups {
+    ($dollar:tt $($group:ident: $($module:ident::$test:ident),*;)*) => {$(
+        macro_rules! $group {
+            ($dollar(#[$dollar attribute:meta])*) => {$(
+                $dollar(#[$dollar attribute])*
+                fn $test() {
+                    $module::$test(DRIVER);
+                }
+            )*};
+        }
+    )*};
+}
+
+groups! { $
+    password: login::password_file_is_read_again;
+    tokens:
+        login::token_comes_from_a_command_that_may_fail,
+        login::user_name_changes_with_the_password;
+    restart: login::fixed_password_that_is_refused_ends_readiness;
+    files: login::passfile_is_read_again, login::certificates_are_read_again;
+    demoted: failover::demoted_primary_is_passed_over;
+    failovers:
+        failover::frozen_primary_is_passed_over,
+        failover::primary_that_drops_packets_is_passed_over,
+        failover::service_starts_while_the_first_host_drops_packets,
+        failover::moved_address_leads_to_the_new_primary;
+    silence:
+        failover::firewall_drops_the_packets_of_open_connections,
+        failover::proxy_swallows_the_bytes_of_open_connections;
+    roles:
+        eviction::stale_owner_is_evicted_whatever_role_is_set,
+        eviction::stale_owner_of_another_login_is_evicted_with_the_privilege;
+    route:
+        kafka::member_that_loses_kafka_steps_aside_and_returns,
+        kafka::outage_of_kafka_moves_no_partition;
+    brokers:
+        kafka::secured_broker_gets_the_renewed_certificate,
+        kafka::secured_broker_gets_a_new_token_after_a_refusal;
+    node: coordinator::token_is_revoked_before_its_file_is_replaced;
+}
+
+rotation! {
+    tokio_postgres(Rust, Postgres): ci [password, roles], full [tokens, restart, files, demoted, failovers, silence, route, brokers, node];
+    sqlx_postgres(Rust, Postgres): ci [tokens, demoted], full [password, restart, files, failovers, silence];
+    sqlx_mysql(Rust, Mysql): ci [password], full [tokens, restart, silence];
+
+    psycopg(Python, Postgres): ci [password, demoted], full [tokens, restart, files, failovers, silence, roles, route, brokers, node];
+    psycopg_async(Python, Postgres): ci [], full [password, tokens, demoted, failovers, silence];
+    asyncpg(Python, Postgres): ci [], full [password, tokens, restart, files, demoted, failovers, silence];
+    sqlalchemy_from_url(Python, Postgres): ci [], full [password, demoted, failovers, silence];
+    sqlalchemy_async_from_url(Python, Postgres): ci [], full [password, demoted, silence];
+    sqlalchemy_psycopg2_from_url(Python, Postgres): ci [], full [password, demoted, silence];
+    sqlalchemy_asyncpg_from_url(Python, Postgres): ci [], full [password, demoted, silence];
+}
+
+/// Sends a record to each partition, and waits until `database` has them all.
+#[track_caller]
+fn all_run(pipeline: &Pipeline, database: &Database) {
+    let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    submit_to_all(pipeline, &Script::default());
+
+    let running = format!(
+        "SELECT count(DISTINCT partition_index) FROM handled WHERE timestamp_ms >= {now_ms}"
+    );
+    database.reaches(&running, &PARTITIONS.to_string());
+}
+
+fn submit_to_all(pipeline: &Pipeline, script: &Script) {
+    (0..PARTITIONS).for_each(|partition| pipeline.submit(partition.into(), script));
+    pipeline.flush();
+}
+
+/// Requires that all partitions run again, and that each record is stored once.
+#[track_caller]
+fn recovers(pipeline: &Pipeline) {
+    let started = Instant::now();
+    all_run(pipeline, &pipeline.db);
+    assert_in_time(started, RECOVERY_MAX);
+    pipeline.audit();
+}
+
+#[track_caller]
+#[allow(clippy::print_stderr, reason = "the test runner captures it")]
+fn assert_in_time(started: Instant, limit: Duration) {
+    let (took, thread) = (started.elapsed(), std::thread::current());
+    eprintln!("{} recovered after {took:.1?}", thread.name().unwrap_or_default());
+    assert!(took <= limit || Tier::current() != Tier::Full, "the recovery took {took:?}");
+}
+
+/// Files that change as those of a mounted Kubernetes secret do: all at once, behind a symbolic link.
+struct Mount(TempDir);
+
+impl Mount {
+    fn new(files: &[(&str, &str)]) -> Self {
+        let mount = Self(TempDir::new().unwrap());
+        mount.replace(files);
+        for (name, _) in files {
+            symlink(format!("..data/{name}"), mount.path(name)).unwrap();
+        }
+        mount
+    }
+
+    fn replace(&self, files: &[(&str, &str)]) {
+        let version = PathBuf::from(self.path(&unique_name("..version")));
+        fs::create_dir(&version).unwrap();
+        for (name, content) in files {
+            fs::write(version.join(name), content).unwrap();
+            fs::set_permissions(version.join(name), PermissionsExt::from_mode(0o600)).unwrap();
+        }
+
+        symlink(version, self.path("..next")).unwrap();
+        fs::rename(self.path("..next"), self.path("..data")).unwrap();
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+}

@@ -1,0 +1,198 @@
+//! The credentials of a database change.
+
+use std::sync::OnceLock;
+
+use tenure_harness::pipeline::{Database, Dialect, Pipeline, Script, Worker, eventually};
+use tenure_harness::proxy::Proxy;
+use tenure_harness::servers::{Certificates, Missing, Postgres, require, unique_name};
+
+use super::{Driver, Mount, PARTITIONS, all_run, recovers, submit_to_all};
+
+const FIRST: &str = "first p@ss:word";
+/// As long as a token of RDS, and with its characters.
+fn second() -> String {
+    format!("db:5432/?Action=connect&X-Signature={}", "%2F".repeat(60))
+}
+
+/// A database that requires a password, behind a proxy.
+struct Rig {
+    pipeline: Pipeline,
+    proxy: Proxy,
+    user: String,
+}
+
+impl Rig {
+    fn new(driver: Driver) -> Option<Self> {
+        static SECURED: OnceLock<Result<Postgres, Missing>> = OnceLock::new();
+        let database = if driver.dialect == Dialect::Postgres {
+            let server = SECURED.get_or_init(Postgres::start_secured).as_ref();
+            let server = require(server.map_err(Clone::clone))?;
+            Database::connect(&server.url_of(&server.new_database(), server.port()))
+        } else {
+            Database::new(driver.dialect)?
+        };
+
+        let proxy = database.proxy().0;
+        let pipeline = driver.pipeline_on(database, PARTITIONS)?;
+        let rig = Self { pipeline, proxy, user: unique_name("u") };
+        rig.create_user(&rig.user, FIRST);
+        Some(rig)
+    }
+
+    fn is_postgres(&self) -> bool {
+        self.pipeline.db.dialect == Dialect::Postgres
+    }
+
+    fn create_user(&self, user: &str, password: &str) {
+        self.pipeline.db.sql(&if self.is_postgres() {
+            format!("CREATE ROLE {user} SUPERUSER LOGIN PASSWORD '{password}'")
+        } else {
+            let database = &self.pipeline.db.name;
+            format!(
+                "CREATE USER {user} IDENTIFIED BY '{password}'; GRANT ALL ON {database}.* TO {user}"
+            )
+        });
+    }
+
+    /// Changes the password at the server, and closes all connections.
+    fn set_password(&self, password: &str) {
+        let verb = if self.is_postgres() { "PASSWORD" } else { "IDENTIFIED BY" };
+        self.pipeline.db.sql(&format!("ALTER USER {} {verb} '{password}'", self.user));
+        self.proxy.cut();
+    }
+
+    fn url(&self, credentials: &str, query: &str) -> String {
+        let scheme = if self.is_postgres() { "postgres" } else { "mysql" };
+        let (port, database) = (self.proxy.port(), &self.pipeline.db.name);
+        format!("{scheme}://{credentials}@localhost:{port}/{database}{query}")
+    }
+
+    fn start(&self, driver: Driver, url: &str, variables: &[(&str, &str)]) -> Worker {
+        let worker = driver.start(&self.pipeline, &[&[("DATABASE_URL", url)], variables].concat());
+        all_run(&self.pipeline, &self.pipeline.db);
+        worker
+    }
+
+    fn is_refused(&self, worker: &Worker) {
+        submit_to_all(&self.pipeline, &Script::default());
+        worker.prints("login failed");
+    }
+}
+
+fn assert_no_password(worker: &Worker) {
+    let log = worker.process.lines().join("\n");
+    assert!(!log.contains("p@ss") && !log.contains("X-Signature"), "{log}");
+}
+
+/// The server changes first, as it does when the kubelet takes its time.
+pub(super) fn password_file_is_read_again(driver: Driver) {
+    let Some(rig) = Rig::new(driver) else { return };
+    let mount = Mount::new(&[("password", &format!("{FIRST}\n"))]);
+    let url = rig.url(&format!("{}:outdated", rig.user), "");
+    let worker = rig.start(driver, &url, &[("DATABASE_PASSWORD_FILE", &mount.path("password"))]);
+
+    rig.set_password(&second());
+    rig.is_refused(&worker);
+    mount.replace(&[("password", &second())]);
+
+    recovers(&rig.pipeline);
+    assert_no_password(&worker);
+}
+
+/// A file stands in for the service that issues tokens.
+pub(super) fn token_comes_from_a_command_that_may_fail(driver: Driver) {
+    let Some(rig) = Rig::new(driver) else { return };
+    let issuer = Mount::new(&[("token", FIRST)]);
+    let command = format!("sleep 0.2 && cat '{}'", issuer.path("token"));
+    let variables = [("DATABASE_PASSWORD_COMMAND", &*command)];
+    let worker = rig.start(driver, &rig.url(&rig.user, ""), &variables);
+
+    issuer.replace(&[]);
+    rig.proxy.cut();
+    recovers(&rig.pipeline);
+
+    rig.set_password(&second());
+    rig.is_refused(&worker);
+    issuer.replace(&[("token", &second())]);
+
+    recovers(&rig.pipeline);
+    assert_no_password(&worker);
+}
+
+/// Vault's database engine issues a new user for each lease, and revokes the last one.
+pub(super) fn user_name_changes_with_the_password(driver: Driver) {
+    let Some(rig) = Rig::new(driver) else { return };
+    let mount = Mount::new(&[("username", &rig.user), ("password", FIRST)]);
+    let (user_file, password_file) = (mount.path("username"), mount.path("password"));
+    let variables =
+        [("DATABASE_USER_FILE", &*user_file), ("DATABASE_PASSWORD_FILE", &password_file)];
+    let _worker = rig.start(driver, &rig.url("unused", ""), &variables);
+
+    let next_user = unique_name("u");
+    rig.create_user(&next_user, &second());
+    mount.replace(&[("username", &next_user), ("password", &second())]);
+    rig.set_password("revoked");
+
+    recovers(&rig.pipeline);
+}
+
+pub(super) fn fixed_password_that_is_refused_ends_readiness(driver: Driver) {
+    let Some(rig) = Rig::new(driver) else { return };
+    rig.set_password("fixed");
+    let worker = rig.start(driver, &rig.url(&format!("{}:fixed", rig.user), ""), &[]);
+
+    // No record arrives, so only the idle check notices it.
+    rig.set_password(FIRST);
+    worker.prints("a restart is needed");
+    let response = worker.get("/ready");
+    assert!(response.contains(" 503 ") && response.contains("credentials"), "{response}");
+    assert!(worker.get("/live").contains(" 200 "));
+
+    rig.set_password("fixed");
+    recovers(&rig.pipeline);
+    eventually(|| worker.get("/ready"), |response| response.contains(" 200 "));
+}
+
+pub(super) fn passfile_is_read_again(driver: Driver) {
+    let Some(rig) = Rig::new(driver) else { return };
+    rig.set_password("one");
+    let mount = Mount::new(&[("pgpass", "*:*:*:*:one\n")]);
+    let worker =
+        rig.start(driver, &rig.url(&rig.user, ""), &[("PGPASSFILE", &mount.path("pgpass"))]);
+
+    rig.set_password("two");
+    rig.is_refused(&worker);
+    mount.replace(&[("pgpass", "*:*:*:*:two\n")]);
+
+    recovers(&rig.pipeline);
+}
+
+/// The trust store is wrong for a while, and then the client's certificate has expired.
+pub(super) fn certificates_are_read_again(driver: Driver) {
+    let Some(rig) = Rig::new(driver) else { return };
+    let certificates = Certificates::shared();
+    rig.pipeline.db.sql(&format!(
+        "GRANT ALL ON SCHEMA public TO {0}; GRANT ALL ON handled, handled_id_seq TO {0}",
+        Certificates::CLIENT
+    ));
+    let valid = [("ca.crt", "ca.pem"), ("tls.crt", "client.pem"), ("tls.key", "client.key")]
+        .map(|(name, file)| (name, certificates.pem(file)));
+    let mount = Mount::new(&valid);
+    let [ca, chain, key] = valid.map(|(name, _)| mount.path(name));
+    let query = format!("?sslmode=verify-full&sslrootcert={ca}&sslcert={chain}&sslkey={key}");
+    let worker = rig.start(driver, &rig.url(Certificates::CLIENT, &query), &[]);
+
+    mount.replace(&[("ca.crt", certificates.pem("other-ca.pem")), valid[1], valid[2]]);
+    rig.proxy.cut();
+    rig.is_refused(&worker);
+    mount.replace(&valid);
+    recovers(&rig.pipeline);
+
+    let (chain, key) = certificates.client_until(std::time::UNIX_EPOCH + super::RECOVERY_MAX);
+    mount.replace(&[valid[0], ("tls.crt", &chain), ("tls.key", &key)]);
+    rig.proxy.cut();
+    submit_to_all(&rig.pipeline, &Script::default());
+    rig.pipeline.why_shows("sink");
+    mount.replace(&valid);
+    recovers(&rig.pipeline);
+}

@@ -65,7 +65,9 @@ async fn measure_deferred<X: Transaction>(
     let Some(deferred) = worker.deferred.as_ref().filter(|deferred| deferred.is_usable()) else {
         return Ok(None);
     };
-    Ok(Some(decode(&worker.home.query(&deferred.table.select_backlog()).await?)))
+    let mut rows = decode(&worker.home.query(&deferred.table.select_backlog()).await?);
+    rows.last_error = worker.monitor.reported(&rows.last_error).unwrap_or_default().to_owned();
+    Ok(Some(rows))
 }
 
 /// Decodes the numbers of pending, refused and overdue rows, the milliseconds since the oldest was due, and an error.

@@ -62,6 +62,8 @@ pub struct Settings {
     pub idle_in_transaction_timeout: Duration,
     /// `TENURE_DEAD_LETTERS_IN_A_ROW`: one more stops the partition; 0 disables the table. Default 10.
     pub dead_letters_in_a_row: u32,
+    /// `TENURE_REPORT_REASONS`: whether the reasons of rejections, which may quote records, reach the coordinator. Default `on`.
+    pub report_reasons: bool,
     /// `TENURE_ATTEMPTS_MAX`: a record that is deferred at this attempt becomes a dead letter. Default 25.
     pub attempts_max: u32,
     /// `TENURE_STARTUP_TIMEOUT`: how long the startup checks wait for an unreachable server. Default 30 s.
@@ -102,6 +104,7 @@ impl Settings {
             connections_max: 16,
             idle_in_transaction_timeout: Duration::from_secs(3),
             dead_letters_in_a_row: 10,
+            report_reasons: true,
             attempts_max: 25,
             startup_timeout: Duration::from_secs(30),
             shutdown_timeout: Duration::from_secs(20),

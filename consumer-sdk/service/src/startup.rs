@@ -2,6 +2,7 @@
 
 mod missing;
 pub(crate) mod outbox;
+pub(crate) mod renamed;
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 
 mod commit;
 mod due;
+mod locks;
+mod monitor;
 mod replays;
 mod watchdog;
 mod work;
@@ -20,6 +22,7 @@ use tenure_sdk::source::Record;
 use tenure_sdk::{HandlerError, Limits, Owned};
 use tokio::time::timeout;
 
+use self::monitor::Monitor;
 use self::replays::LastLetters;
 use crate::batch::{self, Cutter};
 use crate::before::{self, Ending};
@@ -50,6 +53,7 @@ pub(crate) struct Worker<X: Transaction> {
     pub(crate) letters: Option<LetterTable>,
     pub(crate) deferred: Option<Deferred>,
     pub(crate) outbox: Arc<Outbox>,
+    pub(crate) monitor: Monitor,
     pub(crate) attempts_max: u32,
     topics: BTreeMap<TopicName, Subscription<X>>,
     limits: Limits,
@@ -99,6 +103,7 @@ impl<X: Transaction> Worker<X> {
             outbox: Arc::new(Outbox::new(&settings.group, Vec::new())),
             // Without a database nothing counts the attempts.
             attempts_max: dialect.map_or(u32::MAX, |_| settings.attempts_max),
+            monitor: Monitor::new(settings.report_reasons),
             topics,
             limits: settings.batch,
             shares_transactions: settings.shared_transactions && dialect == Some(Dialect::Postgres),
@@ -232,6 +237,7 @@ impl<X: Transaction> Owner<'_, X> {
         next: NextOffset,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
+        let _step = self.worker.monitor.enter(self.grant, records.len(), None);
         let (mut items, undecoded) = tokio::select! {
             biased;
             decoded = self.decode(records) => decoded,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::{OptionFuture, join_all};
-use tenure_sdk::report::Reporter;
+use tenure_sdk::consumer::Inspector;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -18,7 +18,7 @@ use crate::worker::Worker;
 /// How long a shutdown waits for the relays. What they leave is sent after a takeover.
 const HANDOVER_MAX: Duration = Duration::from_secs(5);
 
-/// Relays the outbox, finds due records and measures both. Dropping it cancels that.
+/// Relays the outbox, finds due records, and reports what the service waits for. Dropping it cancels that.
 pub(super) struct Background {
     stop: watch::Sender<bool>,
     relays: JoinSet<()>,
@@ -29,7 +29,7 @@ impl Background {
     pub(super) fn start<X: Transaction>(
         worker: &Arc<Worker<X>>,
         outputs: Vec<Output>,
-        reporter: Reporter,
+        inspector: Inspector,
     ) -> Result<Self> {
         let (fence, _) = worker.home.fence_sql().unwrap_or_default();
         let drivers = outputs.into_iter().map(|output| Driver::new(&fence, &worker.group, output));
@@ -48,7 +48,11 @@ impl Background {
         let shared = Arc::clone(worker);
         polls.spawn(async move {
             let due = shared.deferred.as_ref().map(|deferred| deferred.poll(&shared.home));
-            tokio::join!(OptionFuture::from(due), backlog::monitor(&shared, &drivers, &reporter));
+            tokio::join!(
+                OptionFuture::from(due),
+                backlog::monitor(&shared, &drivers, &shared.monitor.reporter),
+                shared.monitor.run(&shared.home, inspector),
+            );
         });
         Ok(Self { stop, relays, _polls: polls })
     }

@@ -82,6 +82,7 @@ impl<X: Transaction> Plan<X> {
             Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
         )?;
         startup::outbox::install(&home, &outbox, &outputs, &settings).await?;
+        startup::renamed::warn(&home, &*source, &topics, &settings.group).await;
         tracing::info!(group = %settings.group, "startup checks passed");
 
         let builder = builder(&settings, topics, source)?;
@@ -89,8 +90,10 @@ impl<X: Transaction> Plan<X> {
         let consumer = home.attach(builder).build()?;
         readiness.get_or_init(|| consumer.readiness());
 
-        let worker = Arc::new(Worker::new(home, routes, &settings).publishing(outbox));
-        let background = Background::start(&worker, outputs, consumer.reporter())?;
+        let mut worker = Worker::new(home, routes, &settings).publishing(outbox);
+        worker.monitor.reporter = consumer.reporter();
+        let worker = Arc::new(worker);
+        let background = Background::start(&worker, outputs, consumer.inspector())?;
         Ok((consumer, worker, background))
     }
 }

@@ -6,7 +6,7 @@ use tenure_sink_postgres::sql::VERSION;
 use crate::home::Home;
 use crate::letter_table::{self, Dialect};
 
-const FENCE_DEFAULT: &str = "tenure_fence";
+pub(super) const FENCE_DEFAULT: &str = "tenure_fence";
 
 const PREVENTION: &str = "exclude Tenure's tables from your migration tool";
 

@@ -7,7 +7,7 @@ use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
 
-use super::{Owner, watchdog};
+use super::{Monitor, Owner, watchdog};
 use crate::batch::{Cut, Cutter};
 use crate::before::Ending;
 use crate::home::{Home, Transaction};
@@ -46,7 +46,9 @@ impl<X: Transaction> Owner<'_, X> {
             let streak_max = self.worker.dead_letters_in_a_row;
             let (count, streak) = match cutter.cut(candidates.iter().map(is_rejected), streak_max) {
                 Cut::Write { count, streak } => (count, streak),
-                Cut::Stop { streak } => return Err(stop(first, streak).into()),
+                Cut::Stop { streak } => {
+                    return Err(stop(first, streak, &self.worker.monitor).into());
+                }
             };
             let count = self.prepare_deferrals(&items[..count]).await?;
 
@@ -123,6 +125,7 @@ impl<X: Transaction> Owner<'_, X> {
     ) -> Result<(), Failure> {
         let (home, work) = (&self.worker.home, self.work(items));
         let attempts = Arc::clone(&work.attempts);
+        let _step = self.worker.monitor.enter(self.grant, items.len(), Some(&attempts));
         let written = tokio::select! {
             biased;
             written = home.write(self.writer, work, next) => written,
@@ -195,8 +198,13 @@ fn is_rejected(item: &Item) -> Option<bool> {
     }
 }
 
-fn stop(item: &Item, streak: u32) -> HandlerError {
+fn stop(item: &Item, streak: u32, monitor: &Monitor) -> HandlerError {
     let reason = if let Some(Fate::Letter(reason)) = item.fate() { reason } else { "" };
+    let reason = monitor.reported(reason).unwrap_or_else(|| {
+        tracing::warn!(offset = %item.record().offset, reason, "record was rejected");
+        "see the service's log"
+    });
+
     let message = if streak == 0 {
         format!("rejected, and the service keeps no dead letters: {reason}")
     } else {

@@ -91,6 +91,7 @@ impl<X: Transaction> Owner<'_, X> {
             match fate {
                 Fate::Letter(reason) if self.worker.dead_letters_in_a_row > 0 => {
                     tracing::warn!(%topic, %partition, %offset, reason, "record became a dead letter");
+                    self.worker.monitor.dead_letter(record, reason);
                     counts[0].1 += 1;
                 }
                 Fate::Letter(error) | Fate::Failed(error) => {

@@ -53,7 +53,10 @@ impl Known<'_> {
             format!(
                 "{last_minute} records became dead letters in the last minute, and {count} since the members started; the last was {last_record}{reason}"
             ),
-            "fix the producer or the handler, and then retry the dead letters",
+            format!(
+                "fix the producer or the handler, and then retry the letters; {} lists them",
+                self.query("letters list", None)
+            ),
         ))
     }
 }

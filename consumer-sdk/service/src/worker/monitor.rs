@@ -1,0 +1,145 @@
+//! Tells the coordinator what the partitions of this process wait for, so that `tenure why` can name the cause.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_sdk::consumer::Inspector;
+use tenure_sdk::grant::Grant;
+use tenure_sdk::model::{Epoch, Partition};
+use tenure_sdk::report::{Reporter, SlowBatches};
+use tenure_sdk::source::Record;
+use tokio::time::{Instant, sleep};
+
+use super::locks;
+use crate::gauge::Gauge;
+use crate::home::Home;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Shorter batches and waits are not examined.
+const SLOW: Duration = Duration::from_secs(3);
+
+/// A blocked statement times out and is retried after a pause, in which its lock cannot be seen.
+const LOCK_REMEMBERED: Duration = Duration::from_secs(15);
+
+pub(crate) struct Monitor {
+    pub(crate) reporter: Reporter,
+    reports_reasons: bool,
+    batches: Mutex<HashMap<(Partition, Epoch), Batch>>,
+    /// When the database last reported that no lock blocks this process.
+    unblocked_at: Mutex<Option<Instant>>,
+}
+
+struct Batch {
+    since: Instant,
+    record_count: usize,
+    /// The transactions that run its handler; `None` before the write.
+    attempts: Option<Arc<Gauge>>,
+}
+
+/// A step of a batch, until this is dropped.
+pub(super) struct Step<'a> {
+    monitor: &'a Monitor,
+    grant: (Partition, Epoch),
+    outer: Option<Batch>,
+}
+
+impl Monitor {
+    pub(super) fn new(reports_reasons: bool) -> Self {
+        let (reporter, batches, unblocked_at) = Default::default();
+        Self { reporter, reports_reasons, batches, unblocked_at }
+    }
+
+    /// Notes that a partition prepares records, or with `attempts` that it writes them.
+    pub(super) fn enter(
+        &self,
+        grant: &Grant,
+        record_count: usize,
+        attempts: Option<&Arc<Gauge>>,
+    ) -> Step<'_> {
+        let batch = Batch { since: Instant::now(), record_count, attempts: attempts.cloned() };
+        let grant = (grant.partition, grant.epoch);
+        Step { monitor: self, grant, outer: self.batches.lock().insert(grant, batch) }
+    }
+
+    pub(super) fn dead_letter(&self, record: &Record, reason: &str) {
+        let reason = self.reported(reason).unwrap_or_default();
+        self.reporter.dead_letter(&record.topic, record.partition.index, record.offset, reason);
+    }
+
+    /// A rejection's reason may quote its record, so a service can keep it from the coordinator.
+    pub(crate) fn reported<'r>(&self, reason: &'r str) -> Option<&'r str> {
+        self.reports_reasons.then_some(reason)
+    }
+
+    /// Never returns. A query that hangs does not hold up the other figures.
+    pub(crate) async fn run(&self, home: &impl Home, inspector: Inspector) {
+        tokio::join!(self.report_batches(), self.report_locks(home, inspector));
+    }
+
+    async fn report_batches(&self) {
+        loop {
+            sleep(INTERVAL).await;
+            self.reporter.set_slow_batches(self.slow_batches());
+        }
+    }
+
+    fn slow_batches(&self) -> Option<SlowBatches> {
+        let (mut all, mut is_slow) = (SlowBatches::default(), false);
+        for Batch { since, record_count, attempts } in self.batches.lock().values() {
+            let age = since.elapsed();
+            is_slow |= age >= SLOW;
+            match attempts.as_ref().map(|attempts| attempts.current()) {
+                None => all.preparing += 1,
+                Some(1..) => all.handling += 1,
+                Some(0) => {
+                    all.waiting += 1;
+                    continue;
+                }
+            }
+            if age > all.oldest {
+                (all.oldest, all.oldest_records) =
+                    (age, u32::try_from(*record_count).unwrap_or(u32::MAX));
+            }
+        }
+
+        all.database_responds =
+            self.unblocked_at.lock().is_some_and(|at| at.elapsed() < 3 * INTERVAL);
+        is_slow.then_some(all)
+    }
+
+    async fn report_locks(&self, home: &impl Home, inspector: Inspector) {
+        let mut seen_at: Option<Instant> = None;
+        loop {
+            sleep(INTERVAL).await;
+            let stuck = inspector.grants_without_progress(SLOW);
+            if let Some(query) = locks::select_blocker(home, &stuck)
+                && let Ok(rows) = home.query(&query).await
+            {
+                match locks::blocker(&rows) {
+                    Some(lock) => {
+                        self.reporter.set_lock(Some(&lock));
+                        (seen_at, *self.unblocked_at.lock()) = (Some(Instant::now()), None);
+                    }
+                    None => *self.unblocked_at.lock() = Some(Instant::now()),
+                }
+            }
+
+            if seen_at.take_if(|at| at.elapsed() >= LOCK_REMEMBERED).is_some() {
+                self.reporter.set_lock(None);
+            }
+        }
+    }
+}
+
+impl Drop for Step<'_> {
+    fn drop(&mut self) {
+        let mut batches = self.monitor.batches.lock();
+        match self.outer.take() {
+            Some(outer) => batches.insert(self.grant, outer),
+            None => batches.remove(&self.grant),
+        };
+    }
+}

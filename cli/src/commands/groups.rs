@@ -49,7 +49,7 @@ pub(crate) struct MembersArgs {
 /// List the partitions of a group with their owners, offsets and lag.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Problems are listed first, and then the largest lags. JSON and YAML keep the order of the partitions, unless --limit is given.
+Problems come first, then the largest lags. JSON and YAML are sorted so only with --limit.
 
 Examples:
   tenure partitions billing --wide

@@ -15,4 +15,5 @@ pub mod process;
 pub mod proxy;
 pub mod servers;
 pub mod tier;
+pub mod truth;
 pub mod zombie;

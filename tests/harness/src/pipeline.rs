@@ -25,6 +25,7 @@ pub use self::script::{Outcome, Script, Stage};
 pub use self::worker::Worker;
 use crate::cluster::Cluster;
 use crate::servers::{Kafka, kafka, require};
+use crate::truth::{Auditor, Subject};
 
 /// The longest wait for a condition. A test that passes never waits this long.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -34,6 +35,8 @@ pub const TRACEPARENT: &str = "00-0123456789abcdef0123456789abcdef-0123456789abc
 
 /// The servers of one test.
 pub struct Pipeline {
+    /// Reads the first `db`, so a test that fails over removes it. It ends before the servers do.
+    pub auditor: Option<Auditor>,
     /// The name of the group and of its first topic.
     pub name: String,
     /// All topics of the group.
@@ -68,7 +71,18 @@ impl Pipeline {
         *shared = Arc::downgrade(&cluster);
 
         let (topics, producer) = (vec![name.clone()], producer.expect("the settings are valid"));
-        Self { name, topics, db, kafka, cluster, producer, script_count: AtomicU64::new(0) }
+        let subject = Subject::new(&cluster, kafka, &topics, Some(&db.url));
+        let auditor = (db.dialect == Dialect::Postgres).then(|| subject.audit());
+        Self {
+            auditor,
+            name,
+            topics,
+            db,
+            kafka,
+            cluster,
+            producer,
+            script_count: AtomicU64::new(0),
+        }
     }
 
     /// Creates another topic for the workers that start afterwards.

@@ -11,6 +11,7 @@ use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::figures::tell;
 use tenure_harness::servers::{Kafka, Postgres, unique_name, wait_until};
 use tenure_harness::tier;
+use tenure_harness::truth::Subject;
 use tenure_harness::zombie::OFFSET_TABLE;
 use tenure_sink_postgres::sql;
 
@@ -146,6 +147,8 @@ pub(crate) fn run(postgres: &Postgres, kafka: &Kafka, plan: Plan) -> Outcome {
         command.env("RUST_LOG", "warn,tenure_sdk=info");
         command
     };
+    let home = (plan.home == Home::Sink).then_some(url.as_str());
+    let _auditor = Subject::new(&cluster, kafka, std::slice::from_ref(&group), home).audit();
     let crew = Crew::start(&cluster, &group, WORKERS, worker);
     let outcome = disturb(crew, kafka, &topic, &Database::connect(&url), plan, &acts);
     let outcome = outcome.unwrap_or_else(|error| panic!("{}, seed {seed}: {error}", plan.name));

@@ -16,19 +16,13 @@ fn servers() -> Option<(&'static Kafka, &'static Postgres)> {
 }
 
 /// Lets a fault outlast the acquire deadline, and checks that `tenure why` names its cause without advising a skip.
-///
-/// A service cannot tell whether the table or its record makes a statement fail, so it names both and a conditional skip.
 fn endure(pipeline: &Pipeline, cause: &str) {
     let seconds = if Tier::current() == Tier::Full { 75 } else { 10 };
     std::thread::sleep(Duration::from_secs(seconds));
 
     for policy in Policy::ALL {
         let why = pipeline.why_shows(policy, cause);
-        let names_both =
-            matches!(policy, Policy::Service) && why.contains("or a sink is unavailable");
-        let conditional = "fix the sink or the handler; if the record is at fault, skip it with `tenure offsets skip";
-        let rest = if names_both { why.replace(conditional, "") } else { why.clone() };
-        assert!(!rest.contains("offsets skip") && !why.contains("nothing is wrong"), "{why}");
+        assert!(!why.contains("offsets skip") && !why.contains("nothing is wrong"), "{why}");
     }
 }
 
@@ -106,6 +100,7 @@ fn check_lossy_failover(is_busy: bool) {
     let Some(kafka) = require(Kafka::shared()) else { return };
     let Some(primary) = require(Postgres::start()) else { return };
     let mut pipeline = Pipeline::new(kafka, &primary);
+    pipeline.auditor = None;
     let replica = primary.start_standby().unwrap();
     let proxy = Proxy::to_port(primary.port());
     pipeline.workers.database_url = primary.url_of(&pipeline.database, proxy.port());

@@ -8,6 +8,7 @@ use tenure_harness::cluster::Cluster;
 use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::servers::{Kafka, Postgres};
 use tenure_harness::tier::Tier;
+use tenure_harness::truth::{Auditor, Subject};
 use tenure_harness::zombie::payload;
 use tenure_sdk::consumer::Counters;
 use tokio::runtime::{Builder, Runtime};
@@ -26,6 +27,8 @@ const WAIT_MAX: Duration = Duration::from_secs(90);
 pub(crate) type Counts = BTreeMap<String, u64>;
 
 pub(crate) struct Pipeline {
+    /// It reads one server, so a test that fails over removes it.
+    pub(crate) auditor: Option<Auditor>,
     runtime: Runtime,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) database: String,
@@ -57,7 +60,9 @@ impl Pipeline {
         };
 
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        Self { runtime, cluster, database, workers, counters: Vec::new() }
+        let groups = Policy::ALL.map(|policy| policy.group(&workers.topic));
+        let auditor = Subject::new(&cluster, kafka, &groups, Some(&workers.database_url)).audit();
+        Self { auditor: Some(auditor), runtime, cluster, database, workers, counters: Vec::new() }
     }
 
     pub(crate) fn start_workers(&mut self) {

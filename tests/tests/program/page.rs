@@ -14,6 +14,7 @@ mod actions;
 mod busy;
 mod lag;
 mod large;
+mod problems;
 mod timeline;
 mod ui;
 

@@ -13,6 +13,7 @@ use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::process::Process;
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::{Kafka, Postgres, unique_name, wait_until};
+use tenure_harness::truth::Subject;
 use tenure_harness::zombie::{Line, OFFSET_TABLE, OffsetHome, Point, What};
 use tenure_sink_postgres::sql;
 
@@ -78,6 +79,10 @@ pub(crate) fn run(
         command
     };
     let url = postgres.url_of(&name, postgres.port());
+    let _auditor = (home != OffsetHome::Table).then(|| {
+        let home = (home == OffsetHome::Sink).then_some(url.as_str());
+        Subject::new(cluster, kafka, std::slice::from_ref(&group), home).audit()
+    });
     let feed = Feed::start(kafka, &topic, PARTITIONS.into(), RATE);
     let keeper = Process::spawn("keeper", &mut worker("keeper", &url));
     let database = Database::connect(&url);

@@ -99,7 +99,8 @@ fn outage_makes_no_dead_letter_even_if_the_handler_rejects_every_error() {
     world.produce(0, &["1", "2"]);
     let _running = start(world.service(&[]).on(&*world.name, careless));
 
-    assert!(world.why_shows("42P01").contains("a sink is unavailable"));
+    let why = world.why_shows("42P01");
+    assert!(why.contains("a sink is unavailable") && !why.contains("offsets skip"), "{why}");
     let skip = world.tenure("offsets skip @ @/0 --reason test");
     assert!(!skip.status.success(), "{skip:?}");
     world.db.sql("ALTER TABLE renamed RENAME TO bills");

@@ -9,6 +9,7 @@ mod dead_letters;
 mod deferred;
 mod drill;
 mod faults;
+mod health;
 mod messages;
 mod operating;
 mod publish;

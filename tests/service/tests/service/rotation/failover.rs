@@ -24,7 +24,8 @@ struct Pair {
 impl Pair {
     fn new(driver: Driver) -> Option<Self> {
         let primary = require(Postgres::start())?;
-        let pipeline = driver.pipeline_on(Database::connect(&primary.url()), PARTITIONS)?;
+        let mut pipeline = driver.pipeline_on(Database::connect(&primary.url()), PARTITIONS)?;
+        pipeline.auditor = None;
         let standby = require(primary.start_synchronous_standby())?;
         Some(Self { pipeline, proxy: Proxy::to_port(primary.port()), primary, standby })
     }

@@ -175,7 +175,8 @@ pub(super) fn failing_record_is_named_whatever_its_sqlstate(driver: Driver) {
 
     // These two codes could also mean an outage.
     for (partition, code) in [(0, "42804"), (1, "57014")] {
-        let why = pipeline.why_of_shows(&format!("@ @/{partition}"), "--at 2");
+        let why =
+            pipeline.why_of_shows(&format!("@ @/{partition}"), "record at offset 2 keeps failing");
         assert!(
             why.contains(code) || why.contains("statement timeout") || why.contains("integer[]"),
             "{why}"

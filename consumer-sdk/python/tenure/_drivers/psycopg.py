@@ -120,19 +120,20 @@ def _refuse(_connection: object) -> NoReturn:
     )
 
 
-def hosts_of(settings: Settings, is_async: bool) -> Hosts:
+def hosts_of(settings: Settings, is_async: bool, options: dict[str, Any]) -> Hosts:
+    """`options` are further arguments of each call of `connect`."""
     parameters = connection_parameters(settings, conninfo_to_dict)
     if psycopg.pq.version() < 140000 and parameters["target_session_attrs"] == "primary":
         parameters["target_session_attrs"] = "read-write"
 
     kind: Any = psycopg.AsyncConnection if is_async else psycopg.Connection
-    return Hosts(settings, parameters, lambda each: kind.connect(**each), is_async)
+    return Hosts(settings, parameters, lambda each: kind.connect(**each, **options), is_async)
 
 
 def driver(is_async: bool, pool: Any, settings: Settings) -> Driver:
     adapter = AsyncPsycopg if is_async else SyncPsycopg
     if pool is None:
-        return Driver("postgres", partial(adapter, hosts_of(settings, is_async).connect))
+        return Driver("postgres", partial(adapter, hosts_of(settings, is_async, {}).connect))
 
     if not hasattr(pool, "getconn") or inspect.iscoroutinefunction(pool.getconn) != is_async:
         expected = "AsyncConnectionPool" if is_async else "ConnectionPool"

@@ -204,10 +204,14 @@ def _create_engine(is_async: bool, settings: Settings) -> Any:
 
     from .psycopg import hosts_of
 
-    hosts = hosts_of(settings, is_async)
-    if is_async:
-        return create("postgresql+psycopg://", async_creator=hosts.connect)
-    return create("postgresql+psycopg://", creator=hosts.connect_blocking)
+    options: dict[str, Any] = {}
+    hosts = hosts_of(settings, is_async, options)
+    creator = {"async_creator": hosts.connect} if is_async else {"creator": hosts.connect_blocking}
+    engine = create("postgresql+psycopg://", **creator)
+
+    # The dialect registers its adapters, such as that of hstore, in a context for all connections.
+    options.update(engine.dialect.create_connect_args(engine.url)[1])
+    return engine
 
 
 def _validate_sessions(sessions: Any, is_async: bool) -> None:

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_harness::pipeline::Stage::{Before, Handler};
-use tenure_harness::pipeline::{Pipeline, Script, TIMEOUT, Worker, eventually};
+use tenure_harness::pipeline::{Dialect, Pipeline, Script, TIMEOUT, Worker, eventually};
 use tenure_harness::proxy::{Direction, Proxy};
 
 use super::driver::{Driver, STEPS};
@@ -51,7 +51,11 @@ pub(super) fn write_of_a_stale_owner_is_refused(driver: Driver) {
 
 pub(super) fn lost_commit_response_neither_repeats_nor_loses_a_record(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
-    let (proxy, url) = pipeline.db.proxy();
+    let (proxy, mut url) = pipeline.db.proxy();
+    if driver.dialect == Dialect::Mysql {
+        // MySQL offers TLS by default, which would hide the commit from the proxy.
+        url.push_str("?ssl-mode=DISABLED");
+    }
     let worker = driver.start(&pipeline, &[("DATABASE_URL", &url), PATIENT]);
 
     let mut attempts = 0..;

@@ -69,7 +69,7 @@ fn start_with_idle_connections(driver: Driver, pipeline: &Pipeline, url: &str) -
 
 /// Applies `fault` while one partition receives records, and waits until that one and then all others write to `database`.
 fn under_load<T>(pipeline: &Pipeline, database: &Database, fault: impl FnOnce() -> T) -> T {
-    thread::scope(|scope| {
+    let (fault, started) = thread::scope(|scope| {
         let (_running, stopped) = mpsc::channel::<()>();
         scope.spawn(move || {
             while stopped.recv_timeout(RECORD_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -80,10 +80,13 @@ fn under_load<T>(pipeline: &Pipeline, database: &Database, fault: impl FnOnce() 
         first_partition_runs(database);
         let (fault, started) = (fault(), Instant::now());
         first_partition_runs(database);
-        all_run(pipeline, database);
-        assert_in_time(started, RECOVERY_MAX);
-        fault
-    })
+        (fault, started)
+    });
+
+    // Only now, because a producer that keeps sending is never flushed.
+    all_run(pipeline, database);
+    assert_in_time(started, RECOVERY_MAX);
+    fault
 }
 
 fn first_partition_runs(database: &Database) {

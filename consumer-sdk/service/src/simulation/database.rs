@@ -192,6 +192,7 @@ impl Transaction {
         } else {
             let ignored = [
                 "SET LOCAL idle",
+                "SET LOCAL ROLE",
                 "DECLARE",
                 "CLOSE",
                 "DELETE",

@@ -105,7 +105,7 @@ impl Known<'_> {
         format!("fix the handler, or skip that record with {}", self.skip(name, record))
     }
 
-    fn skip(&self, name: &str, record: NextOffset) -> String {
+    pub(super) fn skip(&self, name: &str, record: NextOffset) -> String {
         self.change("offsets skip", Some(name), &[("--at", &record.to_string())])
     }
 

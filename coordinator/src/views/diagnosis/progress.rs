@@ -152,13 +152,20 @@ impl Known<'_> {
         failure: Diagnosis,
     ) -> Diagnosis {
         let stuck = format!("{name} is not running");
-        let is_sink = failure.problem == Problem::SinkUnreachable && failure.record.is_none();
+        let is_sink = failure.problem == Problem::SinkUnreachable;
         let named = self.of_lock(&stuck);
         let named = named.or_else(|| self.of_slow_handler(&stuck, found, true).filter(|_| is_sink));
         let Some(mut named) = named else { return failure };
 
-        if let Some((record, _)) = failure.record {
+        if let Some((record, may_skip)) = failure.record {
             named.cause += &format!("; the record at offset {record} keeps failing");
+            if may_skip && named.problem == Problem::SlowHandler {
+                named.next += &format!(
+                    "; if the record is at fault, skip it with {}",
+                    self.skip(name, record)
+                );
+                named.record = failure.record;
+            }
         }
         let reported = held.map(|held| &held.error).filter(|error| !error.is_empty());
         let earlier = found.failed_acquires.as_ref().map(|failed| &failed.last.error);

@@ -765,6 +765,18 @@ fn record_that_fails_like_an_outage_is_named_and_may_be_skipped_only_while_other
 }
 
 #[test]
+fn record_whose_handler_hangs_is_no_fault_of_the_sink() {
+    let mut scene = Scene::new();
+    scene.report(Fault::SinkAt { record: NextOffset::new(41).unwrap() });
+    scene.slow_down(0);
+    scene.wait(2_000);
+
+    let v1::Diagnosis { problem, cause, next, skip_offset, .. } = scene.diagnosis().unwrap();
+    assert_eq!((problem.as_str(), skip_offset), ("slow-handler", Some(41)));
+    assert!(cause.contains("offset 41 keeps failing") && !next.contains("fix the sink"), "{next}");
+}
+
+#[test]
 fn wait_is_no_problem_once_nothing_waits_or_an_operator_has_paused_the_partition() {
     let [mut drained, mut paused] = [(); 2].map(|()| Scene::new());
     drained.wait(0);

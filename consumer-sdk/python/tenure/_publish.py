@@ -42,7 +42,9 @@ async def run_async(tx: Any, sql: str) -> None:
 
 def _steps(tx: Any, sql: str) -> Iterator[object]:
     """Yields the result of each call of the driver, which may need awaiting."""
-    if hasattr(tx, "run_sync"):
+    if hasattr(tx, "session_factory"):
+        yield from _steps(tx(), sql)
+    elif hasattr(tx, "run_sync"):
         yield tx.run_sync(run, sql)
     elif hasattr(tx, "flush"):
         # The locks of changed rows must precede the record's ID, which orders it.

@@ -1,5 +1,7 @@
 //! Publishing from a transaction: a record is a row of `tenure_outbox` until a relay has sent it to Kafka.
 
+#[cfg(feature = "postgres")]
+pub(crate) mod buffer;
 mod driver;
 mod kafka;
 pub(crate) mod publish;
@@ -11,9 +13,11 @@ pub(crate) mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use anyhow::{Context, Result};
 use tenure_sdk::model::{GroupId, TopicName};
+#[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
 use tenure_sdk::sink::SinkError;
 use tokio::sync::Notify;
 
@@ -26,22 +30,40 @@ tokio::task_local! {
 }
 
 /// The topics that a service publishes to.
+#[allow(dead_code, reason = "some fields serve only a PostgreSQL driver")]
 pub(crate) struct Outbox {
     group: GroupId,
     /// Each topic with the signal that wakes its relay.
     topics: BTreeMap<TopicName, Notify>,
+    /// The size of each topic's largest record, if Kafka has been queried.
+    limits: BTreeMap<String, u32>,
+    inserts_at_once: AtomicBool,
 }
 
 impl Outbox {
     pub(crate) fn new(group: &GroupId, topics: Vec<TopicName>) -> Self {
         let topics = topics.into_iter().map(|topic| (topic, Notify::new())).collect();
-        Self { group: group.clone(), topics }
+        Self {
+            group: group.clone(),
+            topics,
+            limits: BTreeMap::new(),
+            inserts_at_once: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn parse(group: &GroupId, names: &[String]) -> Result<Self> {
         let parse =
             |name: &String| name.parse().with_context(|| format!("invalid topic name {name:?}"));
         Ok(Self::new(group, names.iter().map(parse).collect::<Result<_>>()?))
+    }
+
+    pub(crate) fn with_limits(self, outputs: &[Output]) -> Self {
+        let limits = outputs.iter().map(|output| (output.topic.to_string(), output.bytes_max));
+        Self { limits: limits.collect(), ..self }
+    }
+
+    pub(crate) fn bytes_max(&self, topic: &str) -> Option<u32> {
+        self.limits.get(topic).copied()
     }
 
     pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicName> {
@@ -61,12 +83,13 @@ impl Outbox {
         CURRENT.scope(Arc::clone(self), handlers)
     }
 
-    /// The group of the running handler, if its service publishes to `topic`.
-    fn group_for(topic: &str) -> Result<GroupId, SinkError> {
-        let group = CURRENT.try_with(|outbox| {
-            outbox.topics().any(|known| known.as_str() == topic).then(|| outbox.group.clone())
+    /// The outbox of the running handler, if its service publishes to `topic`.
+    #[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
+    fn current(topic: &str) -> Result<Arc<Self>, SinkError> {
+        let found = CURRENT.try_with(|outbox| {
+            outbox.topics().any(|known| known.as_str() == topic).then(|| Arc::clone(outbox))
         });
-        group.ok().flatten().ok_or_else(|| {
+        found.ok().flatten().ok_or_else(|| {
             SinkError::Misconfigured(format!(
                 "the service does not publish to topic {topic}: declare it with `publishes`"
             ))

@@ -194,7 +194,7 @@ impl<X: Transaction> Plan<X> {
     pub(crate) async fn into_worker(self) -> Result<Worker<X>> {
         let (routes, outbox) = (self.validate_routes()?, self.validate_outputs()?);
         let home = startup::open_home::<X>(self.sink, &self.schema, &self.settings).await?;
-        startup::outbox::install(&home, &outbox, &[], &self.settings).await?;
+        startup::outbox::install(&home, &outbox, &self.settings).await?;
         Ok(Worker::new(home, routes, &self.settings).publishing(outbox))
     }
 

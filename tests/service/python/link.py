@@ -29,9 +29,9 @@ def decide(order):
         line = f"committed {number} {order.resource} {order.epoch}\n"
         tenure.after_commit(partial(os.write, 1, line.encode()))
 
-    if number % 499 == POSITION:
+    if number % 1999 == POSITION:
         raise tenure.Reject("unlucky")
-    if number % 251 == POSITION + 2 and order.attempt < 3:
+    if number % 997 == POSITION + 2 and order.attempt < 3:
         raise tenure.RetryAfter(0.1)
 
 

@@ -35,10 +35,10 @@ async fn forward(order: Message<Order>, tx: &mut Tx, link: Arc<Link>) -> Result<
         producer.send(record).map_err(|(error, _)| error)?;
     }
 
-    if order.id % 499 == link.position {
+    if order.id % 1999 == link.position {
         return Err(reject("unlucky"));
     }
-    if order.id % 251 == link.position + 2 && attempt < 3 {
+    if order.id % 997 == link.position + 2 && attempt < 3 {
         return Err(retry_after(Duration::from_millis(100)));
     }
     Ok(())

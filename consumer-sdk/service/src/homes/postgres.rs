@@ -1,6 +1,7 @@
 //! PostgreSQL through tokio-postgres.
 
 use std::error::Error;
+use std::fmt;
 
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{ErrorClass, SinkError};
@@ -14,10 +15,13 @@ use tokio_postgres::{Client, Row};
 
 use super::combined::Combined;
 use crate::home::Transaction;
+use crate::outbox::buffer::Buffer;
 
 /// A fenced transaction, which may carry the records of several partitions. Statements are prepared once per connection.
-#[derive(Debug)]
-pub struct Tx(PgTransaction);
+pub struct Tx {
+    pub(crate) transaction: PgTransaction,
+    pub(crate) buffer: Buffer,
+}
 
 impl Tx {
     /// Runs a statement and returns the number of changed rows.
@@ -30,7 +34,8 @@ impl Tx {
         statement: &str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<u64, SinkError> {
-        self.0.execute(&self.0.prepare(statement).await?, parameters).await
+        self.buffer.note_statement(Some(statement));
+        self.transaction.execute(&self.transaction.prepare(statement).await?, parameters).await
     }
 
     /// Runs a query and returns its rows.
@@ -43,13 +48,21 @@ impl Tx {
         query: &str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, SinkError> {
-        self.0.query(&self.0.prepare(query).await?, parameters).await
+        self.buffer.note_statement(Some(query));
+        self.transaction.query(&self.transaction.prepare(query).await?, parameters).await
     }
 
     /// The driver's client, for example for `COPY`. The handler must not commit or roll back through it.
     #[must_use]
     pub fn client(&self) -> &Client {
-        self.0.client()
+        self.buffer.note_statement(None);
+        self.transaction.client()
+    }
+}
+
+impl fmt::Debug for Tx {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Tx").field(&self.transaction).finish()
     }
 }
 
@@ -84,15 +97,17 @@ impl Driver for TxDriver {
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
-        self.0.begin_with(grant, text).await.map(Tx)
+        let transaction = self.0.begin_with(grant, text).await?;
+        Ok(Tx { transaction, buffer: Buffer::default() })
     }
 
     async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
-        PostgresSink::execute_in(&mut tx.0, text).await
+        PostgresSink::execute_in(&mut tx.transaction, text).await
     }
 
-    async fn commit_with(&self, grant: &Grant, tx: Tx, text: &str) -> Result<(), SinkError> {
-        self.0.commit_with(grant, tx.0, text).await
+    async fn commit_with(&self, grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
+        tx.buffer.flush(&tx.transaction).await?;
+        self.0.commit_with(grant, tx.transaction, text).await
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {

@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use tenure_sdk::sink::SinkError;
 
+#[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
 use super::Outbox;
 use super::record::OutputRecord;
 
@@ -33,19 +34,7 @@ pub trait Publish: Send {
     ///
     /// [`SinkError::Rejected`] if the record is too large for its topic, [`SinkError::Misconfigured`] if the topic is not
     /// declared, or the database's error. The handler must return it, or pass it to [`reject`](crate::reject).
-    fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
-        Box::pin(async move {
-            let group = Outbox::group_for(&record.topic)?;
-            self.insert_into_outbox(group.as_str(), &record).await
-        })
-    }
-
-    #[doc(hidden)]
-    fn insert_into_outbox<'a>(
-        &'a mut self,
-        group: &'a str,
-        record: &'a OutputRecord,
-    ) -> BoxFuture<'a, Result<(), SinkError>>;
+    fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>>;
 }
 
 #[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
@@ -58,14 +47,15 @@ fn header_arrays(record: &OutputRecord) -> (Vec<&str>, Vec<Option<&[u8]>>) {
 
 #[cfg(feature = "postgres")]
 impl Publish for crate::postgres::Tx {
-    fn insert_into_outbox<'a>(
-        &'a mut self,
-        group: &'a str,
-        record: &'a OutputRecord,
-    ) -> BoxFuture<'a, Result<(), SinkError>> {
+    fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
         Box::pin(async move {
-            let (OutputRecord { topic, key, value, .. }, (names, values)) =
-                (record, header_arrays(record));
+            let outbox = Outbox::current(&record.topic)?;
+            let Some(record) = self.buffer.push(&self.transaction, &outbox, record).await? else {
+                return Ok(());
+            };
+
+            let (group, (names, values)) = (outbox.group.as_str(), header_arrays(&record));
+            let OutputRecord { topic, key, value, .. } = &record;
             self.execute(PUBLISH, &[&group, topic, key, value, &names, &values]).await.map(drop)
         })
     }
@@ -73,14 +63,12 @@ impl Publish for crate::postgres::Tx {
 
 #[cfg(feature = "postgres-sqlx")]
 impl Publish for crate::postgres_sqlx::Tx {
-    fn insert_into_outbox<'a>(
-        &'a mut self,
-        group: &'a str,
-        record: &'a OutputRecord,
-    ) -> BoxFuture<'a, Result<(), SinkError>> {
+    fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
         Box::pin(async move {
-            let (OutputRecord { topic, key, value, .. }, (names, values)) =
-                (record, header_arrays(record));
+            let outbox = Outbox::current(&record.topic)?;
+            let (group, (names, values)) = (outbox.group.as_str(), header_arrays(&record));
+            let OutputRecord { topic, key, value, .. } = &record;
+
             let query = crate::postgres_sqlx::sqlx::query(PUBLISH).bind(group).bind(topic);
             self.execute(query.bind(key).bind(value).bind(names).bind(values)).await.map(drop)
         })

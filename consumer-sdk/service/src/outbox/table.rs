@@ -38,6 +38,9 @@ const PLAN: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan 
 const DURABLE: &str = "SELECT set_config('synchronous_commit', 'on', true) \
     WHERE current_setting('synchronous_commit') IN ('off', 'local')";
 
+/// The bound on claimed IDs rises in steps of this size, so that it is rarely written.
+const HEADROOM: u32 = 100_000;
+
 /// Distinguishes a record from the rows of the other statements.
 const RECORD: &str = "record";
 
@@ -107,7 +110,9 @@ impl OutboxTable {
                 "WITH first AS (SELECT id, {size} AS size {} LIMIT {limit}), \
                  summed AS (SELECT id, sum(size) OVER (ORDER BY id) - size AS earlier FROM first), \
                  claimed AS (UPDATE tenure_outbox SET batch = {batch} \
-                     WHERE {ours} AND id = ANY (ARRAY(SELECT id FROM summed WHERE earlier < {BATCH_BYTES})) RETURNING *) \
+                     WHERE {ours} AND id = ANY (ARRAY(SELECT id FROM summed WHERE earlier < {BATCH_BYTES})) RETURNING *), \
+                 bounded AS (UPDATE tenure_outbox_topic SET claimed_id_max = (SELECT max(id) FROM claimed) + {HEADROOM} \
+                     WHERE {ours} AND coalesce(claimed_id_max, 0) < (SELECT max(id) FROM claimed)) \
                  {} FROM claimed ORDER BY id",
                 self.ready(),
                 select()
@@ -144,16 +149,27 @@ impl OutboxTable {
     fn ready(&self) -> String {
         let ours = &self.ours;
         format!(
-            "FROM tenure_outbox o WHERE {ours} AND error IS NULL AND NOT EXISTS (\
+            "FROM tenure_outbox o WHERE {ours} AND error IS NULL AND (\
+                 NOT EXISTS (SELECT FROM tenure_outbox WHERE {ours} AND error IS NOT NULL) OR NOT EXISTS (\
                  SELECT FROM tenure_outbox WHERE {ours} AND error IS NOT NULL AND id < o.id AND record_key = o.record_key \
                  OFFSET 0\
-             ) ORDER BY id"
+             )) ORDER BY id"
         )
     }
 
+    /// `batch` has no index, so a bound on the ID spares a scan of the whole backlog.
     fn rows_of(&self, batch: Batch) -> String {
-        let Batch { number, last_id } = batch;
-        format!("{} AND batch = {number} AND id <= {}", self.ours, last_id.unwrap_or(i64::MAX))
+        let (Batch { number, last_id }, ours) = (batch, &self.ours);
+        let bound = match last_id {
+            Some(id) => id.to_string(),
+            // No batch has been sent.
+            None if number == 0 => "0".to_owned(),
+            None => format!(
+                "coalesce((SELECT claimed_id_max FROM tenure_outbox_topic WHERE {ours}), {})",
+                i64::MAX
+            ),
+        };
+        format!("{ours} AND batch = {number} AND id <= {bound}")
     }
 
     fn decode_record(&self, row: &Columns) -> Result<(i64, OutputRecord)> {

@@ -81,7 +81,8 @@ impl<X: Transaction> Plan<X> {
             Box::pin(startup::check_coordinator(&settings)),
             Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
         )?;
-        startup::outbox::install(&home, &outbox, &outputs, &settings).await?;
+        let outbox = outbox.with_limits(&outputs);
+        startup::outbox::install(&home, &outbox, &settings).await?;
         startup::renamed::warn(&home, &*source, &topics, &settings.group).await;
         tracing::info!(group = %settings.group, "startup checks passed");
 

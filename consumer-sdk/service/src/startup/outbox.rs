@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
-use tenure_sdk::model::TopicName;
 use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sdk::source::RecordSource;
 use tenure_sink_postgres::tables;
@@ -44,21 +43,20 @@ pub(crate) async fn open_outputs(
     try_join_all(topics.iter().map(open)).await
 }
 
-/// Creates the tables if necessary, and declares the topics with the limits of `outputs`.
+/// Creates the tables if necessary, and declares the topics with their limits.
 pub(crate) async fn install(
     database: &impl Home,
     outbox: &Outbox,
-    outputs: &[Output],
     settings: &Settings,
 ) -> Result<()> {
     let Some((fence, _)) = database.fence_sql() else { return Ok(()) };
-    let bytes_max =
-        |topic: &TopicName| Some(outputs.iter().find(|output| output.topic == *topic)?.bytes_max);
 
     let mut statements = vec![CHECK_ACCESS.to_owned()];
     for topic in outbox.topics() {
-        statements
-            .push(OutboxTable::new(&fence, &settings.group, topic)?.declare(bytes_max(topic)));
+        statements.push(
+            OutboxTable::new(&fence, &settings.group, topic)?
+                .declare(outbox.bytes_max(topic.as_str())),
+        );
     }
     if statements.len() > 1 {
         let script = statements.join("; ");

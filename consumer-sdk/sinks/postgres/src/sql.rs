@@ -56,7 +56,7 @@ pub fn current_epoch(detail: Option<&str>) -> Option<Epoch> {
 pub fn next_step(sqlstate: &str) -> &'static str {
     match sqlstate {
         "42883" | "42P01" | "3F000" => {
-            "; the fence is not installed: call migrate(), or run what `tenure sink sql postgres` prints"
+            "; the fence is not installed: run what `tenure sink sql postgres` prints, or in Rust call migrate()"
         }
         "42501" => {
             "; have an administrator run what `tenure sink sql postgres` prints, and grant SELECT, INSERT and UPDATE on \

@@ -35,7 +35,7 @@ pub const TLS_FIX: &str =
 
 /// Makes a handler's `COMMIT` fail and roll back: a holdable cursor is evaluated at commit, and this one raises an error.
 const FORBID_COMMIT: &str = "DECLARE tenure_transaction NO SCROLL CURSOR WITH HOLD FOR \
-    SELECT current_setting('a handler must not send COMMIT: call commit on the transaction')";
+    SELECT current_setting('a handler must not send COMMIT: only Tenure may end its transaction')";
 
 const ALLOW_COMMIT: &str = "CLOSE tenure_transaction";
 

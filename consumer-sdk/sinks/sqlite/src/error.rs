@@ -8,7 +8,7 @@ pub(crate) fn classify(error: Error) -> SinkError {
     let class = class(&error);
     if error.sqlite_extended_error_code() == Some(ffi::SQLITE_CONSTRAINT_COMMITHOOK) {
         SinkError::Misconfigured(
-            "a handler must not send COMMIT: call commit on the transaction".into(),
+            "a handler must not send COMMIT: only Tenure may end its transaction".into(),
         )
     } else if class == ErrorClass::Data {
         SinkError::Rejected(Box::new(error))
@@ -83,7 +83,7 @@ pub(crate) fn of_fence(error: rusqlite::Error) -> SinkError {
     let text = error.to_string();
     if text.contains("no such table") {
         return SinkError::Misconfigured(format!(
-            "{text}; the fence is not installed: call migrate(), or run what `tenure sink sql sqlite` prints"
+            "{text}; the fence is not installed: run what `tenure sink sql sqlite` prints, or in Rust call migrate()"
         ));
     }
     classify(error)

@@ -10,11 +10,13 @@ const DEAD_LETTERS_PER_MINUTE: u64 = 10;
 impl Known<'_> {
     pub(super) fn of_work(&self) -> Option<Diagnosis> {
         let outbox = || {
-            let next = "fix the cause of the error, or the access to Kafka; publishing resumes automatically";
+            let next = "fix the cause of the error; overdue rows are then sent, and a refused row of tenure_outbox \
+                        needs its column `error` set to NULL, or deleting";
             of_rows(Problem::OutboxStuck, "outbox", &self.outbox()?, next)
         };
         let deferred = || {
-            let next = "fix the cause of the error; the rows are retried automatically";
+            let next = "fix the cause of the error; the rows are retried automatically unless their \
+                        partition is paused, and `tenure letters list --deferred` shows them";
             of_rows(Problem::DeferredStuck, "deferred", &self.deferred()?, next)
         };
         self.of_dead_letters().or_else(outbox).or_else(deferred)

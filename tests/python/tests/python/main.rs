@@ -43,6 +43,11 @@ fn attempts_share_nothing() {
 }
 
 #[test]
+fn handlers_publish_defer_skip_and_call_back() {
+    pytest(packaged(), "test_effects.py");
+}
+
+#[test]
 fn drivers_keep_the_behavior_of_their_libraries() {
     pytest(packaged(), "test_drivers.py");
 }

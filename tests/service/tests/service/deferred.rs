@@ -133,6 +133,7 @@ fn failing_or_panicking_deferred_record_blocks_nothing_and_keeps_its_attempts() 
     world.db.reaches("SELECT attempts, has_failed FROM tenure_deferred", "1|t 1|t 1|t");
     world.produce(0, &["6"]);
     world.db.reaches(BILLS, "-4 5 6");
+    world.why_shows("of 3 pending deferred rows, 3 were refused");
 
     is_fixed.store(true, Ordering::SeqCst);
     world.db.sql(MAKE_DUE);
@@ -155,6 +156,51 @@ fn retry_of_a_record_that_is_discarded_meanwhile_rolls_back() {
 
     world.db.reaches(DEFERRED, "");
     assert_eq!(world.db.sql(BILLS), "-2 3");
+}
+
+#[test]
+fn retry_of_a_letter_that_is_deleted_meanwhile_rolls_back_on_every_database() {
+    macro_rules! retry {
+        ($db:expr, $handler:expr) => {{
+            let service = |topic| {
+                let mut settings = Settings::new("billing").unwrap();
+                settings.database_url = Some($db.url.clone());
+                Service::new(settings).schema(SCHEMA).on::<i64, (), _>(topic, $handler)
+            };
+            let rejecting = Topic::decoded("orders", |_| async { Err(reject("invalid")) });
+            RUNTIME
+                .block_on(Drill::new(&$db.url).send("orders", "", "0").run(service(rejecting)))
+                .unwrap();
+
+            let shared = Arc::clone(&$db);
+            let deleting = Topic::json("orders").before(1, move |_| {
+                let shared = Arc::clone(&shared);
+                async move {
+                    Ok(drop(
+                        std::thread::spawn(move || shared.sql("DELETE FROM tenure_dead_letter"))
+                            .join(),
+                    ))
+                }
+            });
+            RUNTIME
+                .block_on(async { service(deleting).dead_letters().await?.retry_all().await })
+                .unwrap()
+        }};
+    }
+
+    for dialect in [Dialect::Postgres, Dialect::Mysql, Dialect::Sqlite] {
+        let Some(db) = Database::new(dialect).map(Arc::new) else { return };
+        let report = match dialect {
+            Dialect::Postgres => retry!(db, count_in_postgres),
+            Dialect::Mysql => retry!(db, count_in_mysql),
+            Dialect::Sqlite => retry!(db, count_in_sqlite),
+        };
+        assert_eq!(
+            (report.handled, report.failed.len(), &*db.sql(BILLS)),
+            (0, 1, ""),
+            "{dialect:?}"
+        );
+    }
 }
 
 #[test]

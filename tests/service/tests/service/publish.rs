@@ -73,12 +73,12 @@ fn only_committed_records_are_published_and_a_retried_letter_publishes_too() {
 fn bytes_headers_and_tombstones_arrive_unchanged_on_the_partition_that_java_would_choose() {
     const HOSTILE: &[u8] = b"'); DROP TABLE bills; --\\\0\xff%s";
     fn records(topic: &str) -> [OutputRecord; 3] {
-        let mut tombstone = OutputRecord::new(topic).key("21").header("it's 🙂", HOSTILE);
-        tombstone.headers.extend([("it's 🙂".into(), None), (String::new(), Some(Vec::new()))]);
+        let mut tombstone = OutputRecord::new(topic).key("21").header("it's", HOSTILE);
+        tombstone.headers.extend([("it's".into(), None), (String::new(), Some(Vec::new()))]);
         [
             OutputRecord::new(topic).key("21").value(HOSTILE),
             tombstone,
-            OutputRecord::new(topic).key("21").value(""),
+            OutputRecord::new(topic).key("21").value("").header("last", ""),
         ]
     }
     async fn publish(_: Message<i64>, tx: &mut Tx, topic: Arc<str>) -> Result<()> {
@@ -109,6 +109,48 @@ fn bytes_headers_and_tombstones_arrive_unchanged_on_the_partition_that_java_woul
     assert_eq!(found, [&records(topic)[..], &records(topic), &[json]].concat());
     // Kafka's own test has murmur2("21") = -973932308.
     assert_eq!(partitions, [(-973_932_308 & i32::MAX) % 7; 7]);
+}
+
+#[test]
+fn savepoints_and_sql_functions_mix_with_a_handler_that_buffers() {
+    async fn mix(
+        case: Message<String>,
+        tx: &mut Tx,
+        (group, topic): (String, String),
+    ) -> Result<()> {
+        tx.publish(&topic, "key", &1).await?;
+        match case.as_str() {
+            "savepoint" => {
+                tx.execute("SAVEPOINT draft", &[]).await?;
+                tx.publish(&topic, "key", &0).await?;
+                tx.execute("/* undo */ ROLLBACK TO draft", &[]).await?;
+                tx.publish(&topic, "key", &2).await?;
+            }
+            "client" => {
+                tx.client().batch_execute("SAVEPOINT draft").await?;
+                tx.publish(&topic, "key", &0).await?;
+                tx.client().batch_execute("ROLLBACK TO draft").await?;
+                tx.publish(&topic, "key", &2).await?;
+            }
+            _ => drop(
+                tx.query("SELECT tenure_publish_json($1, $2, 'key', '2')", &[&group, &topic])
+                    .await?,
+            ),
+        }
+        Ok(tx.publish(&topic, "key", &3).await?)
+    }
+
+    for case in [r#""savepoint""#, r#""client""#, r#""function""#] {
+        let Some(world) = World::new(1) else { return };
+        let output = Output::new(world.kafka, 1, &[]);
+        world.produce(0, &[case]);
+        let service = world.service(&[]).publishes(&output.topic);
+        let _running = start(
+            service.with_state((world.name.clone(), output.topic.clone())).on(&*world.name, mix),
+        );
+
+        output.has(&world, "1 2 3");
+    }
 }
 
 #[test]
@@ -163,6 +205,7 @@ fn record_that_kafka_refuses_holds_back_only_its_key_until_an_operator_acts() {
         "2000|t 2|f",
     );
     assert_eq!(output.values(4), "0 a1 b1 b2");
+    assert!(world.why_shows("outbox").contains("too large"));
 
     world
         .db

@@ -1,8 +1,9 @@
 -- The topics that each group publishes to, and the size of their largest record. A service fills this when it starts.
 CREATE TABLE IF NOT EXISTS tenure_outbox_topic (
-    group_name text NOT NULL,
-    topic      text NOT NULL,
-    bytes_max  int  NOT NULL,
+    group_name     text NOT NULL,
+    topic          text NOT NULL,
+    bytes_max      int  NOT NULL,
+    claimed_id_max bigint,
     PRIMARY KEY (group_name, topic)
 );
 
@@ -32,6 +33,8 @@ DECLARE
     -- Includes an upper bound of Kafka's framing.
     size bigint := 100 + coalesce(length(key), 0) + coalesce(length(value), 0);
     size_max int;
+    -- A service that buffers its records must not let this one overtake them.
+    ignored text := set_config('tenure.has_published', 'on', true);
 BEGIN
     IF header_names IS NULL OR array_position(header_names, NULL) IS NOT NULL
         OR cardinality(header_names) IS DISTINCT FROM cardinality(header_values)

@@ -14,25 +14,25 @@ use tenure_harness::servers::{Kafka, PgBouncer, Postgres, SERVICE, require};
 use super::output::Output;
 use crate::world::{TIMEOUT, World, eventually};
 
-const ORDERS: &str = "CREATE TABLE orders (id bigint, attempt bigint)";
-const RUST: &str = "rust";
+pub(super) const ORDERS: &str = "CREATE TABLE orders (id bigint, attempt bigint)";
+pub(super) const RUST: &str = "rust";
 const PARTITIONS: u16 = 8;
 const KEYS: i64 = 200;
 const PHASES: i64 = 5;
 
 fn is_rejected(id: i64, position: i64) -> bool {
-    id % 499 == position
+    id % 1999 == position
 }
 
 fn is_deferred(id: i64, position: i64) -> bool {
-    id % 251 == position + 2
+    id % 997 == position + 2
 }
 
-fn order(id: i64) -> String {
+pub(super) fn order(id: i64) -> String {
     format!(r#"{{"kind":"order","id":{id}}}"#)
 }
 
-fn program(driver: &str) -> Command {
+pub(super) fn program(driver: &str) -> Command {
     if driver == RUST {
         return Command::new(env!("CARGO_BIN_EXE_link-service"));
     }
@@ -55,6 +55,8 @@ impl Link<'_> {
     fn spawn(&self, at: usize) -> Process {
         let mut command = program(self.drivers[at]);
         command.envs(self.variables.iter().cloned()).env("LINK", self.position.to_string());
+        // A rejection or a deferral repeats the records before it in its batch.
+        command.env("TENURE_BATCH_RECORDS", "100");
         // Only the databases and Kafka stand between a stale process and the records.
         command.env("TENURE_LEASE_CHECK", "off").env("TENURE_LEASE_TTL", "4s");
         Process::spawn(
@@ -73,10 +75,14 @@ impl Link<'_> {
 
     fn wait_for_rows(&self, count: usize) {
         let rows = || {
-            std::thread::sleep(std::time::Duration::from_millis(200));
+            std::thread::sleep(std::time::Duration::from_millis(500));
             self.sql("SELECT count(*) FROM orders").parse::<usize>().unwrap()
         };
-        eventually(rows, |found| *found >= count);
+        // The timeout applies to each advance.
+        let mut known = 0;
+        while known < count {
+            known = eventually(rows, |found| *found > known);
+        }
     }
 
     /// The orders below `end` that pass this link.

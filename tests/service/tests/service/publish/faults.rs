@@ -1,13 +1,15 @@
 //! Faults of the relay, its database and its topic.
 
 use rdkafka::admin::{AdminClient, AdminOptions};
+use tenure_harness::cluster::Cluster;
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::kafka::{self, KafkaProxy};
-use tenure_harness::servers::{Postgres, require};
+use tenure_harness::servers::{Access, Postgres, SecuredKafka, require};
 
+use super::chain::{ORDERS, RUST, order, program};
 use super::output::Output;
 use super::{forwarding, publish_sql};
-use crate::world::{BILLS, SCHEMA, TIMEOUT, World, eventually, start};
+use crate::world::{BILLS, Database, SCHEMA, TIMEOUT, World, eventually, start};
 
 const EPOCH: &str = "SELECT epoch FROM tenure_fence WHERE resource LIKE 'outbox/%'";
 
@@ -175,22 +177,96 @@ fn relay_runs_through_a_fence_and_a_coordinator_outage_and_a_reset_publishes_aga
 }
 
 #[test]
-fn recreated_database_under_an_existing_stamp_loses_nothing() {
+fn recreated_database_under_an_existing_stamp_is_reported_and_loses_nothing() {
     let Some(world) = World::new(1) else { return };
     let output = Output::new(world.kafka, 1, &[]);
-    world.produce(0, &["1"]);
-    let first = start(forwarding(&world, &output, &[]));
-    output.has(&world, "1");
+    let start_link =
+        || world.start_worker(program(RUST), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
+    world.db.sql(ORDERS);
+    world.produce(0, &[&order(0)]);
+    let first = start_link();
+    output.wait_for(1);
     first.stop();
 
     world
         .db
         .sql("DROP TABLE tenure_outbox; DELETE FROM tenure_fence WHERE resource LIKE 'outbox/%'");
-    world.produce(0, &["2", "3"]);
-    let _second = start(forwarding(&world, &output, &[]));
+    world.produce(0, &[&order(10), &order(11)]);
+    let second = start_link();
 
-    output.has(&world, "1 2 3");
-    assert_ne!(world.db.sql(EPOCH), "1");
+    second.prints("Kafka is ahead of the outbox");
+    output.has(&world, &[0, 10, 11].map(order).join(" "));
+}
+
+#[test]
+#[ignore = "full tier"]
+fn documented_acls_suffice_and_a_missing_one_blames_no_row() {
+    let (Some(db), Some(secured)) = (Database::new(), require(SecuredKafka::shared())) else {
+        return;
+    };
+    let (output, input) =
+        (Output::new(secured.admin(), 1, &[]), secured.admin().new_topic("orders", 1));
+    let (user, prefix) = (SecuredKafka::USER, "tenure/publisher/");
+    let cluster = Cluster::start(1);
+    secured.admin().produce(&input, 0, &["1"]);
+    let service = || {
+        let mut settings = tenure::Settings::new("publisher").unwrap();
+        (settings.kafka, settings.database_url) = (secured.settings(), Some(db.url.clone()));
+        settings.coordinators = cluster.addresses().to_vec();
+        let service = tenure::Service::new(settings).publishes(&output.topic);
+        service.with_state(std::sync::Arc::from(&*output.topic)).on(&*input, super::forward)
+    };
+
+    for access in [Access::ReadTopic(&input), Access::ReadTopic(&output.topic)] {
+        secured.allow(user, access);
+    }
+    let error = start(service()).error();
+    assert!(error.contains("WRITE") && error.contains(prefix), "{error}");
+
+    secured.allow(user, Access::WriteTransactions(prefix));
+    secured.allow(user, Access::ReadGroups(prefix));
+    let _running = start(service());
+    db.reaches(BILLS, "1");
+    db.reaches(&format!("SELECT ({EPOCH}) > 2"), "t");
+    assert_eq!(db.sql("SELECT count(*), count(error) FROM tenure_outbox"), "1|0");
+
+    secured.allow(user, Access::WriteTopic(&output.topic));
+    assert_eq!(output.values(1), "1");
+}
+
+#[test]
+#[ignore = "full tier"]
+fn nothing_is_sent_before_a_synchronous_standby_has_it_even_if_the_service_commits_locally() {
+    let (Some(world), Some(primary)) = (World::new(1), require(Postgres::start())) else { return };
+    let (output, proxy) = (Output::new(world.kafka, 1, &[]), Proxy::to_port(primary.port()));
+    let url = primary.url_of("postgres", proxy.port());
+    let set = |server: &Postgres, setting: &str| {
+        server.sql("postgres", &format!("ALTER SYSTEM SET {setting}"));
+        server.sql("postgres", "SELECT pg_reload_conf()");
+    };
+    primary.sql("postgres", SCHEMA);
+    set(&primary, "synchronous_commit = local");
+    let standby = primary.start_standby().unwrap();
+    set(&primary, "synchronous_standby_names = '*'");
+
+    world.produce(0, &["1"]);
+    let _running = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));
+    output.wait_for(1);
+    eventually(
+        || standby.sql("postgres", "SELECT count(*) FROM tenure_outbox"),
+        |count| count == "0",
+    );
+
+    // The standby is cut off, so the next record's claim cannot commit.
+    standby.sql("postgres", "SELECT pg_promote()");
+    primary.sql("postgres", &publish_sql(&world, &output, "key", "lost"));
+    let waiting = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    eventually(|| primary.sql("postgres", waiting), |is_waiting| is_waiting == "t");
+
+    proxy.redirect(standby.port());
+    proxy.cut();
+    standby.sql("postgres", &publish_sql(&world, &output, "key", "2"));
+    assert_eq!(output.values(2), "1 2");
 }
 
 #[test]
@@ -233,7 +309,7 @@ fn deleted_topic_blames_no_row_and_does_not_stop_another_topic() {
     world.produce(0, &["2"]);
     assert_eq!(output.values(2), "1 2");
 
-    assert!(world.why_shows("outbox").contains(&deleted.topic));
+    assert!(world.why_shows("outbox rows").contains(&deleted.topic));
     assert_eq!(world.db.sql("SELECT count(*), count(error) FROM tenure_outbox"), "1|0");
     world.kafka.create_topic(&deleted.topic, 1);
     deleted.has(&world, "waits");

@@ -1,0 +1,181 @@
+"""Publishing, deferring, skipping and callbacks. `tests/service` runs them with Kafka."""
+
+import pickle
+import sqlite3
+import uuid
+from contextlib import closing
+from datetime import timedelta
+
+import psycopg
+import psycopg2
+import pytest
+import tenure
+from sqlalchemy.orm import Session
+from tenure import Error, Message, Reject, RetryAfter, Service, Skip
+from tenure.testing import Drill, Published
+
+from stacks import SCHEMA, Bill
+from world import Topic, eventually, running
+
+
+def publishing(handler):
+    service = Service("billing")
+    service.schema(SCHEMA)
+    service.publishes("invoices")
+    service.on("orders")(handler)
+    return service
+
+
+def test_keys_values_and_headers_are_encoded_and_a_savepoint_undoes_a_record(db):
+    key = uuid.UUID(int=1)
+
+    def bill(order: Message[int], tx: psycopg.Connection):
+        with tx.transaction(force_rollback=True):
+            service.publish(tx, "invoices", "draft", 0)
+        service.publish(tx, "invoices", key, {"at": timedelta(0)}, headers={"a": "ü", "%s": None})
+        service.publish(tx, "invoices", 7, b"\xff'\\")
+        service.publish(tx, "invoices", None, None)
+
+    service = publishing(bill)
+    assert Drill(db.url).send("orders", 1).run(service).published == [
+        Published(
+            "invoices", str(key).encode(), b'{"at":"PT0S"}', [("a", b"\xc3\xbc"), ("%s", None)]
+        ),
+        Published("invoices", b"7", b"\xff'\\", []),
+        Published("invoices", None, None, []),
+    ]
+
+
+def test_session_is_flushed_before_the_record_gets_its_id(db):
+    def bill(order: Message[int], tx: Session):
+        tx.add(Bill(id=order.value))
+        service.publish(tx, "invoices", "key", order.value)
+        assert not tx.new
+
+    service = publishing(bill)
+    Drill(db.url).send("orders", 1).expect_published("invoices", "key|1").run(service)
+
+
+def test_other_code_publishes_with_its_own_transaction(db):
+    def ignore(order, tx: psycopg.Connection):
+        pass
+
+    service = publishing(ignore)
+    Drill(db.url).send("orders", 1).run(service)
+
+    with closing(psycopg2.connect(db.url)) as connection:
+        service.publish(connection, "invoices", "key", "rolled back")
+        connection.rollback()
+        service.publish(connection, "invoices", "key", "committed")
+        connection.commit()
+    assert db.column("SELECT record_value FROM tenure_outbox") == [b'"committed"']
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize(
+    ("method", "topic", "problem"),
+    [
+        ("publish_async", "invoices", "must await publish_async"),
+        ("publish", "invoices", "the transaction is async"),
+        ("publish", "other", "declare it with `publishes`"),
+    ],
+)
+def test_careless_publishing_fails_the_handler(db, method, topic, problem):
+    async def bill(order, tx: psycopg.AsyncConnection):
+        getattr(service, method)(tx, topic, "key", 1)
+
+    service = publishing(bill)
+    with pytest.raises(AssertionError, match=problem):
+        Drill(db.url).send("orders", 1).run(service)
+
+
+def test_oversized_record_can_be_rejected_and_sqlite_is_refused(db):
+    def bill(size: Message[int], tx: psycopg.Connection):
+        try:
+            service.publish(tx, "invoices", "key", bytes(size.value))
+        except psycopg.DataError as error:
+            raise Reject(str(error)) from error
+
+    def in_sqlite(order, tx: sqlite3.Connection):
+        pass
+
+    service = publishing(bill)
+    [letter] = Drill(db.url).send("orders", 1_000_000).run(service).dead_letters
+    assert "takes at most 1000000" in letter.reason
+    with pytest.raises(Error, match="requires PostgreSQL"):
+        Drill().send("orders", 1).run(publishing(in_sqlite))
+
+
+def test_handlers_are_selected_and_a_deferred_record_returns():
+    service = Service("billing", attempts_max=2)
+    service.schema("CREATE TABLE orders (id int, paid_at int)")
+
+    def check(order):
+        if order.value == 0:
+            raise Skip
+
+    @service.on("events", when_header={"type": ["created", "renewed"]}, before=check)
+    def create(order: Message[int], tx: sqlite3.Connection):
+        tx.execute("INSERT INTO orders VALUES (?, NULL)", [order.value])
+
+    @service.on_batch("events", when_field={"meta.version": 2})
+    def pay(payments: list[Message[dict]], tx: sqlite3.Connection):
+        for each in payments:
+            values = [each.attempt, each.value["id"]]
+            if not tx.execute("UPDATE orders SET paid_at = ? WHERE id = ?", values).rowcount:
+                raise RetryAfter(timedelta(hours=1), "no order")
+
+    drill = Drill()
+    for id in 1, 2:
+        drill.send("events", {"meta": {"version": 2}, "id": id})
+    drill.send("events", 1, headers={"type": b"renewed"}).send("events", "other")
+    drill.send("events", 0, headers={"type": b"created"})
+
+    report = drill.expect_deferred(2).run(service)
+    assert [(each.reason, each.message.attempt) for each in report.deferred] == [
+        ("no order", 1)
+    ] * 2
+
+    drill.retry_deferred().expect_deferred(0).expect("SELECT * FROM orders", "1|2")
+    [letter] = drill.run(service).dead_letters
+    assert letter.reason == "still deferred at attempt 2: no order"
+
+
+def test_callbacks_run_once_and_only_for_the_attempt_that_commits():
+    service, calls = Service("billing"), []
+
+    @service.on("orders")
+    def bill(order: Message[int], tx: sqlite3.Connection):
+        tenure.after_commit(lambda: 1 / 0)
+        tenure.after_commit(lambda: calls.append((order.value, tx.in_transaction)))
+        if order.value < 0:
+            raise Reject("negative")
+
+    Drill().send("orders", 1).send("orders", -2).send("orders", 3).run(service)
+    assert calls == [(1, False), (3, False)]
+    with pytest.raises(Error, match="only a running handler"):
+        tenure.after_commit(print)
+
+
+def test_async_callback_runs_without_a_database_and_its_message_has_the_grant():
+    topic, seen = Topic(), []
+    topic.produce([1])
+    service = Service(topic.name, **topic.settings())
+
+    @service.on(topic.name)
+    async def note(order: Message[int]):
+        async def callback():
+            seen.append(pickle.loads(pickle.dumps(order)))
+
+        tenure.after_commit(callback)
+
+    with running(service):
+        [order] = eventually(lambda: seen)
+    assert (order.resource, order.attempt) == (f"{topic.name}/{order.topic_id}/0", 1)
+    assert order.epoch > 0
+
+
+@pytest.mark.parametrize("delay", [-1, float("nan"), "5s", None])
+def test_invalid_delay_is_refused(delay):
+    with pytest.raises(ValueError, match="at least 0 seconds"):
+        RetryAfter(delay)

@@ -1,7 +1,7 @@
 """Inserts a record into the outbox, with the transaction of any PostgreSQL driver."""
 
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from typing import Any
 from uuid import UUID
@@ -10,14 +10,15 @@ from ._native import publish_sql
 from ._wires import resolve
 
 Key = str | bytes | int | UUID | None
-Headers = Mapping[str, str | bytes | None]
+Headers = Mapping[str, str | bytes | None] | Iterable[tuple[str, str | bytes | None]]
 
 
 def statement(group: str, topic: str, key: Key, value: object, headers: Headers | None) -> str:
     if isinstance(key, int | UUID):
         key = str(key)
 
-    pairs = [(name, _bytes(f"header {name}", each)) for name, each in (headers or {}).items()]
+    given = headers.items() if isinstance(headers, Mapping) else headers or ()
+    pairs = [(name, _bytes(f"header {name}", each)) for name, each in given]
     return publish_sql(group, topic, _bytes("the key", key), encode(value), pairs)
 
 

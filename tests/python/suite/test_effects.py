@@ -34,15 +34,15 @@ def test_keys_values_and_headers_are_encoded_and_a_savepoint_undoes_a_record(db)
             service.publish(tx, "invoices", "draft", 0)
         service.publish(tx, "invoices", key, {"at": timedelta(0)}, headers={"a": "ü", "%s": None})
         service.publish(tx, "invoices", 7, b"\xff'\\")
-        service.publish(tx, "invoices", None, None)
+        service.publish(tx, "invoices", None, None, headers=order.headers * 2)
 
     service = publishing(bill)
-    assert Drill(db.url).send("orders", 1).run(service).published == [
+    assert Drill(db.url).send("orders", 1, headers={"b": b"1"}).run(service).published == [
         Published(
             "invoices", str(key).encode(), b'{"at":"PT0S"}', [("a", b"\xc3\xbc"), ("%s", None)]
         ),
         Published("invoices", b"7", b"\xff'\\", []),
-        Published("invoices", None, None, []),
+        Published("invoices", None, None, [("b", b"1")] * 2),
     ]
 
 

@@ -140,7 +140,7 @@ impl OutboxTable {
             "SELECT count(*), count(error), \
              count(*) FILTER (WHERE error IS NULL AND published_at < now() - interval '{OVERDUE_MS} ms'), \
              (extract(epoch FROM now() - min(published_at)) * 1000)::bigint, \
-             (SELECT error FROM tenure_outbox WHERE {ours} AND error IS NOT NULL ORDER BY id LIMIT 1) \
+             (SELECT concat('row ', id, ': ', error) FROM tenure_outbox WHERE {ours} AND error IS NOT NULL ORDER BY id LIMIT 1) \
              FROM tenure_outbox WHERE {ours}"
         )
     }

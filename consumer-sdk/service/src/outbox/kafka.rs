@@ -7,7 +7,7 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{NextOffset, TopicName};
 use tenure_sdk::sink::{FencedSink, SinkError};
 use tenure_sink_kafka::rdkafka::admin::{AdminOptions, ResourceSpecifier};
-use tenure_sink_kafka::rdkafka::message::{Header, OwnedHeaders};
+use tenure_sink_kafka::rdkafka::message::Header;
 use tenure_sink_kafka::rdkafka::producer::BaseRecord;
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
 
@@ -94,7 +94,7 @@ pub(super) async fn send(
         let mut record = BaseRecord::<[u8], [u8]>::to(topic);
         (record.key, record.payload) = (key.as_deref(), value.as_deref());
         for (key, value) in headers {
-            let earlier = record.headers.take().unwrap_or_else(OwnedHeaders::new);
+            let earlier = record.headers.take().unwrap_or_default();
             record.headers = Some(earlier.insert(Header { key, value: value.as_deref() }));
         }
         transaction.send(record).await?;

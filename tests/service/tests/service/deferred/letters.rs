@@ -136,7 +136,7 @@ fn command_fences_a_retry_in_code_that_has_already_read_the_letter() {
     let slow = Topic::json(&world.name).before(1, move |_: Message<i64>| {
         reading.store(true, Ordering::SeqCst);
         let waiting = Arc::clone(&waiting);
-        async move { Ok(drop(waiting.acquire().await?)) }
+        async move { Ok(waiting.acquire().await.map(drop)?) }
     });
     let in_code = RUNTIME.block_on(world.service(&[]).on(slow, accept).dead_letters()).unwrap();
     let retry = RUNTIME.spawn(async move { in_code.retry_all().await });

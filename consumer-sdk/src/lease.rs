@@ -12,7 +12,6 @@ use tenure_model::{Clock, Tick};
 
 use crate::journal::Journal;
 use crate::partition::Continuity;
-use crate::session::machine::Machine;
 
 /// Production clock, which keeps counting while the machine is suspended.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,10 +52,13 @@ impl Contact {
         Some(Tick(self.confirmed_until.load(Ordering::SeqCst))).filter(|end| end.0 > 0)
     }
 
-    pub(crate) fn follow(&self, session: &Machine) {
-        self.is_connected.store(session.is_connected(), Ordering::SeqCst);
-        self.may_continue.store(session.may_continue(), Ordering::SeqCst);
-        self.may_hand_over.store(session.may_hand_over(), Ordering::SeqCst);
+    pub(crate) fn set_connected(&self, is_connected: bool) {
+        self.is_connected.store(is_connected, Ordering::SeqCst);
+    }
+
+    pub(crate) fn permit(&self, may_continue: bool, may_hand_over: bool) {
+        self.may_continue.store(may_continue, Ordering::SeqCst);
+        self.may_hand_over.store(may_hand_over, Ordering::SeqCst);
     }
 
     pub(crate) fn may_continue(&self) -> bool {

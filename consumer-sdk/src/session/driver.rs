@@ -312,7 +312,9 @@ impl Driver {
                 self.connection = None;
             }
             let outputs = self.machine.handle(input, now);
-            self.view.contact.follow(&self.machine);
+            let (contact, machine) = (&self.view.contact, &self.machine);
+            contact.set_connected(machine.is_connected());
+            contact.permit(machine.may_continue(), machine.may_hand_over());
             for output in outputs {
                 self.apply(output);
             }

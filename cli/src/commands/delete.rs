@@ -7,8 +7,8 @@ use tenure_proto::v1;
 use crate::client::operator::{OperatorArgs, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
-use crate::render::line;
 use crate::render::tables::home;
+use crate::render::{complain, line};
 
 /// Delete an unused group or topic and its offsets.
 #[derive(Debug, Subcommand)]
@@ -47,7 +47,9 @@ pub(crate) async fn run(command: &DeleteCommand) -> Result<(), Failure> {
                 context: Some(context(&args.operator)),
                 group: args.group.clone(),
             };
+            let warning = former_owners(&cluster, &args.group, None).await;
             let response = cluster.change(Operator::delete_group, request).await?;
+            warning.into_iter().for_each(complain);
             report(&cluster, &args.operator, &format!("group {}", args.group), &response);
         }
         DeleteCommand::Topic(args) => {
@@ -57,12 +59,28 @@ pub(crate) async fn run(command: &DeleteCommand) -> Result<(), Failure> {
                 group: args.group.clone(),
                 topic: args.topic.clone(),
             };
+            let warning = former_owners(&cluster, &args.group, Some(&args.topic)).await;
             let response = cluster.change(Operator::delete_topic, request).await?;
+            warning.into_iter().for_each(complain);
             let what = format!("topic {} of group {}", args.topic, args.group);
             report(&cluster, &args.operator, &what, &response);
         }
     }
     Ok(())
+}
+
+/// A warning if a member that is cut off may outlive the deletion. The deletion itself reports any error.
+async fn former_owners(cluster: &Cluster, group: &str, topic: Option<&str>) -> Option<String> {
+    let partitions = cluster.describe(group).await.ok()?.partitions;
+    let deleted = partitions.iter().filter(|info| topic.is_none_or(|topic| info.topic == topic));
+    let count = deleted.filter(|info| info.former_owner_may_write && !info.replaced).count();
+
+    (count > 0).then(|| {
+        format!(
+            "warning: for {count} of the partitions, a former owner may still be writing; \
+             deleting does not stop it, so make sure that its process has exited"
+        )
+    })
 }
 
 /// Says what is gone, and what stays in sinks.

@@ -21,6 +21,7 @@ use crate::naming::{partition_name, with_topic_names};
 mod backlog;
 mod commands;
 mod failures;
+mod former_owner;
 mod legacy;
 mod members;
 mod owned;
@@ -162,6 +163,7 @@ impl Known<'_> {
         let name = partition_name(self.state, self.id, partition);
         let diagnosis = self.of_ownership(&name, partition, found);
         let mut diagnosis = self.of_progress(&name, partition, found, diagnosis)?;
+        diagnosis = self.with_former_owner(&name, partition, found, diagnosis);
         if diagnosis.partition.is_empty() && self.of_group().is_none() {
             diagnosis.partition = name;
         }

@@ -42,6 +42,7 @@ problems! {
     Stalled = "stalled",
     MemberSilent = "member-silent",
     JoinRefused = "join-refused",
+    PauseUnconfirmed = "pause-unconfirmed",
     NoMembers = "no-members",
     NoSubscriber = "no-subscriber",
     ClientTooOld = "client-too-old",

@@ -2,6 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenure_core::command::{Failure, ReleaseReason};
+use tenure_core::continuity::FormerOwner;
 use tenure_core::event::FreeCause;
 use tenure_core::fault::{Divergence, Fault};
 use tenure_core::history::{Moment, PastGrants};
@@ -669,6 +670,24 @@ const CASES: &[Case] = &[
         },
         Problem::PartitionPaused,
         "orders/0 has no owner: it is paused by eve (old host)",
+    ),
+    (
+        |scene| {
+            scene.free();
+            scene.found().former_owner = Some(FormerOwner::MayWrite);
+            scene.intend(IntentId::Pause(Scope::Group));
+        },
+        Problem::PauseUnconfirmed,
+        "orders/0 is paused, but its former owner may still be writing",
+    ),
+    (
+        |scene| {
+            scene.free();
+            scene.found().former_owner = Some(FormerOwner::MayWrite);
+            scene.group.members.clear();
+        },
+        Problem::NoMembers,
+        "has no members; its former owner may still be writing",
     ),
     (
         |scene| {

@@ -9,6 +9,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no valid lease in {{ $labels.group }}."
           next: Run `tenure cluster`, and check the log and network of that process.
+      - alert: TenureServiceWithoutCoordinator
+        expr: tenure_consumer_unconfirmed_seconds > 60
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has no coordinator, so the partitions of {{ $labels.group }} cannot move."
+          next: Run `tenure cluster`, and check the network of that process. Do not restart it.
       - alert: TenureServiceSinkOutage
         expr: sum by (group) (increase(tenure_consumer_sink_outages_total[2m])) > 0
         for: 5m

@@ -111,7 +111,8 @@ pub async fn check_coordinator(settings: &Settings) -> Result<()> {
 async fn call_coordinator(client: &CoordinatorClient, settings: &Settings) -> Result<(), Problem> {
     let unreachable = |cause: &str| {
         Problem::Transient(format!(
-            "{cause}; check TENURE_COORDINATORS, and TENURE_AUTHORITY for TLS"
+            "{cause}; check TENURE_COORDINATORS, and TENURE_AUTHORITY for TLS; \
+             for development, start a coordinator with `tenure serve --dev`"
         ))
     };
     // Without a partition, the call would return the whole group.

@@ -248,6 +248,7 @@ impl<X: Transaction> Owner<'_, X> {
         while !rest.is_empty() && ending.peek().is_none() {
             let (finished_count, failure) = match &self.topic.permits {
                 Some(permits) => {
+                    self.grant.check_owner().await?;
                     before::run_round(&self.worker.home, &*self.topic.route, permits, rest, ending)
                         .await
                 }

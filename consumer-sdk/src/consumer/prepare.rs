@@ -152,7 +152,13 @@ impl Preparations {
     ) {
         let partition = preparing.partition;
         let (preparation, coordinator) = (Preparation::early(preparing), Arc::clone(coordinator));
-        let (ahead, caught_up) = ReadEarly::begin(preparing, Arc::clone(source), read_ahead);
+        // Without a preparer the hint is often the resume point itself. Only the record before it reveals the leader epoch,
+        // without which the partition is opened again.
+        let from = match self.preparer {
+            Some(_) => preparing.next_offset,
+            None => preparing.next_offset.map(previous),
+        };
+        let (ahead, caught_up) = ReadEarly::begin(preparing, from, Arc::clone(source), read_ahead);
         let (tell, told) = oneshot::channel();
         // Nobody listens any more once the grant has come.
         let tell = |error: Option<String>| drop(tell.send(error));
@@ -193,6 +199,10 @@ impl Preparations {
     }
 }
 
+fn previous(offset: NextOffset) -> NextOffset {
+    NextOffset::new(offset.get().saturating_sub(1)).unwrap_or(offset)
+}
+
 /// Runs a preparer; a panic is an error like another.
 pub(super) async fn load(preparer: &Preparer, preparation: Preparation) -> Result<Loaded, String> {
     // The call itself is inside, so that its panic is contained too.
@@ -227,13 +237,13 @@ impl ReadEarly {
     /// the reading.
     fn begin(
         preparing: &Preparing,
+        from: Option<NextOffset>,
         source: Arc<dyn RecordSource>,
         limits: ReadAhead,
     ) -> (Self, oneshot::Receiver<()>) {
         let (stop, stopped) = oneshot::channel();
         let (tell, caught_up) = oneshot::channel();
         let (topic, partition) = (preparing.topic.clone(), preparing.partition);
-        let from = preparing.next_offset;
         let read = async move {
             let from = from?;
             // What cannot be read early is read once it is owned, and fails there with a name.

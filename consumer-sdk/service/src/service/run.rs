@@ -32,6 +32,9 @@ const RETRIES: Backoff =
 /// Memory for the fetched records of all partitions.
 const READ_AHEAD_BYTES: usize = 32 * 1024 * 1024;
 
+/// How long a service whose effects are all fenced works without a coordinator, unless `TENURE_CONTINUE_FOR` is set.
+const CONTINUE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+
 /// How often a shared address for the probes is tried again.
 const LISTEN_PAUSE: Duration = Duration::from_secs(1);
 
@@ -86,7 +89,10 @@ impl<X: Transaction> Plan<X> {
         startup::renamed::warn(&home, &*source, &topics, &settings.group).await;
         tracing::info!(group = %settings.group, "startup checks passed");
 
-        let builder = builder(&settings, topics, source)?;
+        let mut builder = builder(&settings, topics, source)?.hand_over(X::Home::DIALECT.is_some());
+        if routes.values().all(|route| route.concurrency().is_none()) {
+            builder = builder.continue_by_default(CONTINUE_FOR);
+        }
         let builder = configure.into_iter().fold(builder, |builder, change| change(builder));
         let consumer = home.attach(builder).build()?;
         readiness.get_or_init(|| consumer.readiness());

@@ -15,6 +15,7 @@ type Builder = ConsumerBuilder<CoordinatorOffsets>;
 pub(crate) struct ConsumerSettings {
     pub(super) client: Option<String>,
     pub(super) takeover: Option<Takeover>,
+    pub(super) continue_for: Option<Duration>,
     pub(super) returning_within: Option<Duration>,
     pub(super) weight: Option<u32>,
     pub(super) partitions_max: Option<u32>,
@@ -41,6 +42,7 @@ impl ConsumerSettings {
         apply!(
             client,
             takeover,
+            continue_for,
             returning_within,
             weight,
             partitions_max,

@@ -57,6 +57,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_SHUTDOWN_TIMEOUT" => shutdown_timeout = duration(text)?,
     "TENURE_CLIENT_NAME" => consumer.client = Some(text.into()),
     "TENURE_TAKEOVER" => consumer.takeover = Some(choice(text, [("lease", Takeover::Lease), ("fence", Takeover::Fence)])?),
+    "TENURE_CONTINUE_FOR" => consumer.continue_for = Some(duration(text)?),
     "TENURE_RETURNING_WITHIN" => consumer.returning_within = Some(duration(text)?),
     "TENURE_WEIGHT" => consumer.weight = Some(number(text, 1..=20)?),
     "TENURE_PARTITIONS_MAX" => consumer.partitions_max = Some(number(text, 1..=u32::MAX)?),

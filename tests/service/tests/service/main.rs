@@ -4,6 +4,7 @@
 
 mod before;
 mod combiner;
+mod continuity;
 mod contract;
 mod dead_letters;
 mod deferred;

@@ -28,6 +28,7 @@ fn demo_loses_nothing_and_every_stale_owner_is_refused() {
     for seen in ["refused_sink_writes", "refused_offset_commits", "refused_locally", "moves"] {
         assert!(json[seen].as_u64().unwrap() > 0, "{seen}: {told}");
     }
+    assert!(json["stored_without_coordinators"].as_u64().unwrap() > 0, "{told}");
     assert!(json["unowned_ms"]["p50"].as_f64().unwrap() > 0.0, "{told}");
     assert!(json["seconds"].as_f64().unwrap() < 90.0, "{told}");
     assert_eq!(json["produced"], json["copied"]);

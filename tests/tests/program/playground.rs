@@ -39,7 +39,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
         .filter_map(|line| line.strip_prefix("  "))
         .filter(|line| !line.starts_with(' '))
         .collect();
-    assert_eq!(suggested.len(), 5, "{lines:?}");
+    assert_eq!(suggested.len(), 6, "{lines:?}");
     let run = |line: &str| {
         let output = Command::new("sh").args(["-ec", line]).current_dir(folder.path()).output();
         let output = output.unwrap();
@@ -48,7 +48,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
     };
     for line in &suggested {
         let text = run(line);
-        if line.starts_with("kill") {
+        if line.starts_with("kill -TSTP") {
             let is_refusal = |line: &str| line.contains("SQLite refused a write of w1");
             playground.wait_for_line(is_refusal, LONGEST).unwrap();
         }
@@ -56,7 +56,9 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
             until("cause", || run(line).contains("is drained: it gets no partitions"));
         }
     }
-    playground.wait_for_line(|line| line.contains("w2 nothing"), LONGEST).unwrap();
+    for event in ["w2 nothing", "keeps storing orders without a coordinator"] {
+        until(event, || playground.lines().iter().any(|line| line.contains(event)));
+    }
 
     assert!(processes_of(temporary.path()) >= 6);
     playground.signal(Signal::INT);

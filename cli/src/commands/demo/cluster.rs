@@ -120,6 +120,11 @@ impl Cluster {
         process.kill().await.map_err(|error| format!("{} is not killed: {error}", process.name))
     }
 
+    /// Process IDs of the nodes.
+    pub(crate) fn processes(&self) -> Vec<i32> {
+        self.nodes.iter().map(|(_, process)| process.id()).collect()
+    }
+
     /// Ends all nodes with SIGKILL.
     pub(crate) async fn end(&mut self) {
         for (_, process) in &mut self.nodes {

@@ -1,6 +1,7 @@
 //! The main job on real processes: three coordinators, Kafka, three workers, one SQLite file. `tenure demo` tells it as a
 //! story, `tenure playground` leaves it to its user.
 
+mod archiver;
 mod audit;
 mod cluster;
 mod ledger;

@@ -7,6 +7,7 @@ use serde_json::Value;
 use tenure_coordinator::settings::NodeSettings;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::archiver;
 use super::ledger::Ledger;
 use super::now_us;
 use super::orders::Production;
@@ -71,8 +72,13 @@ async fn terminal_is_gone() {
 async fn play(story: &mut Story, production: &mut Option<Production>) -> Result<(), String> {
     *production = Some(story.open(ROUND).await?);
     line(suggestions(story));
-    let mut told = String::new();
+    let (mut told, mut was_unconfirmed) = (String::new(), false);
     loop {
+        if story.archiver.is_unconfirmed() != was_unconfirmed {
+            was_unconfirmed = !was_unconfirmed;
+            story.say(continuity(story, was_unconfirmed));
+        }
+
         match tokio::time::timeout(QUIET, story.events.recv()).await {
             Ok(Some((process, event))) => note(story, &process, &event),
             Ok(None) => return Err("all processes are gone".to_owned()),
@@ -108,6 +114,15 @@ fn note(story: &mut Story, process: &str, event: &Value) {
     };
     if let Some(text) = text {
         story.say(text);
+    }
+}
+
+fn continuity(story: &Story, is_unconfirmed: bool) -> String {
+    let (group, count) = (archiver::GROUP, story.archiver.stored_unconfirmed());
+    if is_unconfirmed {
+        format!("the lease of {group} has ended, and it keeps storing orders without a coordinator")
+    } else {
+        format!("{group} has a lease again; it has stored {count} orders without one")
     }
 }
 
@@ -148,6 +163,8 @@ Open http://{address}/ in a browser, and try in another terminal:
       shows why {drained} owns nothing, and how to undo it
   {tenure} cluster transfer -c {address} --reason 'to try it'
       makes another node the raft leader; no consumer loses a partition
+  kill -STOP {nodes}; sleep {sleep}; kill -CONT {nodes}
+      suspends all coordinators; {GROUP} waits, but {archivers} has its offsets in SQLite and continues
   export TENURE_COORDINATORS={coordinators} KAFKA_BOOTSTRAP={kafka}
       connects your own service and commands to the playground
 
@@ -155,6 +172,8 @@ The embedded Kafka cannot look up timestamps: a reset to a time goes to the end 
 Events are printed below. Ctrl-C stops all processes and removes their data.
 ",
         sleep = 3 * seconds,
+        nodes = Vec::from_iter(story.cluster.processes().iter().map(i32::to_string)).join(" "),
+        archivers = archiver::GROUP,
         coordinators = story.cluster.addresses.join(","),
         kafka = story.orders.bootstrap,
     )

@@ -1,5 +1,6 @@
 //! The story, step by step.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use tenure_sdk::sink::SinkError;
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 use tokio::sync::mpsc;
 
+use super::archiver::{self, Archiver};
 use super::audit::{Audit, audit};
 use super::cluster::Cluster;
 use super::ledger::{Ledger, Refusal};
@@ -60,6 +62,7 @@ pub(super) struct Story {
     pub(super) workers: Vec<Process>,
     pub(super) events: mpsc::UnboundedReceiver<(String, Value)>,
     pub(super) ledger: Ledger,
+    pub(super) archiver: Archiver,
 }
 
 pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
@@ -148,9 +151,11 @@ impl Story {
                     .map_err(|error| format!("{name} did not start: {error}"))?,
             );
         }
+        let archiver = Archiver::start(&folder, &orders, cluster.addresses.clone()).await;
+        let archiver = archiver.map_err(|error| format!("the archiver did not start: {error}"))?;
         let ledger = Ledger::default();
         let fencing = !args.no_fencing;
-        Ok(Self { begun, fencing, folder, orders, cluster, workers, events, ledger })
+        Ok(Self { begun, fencing, folder, orders, cluster, workers, events, ledger, archiver })
     }
 
     pub(super) fn say(&self, text: impl std::fmt::Display) {
@@ -411,7 +416,48 @@ impl Story {
         }
         let found =
             audit(&self.folder.join("orders.db"), &produced).map_err(|error| error.to_string())?;
-        Ok(self.report(&found))
+        let stored_without_coordinators =
+            if self.fencing { self.kill_all_coordinators(produced).await? } else { 0 };
+
+        let mut report = self.report(&found);
+        report.json["stored_without_coordinators"] = stored_without_coordinators.into();
+        Ok(report)
+    }
+
+    /// Returns how many orders the archiver stored after its lease had ended.
+    async fn kill_all_coordinators(
+        &mut self,
+        mut produced: BTreeMap<u64, u64>,
+    ) -> Result<u64, String> {
+        let production = self.orders.produce(PARTITIONS, ROUND);
+        let production = production.map_err(|error| format!("no producer: {error}"))?;
+        let (stored, unconfirmed) = (self.archiver.stored(), self.archiver.stored_unconfirmed());
+
+        self.cluster.end().await;
+        self.say(format_args!(
+            "SIGKILL to all coordinators; the group {} keeps its offsets in SQLite, as a service does",
+            archiver::GROUP
+        ));
+        self.watch(Duration::from_millis(TTL_MS + 1_000)).await;
+
+        for (partition, count) in production.stop().await? {
+            *produced.entry(partition).or_default() += count;
+        }
+        let (total, started) = (produced.values().sum(), Instant::now());
+        while self.archiver.stored() < total && started.elapsed() < STEP {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+
+        let found = audit(&self.archiver.database, &produced).map_err(|error| error.to_string())?;
+        if found.lost + found.duplicated + found.out_of_order > 0 {
+            return Err(format!("the archive is incomplete or damaged: {found:?}"));
+        }
+        let unconfirmed = self.archiver.stored_unconfirmed() - unconfirmed;
+        self.say(format_args!(
+            "orders kept flowing: it stored {} more, {unconfirmed} of them after its lease had ended, each exactly once",
+            total - stored
+        ));
+        Ok(unconfirmed)
     }
 
     fn report(&self, found: &Audit) -> Report {

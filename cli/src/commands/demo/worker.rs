@@ -66,7 +66,7 @@ pub(crate) const SCHEMA: &str = "\
         payload BLOB
     )";
 
-const INSERT: &str = "\
+pub(super) const INSERT: &str = "\
     INSERT INTO copies (partition_index, record_offset, epoch, worker, payload) VALUES (?1, ?2, ?3, ?4, ?5)";
 
 const LIMITS: Limits = Limits { records: 50, bytes: 1 << 20, wait: Duration::from_millis(20) };

@@ -7,6 +7,7 @@ mod commits;
 mod consume;
 mod disk;
 mod drift;
+mod everyday;
 mod failover;
 mod handoff;
 mod heartbeats;
@@ -61,6 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     consume::SCENARIO,
     service::SCENARIO,
     publish::SCENARIO,
+    everyday::SCENARIO,
     handoff::SCENARIO,
     takeover::SCENARIO,
     sink_postgres::SCENARIO,

@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const PARTITIONS: u16 = 12;
 const CPU: &str = "cpu_s_per_100k";
 const MEMORY: &str = "peak_mib";
@@ -84,7 +84,7 @@ fn measure(record_count: u32, round_count: u32) -> Result<Value, BenchError> {
 }
 
 /// Builds the release wheel, and installs it with the peers.
-fn install(environment: &Path) -> Result<PathBuf, BenchError> {
+pub(super) fn install(environment: &Path) -> Result<PathBuf, BenchError> {
     let packages =
         ["./consumer-sdk/python", "--requirement", "tests/python/bench/requirements.txt"];
     output(Command::new("python3").args(["-m", "venv"]).arg(environment))?;

@@ -1,0 +1,220 @@
+//! The servers, and a group of workers that is observed through its database.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::mpsc::{self, TryRecvError};
+use std::thread::{JoinHandle, sleep};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use tempfile::TempDir;
+use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::process::Process;
+use tenure_harness::servers::python::Package;
+use tenure_harness::servers::{Kafka, Postgres, kafka};
+use tenure_sink_postgres::PostgresUrl;
+use tokio_postgres::Client;
+
+use super::workers::{PROGRAM, Program, SCHEMA};
+use super::{AFTERMATH, PARTITIONS, RECORDS_PER_S};
+use crate::{BenchError, nodes, python};
+
+/// Longer than the session timeout of a Kafka group.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The time of a row's commit, in Unix seconds.
+const COMMITTED_AT: &str = "extract(epoch FROM pg_xact_commit_timestamp(xmin))::float8";
+
+pub(super) struct Servers {
+    pub(super) cluster: Cluster,
+    kafka: Kafka,
+    postgres: Postgres,
+    /// `None`: the package of the working tree, as cargo has built it.
+    python: Option<PathBuf>,
+    _environment: TempDir,
+}
+
+impl Servers {
+    /// `TENURE_BENCH_PYTHON` names an interpreter that has the packages already.
+    pub(super) fn start(is_small: bool) -> Result<Self, BenchError> {
+        let environment = tempfile::tempdir()?;
+        let python = match std::env::var_os("TENURE_BENCH_PYTHON") {
+            Some(python) => Some(python.into()),
+            None if is_small => None,
+            None => Some(python::install(environment.path())?),
+        };
+
+        let mut postgres = Postgres::start()?;
+        postgres.sql("postgres", "ALTER SYSTEM SET track_commit_timestamp = on");
+        postgres.restart();
+
+        let kafka = Kafka::start()?;
+        let cluster = Cluster::start_with(nodes::COUNT, nodes::settings(is_small));
+        Ok(Self { cluster, kafka, postgres, python, _environment: environment })
+    }
+
+    /// Kills all nodes, and starts them again after `length`.
+    pub(super) fn interrupt_cluster(&mut self, length: Duration) -> Result<(), BenchError> {
+        (1..=nodes::COUNT).for_each(|node| self.cluster.kill(node));
+        sleep(length);
+
+        (1..=nodes::COUNT).for_each(|node| self.cluster.run(node));
+        self.cluster.wait_until_level();
+        sleep(AFTERMATH);
+        self.cluster.status()?;
+        Ok(())
+    }
+
+    fn command(&self, program: Program) -> Result<Command, BenchError> {
+        if program != Program::Python {
+            let mut command = Command::new(std::env::current_exe()?);
+            command.arg("everyday").env(PROGRAM, program.name());
+            return Ok(command);
+        }
+
+        let mut command = match &self.python {
+            Some(python) => Command::new(python),
+            None => Package::shared()?.python(),
+        };
+        command.arg("tests/python/bench/everyday.py").current_dir(python::ROOT);
+        Ok(command)
+    }
+}
+
+/// A topic with a steady producer, and its consumers.
+pub(super) struct Group {
+    program: Program,
+    topic: String,
+    url: String,
+    database: Client,
+    /// Oldest first.
+    members: VecDeque<Process>,
+    /// The producer stops when this is dropped, and returns the number of its records.
+    producing: Option<(mpsc::Sender<()>, JoinHandle<u32>)>,
+}
+
+impl Group {
+    pub(super) fn start(servers: &Servers, program: Program) -> Result<Self, BenchError> {
+        let postgres = &servers.postgres;
+        let url = postgres.url_of(&postgres.new_database(), postgres.port());
+        let database = block_on(url.parse::<PostgresUrl>()?.connect())?;
+        block_on(database.batch_execute(SCHEMA))?;
+
+        let topic = servers.kafka.new_topic("orders", PARTITIONS);
+        let producer = servers.kafka.client_config().set("enable.idempotence", "true").create()?;
+        let ((stop, stopped), name) = (mpsc::channel(), topic.clone());
+        let thread = std::thread::spawn(move || produce(&producer, &name, &stopped));
+
+        let (members, producing) = (VecDeque::new(), Some((stop, thread)));
+        Ok(Self { program, topic, url, database, members, producing })
+    }
+
+    /// Starts a process, and waits until it has stored a record.
+    pub(super) fn add_member(&mut self, servers: &Servers) -> Result<(), BenchError> {
+        let mut command = servers.command(self.program)?;
+        command.env("TOPIC", &self.topic).env("DATABASE_URL", &self.url);
+        command.env("KAFKA_BOOTSTRAP", servers.kafka.bootstrap());
+        command.env("TENURE_COORDINATORS", servers.cluster.addresses().join(","));
+
+        let process = Process::spawn("worker", &mut command);
+        let has_written = format!("SELECT count(*) > 0 FROM handled WHERE pid = {}", process.pid());
+        self.members.push_back(process);
+        self.wait_for(&has_written)
+    }
+
+    pub(super) fn stop_oldest(&mut self) -> Result<(), BenchError> {
+        let mut oldest = self.members.pop_front().ok_or("the group is empty")?;
+        oldest.terminate();
+        match oldest.wait(WAIT_MAX) {
+            Some(status) if status.success() => Ok(()),
+            status => Err(format!("a worker ended with {status:?}:\n{}", oldest.tail()).into()),
+        }
+    }
+
+    pub(super) fn kill_oldest(&mut self) -> Result<(), BenchError> {
+        self.members.pop_front().ok_or("the group is empty")?.kill();
+        Ok(())
+    }
+
+    /// Waits until every partition has stored a record that was sent after this call.
+    pub(super) fn catch_up(&self) -> Result<(), BenchError> {
+        let recent = format!("handled WHERE sent_at > {}", now()?);
+        self.wait_for(&format!("SELECT count(DISTINCT partition) = {PARTITIONS} FROM {recent}"))
+    }
+
+    /// The longest time between two commits of one partition, during `event` and until the group has recovered.
+    pub(super) fn gap_ms(
+        &mut self,
+        event: impl FnOnce(&mut Self) -> Result<(), BenchError>,
+    ) -> Result<f64, BenchError> {
+        let since = now()?;
+        event(self)?;
+        sleep(AFTERMATH);
+        self.catch_up()?;
+
+        let commits = format!("SELECT DISTINCT partition, {COMMITTED_AT} AS at FROM handled");
+        let gap = "at - lag(at) OVER (PARTITION BY partition ORDER BY at) AS gap";
+        let gaps = format!("SELECT at, {gap} FROM ({commits}) commits");
+        self.number(&format!("SELECT max(gap) * 1000 FROM ({gaps}) gaps WHERE at > {since}"))
+    }
+
+    /// Stops the producer and waits for all its records. Returns how many were stored twice, which only Kafka's group may do.
+    pub(super) fn finish(mut self) -> Result<f64, BenchError> {
+        let (stop, thread) = self.producing.take().ok_or("the producer has stopped")?;
+        drop(stop);
+        let produced = thread.join().map_err(|_panic| "the producer panicked")?;
+
+        let distinct = "count(DISTINCT (partition, record_offset))";
+        self.wait_for(&format!("SELECT {distinct} = {produced} FROM handled"))?;
+        let repeated =
+            self.number(&format!("SELECT (count(*) - {distinct})::float8 FROM handled"))?;
+        if repeated > 0.0 && self.program != Program::Kafka {
+            return Err(format!("{repeated} records were stored twice").into());
+        }
+        Ok(repeated)
+    }
+
+    fn number(&self, query: &str) -> Result<f64, BenchError> {
+        Ok(block_on(self.database.query_one(query, &[]))?.try_get(0)?)
+    }
+
+    fn wait_for(&self, condition: &str) -> Result<(), BenchError> {
+        let started = Instant::now();
+        while !block_on(self.database.query_one(condition, &[]))?.try_get::<_, bool>(0)? {
+            if started.elapsed() > WAIT_MAX {
+                let output = Vec::from_iter(self.members.iter().map(Process::tail)).join("\n");
+                return Err(format!("still false after {WAIT_MAX:?}: {condition}\n{output}").into());
+            }
+            sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+}
+
+fn now() -> Result<f64, BenchError> {
+    Ok(UNIX_EPOCH.elapsed()?.as_secs_f64())
+}
+
+/// Sends the current time to one partition after the other.
+fn produce(producer: &BaseProducer, topic: &str, stopped: &mpsc::Receiver<()>) -> u32 {
+    let (started, interval) = (Instant::now(), Duration::from_secs(1) / RECORDS_PER_S);
+    let mut count = 0;
+
+    for partition in (0..i32::from(PARTITIONS)).cycle() {
+        if stopped.try_recv() == Err(TryRecvError::Disconnected) {
+            break;
+        }
+        sleep((interval * count).saturating_sub(started.elapsed()));
+
+        let value = format!("{:.6}", now().unwrap_or_default());
+        kafka::send(producer, BaseRecord::to(topic).partition(partition).payload(value.as_bytes()));
+        producer.poll(Duration::ZERO);
+        count += 1;
+    }
+
+    // A record that is not delivered fails the audit.
+    drop(producer.flush(WAIT_MAX));
+    count
+}

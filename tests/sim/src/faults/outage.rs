@@ -6,8 +6,9 @@
 //! | 12     | The sinks are down for longer than the acquire deadline               |
 //! | 20     | Handlers stop failing                                                 |
 //! | 35     | Every continuing grant must have advanced since then; the nodes start |
-//! | 48     | A continuing owner is cut off, and an operator pauses the group       |
-//! | 66     | No partition may have advanced for 6 s; the owner is reconnected      |
+//! | 47     | A continuing owner is cut off                                         |
+//! | 49     | An operator pauses the group                                          |
+//! | 66     | No partition may have advanced for 6 s                                |
 
 use tenure_core::Command;
 use tenure_core::command::ChangeIntent;
@@ -21,8 +22,8 @@ use crate::node::Waiter;
 use crate::rng::nanos;
 use crate::world::{Event, LEASE, NODE_COUNT, World};
 
-/// How long a member is cut off and the group is paused, in milliseconds.
-const PAUSE_MS: u64 = 19_000;
+/// How long a member is cut off, and the group paused, in milliseconds.
+const PAUSE_MS: u64 = 20_000;
 
 /// A step of the script.
 #[derive(Clone, Debug)]
@@ -34,6 +35,7 @@ pub enum Scene {
     HandlersRecover,
     /// With the partitions that continuing members were running.
     NodesStart(Vec<Partition>),
+    CutOff,
     Pause,
     Paused,
 }
@@ -45,7 +47,8 @@ impl World {
             (8_500, Scene::Noticed),
             (12_000, Scene::SinksFail),
             (20_000, Scene::HandlersRecover),
-            (48_000, Scene::Pause),
+            (47_000, Scene::CutOff),
+            (49_000, Scene::Pause),
             (66_000, Scene::Paused),
         ] {
             self.schedule(at_ms, scene);
@@ -77,14 +80,14 @@ impl World {
                 }
                 (0..NODE_COUNT).for_each(|node| self.start_node(node));
             }
-            Scene::Pause => {
+            Scene::CutOff => {
                 let mut members = self.members.iter();
                 let owner = members.position(|found| found.continuing(self.now).next().is_some());
                 if let Some(owner) = owner {
                     self.silence(owner, nanos(PAUSE_MS));
                 }
-                self.pause_group();
             }
+            Scene::Pause => self.pause_group(),
             Scene::Paused => {
                 for (partition, written_at) in self.last_written.clone() {
                     self.fact(&Fact::PauseEnds { partition, written_at, since: nanos(60_000) });
@@ -108,7 +111,7 @@ impl World {
             most: None,
             lasts_ms: Some(PAUSE_MS),
         };
-        let node = self.leading().expect("the nodes have run for 13 s without a fault");
+        let node = self.leading().expect("the nodes have run for 14 s without a fault");
         self.submit(node, Command::ChangeIntent(pause), Waiter::Nobody);
     }
 

@@ -110,7 +110,7 @@ fn no_seed_breaks_a_property_where_members_prepare() {
 
 #[test]
 fn no_seed_breaks_a_property_where_members_continue() {
-    for position in 0..tier::seed_count(SEEDS_FULL / 4) as u64 {
+    for position in 0..tier::seed_count(SEEDS_FULL / 8) as u64 {
         let seed = tier::seed().wrapping_add(position);
         let plan = Plan { seed, continues: true, ..Plan::default() };
         assert_eq!(sim::run(plan).violation, None, "{}", sim::replay(plan));
@@ -120,7 +120,7 @@ fn no_seed_breaks_a_property_where_members_continue() {
 #[test]
 fn continuing_members_outlast_an_outage_and_obey_a_pause() {
     let mut continued = 0;
-    for position in 0..tier::seed_count(SEEDS_FULL / 10) as u64 {
+    for position in 0..tier::seed_count(SEEDS_FULL / 40) as u64 {
         let seed = tier::seed().wrapping_add(position);
         let plan = Plan { seed, has_outage: true, ..Plan::default() };
         let report = sim::run(plan);

@@ -14,10 +14,10 @@ use crate::servers::free_port;
 pub struct Worker {
     /// The process.
     pub process: Process,
-    /// Where it serves its probes and metrics.
-    pub address: String,
     /// Has a file for each closed gate.
     gates: TempDir,
+    /// Where it serves its probes.
+    address: String,
 }
 
 impl Pipeline {
@@ -36,7 +36,6 @@ impl Pipeline {
             get(&address, "/ready")
         };
         eventually(is_ready, |response| response.contains(" 200 "));
-        worker.address = address;
         worker
     }
 

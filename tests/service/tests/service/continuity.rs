@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_harness::cluster::Cluster;
-use tenure_harness::pipeline::{Database, Pipeline, Script, Worker, eventually, get};
+use tenure_harness::pipeline::{Database, Pipeline, Script, Worker, eventually};
 use tenure_harness::proxy::{Direction, Proxy};
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::require;
@@ -141,7 +141,7 @@ fn cut_off(proxy: &Proxy) {
 
 /// The value of `tenure_consumer_NAME`; 0 if it is not exported.
 fn metric(worker: &Worker, name: &str) -> f64 {
-    let metrics = get(&worker.address, "/metrics");
+    let metrics = worker.get("/metrics");
     let prefix = format!("tenure_consumer_{name}{{");
     let line = metrics.lines().find(|line| line.starts_with(&prefix));
     line.map_or(0.0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
@@ -167,5 +167,5 @@ fn loses_all(worker: &Worker) {
 }
 
 fn is_ready(worker: &Worker) -> bool {
-    get(&worker.address, "/ready").contains(" 200 ")
+    worker.get("/ready").contains(" 200 ")
 }

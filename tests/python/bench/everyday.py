@@ -3,7 +3,6 @@
 import os
 
 import psycopg
-
 import tenure
 
 service = tenure.Service.from_env(os.environ["TOPIC"])

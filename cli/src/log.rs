@@ -26,6 +26,9 @@ pub(crate) fn start(command: &Command) -> (Log, Option<Queue>) {
         ("info,openraft=error", args.log_json)
     } else if matches!(command, Command::DemoWorker(_)) {
         ("info", false)
+    } else if matches!(command, Command::Demo(_) | Command::Playground(_)) {
+        // The archiver runs in this process, and is meant to lose its coordinators.
+        ("warn,librdkafka=off,tenure_sdk=error", false)
     } else if matches!(command, Command::ReportLag(_)) {
         // What the Kafka client says of brokers that are away would be all that is left in it.
         ("warn,tenure::commands::report_lag=info,librdkafka=off", false)

@@ -123,7 +123,7 @@ fn partition_that_is_resumed_meanwhile_is_granted_again_to_be_read() {
 fn pause_of_one_part_of_a_unit_registers_all_parts() {
     let unit = format!("{FENCED} wants t,u together t,u");
     let joins = format!("join ann {unit} continues yes sees t=1 sees u=1; join bob {unit}");
-    let run = Run::at_level(3, &format!("{joins}; target 0=ann u/0=ann; expire ann; pause r1 0"));
+    let run = Run::at_level(3, &format!("{joins}; target u/0=ann 0=ann; expire ann; pause r1 0"));
 
     let partitions = &run.state.groups[&group()].partitions;
     assert_eq!(partitions.values().filter(|state| state.only_registers()).count(), 2);

@@ -431,14 +431,18 @@ impl Story {
     ) -> Result<u64, String> {
         let production = self.orders.produce(PARTITIONS, ROUND);
         let production = production.map_err(|error| format!("no producer: {error}"))?;
-        let (stored, unconfirmed) = (self.archiver.stored(), self.archiver.stored_unconfirmed());
 
         self.cluster.end().await;
+        let (stored, unconfirmed) = (self.archiver.stored(), self.archiver.stored_unconfirmed());
         self.say(format_args!(
             "SIGKILL to all coordinators; the group {} keeps its offsets in SQLite, as a service does",
             archiver::GROUP
         ));
-        self.watch(Duration::from_millis(TTL_MS + 1_000)).await;
+        let killed = Instant::now();
+        while self.archiver.stored_unconfirmed() == unconfirmed && killed.elapsed() < STEP {
+            tokio::time::sleep(ROUND).await;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
 
         for (partition, count) in production.stop().await? {
             *produced.entry(partition).or_default() += count;

@@ -67,6 +67,14 @@ impl Billing {
         eventually(read, holds)
     }
 
+    #[track_caller]
+    fn until_ownerless(&self) {
+        eventually(
+            || self.json("offsets show @")["offsets"].clone(),
+            |all| all.as_array().is_some_and(|all| all.iter().all(|shown| shown["member"] == "")),
+        );
+    }
+
     /// Exports the offsets, which must be those in the database, and returns the file.
     #[track_caller]
     fn export(&self, options: &str, is_exact: bool) -> String {
@@ -217,6 +225,8 @@ fn record_that_crashes_the_only_member_is_quarantined_and_the_others_finish() {
     let service = std::cell::RefCell::new(billing.start(&[("EXIT_AT", "0")]));
     let supervise = || {
         if service.borrow_mut().wait(Duration::from_millis(400)).is_some() {
+            // A process that starts earlier shares the partitions with its predecessor, which needs no search.
+            billing.until_ownerless();
             service.replace(billing.start(&[("EXIT_AT", "0")]));
         }
         billing.run("why @").0

@@ -35,6 +35,7 @@ pub mod replica;
 #[doc(hidden)]
 pub mod session;
 pub mod settings;
+mod version;
 mod views;
 mod web;
 
@@ -53,3 +54,5 @@ pub mod parts {
 
 pub use node::{Node, StartError};
 pub use settings::{NodeSettings, NodeSettingsError};
+#[doc(hidden)]
+pub use version::set_version;

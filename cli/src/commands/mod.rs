@@ -40,7 +40,7 @@ use crate::error::Failure;
 #[derive(Debug, Parser)]
 #[command(
     name = "tenure",
-    version,
+    version = tenure_version::VERSION,
     propagate_version = true,
     max_term_width = 100,
     after_help = "\

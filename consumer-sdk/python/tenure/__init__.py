@@ -6,6 +6,7 @@ from ._letters import DeadLetter, RetryReport
 from ._lock import Lease, lock
 from ._middleware import Invocation
 from ._native import Error, Message
+from ._native import __version__ as __version__
 from ._service import Service
 
 __all__ = [

@@ -8,6 +8,8 @@ _B = TypeVar("_B", default=None, covariant=True)
 
 _Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | None]
 
+__version__: str
+
 # The decorator only declares the constructor and the read-only fields.
 @final
 @dataclass(frozen=True, eq=False, match_args=False)

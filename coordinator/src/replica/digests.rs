@@ -112,7 +112,7 @@ impl Digests {
         // A question of a later version asks for more, never for something else.
         let asked = form::NodeQuestion::decode(question).unwrap_or_default();
         let digest = self.at(Index(asked.digest_at)).map(|digest| digest.0);
-        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let version = crate::version::version().to_owned();
         let disk = match room {
             Room::Enough => 0,
             Room::Reserve => 1,

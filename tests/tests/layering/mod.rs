@@ -39,6 +39,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer { package: "tenure-platform", ours: &[], others: &["rustix"] },
     Layer { package: "tenure-text", ours: &[], others: &[] },
+    Layer { package: "tenure-version", ours: &[], others: &[] },
     Layer { package: "tenure-planner", ours: &["tenure-model"], others: &[] },
     Layer {
         package: "tenure-proto",
@@ -146,7 +147,7 @@ const LAYERS: &[Layer] = &[
         ours: &["tenure", "tenure-sink-postgres", "tenure-sink-sqlite"],
         others: &["anyhow", "futures", "parking_lot", "thiserror", "tokio", "tracing", "tracing-subscriber"],
     },
-    Layer { package: "tenure-python", ours: &["tenure", "tenure-host"], others: &["pyo3"] },
+    Layer { package: "tenure-python", ours: &["tenure", "tenure-host", "tenure-version"], others: &["pyo3"] },
 ];
 
 /// Top of the house: the program and the tests may use every crate.

@@ -41,6 +41,7 @@ mod replay;
 mod retention;
 mod together;
 mod unclean_election;
+mod version;
 mod why;
 
 struct Dev {

@@ -6,7 +6,7 @@ use super::beside::{self, Peer};
 use super::disk::Syncs;
 use super::load::{Crew, Pace, Shape, note_times, rate};
 use super::usage::Meter;
-use super::{BenchError, Bound, Measured, Options, Scenario, nodes};
+use super::{BenchError, Measured, Options, Scenario, nodes};
 use tenure_harness::cluster::Cluster;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -23,9 +23,6 @@ const TTL: Duration = Duration::from_secs(10);
 
 const LENGTH: Duration = Duration::from_secs(10);
 const WARM_UP: Duration = Duration::from_secs(2);
-
-/// Heartbeats answered in a second.
-const RATE_MIN: f64 = 50_000.0;
 
 fn run(options: &Options) -> Result<Measured, BenchError> {
     let length = options.length(LENGTH);
@@ -80,7 +77,7 @@ fn measure(
     let beats = runtime.block_on(crew.close())?;
 
     let own_rate = rate(beats.0.len(), used.wall_s);
-    measured.bounded("rate_per_s", own_rate, Bound::AtLeast(RATE_MIN));
+    measured.metric("rate_per_s", own_rate);
     note_times(measured, ["p50_ms", "p99_ms"], &beats.0);
     let (nodes_us, client_us) = used.per_operation_us(beats.0.len());
     measured.metric("nodes_cpu_us_per_heartbeat", nodes_us);

@@ -14,6 +14,7 @@ mod heartbeats;
 mod load;
 mod locks;
 mod machine;
+mod network;
 mod nodes;
 mod plan;
 mod publish;
@@ -86,6 +87,8 @@ pub struct Options {
     pub partitions: Option<u16>,
     /// The only phase, for `service`.
     pub phase: Option<Phase>,
+    /// The delay between workers and the database, for `service` and `python`.
+    pub round_trip: Duration,
     /// Little of everything: whether it works, not how fast it is.
     pub is_small: bool,
 }

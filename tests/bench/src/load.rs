@@ -3,25 +3,22 @@
 mod clients;
 mod commits;
 mod session;
-mod wire;
 
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use hdrhistogram::Histogram;
-use tenure_identity::{Connector, Credentials, Line};
+use tenure_identity::{Connector, Credentials};
 use tenure_model::{TopicId, TopicName};
 use tenure_proto::v1;
-use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tonic::Response;
-use tonic::codegen::Service as _;
 use tonic::transport::{Channel, Endpoint};
 
 use super::{BenchError, Measured};
 pub(super) use clients::{Client, time_all};
-pub(super) use commits::{Calls, Committer, Stretch, commit_all};
+pub(super) use commits::{Committer, Stretch, commit_all};
 use session::Session;
 pub(super) use session::{Beats, Pace};
 
@@ -108,8 +105,6 @@ impl Shape {
 /// One member with its session.
 pub(super) struct Member {
     pub(super) name: String,
-    /// The raft leader that it joined at.
-    place: Place,
     pub(super) channel: Channel,
     held: watch::Receiver<Vec<v1::HeldPartition>>,
     session: JoinHandle<Result<Beats, BenchError>>,
@@ -144,7 +139,7 @@ impl Crew {
                 let held = session.held();
                 let (open, closing) = oneshot::channel();
                 let session = tokio::spawn(session.run(interval, paced, closing));
-                Ok::<_, BenchError>(Member { name, place, channel, held, session, _open: open })
+                Ok::<_, BenchError>(Member { name, channel, held, session, _open: open })
             }
         });
         let crew = Self { members: try_join_all(members).await?, shape, pace };
@@ -234,16 +229,6 @@ impl Place {
             None => endpoint.connect_lazy(),
             Some(found) => endpoint.connect_with_connector_lazy(Connector::new(found.clone())),
         })
-    }
-
-    async fn connect(&self) -> Result<Box<dyn Line>, BenchError> {
-        if let Some(credentials) = &self.credentials {
-            let node = format!("http://{}", self.address).parse()?;
-            return Ok(Connector::new(credentials.clone()).call(node).await?.into_inner());
-        }
-        let socket = TcpStream::connect(&self.address).await?;
-        socket.set_nodelay(true)?;
-        Ok(Box::new(socket))
     }
 }
 

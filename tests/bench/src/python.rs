@@ -1,9 +1,12 @@
 //! The Python package compared with other Python consumers. The measurement is in `tests/python/bench`.
 
+mod network;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
+use tempfile::TempDir;
 use tenure_harness::cluster::Cluster;
 use tenure_harness::servers::{Kafka, Postgres};
 
@@ -29,8 +32,15 @@ const CONSUMERS: [[&str; 3]; 4] = [
 ];
 
 fn run(options: &Options) -> Result<Measured, BenchError> {
+    if !options.round_trip.is_zero() {
+        return network::run(options);
+    }
+
     let (record_count, round_count) = if options.is_small { (12_000, 1) } else { (300_000, 3) };
-    let result = measure(record_count, options.rounds.unwrap_or(round_count))?;
+    let bench = Bench::start()?;
+    let mut script = bench.script("measure.py", PARTITIONS);
+    script.args([record_count, options.rounds.unwrap_or(round_count)].map(|n| n.to_string()));
+    let result: Value = serde_json::from_slice(&output(&mut script)?)?;
 
     let mut measured = Measured::default();
     measured.setup("records", record_count);
@@ -60,27 +70,39 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     Ok(measured)
 }
 
-/// `TENURE_BENCH_PYTHON` names an interpreter that has the packages already.
-fn measure(record_count: u32, round_count: u32) -> Result<Value, BenchError> {
-    let environment = tempfile::tempdir()?;
-    let python = match std::env::var_os("TENURE_BENCH_PYTHON") {
-        Some(python) => python.into(),
-        None => install(environment.path())?,
-    };
-    let (kafka, postgres, cluster) = (Kafka::start()?, Postgres::start()?, Cluster::start(1));
+/// An interpreter with the packages, and the servers.
+struct Bench {
+    python: PathBuf,
+    kafka: Kafka,
+    postgres: Postgres,
+    cluster: Cluster,
+    _environment: TempDir,
+}
 
-    let mut command = Command::new(python);
-    command
-        .args([
-            "tests/python/bench/measure.py",
-            &record_count.to_string(),
-            &round_count.to_string(),
-        ])
-        .env("TOPIC", kafka.new_topic("orders", PARTITIONS))
-        .env("KAFKA_BOOTSTRAP", kafka.bootstrap())
-        .env("DATABASE_URL", postgres.url())
-        .env("TENURE_COORDINATORS", cluster.addresses().join(","));
-    Ok(serde_json::from_slice(&output(&mut command)?)?)
+impl Bench {
+    /// `TENURE_BENCH_PYTHON` names an interpreter that has the packages already.
+    fn start() -> Result<Self, BenchError> {
+        let environment = tempfile::tempdir()?;
+        let python = match std::env::var_os("TENURE_BENCH_PYTHON") {
+            Some(python) => python.into(),
+            None => install(environment.path())?,
+        };
+
+        let (kafka, postgres, cluster) = (Kafka::start()?, Postgres::start()?, Cluster::start(1));
+        Ok(Self { python, kafka, postgres, cluster, _environment: environment })
+    }
+
+    /// The command that runs a script on a new topic.
+    fn script(&self, name: &str, partition_count: u16) -> Command {
+        let mut command = Command::new(&self.python);
+        command
+            .arg(format!("tests/python/bench/{name}"))
+            .env("TOPIC", self.kafka.new_topic("orders", partition_count))
+            .env("KAFKA_BOOTSTRAP", self.kafka.bootstrap())
+            .env("DATABASE_URL", self.postgres.url())
+            .env("TENURE_COORDINATORS", self.cluster.addresses().join(","));
+        command
+    }
 }
 
 /// Builds the release wheel, and installs it with the peers.

@@ -23,7 +23,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-const SIZES: [u16; 3] = [12, 120, 1200];
+const SIZES: [u16; 3] = [2, 12, 1200];
 const ROUNDS: u32 = 3;
 const DURATION: Duration = Duration::from_secs(3);
 
@@ -43,16 +43,18 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
         return Err("the worker was stopped".into());
     }
 
-    let only_size = options.partitions.or(options.is_small.then_some(SIZES[0]));
+    let only_size = options.partitions.or(options.is_small.then_some(SIZES[1]));
     let sizes = only_size.map_or(SIZES.to_vec(), |size| vec![size]);
+    // The other phases measure costs that do not depend on the network.
+    let only_phase = options.phase.or((!options.round_trip.is_zero()).then_some(Phase::Backlog));
     let plan = Plan {
-        phases: options.phase.map_or(Phase::value_variants().to_vec(), |phase| vec![phase]),
+        phases: only_phase.map_or(Phase::value_variants().to_vec(), |phase| vec![phase]),
         rounds: options.rounds.unwrap_or(if options.is_small { 1 } else { ROUNDS }),
         duration: options.length(DURATION),
         backlog_records: if options.is_small { BACKLOG_RECORDS / 10 } else { BACKLOG_RECORDS },
     };
 
-    let servers = Servers::start(options.is_small)?;
+    let servers = Servers::start(options)?;
     let mut samples = Samples::default();
     for size in &sizes {
         plan.measure(&servers, *size, &mut samples)?;
@@ -61,6 +63,7 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     let mut measured = Measured::default();
     nodes::note(&mut measured, &servers.cluster);
     measured.setup("partitions", sizes);
+    measured.setup("round_trip_ms", options.round_trip.as_secs_f64() * 1e3);
     measured.setup("rounds", plan.rounds);
     measured.setup("seconds", plan.duration.as_secs_f64());
     measured.setup("steady_records_per_s", phases::RECORDS_PER_S);
@@ -87,12 +90,7 @@ impl Plan {
                     .produce(self.backlog_records.saturating_sub(orders.count), Duration::ZERO)?;
             }
 
-            let programs: &[Program] = if phase == Phase::Idle {
-                &[Program::Service]
-            } else {
-                &[Program::Plain, Program::Service]
-            };
-            for &program in (0..self.rounds).flat_map(|_| programs) {
+            for &program in (0..self.rounds).flat_map(|_| phase.programs()) {
                 for (figure, value) in
                     phase.measure(servers, program, &mut orders, self.duration)?
                 {

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tenure_identity::Credentials;
 use tokio::runtime::Runtime;
 
-use super::load::{Calls, Committer, Crew, Pace, Place, Shape, commit_all, rate};
+use super::load::{Committer, Crew, Pace, Place, Shape, commit_all, rate};
 use super::{BenchError, Bound, Measured, Options, nodes};
 use tenure_harness::cluster::Cluster;
 use tenure_harness::process::tenure_bin;
@@ -99,8 +99,7 @@ impl Side {
 
     fn commit(&mut self, runtime: &Runtime, length: Duration) -> Result<(), BenchError> {
         let committers = std::mem::take(&mut self.committers);
-        let (committers, stretch) =
-            runtime.block_on(commit_all(committers, Calls::Lean, length))?;
+        let (committers, stretch) = runtime.block_on(commit_all(committers, length))?;
         self.committers = committers;
         self.commits += stretch.times.len();
         Ok(())

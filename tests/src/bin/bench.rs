@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a bench prints")]
 
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 use clap::Parser;
 use tenure_bench::{self as bench, Options, Peer, Phase, SCENARIOS, Scenario};
@@ -45,6 +46,9 @@ struct Args {
     /// Measures only this phase; with `service`.
     #[arg(long)]
     phase: Option<Phase>,
+    /// Adds this round-trip time to the database; with `service` or `python`.
+    #[arg(long, value_name = "MS", default_value_t = 0)]
+    round_trip_ms: u8,
 }
 
 fn main() -> ExitCode {
@@ -69,6 +73,10 @@ fn main() -> ExitCode {
         eprintln!("error: --partitions and --phase require the scenario `service`");
         return ExitCode::from(2);
     }
+    if args.round_trip_ms > 0 && !["service", "python"].contains(&scenario.name) {
+        eprintln!("error: --round-trip-ms requires the scenario `service` or `python`");
+        return ExitCode::from(2);
+    }
     if let Err(error) = build_the_program() {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;
@@ -80,6 +88,7 @@ fn main() -> ExitCode {
         tls: args.tls,
         partitions: args.partitions,
         phase: args.phase,
+        round_trip: Duration::from_millis(args.round_trip_ms.into()),
         is_small: args.small,
     };
     match (scenario.run)(&options) {

@@ -109,6 +109,18 @@ fn service_benchmark_reports_its_bounded_metrics() {
 
 #[test]
 #[ignore = "full tier"]
+fn round_trip_limits_a_loop_that_waits_for_each_statement() {
+    let metrics = metrics("service", &["--round-trip-ms", "2", "--seconds", "4"], &[]);
+    let rate = |program| metrics[format!("{program}_12_backlog_per_s")].as_f64().unwrap();
+
+    // The sample may begin and end with a commit of 500 records.
+    assert!(rate("plain") <= 500.0 + 500.0 / 4.0, "{metrics}");
+    assert!(rate("pipelined") > rate("plain"), "{metrics}");
+    is_above_0(&metrics, "backlog_to_pipelined_ratio");
+}
+
+#[test]
+#[ignore = "full tier"]
 fn bench_of_locks_says_rates_and_times() {
     let metrics = metrics("locks", &[], &["lone_p50_ms", "busy_p50_ms"]);
     is_above_0(&metrics, "lone_per_s");

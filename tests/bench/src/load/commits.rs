@@ -10,25 +10,14 @@ use tenure_proto::v1;
 use tonic::transport::Channel;
 
 use super::super::BenchError;
-use super::wire::Wire;
-use super::{Member, Place, SECRET, histogram, record};
+use super::{Member, SECRET, histogram, record};
 
 /// What one member commits.
 pub(crate) struct Committer {
-    place: Place,
     client: v1::offsets_client::OffsetsClient<Channel>,
     request: v1::CommitRequest,
     /// Offset of every partition in the newest request that was acknowledged.
     acknowledged: u64,
-}
-
-/// How commits are called.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Calls {
-    /// By HTTP/2 of this program's own, which leaves the processors to the nodes.
-    Lean,
-    /// By the gRPC client that services use, and that a peer is called by.
-    Common,
 }
 
 /// What was acknowledged within a stretch of time.
@@ -70,8 +59,7 @@ impl Committer {
             secret: SECRET.to_vec(),
         };
         let client = v1::offsets_client::OffsetsClient::new(member.channel.clone());
-        let place = member.place.clone();
-        Self { place, client, request, acknowledged: 0 }
+        Self { client, request, acknowledged: 0 }
     }
 
     /// Commits to another node from now on.
@@ -94,10 +82,6 @@ impl Committer {
     /// The call's status; a verdict that is a refusal is one too.
     pub(crate) async fn send(&mut self) -> Result<u64, tonic::Status> {
         let answer = self.client.commit(self.request.clone()).await?.into_inner();
-        self.take(answer)
-    }
-
-    fn take(&mut self, answer: v1::CommitResponse) -> Result<u64, tonic::Status> {
         if answer.verdicts.len() != self.request.commits.len() {
             return Err(tonic::Status::internal("verdicts are missing"));
         }
@@ -124,31 +108,13 @@ impl Committer {
         Ok(())
     }
 
-    /// What lean calls go over.
-    async fn open(&self, calls: Calls) -> Result<Option<Wire>, BenchError> {
-        match calls {
-            Calls::Lean => Ok(Some(Wire::open(&self.place).await?)),
-            Calls::Common => Ok(None),
-        }
-    }
-
-    /// Commits until `stop`, over `wire` if there is one.
-    async fn run(
-        &mut self,
-        mut wire: Option<Wire>,
-        stop: &AtomicBool,
-    ) -> Result<Stretch, BenchError> {
+    /// Commits until `stop`.
+    async fn run(&mut self, stop: &AtomicBool) -> Result<Stretch, BenchError> {
         let mut stretch = Stretch::default();
         while !stop.load(Ordering::Relaxed) {
             let started = Instant::now();
             self.advance();
-            let index = match &mut wire {
-                Some(wire) => {
-                    let answer = wire.call("/tenure.v1.Offsets/Commit", &self.request).await?;
-                    self.take(answer)?
-                }
-                None => self.send().await?,
-            };
+            let index = self.send().await?;
             record(&mut stretch.times, started);
             stretch.entries.0 = stretch.entries.0.min(index);
             stretch.entries.1 = stretch.entries.1.max(index);
@@ -194,15 +160,13 @@ impl Committer {
 /// The first commit that was refused.
 pub(crate) async fn commit_all(
     committers: Vec<Committer>,
-    calls: Calls,
     length: Duration,
 ) -> Result<(Vec<Committer>, Stretch), BenchError> {
     let stop = Arc::new(AtomicBool::new(false));
-    let wires = try_join_all(committers.iter().map(|committer| committer.open(calls))).await?;
-    let tasks = committers.into_iter().zip(wires).map(|(mut committer, wire)| {
+    let tasks = committers.into_iter().map(|mut committer| {
         let stop = Arc::clone(&stop);
         tokio::spawn(async move {
-            let stretch = committer.run(wire, &stop).await;
+            let stretch = committer.run(&stop).await;
             stretch.map(|stretch| (committer, stretch))
         })
     });

@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use tenure_proto::v1;
+use tenure_proto::v1::membership_client::MembershipClient;
 use tenure_proto::v1::session_down::Down;
 use tenure_proto::v1::session_up::Up;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Streaming;
 
-use super::wire::Wire;
 use super::{BenchError, Place, histogram};
 
 /// How fast a session heartbeats.
@@ -54,7 +56,7 @@ pub(super) async fn first_grants(
 ) -> Result<Vec<v1::Assigned>, BenchError> {
     let mut session = Session::open(place, join).await?;
     loop {
-        let message: v1::SessionDown = session.wire.message().await?;
+        let message = session.receive().await?;
         let assignment = match message.down.ok_or("an empty message came down a session")? {
             Down::Joined(joined) => joined.assignment,
             Down::Assignment(assignment) => Some(assignment),
@@ -72,7 +74,8 @@ pub(super) async fn first_grants(
 
 /// A session that is open.
 pub(super) struct Session {
-    wire: Wire,
+    up: mpsc::UnboundedSender<v1::SessionUp>,
+    down: Streaming<v1::SessionDown>,
     /// Newest assignment that was acted on.
     version: u64,
     /// It is exactly what is held, and the node knows the short form of heartbeats.
@@ -92,11 +95,15 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) async fn open(place: &Place, join: v1::Join) -> Result<Self, BenchError> {
-        let mut wire = Wire::open(place).await?;
-        wire.begin("/tenure.v1.Membership/Session")?;
-        wire.send(&v1::SessionUp { up: Some(Up::Join(join)) })?;
+        let (up, sent) = mpsc::unbounded_channel();
+        up.send(v1::SessionUp { up: Some(Up::Join(join)) })?;
+
+        let mut client =
+            MembershipClient::new(place.channel()?).max_decoding_message_size(usize::MAX);
+        let down = client.session(UnboundedReceiverStream::new(sent)).await?.into_inner();
         Ok(Self {
-            wire,
+            up,
+            down,
             version: 0,
             is_short: false,
             held: BTreeMap::new(),
@@ -125,7 +132,7 @@ impl Session {
             let now = *pace.borrow_and_update();
             if now == Pace::Calm {
                 tokio::select! {
-                    message = self.wire.message() => self.take(message?, now)?,
+                    message = self.receive() => self.take(message?, now)?,
                     changed = pace.changed() => changed?,
                     _ = ticks.tick() => self.heartbeat()?,
                     _ = &mut closing => return Ok(Beats::of(&self.times)),
@@ -137,7 +144,7 @@ impl Session {
             }
             // One is always under way now: a change of pace is seen with its answer.
             tokio::select! {
-                message = self.wire.message() => self.take(message?, now)?,
+                message = self.receive() => self.take(message?, now)?,
                 _ = &mut closing => return Ok(Beats::of(&self.times)),
             }
         }
@@ -268,6 +275,10 @@ impl Session {
     }
 
     fn send(&mut self, up: Up) -> Result<(), BenchError> {
-        self.wire.send(&v1::SessionUp { up: Some(up) })
+        Ok(self.up.send(v1::SessionUp { up: Some(up) })?)
+    }
+
+    async fn receive(&mut self) -> Result<v1::SessionDown, BenchError> {
+        Ok(self.down.message().await?.ok_or("the session was closed")?)
     }
 }

@@ -38,6 +38,14 @@ pub enum Phase {
 type Figures = Result<Vec<(&'static str, f64)>, BenchError>;
 
 impl Phase {
+    pub(super) const fn programs(self) -> &'static [Program] {
+        match self {
+            Self::Idle => &[Program::Service],
+            Self::Backlog => &[Program::Plain, Program::Pipelined, Program::Service],
+            Self::Start | Self::Steady | Self::SharedKeys => &[Program::Plain, Program::Service],
+        }
+    }
+
     pub(super) fn measure(
         self,
         servers: &Servers,

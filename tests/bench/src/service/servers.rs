@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 
 use super::orders::{Keys, Orders};
 use super::workers::{JOB, Job, Program, SCHEMA};
-use crate::{BenchError, nodes};
+use crate::{BenchError, Options, network, nodes};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -20,17 +20,20 @@ pub(super) struct Servers {
     pub(super) kafka: Kafka,
     pub(super) postgres: Postgres,
     pub(super) cluster: Cluster,
+    /// Where workers reach the database.
+    database_port: u16,
 }
 
 impl Servers {
-    pub(super) fn start(is_small: bool) -> Result<Self, BenchError> {
+    pub(super) fn start(options: &Options) -> Result<Self, BenchError> {
         let mut postgres = Postgres::start()?;
         postgres.sql("postgres", "ALTER SYSTEM SET track_commit_timestamp = on");
         postgres.restart();
 
         let kafka = Kafka::start()?;
-        let cluster = Cluster::start_with(nodes::COUNT, nodes::settings(is_small));
-        Ok(Self { kafka, postgres, cluster })
+        let cluster = Cluster::start_with(nodes::COUNT, nodes::settings(options.is_small));
+        let database_port = network::delayed(postgres.port(), options.round_trip)?;
+        Ok(Self { kafka, postgres, cluster, database_port })
     }
 
     /// Starts a worker with a new group and a new database.
@@ -45,6 +48,7 @@ impl Servers {
         let database = block_on(url.parse::<PostgresUrl>()?.connect())?;
         block_on(database.batch_execute(SCHEMA))?;
 
+        let url = self.postgres.url_of(&group, self.database_port);
         let job = Job { program, keys, group, topic: orders.topic.clone() };
         let mut command = Command::new(std::env::current_exe()?);
         command

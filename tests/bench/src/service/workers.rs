@@ -1,7 +1,8 @@
-//! The two programs that are compared. Each runs in a child process until it is killed.
+//! The programs that are compared. Each runs in a child process until it is killed.
 
 use std::collections::BTreeMap;
 
+use futures::future::try_join_all;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, Message as _};
@@ -27,9 +28,14 @@ const UPSERT: &str = "INSERT INTO balances VALUES ($1, $2, $3) \
 const STORE_OFFSETS: &str = "INSERT INTO offsets SELECT * FROM unnest($1::int[], $2::bigint[]) \
     ON CONFLICT (partition) DO UPDATE SET next_offset = excluded.next_offset";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub(super) enum Program {
+    /// An unfenced loop that waits for each statement.
     Plain,
+    /// The same loop, which sends all statements of a batch before it waits.
+    Pipelined,
     Service,
 }
 
@@ -45,7 +51,7 @@ pub(super) struct Job {
 pub(super) async fn run(job: Job) -> Result<(), BenchError> {
     match job.program {
         // As a task, it shares a thread with its connection.
-        Program::Plain => tokio::spawn(plain_loop(job)).await?,
+        Program::Plain | Program::Pipelined => tokio::spawn(plain_loop(job)).await?,
         Program::Service => {
             let service = Service::from_env(&job.group)?.with_state(job.keys);
             Ok(service.on(job.topic, bill).run().await?)
@@ -82,12 +88,20 @@ async fn plain_loop(job: Job) -> Result<(), BenchError> {
         let messages = poll(&consumer, limits).await?;
         let tx = client.transaction().await?;
 
-        let mut offsets = BTreeMap::new();
+        let (mut offsets, mut pipeline) = (BTreeMap::new(), Vec::new());
         for message in messages {
             let order: Order = serde_json::from_slice(message.payload().unwrap_or_default())?;
-            tx.execute(&upsert, &[&order.account(job.keys), &order.cents, &order.sent_at]).await?;
+            let (tx, upsert, account) = (&tx, &upsert, order.account(job.keys));
+            let write =
+                async move { tx.execute(upsert, &[&account, &order.cents, &order.sent_at]).await };
+            if job.program == Program::Pipelined {
+                pipeline.push(write);
+            } else {
+                write.await?;
+            }
             offsets.insert(message.partition(), message.offset() + 1);
         }
+        try_join_all(pipeline).await?;
 
         let (partitions, offsets): (Vec<i32>, Vec<i64>) = offsets.into_iter().unzip();
         tx.execute(&store_offsets, &[&partitions, &offsets]).await?;

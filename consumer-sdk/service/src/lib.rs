@@ -1,18 +1,4 @@
-//! Kafka consumer services whose database writes are fenced and applied exactly once.
-//!
-//! A [`Service`] calls a handler with each [`Message`] and an open transaction, which also stores the offset and checks the
-//! owner's epoch. The type of that transaction selects the database:
-//!
-//! | Handler argument | Cargo feature |
-//! |---|---|
-//! | `&mut postgres::Tx` | `postgres` |
-//! | `&mut postgres_sqlx::Tx` | `postgres-sqlx` |
-//! | `&mut mysql::Tx` | `mysql` |
-//! | `&mut sqlite::Tx` | `sqlite` |
-//! | [`&mut NoTx`](NoTx): offsets at the coordinator, at least once | none |
-//!
-//! See `docs/tutorial.md` and `docs/develop/services.md` in the repository.
-
+#![doc = include_str!("overview.md")]
 #![warn(missing_docs)]
 
 mod backlog;

@@ -9,32 +9,34 @@ use crate::failure::Failure;
 use crate::sink::BoxError;
 use crate::source::Record;
 
-/// Error of a handler that says more than that it failed. It counts anywhere in the chain of what the handler returns.
+/// An error with which a handler names a failing record or requests a pause. It takes effect anywhere in the source
+/// chain of the error that the handler returns.
 #[derive(Debug, thiserror::Error)]
 pub enum HandlerError {
-    /// One record is to blame.
+    /// One record caused the failure.
     FailedAt {
         /// Offset of the record.
         offset: NextOffset,
-        /// What went wrong.
+        /// The cause.
         source: BoxError,
     },
-    /// Nothing is to blame: the handler is run again after a pause. Never counted as a failure.
+    /// The handler restarts after a pause. This does not count as a failure.
     PauseFor {
-        /// How long.
+        /// The duration of the pause.
         length: Duration,
-        /// What is waited for, shown to operators.
+        /// The reason, which operators see.
         source: BoxError,
     },
 }
 
 impl HandlerError {
-    /// Blames one record.
+    /// Names the record that caused the failure.
     pub fn failed_at(record: &Record, source: impl Into<BoxError>) -> Self {
         Self::FailedAt { offset: record.offset, source: source.into() }
     }
 
-    /// Asks to be run again after `length`, without this being a failure; `reason` is shown to operators meanwhile.
+    /// Requests a restart of the handler after `length`, which does not count as a failure. Operators see `reason`
+    /// meanwhile.
     pub fn pause_for(length: Duration, reason: impl Into<BoxError>) -> Self {
         Self::PauseFor { length, source: reason.into() }
     }

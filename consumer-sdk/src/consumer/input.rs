@@ -16,20 +16,19 @@ use crate::offsets::Tracker;
 use crate::partition::{End, LostCause, Phase, Ramp};
 use crate::source::{Record, RecordStream};
 
-/// How much one batch takes.
+/// Limits on the size of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Records; 0 counts as 1. Default 500.
+    /// Maximum number of records; 0 counts as 1. Default 500.
     pub records: usize,
-    /// Bytes of keys and values; a single larger record is a batch of its own. Default 4 MiB.
+    /// Maximum size of the keys and values. A larger record forms a batch of its own. Default 4 MiB.
     pub bytes: usize,
-    /// How long to wait for more once the first record is there; the first batch of an ownership does not wait.
-    /// Default 10 ms.
+    /// How long to wait for more records after the first. The first batch of a grant does not wait. Default 10 ms.
     pub wait: Duration,
 }
 
 impl Limits {
-    /// The defaults, for a `const`.
+    /// The defaults, for use in a `const`.
     pub const DEFAULT: Self =
         Self { records: 500, bytes: 4 * 1024 * 1024, wait: Duration::from_millis(10) };
 }
@@ -43,16 +42,16 @@ impl Default for Limits {
 /// Records that are delivered one by one before they are counted together.
 const UNCOUNTED_MAX: usize = 16;
 
-/// What a handler does, apart from being alive.
+/// The activity that a handler reports with [`Input::report`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum HandlerPhase {
-    /// It loads state and reads no records yet; the share that is done, 0 to 1.
+    /// The handler is loading state and does not read records yet. The value is its progress, from 0 to 1.
     Loading(f32),
-    /// It reads records.
+    /// The handler is reading records.
     Running,
 }
 
-/// Records of one owned partition, in order. Ends when the partition is asked for, lost, or the consumer shuts down.
+/// The records of an owned partition, in order. The input ends when the partition is revoked or lost, or at shutdown.
 ///
 /// It also ends, as [`End::Lost`], when the handler must restart at the home's offset: after a failed write that it did not
 /// repeat, or when the home or the source has lost data.
@@ -102,10 +101,11 @@ impl Input {
         &self.scope.running.parts
     }
 
-    /// Waits for the next records. Nothing: the ownership ends, [`Input::ending`] says how; nothing comes after.
+    /// Waits for the next batch. Returns `None` once the input has ended; [`Input::ending`] gives the reason.
     ///
-    /// Cancel-safe: dropped before it answers, it has taken nothing. With the offsets at the coordinator it also
-    /// waits while [`UNDONE_RECORDS_MAX`](crate::offsets::UNDONE_RECORDS_MAX) delivered records are not done.
+    /// This method is cancel safe: no record is lost if the future is dropped. If the coordinator stores the offsets,
+    /// it also waits while [`UNDONE_RECORDS_MAX`](crate::offsets::UNDONE_RECORDS_MAX) delivered records are not marked
+    /// as done.
     pub async fn next_batch(&mut self, limits: &Limits) -> Option<Batch> {
         let (control, journal) = (Arc::clone(&self.scope.control), Arc::clone(&self.journal));
         journal.more_requested();
@@ -125,8 +125,9 @@ impl Input {
         }
     }
 
-    /// Waits for the next record; for work that is done one by one, at less cost than batches of one. Nothing: as
-    /// [`Input::next_batch`], with which it may be mixed. Cancel-safe in the same way.
+    /// Waits for the next record, which is cheaper than a batch of one. Returns `None` once the input has ended.
+    ///
+    /// This method is cancel safe, and may be mixed with [`Input::next_batch`].
     pub async fn next_record(&mut self) -> Option<Record> {
         self.journal.more_requested();
         loop {
@@ -157,7 +158,7 @@ impl Input {
         }
     }
 
-    /// How the ownership ends; nothing while it goes on.
+    /// Why the input has ended, or `None` if it has not.
     #[must_use]
     pub fn ending(&self) -> Option<End> {
         self.scope
@@ -185,18 +186,18 @@ impl Input {
         }
     }
 
-    /// Waits until the ownership ends, for a `select!` in long work.
+    /// Waits until the input ends. Use it in a `select!` to interrupt long work.
     pub async fn ended(&self) -> End {
         self.or_interrupted(self.scope.control.ended()).await
     }
 
-    /// Waits until the partition is lost; an orderly end (revoked, shutdown) is passed over.
+    /// Waits until the partition is lost. A revocation or shutdown does not end the wait.
     pub async fn lost(&self) -> End {
         self.or_interrupted(self.scope.control.lost()).await
     }
 
-    /// Waits until the member's lease is at risk: two heartbeats in a row have no answer. Answers when it ends, on the
-    /// clock of the grant's lease, unless one comes before.
+    /// Waits until two consecutive heartbeats have had no response. Returns the time, on the lease's clock, at which
+    /// the lease expires unless it is renewed.
     pub async fn lease_at_risk(&self) -> Tick {
         self.parts().events.lease_at_risk().await
     }
@@ -207,21 +208,21 @@ impl Input {
         self.parts().events.is_at_risk()
     }
 
-    /// The next offset to be delivered.
+    /// The offset of the next record to be delivered.
     #[must_use]
     pub fn position(&self) -> NextOffset {
         self.scope.control.position()
     }
 
-    /// Records between the next one to be delivered and the end of the partition, as the source last heard it; nothing
-    /// where it does not tell. Asks nobody.
+    /// The number of records from [`Input::position`] to the last known end of the partition, or `None` if the source
+    /// does not report the end. This makes no request.
     #[must_use]
     pub fn lag(&self) -> Option<u64> {
         let end = self.parts().source.end_offset(self.scope.grant.partition)?;
         Some(end.get().saturating_sub(self.position().get()))
     }
 
-    /// Says what the handler does, so that loading state is not taken for a partition that does not advance. It counts
+    /// Reports the handler's activity, so that a partition that loads state is not reported as stalled. It applies
     /// until the next report or record.
     pub fn report(&self, phase: HandlerPhase) {
         self.scope.control.set_loading(matches!(phase, HandlerPhase::Loading(_)));
@@ -386,7 +387,7 @@ impl Input {
     }
 }
 
-/// Records with rising offsets; never empty.
+/// Records of one partition, in offset order. A batch is never empty.
 #[derive(Clone, Debug)]
 pub struct Batch {
     records: Vec<Record>,
@@ -400,7 +401,7 @@ impl Batch {
         &self.records
     }
 
-    /// The records, one by one.
+    /// Iterates over the records.
     pub fn iter(&self) -> std::slice::Iter<'_, Record> {
         self.records.iter()
     }
@@ -411,8 +412,8 @@ impl Batch {
         self.records.first().map_or(self.next, |record| record.offset)
     }
 
-    /// Offset to read after the last record: what to commit once all of them are done. Past what follows it and is no
-    /// record, as far as that is known.
+    /// The offset to commit once all records are processed. It is past any transaction markers and aborted records that
+    /// are known to follow the batch.
     #[must_use]
     pub const fn next(&self) -> NextOffset {
         self.next

@@ -1,7 +1,7 @@
-//! The consumer: joins a group, owns partitions one by one, and runs a handler for each.
+//! The consumer, which joins a group and runs a handler for each partition that it owns.
 //!
-//! Each grant has a task of its own: acquire, handler, drain, release. Grants share nothing that one of them could
-//! hold up for the others.
+//! Each grant has its own task, which acquires the partition, runs the handler, drains and releases. A slow partition
+//! does not delay the others.
 
 mod buffer;
 mod builder;
@@ -74,9 +74,9 @@ use crate::session::{EndCause, Extensions, Session, SessionConfig, SessionEvent}
 use crate::sink::{BoxError, FencedSink};
 use crate::source::RecordSource;
 
-/// A member of a group that is ready to run.
+/// A configured member of a group. Start it with [`Consumer::run`].
 ///
-/// The type of its home is in the hands of its handler alone: what runs the handler is compiled in this crate.
+/// `S` is the sink that stores the offsets, and determines the writer that handlers receive.
 pub struct Consumer<S: FencedSink = CoordinatorOffsets> {
     member: Member,
     home: PhantomData<fn() -> S>,
@@ -99,8 +99,8 @@ impl<S: FencedSink> fmt::Debug for Consumer<S> {
 }
 
 impl Consumer<CoordinatorOffsets> {
-    /// Starts to describe a consumer of `topics` in `group`, which reads from `source` and finds its raft leader from
-    /// `coordinators` (`host:port` of any nodes).
+    /// Creates a builder for a consumer of `topics` in `group` that reads from `source`. `coordinators` lists the
+    /// `host:port` of one or more nodes, through which the consumer finds the Raft leader.
     #[must_use]
     pub fn builder(
         group: GroupId,
@@ -113,7 +113,7 @@ impl Consumer<CoordinatorOffsets> {
 }
 
 impl<S: FencedSink> Consumer<S> {
-    /// What this consumer did so far; readable while it runs.
+    /// The consumer's counters, which can be read while it runs.
     #[must_use]
     pub fn counters(&self) -> Arc<Counters> {
         Arc::clone(&self.member.parts.counters)
@@ -125,13 +125,13 @@ impl<S: FencedSink> Consumer<S> {
         self.member.parts.reporter.clone()
     }
 
-    /// Starts a shutdown from elsewhere.
+    /// A handle with which another task shuts the consumer down.
     #[must_use]
     pub fn stopper(&self) -> Stopper {
         Stopper { stop: self.member.stop.clone() }
     }
 
-    /// Whether the consumer is in the group, from elsewhere.
+    /// A handle for a readiness probe.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         Readiness {
@@ -140,7 +140,7 @@ impl<S: FencedSink> Consumer<S> {
         }
     }
 
-    /// Looks into this consumer while it runs.
+    /// A handle that reports the consumer's partitions and counters while it runs.
     #[must_use]
     pub fn inspector(&self) -> Inspector {
         Inspector {
@@ -150,7 +150,7 @@ impl<S: FencedSink> Consumer<S> {
         }
     }
 
-    /// What happens to this consumer from now on, for frameworks that show it or act on it.
+    /// Subscribes to the consumer's later lifecycle events.
     #[must_use]
     pub fn lifecycle(&self) -> LifecycleEvents {
         self.member.parts.events.listen()
@@ -158,18 +158,19 @@ impl<S: FencedSink> Consumer<S> {
 
     /// Joins the group and runs `handler` once for each owned partition, until it is stopped.
     ///
-    /// The handler runs as a task of its own. It returns `Ok` once its input has ended; an early return gives the
-    /// partition back, and the coordinator grants it again, later. What an error or a panic does is the
-    /// [`ErrorPolicy`]'s; by default it gives the partition back too. After a sink outage the handler restarts, whatever
-    /// the policy. An error that has `Fenced` in its chain is a quiet end: a newer owner exists.
+    /// Each call of the handler runs in its own task, and should return `Ok` once its input has ended. If it returns
+    /// earlier, the partition is released and granted again after a backoff. The [`ErrorPolicy`] decides what follows
+    /// an error or a panic; by default, the partition is released too. After a sink outage, the handler restarts
+    /// regardless of the policy. An error caused by `Fenced` is not a failure: it means that the partition has a newer
+    /// owner.
     ///
-    /// A handler that does not return by its deadline is aborted, which takes effect at its next `.await`. One that is
-    /// stuck in code without any is not stopped by this process: its lease is, so that its writes are refused locally,
-    /// and the resource refuses them by epoch. The partition is given back meanwhile.
+    /// A handler that misses its drain deadline is aborted at its next `.await`, and the partition is released. Code
+    /// that blocks cannot be aborted, but its grant ends, so the SDK refuses its writes, and so does the sink once the
+    /// next owner has registered.
     ///
     /// # Errors
     ///
-    /// [`ConsumerError`] when the membership ended and is not to be taken up again.
+    /// [`ConsumerError`] if the membership has ended and the consumer must not rejoin.
     pub async fn run<F, Fut>(self, handler: F) -> Result<Stopped, ConsumerError>
     where
         F: Fn(Owned<S>) -> Fut + Send + Sync + 'static,
@@ -178,17 +179,16 @@ impl<S: FencedSink> Consumer<S> {
         self.member.run(any_handler(handler)).await
     }
 
-    /// As [`Consumer::run`], with `prepare` run ahead of each partition that is to come, while its present owner still
-    /// works: to load state, open connections, fill caches. `own` gets what it made.
+    /// Like [`Consumer::run`], but calls `prepare` for each incoming partition while its current owner is still
+    /// working. Use it to load state, open connections or fill caches. `own` receives the result.
     ///
-    /// The coordinator waits for `prepare` before it asks the present owner, at most for its prepare deadline (30 s by
-    /// default), and then the move costs as little as the last drain. What is loaded early is a hint: between then and
-    /// the cut-over the owner has gone on. Catch it up to [`Owned::resume`], which is read after the fence is in.
-    /// Records are read ahead meanwhile too, and used only if they continue from the resume point.
+    /// The coordinator revokes the partition once `prepare` has returned or the prepare deadline (30 s by default) has
+    /// passed, so the partition pauses only for the drain. The current owner continues meanwhile, so prepared state may
+    /// be out of date: bring it up to [`Owned::resume`], which is read after the epoch is registered. Records are
+    /// prefetched too, and used only if they continue from that offset.
     ///
-    /// A partition that comes without a preparation (its owner died, a start of the group) and one whose preparation
-    /// failed are prepared once they are acquired; there an error counts as the handler's. So is one whose handler is
-    /// run again.
+    /// `prepare` runs after the partition is acquired if there was no time for it (the owner died or the group is
+    /// starting), if it failed, or if the handler restarts. Its error then counts as the handler's.
     ///
     /// # Errors
     ///
@@ -299,15 +299,15 @@ impl Member {
     }
 }
 
-/// Starts a clean shutdown. Cheap to clone.
+/// Shuts a consumer down gracefully. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Stopper {
     stop: watch::Sender<Option<Duration>>,
 }
 
 impl Stopper {
-    /// Asks the consumer to drain, release its partitions at their final offsets and leave. [`Consumer::run`] returns
-    /// within `deadline`, whatever handlers, source and coordinator do. Only the first call counts.
+    /// Makes the consumer drain, release its partitions at their final offsets and leave the group. [`Consumer::run`]
+    /// returns within `deadline`, even if a handler, the source or the coordinator hangs. Later calls have no effect.
     pub fn stop(&self, deadline: Duration) {
         self.stop.send_if_modified(|stop| {
             let first = stop.is_none();
@@ -317,7 +317,7 @@ impl Stopper {
     }
 }
 
-/// Whether a consumer is in its group, or all of several. Cheap to clone.
+/// Reports whether one or more consumers are ready. Cheap to clone.
 #[derive(Clone)]
 pub struct Readiness {
     coordinators: Vec<watch::Receiver<Option<Weak<dyn Coordinator>>>>,
@@ -353,7 +353,7 @@ impl Readiness {
         })
     }
 
-    /// Readiness of a process with more than one consumer.
+    /// Combines two handles, for a process that runs several consumers.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.coordinators.extend(other.coordinators);
@@ -362,7 +362,7 @@ impl Readiness {
     }
 }
 
-/// How a consumer that was asked to stop has ended.
+/// The result of a requested shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stopped {
     /// Whether every handler returned, every partition was released and the source ended within the deadline.
@@ -371,13 +371,13 @@ pub struct Stopped {
     pub handlers_aborted: usize,
 }
 
-/// Why a consumer ended without being asked to.
+/// Why a consumer ended without a request to stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumerError {
-    /// The membership is over.
+    /// The membership has ended.
     #[error("the membership has ended: {0}")]
     MembershipEnded(EndCause),
-    /// The session's thread has ended without a word.
+    /// The session's thread ended unexpectedly.
     #[error("the session has ended unexpectedly: this is a bug")]
     SessionGone,
 }

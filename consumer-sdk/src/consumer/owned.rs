@@ -14,7 +14,7 @@ use super::prepare::Loaded;
 use crate::grant::Grant;
 use crate::sink::{BoxError, FencedSink, Recorder, Role};
 
-/// One owned partition: registered at every sink, verified, and at its resume point.
+/// An owned partition whose epoch is registered at every sink and verified by the coordinator.
 pub struct Owned<S: FencedSink> {
     pub(super) parts: OwnedParts<S::Writer>,
 }
@@ -53,13 +53,13 @@ impl<S: FencedSink> Owned<S> {
         &self.parts.grant
     }
 
-    /// Where reading starts.
+    /// The offset at which reading starts.
     #[must_use]
     pub const fn resume(&self) -> NextOffset {
         self.parts.resume
     }
 
-    /// The records, and the writer of the home.
+    /// Splits the partition into its records and the home's writer.
     #[must_use]
     pub fn split(self) -> (Input, S::Writer) {
         (self.parts.input, self.parts.writer)

@@ -12,19 +12,18 @@ use crate::partition::{AfterRetries, RetryPolicy};
 use crate::sink::BoxError;
 use crate::source::Record;
 
-/// What is done when a handler fails or panics while its partition is owned. Default: no retry, [`Then::Fail`].
+/// What happens when a handler fails or panics. The default is no retry, and then [`Then::Fail`].
 ///
-/// The handler is run again on the same grant, from the offset that the home has, with a writer and an input of its
-/// own. It is run again at most `count` times in a row; once the home's offset has moved, the count starts anew. After
-/// a failure the input hands out one record at a time until the records that the failed run had are passed, so that a
-/// handler that commits each batch stops at the record that it fails on. A failed batch is split this way even
-/// without retries.
+/// A retry runs the handler again under the same grant, from the home's offset, with a new input and writer. The retry
+/// count restarts whenever that offset moves. After a failure, the input delivers the records of the failed run one at
+/// a time, so that a handler that commits each batch stops exactly at the failing record. A failed batch is split this
+/// way even without retries.
 ///
 /// The policy does not apply to [outages](crate::sink::ErrorClass::is_outage) of a sink: they use no retries, and never
 /// park a partition or make a dead letter.
 ///
-/// Nothing is run again once the partition is revoked, lost or shut down, after an error that says fenced, or after a
-/// handler that returned `Ok` though its input had not ended.
+/// There is no retry after the partition is revoked or lost, at shutdown, after a `Fenced` error, or if the handler
+/// returned `Ok` before its input ended.
 ///
 /// ```
 /// use std::time::Duration;
@@ -45,7 +44,7 @@ pub struct ErrorPolicy {
 }
 
 impl ErrorPolicy {
-    /// Runs a failed handler again at most `count` times in a row; then [`Then::Fail`].
+    /// Retries a failed handler at most `count` times in a row, and then applies [`Then::Fail`].
     #[must_use]
     pub fn retry(count: u32, backoff: Backoff) -> Self {
         Self { retries: count, backoff, then: Then::Fail }
@@ -72,11 +71,12 @@ impl ErrorPolicy {
 /// What follows the last retry.
 #[derive(Clone, Debug, Default)]
 pub enum Then {
-    /// The partition is given back with the error; the coordinator grants it again, later, perhaps elsewhere.
+    /// The partition is released with the error. The coordinator grants it again after a backoff, possibly to another
+    /// member.
     #[default]
     Fail,
-    /// The partition stays owned and stands still, with the error shown, until it is revoked (`tenure resume`, a move, a
-    /// rebalance) or the process ends.
+    /// The member keeps the partition and stops reading it. Operators see the error until the partition is revoked (by
+    /// `tenure resume`, a move or a rebalance) or the process exits.
     Park,
     /// The failing record goes to a function and is skipped.
     DeadLetter(DeadLetterSink),
@@ -86,16 +86,15 @@ pub enum Then {
 }
 
 impl Then {
-    /// Hands the failing record to `sink`, and skips it once that answered `Ok`; an error or a panic of `sink` is
-    /// tried again, with the policy's pauses, while the partition is owned.
+    /// Passes the failing record to `sink`, and skips it once that returns `Ok`. If `sink` fails or panics, it is
+    /// retried with the policy's backoff for as long as the partition is owned.
     ///
-    /// The failing record is the one that the handler names by [`HandlerError::failed_at`](super::HandlerError::failed_at), or else the first one that
-    /// the home does not have. A failure without a delivered record to blame gives the partition back, as
-    /// [`Then::Fail`].
+    /// The failing record is the one named by [`HandlerError::failed_at`](super::HandlerError::failed_at), or else the
+    /// first uncommitted one. If no record was delivered, the partition is released as with [`Then::Fail`].
     ///
-    /// With the offsets at the coordinator, the offset moves past the record only after `sink` answered. With a sink
-    /// as home, it moves with the handler's next write. In both cases the same record may come again after a crash:
-    /// keep it under its [idempotency key](Record::idempotency_key).
+    /// If the coordinator is the home, the offset moves past the record after `sink` returns. If a sink is the home, it
+    /// moves with the handler's next write. In either case a crash may repeat the call, so store the record under its
+    /// [idempotency key](Record::idempotency_key).
     #[must_use]
     pub fn dead_letter<F, Fut>(sink: F) -> Self
     where
@@ -108,7 +107,7 @@ impl Then {
 
 type DeadLetterFn = dyn Fn(DeadLetter) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync;
 
-/// Where failing records go. Cheap to clone.
+/// The function that receives dead letters. Cheap to clone.
 #[derive(Clone)]
 pub struct DeadLetterSink(Arc<DeadLetterFn>);
 
@@ -124,7 +123,7 @@ impl DeadLetterSink {
     }
 }
 
-/// A record that its handler could not do.
+/// A record that the handler could not process.
 #[derive(Clone, Debug)]
 pub struct DeadLetter {
     /// The record.

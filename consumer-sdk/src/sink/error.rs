@@ -11,46 +11,47 @@ use crate::lease::LeaseEnded;
 /// Any error of a driver or of the service's code.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 
-/// Why a sink did not do what was asked.
+/// The error of a call to a sink.
 #[derive(Debug, thiserror::Error)]
 pub enum SinkError {
-    /// A newer epoch is registered. Ends the grant; nothing was written.
+    /// The sink has a newer epoch. Nothing was written, and the grant ends.
     Fenced {
         /// Epoch of the writer.
         ours: Epoch,
-        /// Epoch at the resource, if it said so.
+        /// The sink's epoch, if it reported one.
         seen: Option<Epoch>,
     },
-    /// The lease has ended locally; nothing was sent.
+    /// The lease has expired on the member's clock. Nothing was sent.
     LeaseEnded(LeaseEnded),
-    /// The offset at the home is not the expected one, under the same epoch: an own write whose answer was lost, or a
-    /// bug. Nothing was written.
+    /// The home has the writer's epoch but an unexpected offset, because of an earlier write whose response was lost,
+    /// or a bug. Nothing was written.
     OffsetConflict {
-        /// What the writer expected.
+        /// The offset that the writer expected.
         expected: NextOffset,
-        /// What is there.
+        /// The offset in the home.
         found: NextOffset,
     },
-    /// It may or may not have happened: resolve before anything else.
+    /// The write may have been applied. Call [`resolve`](super::FencedWriter::resolve) before any other method.
     Unknown(#[source] BoxError),
-    /// It certainly did not happen; may be tried again.
+    /// The write was not applied, and may be retried.
     Transient {
-        /// Pause that the resource asked for.
+        /// The delay that the sink requested.
         retry_after: Option<Duration>,
         /// Cause.
         #[source]
         source: BoxError,
     },
-    /// The data was refused (a constraint, a type): for the error policy.
+    /// The sink rejected the data, for example because of a constraint or a type. The error policy applies.
     Rejected(#[source] BoxError),
-    /// The sink is not what it must be: no fence row, wrong isolation, a missing table. An acquire that meets it ends:
-    /// the partition is given back, with a warning.
+    /// The sink is not set up correctly: for example, a table or the fence row is missing, or the isolation level is
+    /// wrong. During an acquire, the partition is released with a warning.
     Misconfigured(String),
-    /// The fence at the resource is below ours: it was restored or failed over. Stop; never raised silently.
+    /// The sink's epoch is lower than the registered one, so it has lost data in a restore or failover. The writer
+    /// stops, and never raises the fence again silently.
     FenceRegressed {
         /// Epoch of the writer.
         ours: Epoch,
-        /// Epoch at the resource; nothing when the fence is gone.
+        /// The sink's epoch, or `None` if the fence row is missing.
         seen: Option<Epoch>,
     },
 }
@@ -68,7 +69,7 @@ impl SinkError {
         }
     }
 
-    /// It certainly did not happen; may be tried again.
+    /// The write was not applied, and may be retried.
     #[must_use]
     pub fn transient(source: impl Into<BoxError>) -> Self {
         Self::Transient { retry_after: None, source: source.into() }
@@ -86,7 +87,7 @@ impl SinkError {
         if class.is_outage() { Self::transient(error) } else { Self::Rejected(error) }
     }
 
-    /// The same error about something that may have happened: what would be `Transient` is `Unknown`.
+    /// Converts `Transient` to `Unknown`, for a call that may have taken effect. Other errors are unchanged.
     #[must_use]
     pub fn in_doubt(self) -> Self {
         match self {
@@ -101,7 +102,7 @@ impl SinkError {
         }
     }
 
-    /// Refusal of a writer of the epoch `ours` by a resource that has another one, or none.
+    /// The error for a writer with the epoch `ours` that a sink with the epoch `seen` has refused.
     #[must_use]
     pub fn of_epochs(ours: Epoch, seen: Option<Epoch>) -> Self {
         match seen {

@@ -1,7 +1,9 @@
-//! Fenced sinks: where a stale owner is refused by the resource itself.
+//! Fenced sinks, which refuse the writes of a stale owner.
 //!
-//! The order of an acquire is built into the types: a [`FencedSink`] only registers; the resume
-//! point is read with a [`Verified`] in hand, which only the SDK makes, after the coordinator confirmed the grant.
+//! The types enforce the order of an acquire. [`FencedSink::register`] returns a writer, and [`FencedWriter::resume`]
+//! reads the offset only with a [`Verified`], which the SDK creates after the coordinator has confirmed the grant.
+//!
+//! To add a sink that stores its fence in a row or key, implement [`FenceStore`].
 
 pub mod conformance;
 mod doubt;
@@ -41,47 +43,47 @@ pub use crate::failure::ErrorClass;
 pub use crate::failure::{causes, describe};
 use crate::grant::Grant;
 
-/// What a stale writer cannot damage.
+/// The data that is protected from a stale writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Nothing of the partition.
+    /// All data of the partition.
     Partition,
-    /// No key that a newer owner has written.
+    /// Each key that a newer owner has written.
     Key,
-    /// Nothing that was appended before; it may append itself.
+    /// Data that was already appended. A stale writer may still append.
     Append,
 }
 
-/// Who refuses a stale writer.
+/// What enforces the fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Enforcement {
     /// The resource, in the same atomic step as the write.
     Resource,
     /// The resource, as long as every writer goes through the SDK.
     Cooperative,
-    /// Nobody for certain; the text says when it fails.
+    /// The fence is not guaranteed. The text describes when it fails.
     BestEffort(&'static str),
 }
 
-/// How long a paused holder can delay the next owner's registration.
+/// How long a suspended owner can delay the next owner's registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takeover {
     /// At most this long.
     Bounded(Duration),
-    /// Until the holder wakes or dies (a frozen SQLite writer keeps the file's lock).
+    /// Until the owner resumes or exits. For example, a suspended SQLite writer keeps the file's lock.
     Unbounded,
 }
 
-/// What a sink promises.
+/// The guarantees of a sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capabilities {
-    /// What a stale writer cannot damage.
+    /// The data that is protected from a stale writer.
     pub scope: Scope,
-    /// Where the offset lives when this sink is the home.
+    /// Where the offset is stored if this sink is the home.
     pub home: Home,
-    /// Who refuses a stale writer.
+    /// What enforces the fence.
     pub enforcement: Enforcement,
-    /// How long a paused holder can delay the next owner.
+    /// How long a suspended owner can delay the next one.
     pub takeover: Takeover,
 }
 
@@ -139,7 +141,7 @@ impl Verified {
         self.fence_holds
     }
 
-    /// Proof for driving a sink without a coordinator: in its tests, or with a token that something else hands out.
+    /// Creates the proof without a coordinator, for a sink's tests or for epochs that another system grants.
     #[must_use]
     pub const fn without_coordinator(home_initialised: bool) -> Self {
         Self::new(None, home_initialised)
@@ -150,54 +152,54 @@ impl Verified {
         Self { home_initialised: false, ..self }
     }
 
-    /// The coordinator's committed offset; nothing when it is not the home or never had one.
+    /// The offset that the coordinator stores, or `None` if it is not the home or has no offset.
     #[must_use]
     pub const fn next_offset(&self) -> Option<NextOffset> {
         self.next_offset
     }
 
-    /// Whether the partition appeared after the group knew its topic: without an offset it starts at its earliest
-    /// record, whatever the reset policy says.
+    /// Whether the partition was added to an existing topic. Without an offset, it then starts at its earliest record
+    /// regardless of the reset policy.
     #[must_use]
     pub const fn starts_at_earliest(&self) -> bool {
         self.starts_at_earliest
     }
 
-    /// Whether the home certainly has an offset. If so, an absent one is [`SinkError::Misconfigured`].
+    /// Whether the home is known to have an offset. If so, a missing offset is [`SinkError::Misconfigured`].
     #[must_use]
     pub const fn home_initialised(&self) -> bool {
         self.home_initialised
     }
 }
 
-/// Destination that keeps the highest epoch it has seen for each resource and refuses older ones.
+/// A destination that stores the highest epoch for each resource and refuses lower ones.
 ///
 /// An implementation compares and stores the epoch in the same atomic step as the data; a check before the write is not
 /// fencing.
 pub trait FencedSink: Send + Sync + 'static {
-    /// Writes of one grant.
+    /// The writer for one grant.
     type Writer: FencedWriter;
 
-    /// Name in the group's settings, in errors and metrics; a name as of `tenure_model`.
+    /// The sink's name in the group's settings, errors and metrics. It must be a valid name in `tenure_model`.
     fn name(&self) -> &str;
 
-    /// What the sink promises.
+    /// The guarantees of the sink.
     fn capabilities(&self) -> Capabilities;
 
-    /// Makes ready what a registration will need, such as a connection. Called when a partition is announced, before there
-    /// is a grant: it registers nothing. What fails here is done at the registration. By default nothing.
+    /// Prepares for a registration, for example by connecting. It is called before the partition is granted, and must
+    /// not register anything. Whatever fails here is repeated during registration. The default does nothing.
     fn make_ready(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
-    /// Shuts out earlier owners: raises the fence of `grant.resource` to `grant.epoch`.
+    /// Fences earlier owners by raising the epoch of `grant.resource` to `grant.epoch`.
     ///
-    /// Called once per grant, before it is verified and before the resume point is read. Repeating it with the same
-    /// grant does nothing. Never lowers the fence.
+    /// It is called before the grant is verified and the offset is read. It must be idempotent, and must never lower
+    /// the epoch.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Fenced`] when a newer owner was here first; any other [`SinkError`].
+    /// [`SinkError::Fenced`] if a newer owner has already registered, or any other [`SinkError`].
     fn register(
         &self,
         grant: &Grant,
@@ -264,20 +266,20 @@ pub enum StoredLeaderEpoch {
     },
 }
 
-/// A registration that is in.
+/// The result of a registration.
 #[derive(Debug)]
 pub struct Registered<W> {
-    /// Writes under the registered epoch.
+    /// The writer for the registered epoch.
     pub writer: W,
     /// Epoch that the fence had before, if it was an older one.
     pub displaced: Option<Epoch>,
 }
 
-/// Writes of one grant. How data is written is each sink's own; this is what the acquire needs.
+/// The writer for one grant. This trait has the methods that an acquire needs; each sink adds its own for writing data.
 pub trait FencedWriter: Send + 'static {
-    /// Reads the resume point in a step of its own, after the fence is in and the grant is verified.
+    /// Reads the offset to resume at, after the epoch is registered and the grant is verified.
     ///
-    /// Nothing: the home has no offset yet, and `verified.home_initialised()` is false.
+    /// Returns `None` if the home has no offset yet and `verified.home_initialised()` is false.
     ///
     /// # Errors
     ///
@@ -288,7 +290,7 @@ pub trait FencedWriter: Send + 'static {
         verified: &Verified,
     ) -> impl Future<Output = Result<Option<NextOffset>, SinkError>> + Send;
 
-    /// Sets the first offset, once, under the epoch; answers the offset that counts.
+    /// Stores `start` under the epoch unless the home already has an offset. Returns the stored offset.
     ///
     /// # Errors
     ///
@@ -298,8 +300,9 @@ pub trait FencedWriter: Send + 'static {
         start: NextOffset,
     ) -> impl Future<Output = Result<NextOffset, SinkError>> + Send;
 
-    /// Moves the offset to `to` under the epoch, also back, whether there is one or not: an operator wants it there.
-    /// Nothing else changes. May be repeated. By default refused: then `tenure offsets undo` takes the reset back.
+    /// Sets the offset to `to` under the epoch, for an operator's reset. The offset may move back or be missing before.
+    /// The call must be idempotent and change nothing else. The default returns an error, and `tenure offsets undo`
+    /// then cancels the reset.
     ///
     /// # Errors
     ///
@@ -311,31 +314,33 @@ pub trait FencedWriter: Send + 'static {
         )))
     }
 
-    /// Finds out what became of a write whose outcome is unknown. The only legal call after [`SinkError::Unknown`].
+    /// Determines the outcome of a write that failed with [`SinkError::Unknown`]. No other call is allowed until it
+    /// succeeds.
     ///
     /// # Errors
     ///
     /// Any [`SinkError`]; after another `Unknown`, resolve again.
     fn resolve(&mut self) -> impl Future<Output = Result<Resolved, SinkError>> + Send;
 
-    /// Ends the use of the grant and gives resources back. Never lowers the fence.
+    /// Closes the writer and frees its resources. It must not lower the epoch.
     ///
     /// # Errors
     ///
-    /// Any [`SinkError`]; the grant is over all the same.
+    /// Any [`SinkError`]. The grant ends regardless.
     fn retire(self) -> impl Future<Output = Result<(), SinkError>> + Send;
 }
 
-/// What became of a write whose outcome was unknown.
+/// The resolved outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolved {
-    /// It is in; go on from this offset.
+    /// The write was applied. Continue from this offset.
     Applied(NextOffset),
-    /// It certainly did not happen and cannot happen any more; the home is at this offset.
+    /// The write was not applied and no longer can be. The home is at this offset.
     NotApplied(NextOffset),
 }
 
-/// Sink beside the home: fenced by epoch, idempotent by (topic id, partition, offset), holds no offset of the group.
+/// A secondary sink. It is fenced by epoch and idempotent by topic ID, partition and offset, but does not store the
+/// group's offsets.
 pub trait RegisterOnly: Send + Sync + 'static {
     /// As [`FencedSink::name`].
     fn name(&self) -> &str;
@@ -358,14 +363,14 @@ pub trait RegisterOnly: Send + Sync + 'static {
         None
     }
 
-    /// As [`FencedSink::register`]; answers the displaced epoch.
+    /// As [`FencedSink::register`]. Returns the displaced epoch.
     fn register_only<'a>(
         &'a self,
         grant: &'a Grant,
     ) -> BoxFuture<'a, Result<Option<Epoch>, SinkError>>;
 
-    /// Takes records from `to` on as new ones again, under a grant that is registered: an operator wants them read anew. May
-    /// be repeated. By default nothing: a sink that knows no replay by an offset.
+    /// Makes the sink accept records from `to` on again, after an operator's reset. The call must be idempotent. The
+    /// default does nothing, which suits a sink that does not detect replays by offset.
     fn go_back_only<'a>(
         &'a self,
         _grant: &'a Grant,

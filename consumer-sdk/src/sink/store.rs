@@ -13,27 +13,27 @@ use super::{
 };
 use crate::grant::Grant;
 
-/// A sink that keeps its fence beside the data and moves both in one atomic step.
+/// A sink that stores its fence with the data and changes both atomically.
 ///
-/// Implement it, and the type is a [`FencedSink`] with a [`FenceWriter`]: what a row means to a writer, what may be called
-/// when, and what becomes of a lost answer is decided there, once for all sinks. Then run
-/// [`conformance`](super::conformance) on it. The name of the fence is `grant.resource`.
+/// Each `FenceStore` is a [`FencedSink`] whose writer is a [`FenceWriter`]. The writer interprets the fence row,
+/// enforces the order of calls and resolves lost responses. The row's key is `grant.resource`. Test an implementation
+/// with [`conformance`](super::conformance).
 pub trait FenceStore: Clone + Send + Sync + 'static {
-    /// Open write, with the sink's own methods for data. Dropped, it leaves everything as it was.
+    /// An open transaction, with the sink's own methods for writing data. Dropping it must roll it back.
     type Transaction: Send;
 
     /// As [`FencedSink::name`].
     fn name(&self) -> &str;
 
-    /// How long a paused holder can delay the next owner.
+    /// How long a suspended owner can delay the next one.
     fn takeover(&self) -> Takeover;
 
-    /// Who refuses a stale writer. Default: the resource.
+    /// What enforces the fence. The default is the resource.
     fn enforcement(&self) -> Enforcement {
         Enforcement::Resource
     }
 
-    /// Whether anything is compared at all. Default: yes.
+    /// Whether epochs are checked. The default is [`Fencing::On`].
     fn fencing(&self) -> Fencing {
         Fencing::On
     }
@@ -43,12 +43,13 @@ pub trait FenceStore: Clone + Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// Makes a fence of the grant's epoch and holder, or raises a lower one to them, in one atomic step that is durable once
-    /// it is answered. Offset and sequence stay. Answers the row as it is then, also where it was as high already.
+    /// Creates the row with the grant's epoch and member, or raises a lower epoch to them. The change must be atomic,
+    /// and durable when the call returns. The offset and sequence are unchanged. Returns the resulting row, even if its
+    /// epoch was already as high or higher.
     ///
     /// # Errors
     ///
-    /// Any [`SinkError`]; repeating the call does no harm.
+    /// Any [`SinkError`]. The call may be repeated.
     fn raise(&self, grant: &Grant) -> impl Future<Output = Result<FenceRow, SinkError>> + Send;
 
     /// Reads the row.
@@ -61,23 +62,24 @@ pub trait FenceStore: Clone + Send + Sync + 'static {
         grant: &Grant,
     ) -> impl Future<Output = Result<Option<FenceRow>, SinkError>> + Send;
 
-    /// Opens a write and reads the row. From then on nobody else changes the row until the write has ended, or
-    /// [`FenceStore::commit`] compares it again.
+    /// Begins a transaction and reads the row. Either the row stays locked until the transaction ends, or
+    /// [`FenceStore::commit`] must compare it again.
     ///
     /// # Errors
     ///
-    /// Any [`SinkError`]: nothing is open.
+    /// Any [`SinkError`]. No transaction is open then.
     fn begin(
         &self,
         grant: &Grant,
     ) -> impl Future<Output = Result<(Self::Transaction, Option<FenceRow>), SinkError>> + Send;
 
-    /// Moves the row's offset to `next`, adds 1 to its sequence and commits, in one atomic step with the data. `row` is what
-    /// [`FenceStore::begin`] answered. `next` is below its offset only where an operator moves it back.
+    /// Sets the row's offset to `next`, increments its sequence and commits, atomically with the data. `row` is the
+    /// result of [`FenceStore::begin`]. `next` is lower than the row's offset only for an operator's reset.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Unknown`]: it may have happened, and the writer looks; any other: it certainly did not.
+    /// [`SinkError::Unknown`] if the commit may have been applied, which the writer then resolves. Any other error
+    /// means that it was not.
     fn commit(
         &self,
         grant: &Grant,
@@ -86,14 +88,15 @@ pub trait FenceStore: Clone + Send + Sync + 'static {
         next: NextOffset,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
 
-    /// Reads the row once the write that was to follow `sequence`, and whose answer was lost, can change it no more. A write
-    /// that has not arrived yet is shut out by adding 2 to the sequence.
+    /// Reads the row after a write whose response was lost, once that write can no longer change it. `sequence` is the
+    /// row's sequence before the write. If the write may still be in transit, add 2 to the sequence so that it is
+    /// refused.
     ///
-    /// By default a lock is enough: it is free only after the write has ended.
+    /// The default takes the row's lock, which the write holds until it has ended.
     ///
     /// # Errors
     ///
-    /// Any [`SinkError`]: ask again.
+    /// Any [`SinkError`]. The call may be repeated.
     fn settle(
         &self,
         grant: &Grant,
@@ -129,16 +132,16 @@ pub trait FenceStore: Clone + Send + Sync + 'static {
     }
 }
 
-/// A store that takes a whole write in one trip: comparison, data, offset and commit.
+/// A store that checks the epoch, writes the data and the offset, and commits in one round trip.
 pub trait WriteAtOnce: FenceStore {
-    /// The data, as the store takes it.
+    /// The data of one write.
     type Data<'d>: Send;
 
     /// Writes `data` and moves the offset to `next`, if the row still is `row` and of the grant's epoch.
     ///
     /// # Errors
     ///
-    /// As [`FenceStore::commit`]. [`FenceStore::settle`] must shut a write out that has not arrived yet.
+    /// As [`FenceStore::commit`]. [`FenceStore::settle`] must fence a write that is still in transit.
     fn write(
         &self,
         grant: &Grant,
@@ -172,7 +175,7 @@ impl<S: FenceStore> FencedSink for S {
         FenceStore::make_ready(self).await;
     }
 
-    /// A registration whose answer was lost is [`SinkError::Unknown`]; repeat it.
+    /// If the response is lost, the error is [`SinkError::Unknown`]. Repeat the call.
     async fn register(&self, grant: &Grant) -> Result<Registered<Self::Writer>, SinkError> {
         let row = self.raise(grant).await?;
         let mut writer = FenceWriter::new(self, grant, Role::Home);
@@ -210,7 +213,7 @@ impl<S: FenceStore> FencedSink for S {
     }
 }
 
-/// Writer of one grant, over any [`FenceStore`].
+/// The writer for one grant on any [`FenceStore`].
 #[derive(Debug)]
 pub struct FenceWriter<S> {
     store: S,
@@ -225,8 +228,8 @@ pub struct FenceWriter<S> {
 }
 
 impl<S: FenceStore> FenceWriter<S> {
-    /// Writer beside the home, for a grant that the SDK has registered at the sink. Registers nothing: each write compares
-    /// the epoch, so that a grant that is not registered is refused.
+    /// Creates a writer for a secondary sink at which the SDK has registered `grant`. It does not register the grant:
+    /// writes under an unregistered epoch are refused.
     #[must_use]
     pub fn beside(store: &S, grant: &Grant) -> Self {
         Self::new(store, grant, Role::Also)
@@ -244,7 +247,7 @@ impl<S: FenceStore> FenceWriter<S> {
         }
     }
 
-    /// Opens a transaction that has compared epoch and offset.
+    /// Begins a transaction, and checks the epoch and the offset.
     ///
     /// # Errors
     ///
@@ -326,13 +329,13 @@ impl<S: FenceStore> FenceWriter<S> {
 }
 
 impl<S: WriteAtOnce> FenceWriter<S> {
-    /// Writes `data` and moves the offset to `next`, in one trip. For handlers that have one statement for a batch, at the home
-    /// of the offset.
+    /// Writes `data` and moves the offset to `next` in one round trip. Use it at the home, for a handler that writes a
+    /// batch with one statement.
     ///
     /// # Errors
     ///
-    /// As [`FenceWriter::begin`] and [`FenceTransaction::commit`]; [`SinkError::Misconfigured`] beside the home, where a
-    /// replay must be told by [`FenceTransaction::applied`] first.
+    /// As [`FenceWriter::begin`] and [`FenceTransaction::commit`]. [`SinkError::Misconfigured`] at a secondary sink,
+    /// where the handler must first skip replayed records with [`FenceTransaction::applied`].
     // Boxed, with one lifetime: the compiler cannot prove an `async fn` over `Data<'_>` to be `Send` (rust-lang/rust#100013).
     pub fn write<'a>(
         &'a mut self,
@@ -414,7 +417,7 @@ impl<S: FenceStore> FencedWriter for FenceWriter<S> {
     }
 }
 
-/// Open transaction of one grant: the sink's own, with the fence around it. Dropped without a commit, it is rolled back.
+/// A fenced transaction, which dereferences to the sink's own. Dropping it without a commit rolls it back.
 #[derive(Debug)]
 pub struct FenceTransaction<'w, S: FenceStore> {
     writer: &'w mut FenceWriter<S>,
@@ -423,20 +426,21 @@ pub struct FenceTransaction<'w, S: FenceStore> {
 }
 
 impl<S: FenceStore> FenceTransaction<'_, S> {
-    /// The first offset that is not in yet, read under the fence: records below it are a replay and are skipped.
+    /// The first offset that the sink has not applied. Skip records below it: they are being replayed.
     ///
-    /// Nothing before the first commit, and nothing without fencing.
+    /// Returns `None` before the first commit, and if fencing is off.
     #[must_use]
     pub fn applied(&self) -> Option<NextOffset> {
         self.writer.standing.applied(&self.row)
     }
 
-    /// Moves the offset to `next` and commits, data and offset in one step. A lost answer is looked up.
+    /// Moves the offset to `next` and commits it atomically with the data. If the response is lost, the writer reads
+    /// the outcome from the sink.
     ///
     /// # Errors
     ///
-    /// [`SinkError::LeaseEnded`]; [`SinkError::Unknown`] when it could not be looked up either; any other: nothing was
-    /// written.
+    /// [`SinkError::Unknown`] if the outcome could not be determined. After any other error, including
+    /// [`SinkError::LeaseEnded`], nothing was written.
     pub async fn commit(self, next: NextOffset) -> Result<(), SinkError> {
         let Self { writer, transaction, row } = self;
         let target = writer.recorder.record(writer.standing.target(&row, next))?;
@@ -447,7 +451,7 @@ impl<S: FenceStore> FenceTransaction<'_, S> {
         writer.recorder.record_commit(next, committed)
     }
 
-    /// Gives the transaction up.
+    /// Rolls the transaction back.
     pub fn roll_back(self) {}
 }
 

@@ -19,7 +19,7 @@ macro_rules! codes {
     ($( $(#[$doc:meta])* $name:ident = $text:literal, $class:ident; )*) => {
         /// Stable code of a refusal or failure. Part of the protocol: never renamed, never reused.
         ///
-        /// `docs/errors.md` has a section for each.
+        /// `docs/reference/errors.md` lists them all.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ErrorCode {
             $( $(#[$doc])* $name, )*

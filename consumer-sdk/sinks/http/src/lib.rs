@@ -2,7 +2,7 @@
 //!
 //! The **client** stamps each request with the resource and the epoch of its grant; the **receiving service** compares
 //! them in the transaction of the request's effect. What it protects, what it cannot, and every failure:
-//! `docs/reference/sinks/http.md`; the headers: `docs/protocol.md`.
+//! `docs/reference/sinks/http.md`; the headers: `docs/reference/protocol.md`.
 //!
 //! | Side | What it uses |
 //! |---|---|

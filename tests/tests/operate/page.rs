@@ -1,4 +1,4 @@
-//! The table of docs/reference/problems.md: what each fault is called, and what `tenure why` says of it.
+//! The table in messages.md: what each fault is called, and what `tenure why` says of it.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
@@ -26,10 +26,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(300);
 
 fn rows() -> Vec<Vec<String>> {
-    // Tests run in the folder of their package.
-    let page = std::fs::read_to_string("../docs/reference/problems.md").unwrap();
-    let (_, messages) = page.split_once("## Messages").unwrap();
-    let rows = messages.lines().filter(|line| line.starts_with("| `"));
+    let rows = include_str!("messages.md").lines().filter(|line| line.starts_with("| `"));
     rows.map(|row| {
         let cells = row.trim_matches('|').split('|');
         cells.map(|cell| cell.trim().to_owned()).collect()
@@ -41,7 +38,7 @@ fn rows() -> Vec<Vec<String>> {
 pub(crate) fn says(fault: &str, mut ask: impl FnMut() -> Output) {
     let row = rows().into_iter().find(|row| row[0] == format!("`{fault}`"));
     let Some([_, cause, next]) = row.as_deref() else {
-        panic!("docs/reference/problems.md has no row of three cells for `{fault}`")
+        panic!("messages.md has no row of three cells for `{fault}`")
     };
     let started = Instant::now();
     loop {

@@ -1,5 +1,5 @@
 //! Faults as they happen, each with the first lines of `tenure why`. The name of a test is that of its row in
-//! docs/reference/problems.md.
+//! tests/tests/operate/messages.md.
 
 mod handlers;
 mod members;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{CommitMode, Consumer};
@@ -17,6 +18,8 @@ use crate::settings::{KafkaSettings, SettingsError};
 
 /// Longest wait for one answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+const CREDENTIALS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Metadata of an offset that [`KafkaGroup::export`] has written.
 const EXPORT_METADATA: &str = "tenure export";
@@ -228,7 +231,25 @@ impl KafkaGroup {
                 element.set_metadata(metadata);
             }
         }
-        self.request(|| self.client.get().commit(&list, CommitMode::Sync))
+        self.request(|| self.commit(list.clone()))
+    }
+
+    /// A commit waits for minutes while the brokers refuse the client, so it is abandoned once the credentials are renewed.
+    fn commit(&self, list: TopicPartitionList) -> Result<(), KafkaError> {
+        let (client, (sender, result)) = (self.client.get(), mpsc::channel());
+        let committer = Arc::clone(&client);
+        std::thread::Builder::new()
+            .name("tenure-commit".into())
+            .spawn(move || sender.send(committer.commit(&list, CommitMode::Sync)))
+            .map_err(|_| KafkaError::ConsumerCommit(RDKafkaErrorCode::CriticalSystemResource))?;
+
+        loop {
+            match result.recv_timeout(CREDENTIALS_CHECK_INTERVAL) {
+                Ok(committed) => return committed,
+                Err(RecvTimeoutError::Timeout) if !client.context().is_outdated() => {}
+                Err(_) => return Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::Authentication)),
+            }
+        }
     }
 
     /// Sends a request, and repeats it while the group's coordinator moves or loads.

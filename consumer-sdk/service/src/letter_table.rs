@@ -51,7 +51,10 @@ impl Dialect {
     pub(crate) fn text(self, text: &str) -> String {
         let text = text.replace('\0', "\\0");
         let bytes = self.bytes(Some(text.as_bytes()));
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
         match self {
+            // PostgreSQL evaluates `convert_from` for each row that it scans, and hashes a list of constants.
+            Self::Postgres if text.bytes().all(is_plain) => format!("'{text}'::text"),
             // Another encoding may lack a character.
             Self::Postgres if !text.is_ascii() => format!(
                 "convert_from(CASE WHEN getdatabaseencoding() IN ('UTF8', 'SQL_ASCII') THEN {bytes} ELSE {} END, 'UTF8')",

@@ -186,8 +186,8 @@ impl Transaction {
                 text.contains("SKIP LOCKED") && self.database.locks.holder(quoted[0]).is_some();
             return Ok(self.row(quoted[0]).filter(|_| !is_skipped));
         } else if text.starts_with("INSERT INTO tenure_dead_letter") {
-            // The literals are the group and the ID, each with its format and encoding.
-            let id = String::from_utf8(hex::decode(quoted[3]).unwrap()).unwrap();
+            // The literals are the group and the ID.
+            let id = quoted[1].to_owned();
             self.effects.push(Effect { id, is_dead_letter: true });
         } else {
             let ignored = [

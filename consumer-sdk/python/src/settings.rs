@@ -58,12 +58,14 @@ impl Settings {
 
     /// Returns the current `user` and `password`, where they come from a file or a command. Blocks.
     fn read_database_login(&self, py: Python<'_>) -> PyResult<HashMap<&'static str, String>> {
-        let login =
-            py.detach(|| tenure_host::read_login(&self.0)).map_err(|cause| match cause {
-                SinkError::Misconfigured(problem) => error(problem),
-                // Counts as an outage.
-                other => PyConnectionError::new_err(other.to_string()),
-            })?;
+        let login = py.detach(|| tenure_host::read_login(&self.0)).map_err(|cause| {
+            if let SinkError::Misconfigured(problem) = cause {
+                return error(problem);
+            }
+            // Counts as an outage.
+            PyConnectionError::new_err(cause.to_string())
+        })?;
+
         let values = [("user", login.user), ("password", login.password)];
         Ok(values.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
     }

@@ -118,7 +118,7 @@ impl FenceStore for SqliteSink {
                 self.shared.warning.call_once(|| {
                     tracing::warn!(
                         cause,
-                        "a truncated Kafka log can go undetected: call migrate()"
+                        "a truncated Kafka log can go undetected: run what `tenure sink sql sqlite` prints"
                     );
                 });
                 Ok(StoredLeaderEpoch::Unsupported)

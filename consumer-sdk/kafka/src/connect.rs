@@ -17,6 +17,7 @@ pub use crate::aliases::{canonical, warn_of_conflicts};
 pub use crate::fault::{Fault, missing_acl};
 pub use crate::oauth::Tokens;
 use crate::oauth::{TOKEN_COMMAND, TOKEN_FILE};
+use crate::repeats::Repeats;
 use crate::{aliases, credentials};
 
 /// How long a permanent fault outranks later connection errors. librdkafka repeats a report every 30 seconds.
@@ -140,6 +141,7 @@ pub struct Context {
     /// The OAuth token that the client has. librdkafka keeps it until it is about to expire, even if it is refused.
     token: Mutex<Option<String>>,
     fault: Mutex<Option<(Fault, Instant)>>,
+    repeats: Mutex<Repeats>,
 }
 
 impl Context {
@@ -148,7 +150,14 @@ impl Context {
     pub fn new(config: &ClientConfig, tokens: &Tokens) -> Self {
         let (config, fingerprint) = (config.clone(), credentials::fingerprint(config));
         let (token, fault) = (Mutex::default(), Mutex::default());
-        Self { tokens: tokens.clone(), config, fingerprint, token, fault }
+        Self {
+            tokens: tokens.clone(),
+            config,
+            fingerprint,
+            token,
+            fault,
+            repeats: Mutex::default(),
+        }
     }
 
     /// Returns the most significant fault since [`Context::clear_fault`].
@@ -212,13 +221,16 @@ impl ClientContext for Context {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        if facility == "FAIL" && !matches!(level, RDKafkaLogLevel::Debug) {
+        let is_failure = facility == "FAIL" && !matches!(level, RDKafkaLogLevel::Debug);
+        if is_failure {
             self.record(Fault::from_report(message));
         }
+        let repeats = || self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_repeat = is_failure && repeats().is_repeat(message, Instant::now());
 
         // Producers and consumers share one set of properties.
         let is_expected = facility == "CONFWARN" && message.contains("will be ignored by this");
-        let level = if is_expected { RDKafkaLogLevel::Debug } else { level };
+        let level = if is_expected || is_repeat { RDKafkaLogLevel::Debug } else { level };
         DefaultClientContext.log(level, facility, message);
     }
 

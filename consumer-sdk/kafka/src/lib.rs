@@ -33,6 +33,7 @@ mod predecessor;
 mod prober;
 mod properties;
 mod reader;
+mod repeats;
 mod sender;
 mod settings;
 mod shared_buffer;

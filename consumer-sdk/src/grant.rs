@@ -9,7 +9,6 @@ use tenure_model::{
 };
 
 use crate::lease::Lease;
-use crate::sink::SinkError;
 
 /// Longest name of a [`Resource`], in bytes.
 pub const RESOURCE_BYTES_MAX: usize = 512;
@@ -154,22 +153,6 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Checks that no successor has registered, before an effect that no sink fences.
-    ///
-    /// Reads the fence at the home only while the lease is not [confirmed](Lease::is_confirmed). A successor may still register
-    /// right after the check.
-    ///
-    /// # Errors
-    ///
-    /// [`SinkError::Fenced`] or [`SinkError::LeaseEnded`] if the grant is over; any other if the home cannot be read.
-    pub async fn check_owner(&self) -> Result<(), SinkError> {
-        self.lease.check()?;
-        match self.lease.journal().fence_check() {
-            Some(check) if self.lease.is_live() && !self.lease.is_confirmed() => check().await,
-            Some(_) | None => Ok(()),
-        }
-    }
-
     /// Grant that no coordinator gave: `token` comes from elsewhere and rises with every owner of `resource` (an etcd
     /// revision, a `ZooKeeper` zxid). Drives any sink; a consumer and the coordinator know nothing of it.
     ///

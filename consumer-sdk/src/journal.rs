@@ -3,6 +3,7 @@
 //! The input and the writers record this themselves, so a handler that discards an error cannot hide it. They reach the
 //! journal through the grant's lease.
 
+use std::error::Error;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -13,14 +14,13 @@ use tokio::sync::Notify;
 
 use crate::failure::{ErrorClass, Failure};
 use crate::partition::Delivery;
-use crate::sink::SinkError;
 
 /// Returns the source's leader epoch for an offset that is about to be committed.
 pub(crate) type LeaderEpochs = Box<dyn Fn(NextOffset) -> Option<i32> + Send + Sync>;
 
 /// Compares the grant's epoch with the fence at the home.
 pub(crate) type FenceCheck =
-    Box<dyn Fn() -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
+    Box<dyn Fn() -> BoxFuture<'static, Result<(), Box<dyn Error + Send + Sync>>> + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Journal {

@@ -99,7 +99,7 @@ impl Scope {
         let (home, grant) = (Arc::clone(&self.running.parts.home), self.grant.clone());
         Box::new(move || {
             let (home, grant) = (Arc::clone(&home), grant.clone());
-            Box::pin(async move { home.read_stored_offset(&grant).await.map(drop) })
+            Box::pin(async move { Ok(home.read_stored_offset(&grant).await.map(drop)?) })
         })
     }
 

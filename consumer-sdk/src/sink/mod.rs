@@ -12,6 +12,7 @@ mod error;
 mod fence;
 mod legacy;
 mod login;
+mod owner;
 mod reconnect;
 mod recorder;
 #[doc(hidden)]

@@ -146,6 +146,8 @@ impl MariaDb {
             programs.server.to_string_lossy().into_owned(),
             "--no-defaults".into(),
             format!("--datadir={}", path("data")),
+            // A server that starts deletes the temporary tables in this directory, also those of other servers.
+            format!("--tmpdir={}", folder.path().display()),
             format!("--socket={}", path("socket")),
             format!("--pid-file={}", path("pid")),
             "--bind-address=127.0.0.1".into(),
@@ -174,7 +176,7 @@ impl MariaDb {
 
 fn install(programs: &Programs, folder: &Path, user: Option<User>) {
     let mut install = Command::new(&programs.install);
-    install.arg("--no-defaults");
+    install.arg("--no-defaults").env("TMPDIR", folder);
     if programs.is_mysql {
         // Its own root may connect only through the socket.
         let script = folder.join("init.sql");

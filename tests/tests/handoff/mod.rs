@@ -263,6 +263,7 @@ fn lasting(cluster: &Cluster, group: &str) -> v1::DescribeGroupResponse {
     (described.revision, described.diagnosis) = (0, None);
     if let Some(summary) = &mut described.summary {
         (summary.not_advancing, summary.diagnosis) = (None, None);
+        (summary.health, summary.no_progress_ms) = (0, None);
     }
     for member in &mut described.members {
         (member.lease_remaining_ms, member.awaited_by, member.labels) = (None, None, None);
@@ -271,6 +272,7 @@ fn lasting(cluster: &Cluster, group: &str) -> v1::DescribeGroupResponse {
     for partition in &mut described.partitions {
         (partition.position, partition.diagnosis) = (None, None);
         (partition.error, partition.not_advancing) = (None, None);
+        (partition.health, partition.no_progress_ms) = (0, None);
     }
     described
 }

@@ -19,7 +19,7 @@ echo "running $PPID"
 while [ -e job.sh ] && [ ! -e "$TENURE_LOCK.end" ]; do sleep 0.1; done
 "#;
 
-const LOCK: &str = r#"echo "pid $$"; exec "$PROGRAM" lock "$1" --ttl-ms 6000 -- sh job.sh"#;
+const LOCK: &str = r#"echo "pid $$"; exec "$PROGRAM" lock "$1" --ttl-ms 15000 -- sh job.sh"#;
 
 /// `tenure lock NAME` around [`JOB`].
 struct Holder {

@@ -36,6 +36,10 @@ fn without_clocks(mut answer: v1::DescribeGroupResponse) -> v1::DescribeGroupRes
     }
     for partition in &mut answer.partitions {
         partition.still_ms = partition.still_ms.map(|_| 0);
+        partition.no_progress_ms = partition.no_progress_ms.map(|_| 0);
+    }
+    if let Some(summary) = &mut answer.summary {
+        summary.no_progress_ms = summary.no_progress_ms.map(|_| 0);
     }
     answer
 }
@@ -51,10 +55,17 @@ fn fill(other: &mut v1::DescribeGroupResponse, leader: &v1::DescribeGroupRespons
         other.take_if(|diagnosis| diagnosis.problem == "not-reported");
         known(other, leader);
     }
+    fn judged(other: &mut i32, leader: i32) {
+        if *other == i32::from(v1::Health::Unknown) {
+            *other = leader;
+        }
+    }
 
     diagnosed(&mut other.diagnosis, leader.diagnosis.as_ref());
     if let (Some(other), Some(leader)) = (&mut other.summary, &leader.summary) {
         known(&mut other.not_advancing, leader.not_advancing.as_ref());
+        known(&mut other.no_progress_ms, leader.no_progress_ms.as_ref());
+        judged(&mut other.health, leader.health);
         diagnosed(&mut other.diagnosis, leader.diagnosis.as_ref());
     }
     for (other, leader) in other.members.iter_mut().zip(&leader.members) {
@@ -67,6 +78,8 @@ fn fill(other: &mut v1::DescribeGroupResponse, leader: &v1::DescribeGroupRespons
         known(&mut other.error, leader.error.as_ref());
         known(&mut other.still_ms, leader.still_ms.as_ref());
         known(&mut other.not_advancing, leader.not_advancing.as_ref());
+        known(&mut other.no_progress_ms, leader.no_progress_ms.as_ref());
+        judged(&mut other.health, leader.health);
         known(&mut other.end_offset, leader.end_offset.as_ref());
         diagnosed(&mut other.diagnosis, leader.diagnosis.as_ref());
     }

@@ -14,7 +14,7 @@ use crate::operate::scene::Scene;
 const ENDLESS: [&str; 5] = ["serve", "demo", "playground", "report-lag", "watch"];
 
 /// Commands that this scene gives a reason to refuse.
-const REFUSED: [&str; 12] = [
+const REFUSED: [&str; 16] = [
     "cluster migrate",    // there is no export
     "cluster recover",    // the node runs
     "cluster remove",     // it is the only voter
@@ -24,6 +24,10 @@ const REFUSED: [&str; 12] = [
     "delete topic",       // it is read
     "export-kafka-group", // it has members
     "import-kafka-group", // no Kafka answers
+    "letters discard",    // the database is not reachable
+    "letters list",       // the same
+    "letters retry",      // the same
+    "letters show",       // the same
     "offsets skip",       // the partition does not stand still
     "replay",             // no member had the label
     "sink files",         // there is no such resource
@@ -40,6 +44,7 @@ fn tenure(words: &[String], folder: &Path) -> Output {
     let mut command = Command::new(tenure_bin());
     command.args(words).current_dir(folder).env("XDG_CONFIG_HOME", folder);
     command.env("TENURE_SINK_URL", format!("file:{}", folder.display()));
+    command.env("DATABASE_URL", format!("postgres:///shop?user=ann&host={}", folder.display()));
     command.output().unwrap()
 }
 

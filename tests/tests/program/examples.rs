@@ -43,8 +43,8 @@ fn run_two(example: &str, done: impl Fn(&Dev, &str, &Path) -> bool) {
     }
     assert!(done(&dev, &topic, folder.path()), "the end of the processes changed something");
     let groups = said(&dev.run(&["groups"]));
-    let members: Vec<&str> = groups.lines().skip(1).collect();
-    assert!(members.iter().all(|line| line.split_whitespace().nth(1) == Some("0")), "{groups}");
+    let mut rows = groups.lines().skip(1).map(|line| line.trim_start_matches('!'));
+    assert!(rows.all(|line| line.split_whitespace().nth(1) == Some("0")), "{groups}");
 }
 
 /// A number out of a database that a process may just be making.

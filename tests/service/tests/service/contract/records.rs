@@ -184,7 +184,7 @@ pub(super) fn failing_record_is_named_whatever_its_sqlstate(driver: Driver) {
         let guess = pipeline.tenure(&format!("offsets skip @ @/{partition} --reason test"));
         assert!(!guess.status.success(), "{guess:?}");
     }
-    pipeline.why_of_shows("@ @/2", "--at 2");
+    pipeline.why_of_shows("@ @/2", "record at offset 2 keeps failing");
 
     for partition in 0..3 {
         pipeline.operate(&format!("offsets skip @ @/{partition} --at 2 --timeout-ms 60000"));

@@ -4,7 +4,7 @@
 //! |--------------------------------------------------|---------------------------------------|
 //! | a higher committed offset                        | ends                                  |
 //! | [`Evidence::NothingWaits`]                       | ends                                  |
-//! | [`Evidence::Active`], for [`ACTIVE_PROVES_MS`]   | ends                                  |
+//! | [`Evidence::Active`], for `ACTIVE_PROVES_MS`     | ends                                  |
 //! | [`Evidence::Active`], for a shorter time         | continues, but does not start         |
 //! | [`Evidence::Missing`]                            | starts or continues                   |
 

@@ -59,42 +59,53 @@ fn run(lookup: &Weak<Lookup>, ends: &Ends, dropped: &Receiver<()>) {
     }
 }
 
-/// The partitions that failed their last probe: at which offset, since when, and whether that was reported.
+/// The partitions that failed their last probe.
 #[derive(Default)]
-struct Suspects(BTreeMap<Partition, (NextOffset, Instant, bool)>);
+struct Suspects(BTreeMap<Partition, Suspect>);
+
+struct Suspect {
+    next: NextOffset,
+    since: Instant,
+    reason: String,
+    is_confirmed: bool,
+}
 
 impl Suspects {
     fn update(
         &mut self,
         silent: &Readings,
-        probes: Probes,
+        mut probes: Probes,
         started: Instant,
         now: Instant,
     ) -> Unavailable {
-        let (earlier, mut unavailable) = (std::mem::take(&mut self.0), Unavailable::new());
-        for (partition, probe) in probes {
-            let Some(reading) = silent.get(&partition) else { continue };
-            let Some(reason) = problem(reading, probe) else { continue };
+        let mut earlier = std::mem::take(&mut self.0);
+        for (partition, reading) in silent {
+            let known = earlier.remove(partition).filter(|known| known.next == reading.next);
+            let reason = match probes.remove(partition) {
+                Some(probe) => problem(reading, probe),
+                // A look-up that has failed is no evidence that the partition has recovered.
+                None => known.as_ref().map(|known| known.reason.clone()),
+            };
+            let Some(reason) = reason else { continue };
 
-            let known = earlier.get(&partition).filter(|(next, ..)| *next == reading.next);
-            let (since, was_reported) =
-                known.map_or((started, false), |(_, since, was)| (*since, *was));
+            let since = known.as_ref().map_or(started, |known| known.since);
             let is_confirmed = known.is_some() && now - since >= CONFIRMED_AFTER;
-            self.0.insert(partition, (reading.next, since, is_confirmed));
-
-            if is_confirmed && !was_reported {
+            if is_confirmed && known.is_some_and(|known| !known.is_confirmed) {
                 let (topic, partition) = (&reading.topic, partition.index);
                 tracing::warn!(%topic, %partition, reason, "kafka cannot serve the partition");
             }
-            unavailable.extend(is_confirmed.then_some((partition, (reading.next, reason))));
+            self.0.insert(*partition, Suspect { next: reading.next, since, reason, is_confirmed });
         }
-        unavailable
+
+        let confirmed = self.0.iter().filter(|(_, suspect)| suspect.is_confirmed);
+        confirmed.map(|(partition, it)| (*partition, (it.next, it.reason.clone()))).collect()
     }
 }
 
 fn problem(reading: &Reading, probe: Result<i64, String>) -> Option<String> {
     match probe {
         Err(reason) => Some(reason),
+        Ok(..0) => Some("its leader does not report its end".to_owned()),
         Ok(end) if end > reading.next.signed() => {
             let error =
                 reading.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
@@ -176,7 +187,7 @@ mod tests {
     use super::*;
 
     /// Whether the partition is unavailable after each round, in which its reader is at an offset and its probe has a result.
-    fn verdicts<const N: usize>(rounds: [(u64, Option<i64>); N]) -> [bool; N] {
+    fn verdicts<const N: usize>(rounds: [(u64, Option<Result<i64, ()>>); N]) -> [bool; N] {
         let partition =
             Partition { topic_id: TopicId::from_bits(7), index: PartitionIndex::new(0).unwrap() };
         let (mut suspects, mut now) = (Suspects::default(), Instant::now());
@@ -185,19 +196,27 @@ mod tests {
             let (topic, next) = ("orders".parse().unwrap(), NextOffset::new(next).unwrap());
             let reading =
                 Reading { topic, next, end: None, high: None, is_fetching: true, error: None };
-            let probes = [(partition, end.ok_or_else(String::new))].into();
+            let probes = end.map(|end| (partition, end.map_err(|()| String::new())));
+            let probes = probes.into_iter().collect();
             !suspects.update(&[(partition, reading)].into(), probes, now, now).is_empty()
         })
     }
 
+    const FAILED: (u64, Option<Result<i64, ()>>) = (5, Some(Err(())));
+
     #[test]
     fn only_a_lasting_failure_at_one_offset_makes_a_partition_unavailable() {
-        assert_eq!(
-            verdicts([(5, None), (5, None), (5, None), (5, Some(5))]),
-            [false, false, true, false]
-        );
-        assert_eq!(verdicts([(5, Some(9)); 3]), [false, false, true]);
-        assert_eq!(verdicts([(5, Some(9)), (6, Some(9)), (7, Some(9))]), [false; 3]);
-        assert_eq!(verdicts([(5, Some(5)); 3]), [false; 3]);
+        let end = |end| Some(Ok(end));
+        assert_eq!(verdicts([FAILED, FAILED, FAILED, (5, end(5))]), [false, false, true, false]);
+        assert_eq!(verdicts([(5, end(9)); 3]), [false, false, true]);
+        assert_eq!(verdicts([(5, end(-1)); 3]), [false, false, true]);
+        assert_eq!(verdicts([(5, end(9)), (6, end(9)), (7, end(9))]), [false; 3]);
+        assert_eq!(verdicts([(5, end(5)); 3]), [false; 3]);
+    }
+
+    #[test]
+    fn round_without_a_probe_neither_raises_nor_clears_a_suspicion() {
+        assert_eq!(verdicts([(5, None); 3]), [false; 3]);
+        assert_eq!(verdicts([FAILED, (5, None), FAILED, (5, None)]), [false, false, true, true]);
     }
 }

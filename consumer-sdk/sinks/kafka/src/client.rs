@@ -185,6 +185,7 @@ impl Session {
         self.producer
             .send_offsets_to_transaction(&offsets, &self.group, left())
             .map_err(|error| Uncommitted::NotSent(self.cause(error)))?;
+        self.flush_until(deadline);
         // From here on it is not this producer's to abort.
         (self.in_transaction, self.has_records) = (false, false);
         self.producer
@@ -192,6 +193,13 @@ impl Session {
             .map_err(|error| Uncommitted::InDoubt(self.cause(error)))?;
         self.has_stray_request = !self.producer.context().ended_cleanly();
         Ok(())
+    }
+
+    /// rust-rdkafka flushes before a commit too, but in steps of 100 ms. The commit reports whatever fails here.
+    fn flush_until(&self, deadline: Instant) {
+        while self.producer.flush(Duration::ZERO).is_err() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Whether the producer may begin another transaction. If not, a new producer epoch has to fence its requests. An

@@ -154,11 +154,18 @@ impl RecordTable {
     pub(crate) fn delete_exactly(&self, ids: &[String]) -> Vec<String> {
         let (rows, count, delete) = (self.with_ids(ids), ids.len(), self.delete(ids));
         match self.dialect {
-            // `left` keeps the planner from evaluating the cast.
+            // Each ID is looked up alone: with outdated statistics, a list is found by a scan of the whole group. `left`
+            // keeps the planner from evaluating the cast.
             Dialect::Postgres => vec![format!(
-                "WITH deleted AS ({delete} RETURNING 1) \
+                "WITH deleted AS (DELETE FROM {name} WHERE ctid = ANY (ARRAY(\
+                     SELECT (SELECT ctid FROM {name} WHERE group_name = {group} AND id = wanted) \
+                     FROM unnest(ARRAY[{list}]) AS wanted\
+                 )) RETURNING 1) \
                  SELECT ('the record is no longer stored' || left(count(*)::text, 0))::int \
-                 FROM deleted HAVING count(*) <> {count}"
+                 FROM deleted HAVING count(*) <> {count}",
+                name = self.name,
+                group = self.group,
+                list = self.list(ids)
             )],
             Dialect::Mysql => vec![
                 format!(
@@ -191,13 +198,16 @@ impl RecordTable {
     }
 
     pub(crate) fn with_ids(&self, ids: &[String]) -> String {
-        let ids: Vec<_> = ids.iter().map(|id| self.dialect.text(id)).collect();
         format!(
             "FROM {} WHERE group_name = {} AND id IN ({})",
             self.name,
             self.group,
-            ids.join(", ")
+            self.list(ids)
         )
+    }
+
+    fn list(&self, ids: &[String]) -> String {
+        ids.iter().map(|id| self.dialect.text(id)).collect::<Vec<_>>().join(", ")
     }
 }
 

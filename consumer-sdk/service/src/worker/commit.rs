@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
-use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
+use tenure_sdk::sink::{BoxError, ErrorClass, FencedWriter, Recorder, Role, SinkError};
 
 use super::{Monitor, Owner, watchdog};
 use crate::batch::{Cut, Cutter};
@@ -126,12 +126,17 @@ impl<X: Transaction> Owner<'_, X> {
         let (home, work) = (&self.worker.home, self.work(items));
         let attempts = Arc::clone(&work.attempts);
         let _step = self.worker.monitor.enter(self.grant, items.len(), Some(&attempts));
-        let written = tokio::select! {
+        let (written, is_abandoned) = tokio::select! {
             biased;
-            written = home.write(self.writer, work, next) => written,
-            error = watchdog::abandoned(home, self.grant, &attempts).boxed() => Err(error),
+            written = home.write(self.writer, work, next) => (written, false),
+            error = watchdog::abandoned(home, self.grant, &attempts).boxed() => (Err(error), true),
             () = watchdog::left_waiting(ending, &attempts).boxed() => return Err(Failure::Ended),
         };
+
+        // The partition does not restart for a stored record, so its writer must be usable again.
+        if is_abandoned && items[0].is_stored() {
+            self.writer.resolve().boxed().await.map_err(|error| Failure::Other(error.into()))?;
+        }
 
         let recorder = Recorder::new(self.grant, Role::Also);
         let Err(error) = recorder.record(written) else {

@@ -141,6 +141,27 @@ fn failing_or_panicking_deferred_record_blocks_nothing_and_keeps_its_attempts() 
 }
 
 #[test]
+#[ignore = "full tier"]
+fn hanging_deferred_record_is_abandoned_and_named() {
+    async fn hanging(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+        if cents.attempt() == 2 {
+            tokio::time::sleep(HOUR).await;
+        }
+        bill_later(cents, tx).await
+    }
+
+    let Some(world) = World::new(1) else { return };
+    world.produce(0, &["-1", "5"]);
+    let _running = start(world.service(&[]).on(&*world.name, hanging));
+    world.db.reaches(BILLS, "5");
+
+    world.db.sql(MAKE_DUE);
+    world.db.reaches("SELECT has_failed, reason LIKE '%abandoned%' FROM tenure_deferred", "t|t");
+    world.produce(0, &["6"]);
+    world.db.reaches(BILLS, "5 6");
+}
+
+#[test]
 fn retry_of_a_record_that_is_discarded_meanwhile_rolls_back() {
     let Some(world) = World::new(1) else { return };
     world.produce(0, &["-1", "-2", "3"]);

@@ -50,7 +50,7 @@ pub(super) async fn serve(
     grant: Grant,
     control: Arc<Control>,
 ) {
-    let driver = Driver {
+    let mut driver = Driver {
         handler,
         machine: Machine::new(Arc::clone(&running.parts.partition), rand::random()),
         endings: control.endings(),
@@ -130,7 +130,7 @@ async fn failed(tracker: Option<&Tracker>) -> CommitError {
 }
 
 impl Driver {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         let mut input = Input::Tick;
         loop {
             // The end of the grant comes before whatever it has brought about.
@@ -140,7 +140,8 @@ impl Driver {
             for input in end.into_iter().chain(progress).chain([input]) {
                 for output in self.machine.handle(input, self.now()) {
                     if let Output::Release { end, failure } = output {
-                        return self.release(end, failure).await;
+                        // Boxed, or each partition would hold its memory while it runs.
+                        return Box::pin(self.release(end, failure)).await;
                     }
                     self.apply(output);
                 }
@@ -426,7 +427,7 @@ impl Driver {
     }
 
     /// Gives the grant back at its final offset. After this, nothing of it is written by this process.
-    async fn release(mut self, end: End, failure: Failure) {
+    async fn release(&mut self, end: End, failure: Failure) {
         let error = failure.error.clone();
         let scope = Arc::clone(&self.scope);
         let Scope { running, grant, control, .. } = &*scope;

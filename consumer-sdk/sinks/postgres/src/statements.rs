@@ -147,8 +147,22 @@ impl Statements {
         grant: &Grant,
         query: impl Fn(String) -> F,
     ) -> Result<StoredLeaderEpoch, SinkError> {
-        let table = &self.settings.table;
-        let is_usable = is_true(&query(self.settings.fence().has_leader_epochs()).await?, 0);
+        let (table, resource) = (&self.settings.table, quoted(grant.resource.as_str()));
+        let check = self.settings.fence().has_leader_epochs();
+        let read = format!(
+            "SELECT next_offset, leader_epoch, ({check}) FROM (SELECT) AS one \
+             LEFT JOIN {table}_leader_epoch ON resource = {resource}"
+        );
+
+        // A handoff waits for this, so a table that was usable is read and checked in one query.
+        if self.stores_leader_epochs()
+            && let Ok(row) = query(read.clone()).await
+            && is_true(&row, 2)
+        {
+            return Ok(leader_epoch(&row));
+        }
+
+        let is_usable = is_true(&query(check).await?, 0);
         self.stores_leader_epochs.store(is_usable, Ordering::Relaxed);
         if !is_usable {
             self.warning.call_once(|| {
@@ -160,10 +174,6 @@ impl Statements {
             return Ok(StoredLeaderEpoch::Unsupported);
         }
 
-        let resource = quoted(grant.resource.as_str());
-        let read = format!(
-            "SELECT next_offset, leader_epoch FROM {table}_leader_epoch WHERE resource = {resource}"
-        );
         Ok(leader_epoch(&query(read).await?))
     }
 }

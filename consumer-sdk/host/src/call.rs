@@ -19,6 +19,8 @@ pub enum Command {
     Decode(usize, Vec<Arc<Delivery>>),
     /// Calls the handler of one topic. An entry may come again, and each call must get unused values.
     Handle(usize, Vec<Entry>),
+    /// Sends the writes that handlers have queued, and fails like a handler.
+    Flush,
     /// Calls the `before` step of a record and returns the result.
     Before(usize, Entry),
     /// Runs SQL in the open transaction and commits.
@@ -55,6 +57,8 @@ pub struct Reply {
     pub value: Option<Value>,
     /// The decoder's result for each record.
     pub decoded: Vec<Result<Value, Failure>>,
+    /// Whether [`Command::Flush`] must follow the handlers.
+    pub has_queued: bool,
 }
 
 /// An exception, with the fields of the database error that caused it.

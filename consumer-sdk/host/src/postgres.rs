@@ -4,9 +4,10 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use tenure::backend::{Combined, postgres_settings};
 use tenure::sdk::grant::Grant;
-use tenure::sdk::sink::{ErrorClass, Reconnect, SinkError};
+use tenure::sdk::sink::{BoxError, ErrorClass, Reconnect, SinkError};
 use tenure::{Settings, Transaction};
 use tenure_sink_postgres::statements::{Rows, Statements, refused_login};
 use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_session, refusal};
@@ -15,6 +16,7 @@ use tokio::time::timeout;
 use crate::call::{Command, Failure, Reply};
 use crate::lanes::{Lane, Lanes};
 use crate::mailbox::Mailbox;
+use crate::route::user_error;
 
 /// Overrides the defaults of the user's pool. Fails on a standby.
 const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
@@ -30,6 +32,8 @@ pub(crate) struct Postgres {
     /// The time that a lane may need for its connection.
     connect_timeout: Duration,
     is_pool: bool,
+    /// Held during [`Driver::warm_up`], which all partitions of a rebalance call at once.
+    warming: tokio::sync::Mutex<()>,
 }
 
 impl Postgres {
@@ -50,6 +54,7 @@ impl Postgres {
                 + settings.database_login.timeout(),
             statements,
             is_pool,
+            warming: tokio::sync::Mutex::default(),
         })
     }
 
@@ -66,6 +71,7 @@ impl Postgres {
             grant: grant.clone(),
             response_timeout: settings.answer_timeout(&grant.lease),
             idle_timeout_at: Instant::now() + settings.idle_in_transaction_timeout,
+            has_queued: false,
         };
 
         // A silent connection should not cost the time of a login too.
@@ -84,6 +90,17 @@ impl Driver for Postgres {
 
     fn statements(&self) -> &Statements {
         &self.statements
+    }
+
+    /// Rust's drivers connect at startup, but handlers here have lanes of their own. A user's pool is left alone.
+    async fn warm_up(&self) {
+        let _turn = self.warming.lock().await;
+        if self.is_pool || !self.handlers.would_start_lane() {
+            return;
+        }
+
+        let connect = async { self.handlers.acquire().await.call(Command::Run(MODE.into())).await };
+        drop(timeout(self.connect_timeout, connect).await);
     }
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
@@ -120,6 +137,7 @@ pub(crate) struct Tx {
     response_timeout: Duration,
     /// From then on, the server may have ended the transaction for being idle.
     idle_timeout_at: Instant,
+    has_queued: bool,
 }
 
 impl Tx {
@@ -139,9 +157,13 @@ impl Tx {
     }
 
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
-        let follows_handler = matches!(command, Command::Handle(..) | Command::Commit(_));
+        let follows_handler =
+            matches!(command, Command::Handle(..) | Command::Flush | Command::Commit(_));
         let mut failure = match self.lane.call(command).await {
-            Ok(reply) => return Ok(reply),
+            Ok(reply) => {
+                self.has_queued = reply.has_queued;
+                return Ok(reply);
+            }
             Err(failure) => failure,
         };
 
@@ -163,6 +185,16 @@ impl Tx {
 impl Transaction for Tx {
     type Sink = Postgres;
     type Home = Combined<Postgres>;
+
+    fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
+        Box::pin(async move {
+            handled?;
+            if self.has_queued {
+                self.call(Command::Flush).await.map_err(user_error)?;
+            }
+            Ok(())
+        })
+    }
 }
 
 fn sink_error(failure: Failure, grant: &Grant) -> SinkError {

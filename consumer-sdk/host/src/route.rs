@@ -81,7 +81,7 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
     }
 }
 
-fn user_error(failure: Failure) -> BoxError {
+pub(crate) fn user_error(failure: Failure) -> BoxError {
     match failure.decision {
         Some(decision) => decide(decision, Some(failure.into())).into(),
         None => failure.into(),

@@ -44,6 +44,7 @@ impl Call {
             Command::Decode(_, records) => ("decode", records[0].topic.as_str()),
             Command::Handle(_, entries) => ("handle", entries[0].record.topic.as_str()),
             Command::Before(_, entry) => ("before", entry.record.topic.as_str()),
+            Command::Flush => ("flush", ""),
             Command::RollBack => ("roll_back", ""),
             Command::Close => ("close", ""),
         };
@@ -55,6 +56,7 @@ impl Call {
             | Command::Begin(_)
             | Command::Execute(_)
             | Command::Commit(_)
+            | Command::Flush
             | Command::RollBack
             | Command::Close => 0,
         };
@@ -133,6 +135,12 @@ impl Call {
     fn return_rows(&mut self, rows: Vec<Vec<Option<String>>>) {
         let mut reply = Reply::default();
         reply.rows = rows;
+        self.respond(Ok(reply));
+    }
+
+    fn return_handled(&mut self, has_queued: bool) {
+        let mut reply = Reply::default();
+        reply.has_queued = has_queued;
         self.respond(Ok(reply));
     }
 

@@ -7,6 +7,7 @@ from ._lock import Lease, lock
 from ._middleware import Invocation
 from ._native import Error, Message
 from ._native import __version__ as __version__
+from ._queue import queue
 from ._service import Service
 
 __all__ = [
@@ -23,4 +24,5 @@ __all__ = [
     "Skip",
     "after_commit",
     "lock",
+    "queue",
 ]

@@ -18,6 +18,7 @@ from ._errors import Diagnosis, decision_of, describe, ungroup
 from ._log import log, logger
 from ._middleware import Invocation, Middleware, around
 from ._native import Call, Error, Message
+from ._queue import Queue
 from ._retained import USED
 from ._route import Route, Step, with_fields
 from ._wires import Rows, diagnose, resolve
@@ -27,7 +28,7 @@ Messages = list[Message[Any, Any]]
 # The message, the decision about the record, and the fields of a `Diagnosis`.
 Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | None]
 
-STEP_NAMES = {"handle": "handler", "before": "before step", "decode": "decoder"}
+STEP_NAMES = {"handle": "handler", "flush": "handler", "before": "before step", "decode": "decoder"}
 
 
 class Program(NamedTuple):
@@ -49,6 +50,7 @@ class Lane:
         self._context = contextvars.copy_context()
         self._after_commit: list[tuple[contextvars.Context, Callback]] = []
         # The log fields of the running call.
+        self._topic = ""
         self._position: dict[str, object] = {}
         self._process = os.getpid()
         self._is_busy = False
@@ -101,7 +103,8 @@ class Lane:
 
     async def _respond(self, call: Call) -> None:
         self._is_busy = True
-        self._position = {}
+        if call.kind != "flush":
+            self._topic, self._position = call.text, {}
         try:
             await self._perform(call)
         except BaseException as error:
@@ -125,9 +128,23 @@ class Lane:
             call.return_value(await self._before(call))
         elif call.kind == "handle":
             await (self._handle(call) if self._connection else self._handle_alone(call))
+            call.return_handled(bool(self._queue and self._queue.needs_flush))
+        elif call.kind == "flush":
+            await self._flush()
             call.return_rows([])
         else:
             call.return_rows(await self._run_sql(call))
+
+    @property
+    def _queue(self) -> Queue | None:
+        return self._connection.queue if self._connection else None
+
+    async def _flush(self) -> None:
+        assert self._queue, "Rust flushes only after a handler has queued a write"
+        if self._queue.call_count > 1:
+            # The write that fails may belong to any of the messages.
+            self._position = {}
+        await self._queue.flush()
 
     async def _run_sql(self, call: Call) -> Rows:
         connection = self._connection
@@ -221,7 +238,9 @@ class Lane:
             try:
                 await self._call_handler(route, [message])
             except Exception as error:
-                error.add_note(f"at {message.topic}/{message.partition}, offset {message.offset}")
+                if self._position:
+                    where = f"{message.topic}/{message.partition}, offset {message.offset}"
+                    error.add_note(f"at {where}")
                 raise
 
     async def _with_unused_result(
@@ -261,7 +280,13 @@ class Lane:
         connection = self._connection
         arguments = [await connection.before_handler()] if connection else []
 
-        await route.handler(messages if route.takes_batches else messages[0], *arguments)
+        try:
+            await route.handler(messages if route.takes_batches else messages[0], *arguments)
+        finally:
+            # It takes precedence over whatever the handler has made of it.
+            if self._queue and self._queue.failure and not self._is_closing:
+                await self._flush()
+
         self._check_open()
         if effects.publications:
             effects.check_published()
@@ -310,8 +335,8 @@ class Lane:
         message, decision = describe(cause, diagnosis.code), decision_of(cause)
 
         if call.kind in STEP_NAMES and not decision and not self._is_closing:
-            text = f"the {STEP_NAMES[call.kind]} of {call.text} failed: {message}"
-            fields = {"group": self._program.group, "topic": call.text, **self._position}
+            text = f"the {STEP_NAMES[call.kind]} of {self._topic} failed: {message}"
+            fields = {"group": self._program.group, "topic": self._topic, **self._position}
             log(logging.ERROR, text, fields, error)
         return message, decision, *diagnosis
 

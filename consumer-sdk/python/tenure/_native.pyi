@@ -61,7 +61,16 @@ class Settings:
 class Call:
     lane: int
     kind: Literal[
-        "run", "begin", "execute", "decode", "handle", "before", "commit", "roll_back", "close"
+        "run",
+        "begin",
+        "execute",
+        "decode",
+        "handle",
+        "flush",
+        "before",
+        "commit",
+        "roll_back",
+        "close",
     ]
     text: str
     route: int
@@ -71,6 +80,7 @@ class Call:
         self, payloads: list[bytes | None], values: list[Any], results: list[Any]
     ) -> list[Message[Any, Any]]: ...
     def return_rows(self, rows: list[list[str | None]]) -> None: ...
+    def return_handled(self, has_queued: bool) -> None: ...
     def return_value(self, value: object) -> None: ...
     def return_decoded(self, values: list[object], failures: dict[int, _Described]) -> None: ...
     def fail(self, described: _Described) -> None: ...

@@ -32,6 +32,12 @@ pub trait Transaction: Send + Sized + 'static {
 
     #[doc(hidden)]
     type Home: Home<Tx = Self, Pool: From<Self::Sink>>;
+
+    /// Combines the result of the handlers with those of the writes that they have queued.
+    #[doc(hidden)]
+    fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
+        Box::pin(std::future::ready(handled))
+    }
 }
 
 /// A database or the coordinator. All PostgreSQL drivers share one implementation.
@@ -145,13 +151,14 @@ pub(crate) fn apply<'a, X: Transaction>(
 
         while !entries.is_empty() {
             let call = entries.drain(..if is_singly { 1 } else { entries.len() }).collect();
-            if has_stored {
+            let handled = if has_stored {
                 // A panic would restart the partition, which must not wait for a stored record.
                 let handled = AssertUnwindSafe(async { route.handle(transaction, call).await });
-                handled.catch_unwind().await.map_err(|_| "the handler panicked")??;
+                handled.catch_unwind().await.map_err(|_| "the handler panicked")?
             } else {
-                route.handle(transaction, call).await?;
-            }
+                route.handle(transaction, call).await
+            };
+            transaction.finish(handled).await?;
 
             if let Some(restore) = restore {
                 X::Home::execute_in(transaction, restore).await?;

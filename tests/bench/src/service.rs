@@ -68,7 +68,7 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     measured.setup("seconds", plan.duration.as_secs_f64());
     measured.setup("steady_records_per_s", phases::RECORDS_PER_S);
     measured.setup("backlog_records", plan.backlog_records);
-    samples.report(&mut measured);
+    samples.report(&mut measured, !options.round_trip.is_zero());
     Ok(measured)
 }
 

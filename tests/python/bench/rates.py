@@ -15,7 +15,7 @@ from typing import Any
 import psycopg
 from measure import RUN_SECONDS_MAX, fill
 
-CONSUMERS = "plain", "pipelined", "tenure"
+CONSUMERS = "plain", "pipelined", "tenure", "queued"
 TABLE = "CREATE TABLE balances (customer text PRIMARY KEY, orders bigint, cents bigint)"
 
 Connection = psycopg.Connection[Any]

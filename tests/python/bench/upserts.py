@@ -59,16 +59,26 @@ def run_pipelined() -> None:
     loop(lambda connection, rows: connection.cursor().executemany(UPSERT, rows))
 
 
-def run_tenure() -> None:
+def serve(write: Callable[[Connection, str, Row], object]) -> None:
     import tenure
 
     service = tenure.Service.from_env(GROUP)
 
     @service.on(os.environ["TOPIC"])
     def bill(message: tenure.Message[bytes], tx: Connection) -> None:
-        tx.execute(UPSERT, row(message.value))
+        write(tx, UPSERT, row(message.value))
 
     service.run()
+
+
+def run_tenure() -> None:
+    serve(lambda tx, statement, values: tx.execute(statement, values))
+
+
+def run_queued() -> None:
+    import tenure
+
+    serve(tenure.queue)
 
 
 globals()[f"run_{sys.argv[1]}"]()

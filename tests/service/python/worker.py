@@ -14,7 +14,8 @@ import tenure
 import drivers
 import script
 
-driver = getattr(drivers, sys.argv[1])()
+driver = getattr(drivers, sys.argv[1].removesuffix("_queued"))()
+is_queued = sys.argv[1].endswith("_queued")
 is_async = inspect.iscoroutinefunction(driver.outside)
 
 
@@ -57,13 +58,17 @@ async def before_async(message):
 
 
 async def handle_async(message: tenure.Message, tx: driver.transaction):
-    async def inside(sql):
-        await resolve(driver.inside(tx, sql))
+    async def inside(sql, reject=message.value["on_error"] == "reject"):
+        if is_queued:
+            tenure.queue(tx, sql, reject=reject)
+        else:
+            await resolve(driver.inside(tx, sql))
 
-    await inside(
+    insert = (
         "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) "
         f"VALUES ('{message.topic}', {message.partition}, {message.offset}, {message.timestamp_ms})"
     )
+    await inside(insert, reject=False)
     await script.run(message.value, "handler", inside, sleep)
 
 

@@ -7,10 +7,12 @@ from typing import Any
 import asyncpg
 
 from .._native import Settings
+from .._queue import Queue
 from .._wires.asyncpg import AsyncpgWire, check_parameters, connect
+from .asyncpg_queue import AsyncpgQueue, Flushing
 from .base import Driver
 from .hosts import Hosts
-from .layered import Attempt, Guarded, Layered
+from .layered import Attempt, Layered
 from .url import connection_parameters
 
 
@@ -41,8 +43,11 @@ class Asyncpg(Layered):
 
         self._transaction.push_async_exit(end)
 
+    def _new_queue(self) -> Queue:
+        return AsyncpgQueue(self._wire.raw)
+
     async def _argument(self, attempt: Attempt) -> object:
-        return Guarded(self._wire.raw, attempt)
+        return Flushing(self._wire.raw, attempt)
 
 
 def connector(settings: Settings) -> Callable[[], Awaitable[Any]]:

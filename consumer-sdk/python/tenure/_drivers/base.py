@@ -4,6 +4,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple, Protocol
 
 from .._errors import Diagnosis
+from .._queue import Queue
 from .._wires import Rows
 
 Callback = Callable[[], Coroutine[Any, Any, None]]
@@ -11,6 +12,11 @@ Callback = Callable[[], Coroutine[Any, Any, None]]
 
 class Connection(Protocol):
     """Connects on first use. With a synchronous driver, the coroutines block and never suspend."""
+
+    @property
+    def queue(self) -> Queue | None:
+        """The queued writes of the open transaction, if the driver supports them."""
+        return None
 
     async def run(self, sql: str) -> Rows:
         """Runs statements and commits."""

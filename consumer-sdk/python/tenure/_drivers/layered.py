@@ -7,6 +7,7 @@ from typing import Any
 from .._errors import Diagnosis
 from .._log import logger
 from .._native import Error
+from .._queue import Queue
 from .._wires import CONNECTION_FAILURE, Rows, Wire, diagnose
 from .base import Callback, Connection
 
@@ -16,8 +17,9 @@ ENDED_BY_HANDLER = "a handler must not end its transaction: remove its COMMIT or
 class Attempt:
     """A transaction, as the objects that its handlers receive see it."""
 
-    def __init__(self, wire: Wire) -> None:
+    def __init__(self, wire: Wire, queue: Queue | None) -> None:
         self.has_ended = False
+        self.queue = queue
         self._wire = wire
 
     def check_running(self) -> None:
@@ -38,7 +40,7 @@ class Guarded:
     """Stands for a connection during one attempt."""
 
     def __init__(self, target: object, attempt: Attempt) -> None:
-        vars(self).update(_target=target, _attempt=attempt)
+        vars(self).update(_target=target, _tenure_attempt=attempt)
 
     # For isinstance().
     @property  # type: ignore[misc]
@@ -47,7 +49,7 @@ class Guarded:
         return target.__class__
 
     def __getattr__(self, name: str) -> Any:
-        self._attempt.check()
+        self._tenure_attempt.check()
         return getattr(self._target, name)
 
     def __setattr__(self, name: str, value: object) -> None:
@@ -81,11 +83,18 @@ class Layered(Connection):
     async def _argument(self, attempt: Attempt) -> object:
         """Returns the second argument of the next handler call."""
 
+    def _new_queue(self) -> Queue | None:
+        return None
+
     async def _configure(self) -> None:
         """Prepares the wire for its first transaction."""
 
     async def _invalidate(self) -> None:
         """Notifies the library that the wire has been discarded."""
+
+    @property
+    def queue(self) -> Queue | None:
+        return self._attempt.queue if self._attempt else None
 
     @property
     def _wire(self) -> Wire:
@@ -109,7 +118,7 @@ class Layered(Connection):
 
     async def begin(self) -> None:
         await self._open()
-        self._attempt = Attempt(self._wire)
+        self._attempt = Attempt(self._wire, self._new_queue())
         await self._begin()
         await self._wire.protect()
 
@@ -118,6 +127,8 @@ class Layered(Connection):
 
     async def before_handler(self) -> object:
         assert self._attempt, "Rust opens a transaction first"
+        if queue := self._attempt.queue:
+            queue.call_count += 1
         return await self._argument(self._attempt)
 
     async def after_handler(self) -> Callback | None:
@@ -189,6 +200,8 @@ class Layered(Connection):
         """Returns whether the transaction is one of handlers."""
         if self._attempt:
             self._attempt.has_ended = True
+        if queue := self.queue:
+            queue.close()
         return self._attempt is not None
 
     async def _unwind(self) -> None:

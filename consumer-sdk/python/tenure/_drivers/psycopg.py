@@ -10,11 +10,13 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg.pq import ExecStatus
 
 from .._native import Error, Settings
+from .._queue import Queue
 from .._wires import Rows, resolve
 from .._wires.psycopg import PsycopgWire
 from .base import Driver
 from .hosts import Hosts
 from .layered import Attempt, Guarded, Layered, enter
+from .psycopg_queue import PsycopgQueue
 from .url import connection_parameters
 
 
@@ -39,6 +41,9 @@ class Psycopg(Layered):
     async def _configure(self) -> None:
         if self._pool is None:
             await self._wire.detect_pooler()
+
+    def _new_queue(self) -> Queue:
+        return PsycopgQueue(self._wire.raw, isinstance(self, AsyncPsycopg))
 
     async def _argument(self, attempt: Attempt) -> object:
         raw = self._wire.raw

@@ -17,6 +17,11 @@ LOCK_SECONDS = 1.0
 
 
 class PsycopgWire(LibpqWire):
+    def __init__(self, raw: Any) -> None:
+        super().__init__(raw)
+        # Queued writes replace the attribute for one transaction.
+        self._lock = raw.lock
+
     @property
     def in_transaction(self) -> bool:
         return bool(self.raw.pgconn.transaction_status != TransactionStatus.IDLE)
@@ -31,7 +36,7 @@ class PsycopgWire(LibpqWire):
         return rows
 
     async def discard(self) -> None:
-        if self.raw.lock.locked():
+        if self._lock.locked():
             self.interrupt()
 
         # Freeing the connection under a running statement would crash the interpreter.
@@ -42,7 +47,7 @@ class PsycopgWire(LibpqWire):
     @asynccontextmanager
     async def exclusive(self) -> AsyncIterator[bool]:
         """Holds the connection's lock. Yields False if it is not released in time."""
-        lock, is_held = self.raw.lock, False
+        lock, is_held = self._lock, False
         if isinstance(lock, asyncio.Lock):
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOCK_SECONDS):

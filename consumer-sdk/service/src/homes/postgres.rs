@@ -3,27 +3,61 @@
 use std::error::Error;
 use std::fmt;
 
+use futures::future::BoxFuture;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::sink::{BoxError, ErrorClass, SinkError};
+use tenure_sink_postgres::Driver;
+use tenure_sink_postgres::queued::{FailedWrite, Pipeline};
 use tenure_sink_postgres::statements::{Rows, Statements};
 pub use tenure_sink_postgres::{
     Combiner, CombinerSettings, Part, PostgresSettings, PostgresSink, PostgresUrl, tokio_postgres,
 };
-use tenure_sink_postgres::{Driver, PgTransaction};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::combined::Combined;
 use crate::home::Transaction;
 use crate::outbox::buffer::Buffer;
+use crate::rejection::reject;
 
 /// A fenced transaction, which may carry the records of several partitions. Statements are prepared once per connection.
 pub struct Tx {
-    pub(crate) transaction: PgTransaction,
+    pub(crate) pipeline: Pipeline,
     pub(crate) buffer: Buffer,
 }
 
 impl Tx {
+    /// Sends a write without waiting for its result, so that the writes of many messages share one round trip.
+    ///
+    /// Writes run in order, before any later statement. If one fails, its record fails as if the handler had returned the
+    /// error; the handler cannot catch it, even with a savepoint.
+    ///
+    /// # Errors
+    ///
+    /// If the statement cannot be prepared, or an earlier queued write is known to have failed.
+    pub async fn queue(
+        &mut self,
+        statement: &str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<(), SinkError> {
+        self.buffer.note_statement(Some(statement));
+        self.pipeline.queue(statement, parameters, false).await
+    }
+
+    /// As [`Tx::queue`], but the record becomes a dead letter if the database refuses its data, as with [`reject`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Tx::queue`].
+    pub async fn queue_or_reject(
+        &mut self,
+        statement: &str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<(), SinkError> {
+        self.buffer.note_statement(Some(statement));
+        self.pipeline.queue(statement, parameters, true).await
+    }
+
     /// Runs a statement and returns the number of changed rows.
     ///
     /// # Errors
@@ -35,7 +69,8 @@ impl Tx {
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<u64, SinkError> {
         self.buffer.note_statement(Some(statement));
-        self.transaction.execute(&self.transaction.prepare(statement).await?, parameters).await
+        let transaction = self.pipeline.flushed().await?;
+        transaction.execute(&transaction.prepare(statement).await?, parameters).await
     }
 
     /// Runs a query and returns its rows.
@@ -49,26 +84,40 @@ impl Tx {
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, SinkError> {
         self.buffer.note_statement(Some(query));
-        self.transaction.query(&self.transaction.prepare(query).await?, parameters).await
+        let transaction = self.pipeline.flushed().await?;
+        transaction.query(&transaction.prepare(query).await?, parameters).await
     }
 
     /// The driver's client, for example for `COPY`. The handler must not commit or roll back through it.
     #[must_use]
     pub fn client(&self) -> &Client {
         self.buffer.note_statement(None);
-        self.transaction.client()
+        self.pipeline.transaction().client()
     }
 }
 
 impl fmt::Debug for Tx {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Tx").field(&self.transaction).finish()
+        f.debug_tuple("Tx").field(self.pipeline.transaction()).finish()
     }
 }
 
 impl Transaction for Tx {
     type Sink = PostgresSink;
     type Home = Combined<TxDriver>;
+
+    fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
+        Box::pin(async move {
+            // The handler's error may be the consequence of a failure that was known to it.
+            let known = self.pipeline.failure().map(handler_error);
+            let flushed = self.pipeline.flushed().await.map(drop).map_err(handler_error);
+            known.map_or(handled.and(flushed), Err)
+        })
+    }
+}
+
+fn handler_error(failed: FailedWrite) -> BoxError {
+    if failed.is_rejection { reject(failed).into() } else { failed.into() }
 }
 
 /// The sink, with [`Tx`] as its transaction.
@@ -98,16 +147,17 @@ impl Driver for TxDriver {
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
         let transaction = self.0.begin_with(grant, text).await?;
-        Ok(Tx { transaction, buffer: Buffer::default() })
+        Ok(Tx { pipeline: Pipeline::new(transaction), buffer: Buffer::default() })
     }
 
     async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
-        PostgresSink::execute_in(&mut tx.transaction, text).await
+        tx.pipeline.call(text).await
     }
 
     async fn commit_with(&self, grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
-        tx.buffer.flush(&tx.transaction).await?;
-        self.0.commit_with(grant, tx.transaction, text).await
+        let transaction = tx.pipeline.finish().await?;
+        tx.buffer.flush(&transaction).await?;
+        self.0.commit_with(grant, transaction, text).await
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tenure_sdk::sink::SinkError;
 use tenure_sink_postgres::PgTransaction;
+use tenure_sink_postgres::queued::Pipeline;
 
 use super::Outbox;
 use super::record::OutputRecord;
@@ -38,7 +39,7 @@ impl Buffer {
     /// Returns the record if it must be inserted at once.
     pub(crate) async fn push(
         &mut self,
-        transaction: &PgTransaction,
+        pipeline: &Pipeline,
         outbox: &Arc<Outbox>,
         record: OutputRecord,
     ) -> Result<Option<OutputRecord>, SinkError> {
@@ -58,7 +59,7 @@ impl Buffer {
         self.records.push(record);
         self.size_bytes += size_bytes;
         if self.size_bytes > BYTES_MAX {
-            self.flush(transaction).await?;
+            self.flush(pipeline.flushed().await?).await?;
         }
         Ok(None)
     }

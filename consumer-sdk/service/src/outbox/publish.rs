@@ -50,7 +50,7 @@ impl Publish for crate::postgres::Tx {
     fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
         Box::pin(async move {
             let outbox = Outbox::current(&record.topic)?;
-            let Some(record) = self.buffer.push(&self.transaction, &outbox, record).await? else {
+            let Some(record) = self.buffer.push(&self.pipeline, &outbox, record).await? else {
                 return Ok(());
             };
 

@@ -74,7 +74,8 @@ impl<X: Transaction> Route<X> for Observed<X> {
         Box::pin(async move {
             self.observer.handler_calls.fetch_add(1, Ordering::Relaxed);
             self.observer.entered.notify_waiters();
-            self.route.handle(tx, entries).await?;
+            let handled = self.route.handle(tx, entries).await;
+            tx.finish(handled).await?;
 
             if self.observer.stops_before_commit.load(Ordering::Relaxed) {
                 self.observer.stopped.notify_one();

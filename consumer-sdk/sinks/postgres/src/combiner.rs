@@ -162,6 +162,10 @@ impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
         self.statements().settings().takeover()
     }
 
+    async fn make_ready(&self) {
+        self.driver.warm_up().await;
+    }
+
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         self.driver.class_of(error)
     }

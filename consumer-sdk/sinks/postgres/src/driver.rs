@@ -38,6 +38,12 @@ pub trait Driver: Send + Sync + 'static {
         self.statements().settings().connections_max
     }
 
+    /// Opens a connection for handlers unless one is idle. A failure is not reported.
+    #[doc(hidden)]
+    fn warm_up(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+
     /// Runs `text` in a transaction of its own and returns the rows of all its statements.
     #[doc(hidden)]
     fn run(

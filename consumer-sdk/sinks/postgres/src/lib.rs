@@ -36,6 +36,9 @@ mod driver;
 mod error;
 #[cfg(feature = "driver")]
 mod pool;
+#[cfg(feature = "driver")]
+#[doc(hidden)]
+pub mod queued;
 #[cfg(feature = "sdk")]
 mod settings;
 #[cfg(feature = "driver")]

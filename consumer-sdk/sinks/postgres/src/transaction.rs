@@ -40,6 +40,8 @@ pub struct PgTransaction {
     is_stale: AtomicBool,
     /// Whether the last statement failed because of its data.
     was_rejected: AtomicBool,
+    /// Whether the server has statements to run before it would see a rollback.
+    pub(crate) is_abandoned: AtomicBool,
 }
 
 impl std::fmt::Debug for PgTransaction {
@@ -67,6 +69,7 @@ impl PgTransaction {
                 idle_max: grant.lease.within(settings.idle_in_transaction_timeout),
                 is_stale: AtomicBool::new(false),
                 was_rejected: AtomicBool::new(false),
+                is_abandoned: AtomicBool::new(false),
             })
         })
     }
@@ -188,7 +191,7 @@ impl PgTransaction {
     }
 
     /// Runs a statement of the handler.
-    async fn run<T>(
+    pub(crate) async fn run<T>(
         &self,
         statement: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, SinkError> {
@@ -245,6 +248,9 @@ impl Drop for PgTransaction {
         // A change of the schema can have invalidated them.
         client.statement_cache.clear();
         let mut closing = Closing(Some(client));
+        if *self.is_abandoned.get_mut() {
+            return;
+        }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         drop(runtime.spawn(async move {
             let Some(client) = &closing.0 else { return };

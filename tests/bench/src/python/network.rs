@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Bench, figure};
-use crate::{BenchError, Measured, Options, network};
+use crate::{BenchError, Bound, Measured, Options, network};
 
 const SIZES: [u16; 3] = [2, 12, 1200];
 const DURATION: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ pub(super) fn run(options: &Options) -> Result<Measured, BenchError> {
     measured.setup("rounds", round_count);
     measured.setup("seconds", seconds);
 
-    let (mut to_plain, mut to_pipelined) = (f64::INFINITY, f64::INFINITY);
+    let [mut waiting, mut queued, mut to_pipelined] = [f64::INFINITY; 3];
     for &size in sizes {
         let mut script = bench.script("rates.py", size);
         script.args([f64::from(record_count), round_count.into(), seconds].map(|n| n.to_string()));
@@ -29,14 +29,16 @@ pub(super) fn run(options: &Options) -> Result<Measured, BenchError> {
         let result = serde_json::from_slice(&super::output(&mut script)?)?;
 
         let rate = |consumer| figure(&result, consumer, "per_s");
-        for consumer in ["plain", "pipelined", "tenure"] {
+        for consumer in ["plain", "pipelined", "tenure", "queued"] {
             measured.metric(&format!("{consumer}_{size}_per_s"), rate(consumer)?);
         }
-        to_plain = to_plain.min(rate("tenure")? / rate("plain")?);
-        to_pipelined = to_pipelined.min(rate("tenure")? / rate("pipelined")?);
+        waiting = waiting.min(rate("tenure")? / rate("plain")?);
+        queued = queued.min(rate("queued")? / rate("plain")?);
+        to_pipelined = to_pipelined.min(rate("queued")? / rate("pipelined")?);
     }
 
-    measured.metric("backlog_rate_ratio", to_plain);
-    measured.metric("backlog_to_pipelined_ratio", to_pipelined);
+    measured.metric("backlog_rate_ratio", waiting);
+    measured.bounded("queued_rate_ratio", queued, Bound::AtLeast(10.0));
+    measured.metric("queued_to_pipelined_ratio", to_pipelined);
     Ok(measured)
 }

@@ -41,8 +41,11 @@ impl Phase {
     pub(super) const fn programs(self) -> &'static [Program] {
         match self {
             Self::Idle => &[Program::Service],
-            Self::Backlog => &[Program::Plain, Program::Pipelined, Program::Service],
-            Self::Start | Self::Steady | Self::SharedKeys => &[Program::Plain, Program::Service],
+            Self::Backlog => {
+                &[Program::Plain, Program::Pipelined, Program::Service, Program::Queued]
+            }
+            Self::Steady | Self::SharedKeys => &[Program::Plain, Program::Service, Program::Queued],
+            Self::Start => &[Program::Plain, Program::Service],
         }
     }
 

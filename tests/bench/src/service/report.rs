@@ -5,31 +5,56 @@ use std::collections::BTreeMap;
 use super::workers::Program;
 use crate::{Bound, Measured, median};
 
-/// A metric, the figure that it is derived from, and how.
-const METRICS: [(&str, &str, Reduction, Option<Bound>); 9] = [
-    ("db_cpu_ratio", "db_core_share", Reduction::HighestRatio, Some(Bound::AtMost(1.4))),
-    ("backlog_rate_ratio", "backlog_per_s", Reduction::LowestRatio, Some(Bound::AtLeast(1.2))),
-    ("backlog_to_pipelined_ratio", "backlog_per_s", Reduction::LowestRatioToPipelined, None),
-    ("start_ratio", "start_s", Reduction::RatioAtLargestSize, Some(Bound::AtMost(2.0))),
-    ("idle_core_share", "idle_core_share", Reduction::Highest, Some(Bound::AtMost(0.02))),
-    ("rss_ratio", "rss_mib", Reduction::HighestRatio, Some(Bound::AtMost(2.0))),
-    ("steady_rss_ratio", "steady_rss_mib", Reduction::HighestRatio, Some(Bound::AtMost(2.5))),
-    (
-        "shared_keys_rate_ratio",
-        "shared_keys_per_s",
-        Reduction::LowestRatio,
-        Some(Bound::AtLeast(0.9)),
-    ),
-    ("latency_p99_ms", "latency_p99_ms", Reduction::Highest, None),
-];
+/// What is reported about one figure of a program.
+struct Metric {
+    name: &'static str,
+    figure: &'static str,
+    program: Program,
+    /// With a baseline, the metric is a ratio.
+    baseline: Option<Program>,
+    size: Size,
+    bound: Option<Bound>,
+}
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Reduction {
-    Highest,
-    HighestRatio,
-    LowestRatio,
-    LowestRatioToPipelined,
-    RatioAtLargestSize,
+/// The partition count that is reported.
+#[derive(Clone, Copy)]
+enum Size {
+    HighestValue,
+    LowestValue,
+    Largest,
+}
+
+/// The bounds on queued writes apply across a network. There the plain loop is too slow to fill its buffers.
+fn metrics(has_network: bool) -> [Metric; 12] {
+    use Bound::{AtLeast, AtMost};
+    use Program::{Pipelined, Plain, Queued, Service};
+
+    let cost = |name, figure, bound| {
+        let (program, baseline, size) = (Service, Some(Plain), Size::HighestValue);
+        Metric { name, figure, program, baseline, size, bound }
+    };
+    let rate =
+        |name, figure, bound| Metric { size: Size::LowestValue, ..cost(name, figure, bound) };
+    let queued = |metric| Metric { program: Queued, ..metric };
+    let across_network = |limit| has_network.then_some(AtLeast(limit));
+
+    [
+        cost("db_cpu_ratio", "db_core_share", Some(AtMost(1.4))),
+        queued(cost("queued_db_cpu_ratio", "db_core_share", None)),
+        rate("backlog_rate_ratio", "backlog_per_s", Some(AtLeast(1.2))),
+        queued(rate("queued_rate_ratio", "backlog_per_s", across_network(10.0))),
+        Metric {
+            baseline: Some(Pipelined),
+            ..queued(rate("queued_to_pipelined_ratio", "backlog_per_s", across_network(0.8)))
+        },
+        Metric { size: Size::Largest, ..cost("start_ratio", "start_s", Some(AtMost(2.0))) },
+        Metric { baseline: None, ..cost("idle_core_share", "idle_core_share", Some(AtMost(0.02))) },
+        cost("rss_ratio", "rss_mib", (!has_network).then_some(AtMost(2.0))),
+        cost("steady_rss_ratio", "steady_rss_mib", Some(AtMost(2.5))),
+        rate("shared_keys_rate_ratio", "shared_keys_per_s", Some(AtLeast(0.9))),
+        queued(rate("queued_shared_keys_rate_ratio", "shared_keys_per_s", None)),
+        Metric { baseline: None, ..cost("latency_p99_ms", "latency_p99_ms", None) },
+    ]
 }
 
 /// One sample per round for each program.
@@ -37,16 +62,10 @@ enum Reduction {
 struct Rounds(BTreeMap<Program, Vec<f64>>);
 
 impl Rounds {
-    fn values(&self, reduction: Reduction) -> Vec<f64> {
-        let service = &self.0[&Program::Service];
-        let baseline = match reduction {
-            Reduction::Highest => return service.clone(),
-            Reduction::LowestRatioToPipelined => Program::Pipelined,
-            Reduction::HighestRatio | Reduction::LowestRatio | Reduction::RatioAtLargestSize => {
-                Program::Plain
-            }
-        };
-        service.iter().zip(&self.0[&baseline]).map(|(service, other)| service / other).collect()
+    fn values(&self, metric: &Metric) -> Vec<f64> {
+        let own = &self.0[&metric.program];
+        let Some(baseline) = metric.baseline else { return own.clone() };
+        own.iter().zip(&self.0[&baseline]).map(|(own, other)| own / other).collect()
     }
 }
 
@@ -60,7 +79,7 @@ impl Samples {
         rounds.0.entry(program).or_default().push(value);
     }
 
-    pub(super) fn report(&self, measured: &mut Measured) {
+    pub(super) fn report(&self, measured: &mut Measured, has_network: bool) {
         for (figure, sizes) in &self.0 {
             for (size, rounds) in sizes {
                 for (program, values) in &rounds.0 {
@@ -70,9 +89,9 @@ impl Samples {
             }
         }
 
-        for (name, figure, reduction, bound) in METRICS {
-            let Some(mut values) = self.worst(figure, reduction) else { continue };
-            match bound {
+        for metric @ Metric { name, bound, .. } in &metrics(has_network) {
+            let Some(mut values) = self.worst(metric) else { continue };
+            match *bound {
                 Some(bound) => measured.bounded(name, median(&values), bound),
                 None => measured.metric(name, median(&values)),
             }
@@ -86,13 +105,13 @@ impl Samples {
     }
 
     /// The rounds of the size that counts; `None` if the phase did not run.
-    fn worst(&self, figure: &str, reduction: Reduction) -> Option<Vec<f64>> {
-        let mut sizes = self.0.get(figure)?.values().map(|rounds| rounds.values(reduction));
+    fn worst(&self, metric: &Metric) -> Option<Vec<f64>> {
+        let mut sizes = self.0.get(metric.figure)?.values().map(|rounds| rounds.values(metric));
         let by_median = |one: &Vec<f64>, other: &Vec<f64>| median(one).total_cmp(&median(other));
-        match reduction {
-            Reduction::Highest | Reduction::HighestRatio => sizes.max_by(by_median),
-            Reduction::LowestRatio | Reduction::LowestRatioToPipelined => sizes.min_by(by_median),
-            Reduction::RatioAtLargestSize => sizes.next_back(),
+        match metric.size {
+            Size::HighestValue => sizes.max_by(by_median),
+            Size::LowestValue => sizes.min_by(by_median),
+            Size::Largest => sizes.next_back(),
         }
     }
 }

@@ -36,7 +36,10 @@ pub(super) enum Program {
     Plain,
     /// The same loop, which sends all statements of a batch before it waits.
     Pipelined,
+    /// A service whose handler waits for each statement.
     Service,
+    /// A service whose handler queues it.
+    Queued,
 }
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -56,11 +59,20 @@ pub(super) async fn run(job: Job) -> Result<(), BenchError> {
             let service = Service::from_env(&job.group)?.with_state(job.keys);
             Ok(service.on(job.topic, bill).run().await?)
         }
+        Program::Queued => {
+            let service = Service::from_env(&job.group)?.with_state(job.keys);
+            Ok(service.on(job.topic, queue_bill).run().await?)
+        }
     }
 }
 
 async fn bill(order: Message<Order>, tx: &mut Tx, keys: Keys) -> tenure::Result<()> {
     tx.execute(UPSERT, &[&order.account(keys), &order.cents, &order.sent_at]).await?;
+    Ok(())
+}
+
+async fn queue_bill(order: Message<Order>, tx: &mut Tx, keys: Keys) -> tenure::Result<()> {
+    tx.queue(UPSERT, &[&order.account(keys), &order.cents, &order.sent_at]).await?;
     Ok(())
 }
 

@@ -48,6 +48,11 @@ fn handlers_publish_defer_skip_and_call_back() {
 }
 
 #[test]
+fn queued_writes_keep_their_order_and_their_errors() {
+    pytest(packaged(), "test_queue.py");
+}
+
+#[test]
 fn drivers_keep_the_behavior_of_their_libraries() {
     pytest(packaged(), "test_drivers.py");
 }
@@ -106,7 +111,9 @@ fn oldest_and_newest_python_work() {
         let Some(interpreter) = require(conda_python(version)) else { return };
         let environment = install(&module(), &interpreter.path().join("bin/python"));
 
-        for file in ["application", "attempts", "django", "drivers", "handlers", "processes"] {
+        for file in
+            ["application", "attempts", "django", "drivers", "handlers", "processes", "queue"]
+        {
             pytest(Some(Arc::clone(&environment)), &format!("test_{file}.py"));
         }
     }

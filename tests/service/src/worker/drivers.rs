@@ -12,6 +12,11 @@ pub(crate) trait Driver: Transaction {
     /// Runs a statement in the handler's transaction.
     fn run_inside(&mut self, sql: &str) -> impl Future<Output = Result<()>> + Send;
 
+    /// Queues a statement. With `rejects`, its failure is a rejection.
+    fn queue(&mut self, _sql: &str, _rejects: bool) -> impl Future<Output = Result<()>> + Send {
+        async { anyhow::bail!("this driver cannot queue writes") }
+    }
+
     /// Runs a statement on a new connection, and fails with the library's own error.
     fn run_outside(sql: &str) -> impl Future<Output = Result<()>> + Send;
 }
@@ -20,6 +25,13 @@ impl Driver for postgres::Tx {
     async fn run_inside(&mut self, sql: &str) -> Result<()> {
         self.execute(sql, &[]).await?;
         Ok(())
+    }
+
+    async fn queue(&mut self, sql: &str, rejects: bool) -> Result<()> {
+        if rejects {
+            return Ok(self.queue_or_reject(sql, &[]).await?);
+        }
+        Ok(Self::queue(self, sql, &[]).await?)
     }
 
     async fn run_outside(sql: &str) -> Result<()> {

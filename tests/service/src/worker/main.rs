@@ -32,8 +32,13 @@ async fn handle<X: Driver>(script: Message<Script>, tx: &mut X) -> Result<()> {
         record.offset,
         record.timestamp_ms.unwrap_or_default()
     );
-    tx.run_inside(&insert).await?;
+    write(tx, &insert, false).await?;
     script.run(Stage::Handler, Some(tx)).await
+}
+
+async fn write<X: Driver>(tx: &mut X, sql: &str, rejects: bool) -> Result<()> {
+    let is_queued = env::args().nth(1).is_some_and(|driver| driver.ends_with("_queued"));
+    if is_queued { tx.queue(sql, rejects).await } else { tx.run_inside(sql).await }
 }
 
 fn service<X: Driver>() -> Result<Service<X>> {
@@ -72,7 +77,7 @@ async fn main() -> Result<()> {
     }
 
     match env::args().nth(1).unwrap_or_default().as_str() {
-        "tokio_postgres" => run!(postgres::Tx),
+        "tokio_postgres" | "tokio_postgres_queued" => run!(postgres::Tx),
         "sqlx_postgres" => run!(postgres_sqlx::Tx),
         "sqlx_mysql" => run!(mysql::Tx),
         "rusqlite" => run!(sqlite::Tx),

@@ -12,7 +12,7 @@ use tenure::sdk::sink::SinkError;
 use tokio::time::sleep;
 
 use crate::drivers::Driver;
-use crate::{is_retry, report};
+use crate::{is_retry, report, write};
 
 #[derive(Deserialize)]
 pub(crate) struct Script {
@@ -76,7 +76,7 @@ impl Script {
     async fn act<X: Driver>(&self, mut tx: Option<&mut X>) -> Result<()> {
         for statement in &self.sql {
             match &mut tx {
-                Some(tx) => tx.run_inside(statement).await?,
+                Some(tx) => write(*tx, statement, matches!(self.on_error, OnError::Reject)).await?,
                 None => X::run_outside(statement).await?,
             }
         }

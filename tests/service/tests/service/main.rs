@@ -14,6 +14,7 @@ mod health;
 mod messages;
 mod operating;
 mod publish;
+mod queued;
 mod read_ahead;
 mod rotation;
 mod routing;

@@ -12,7 +12,7 @@ const STAGES: [Stage; 3] = [Decoder, Before, Handler];
 /// Outlasts the three attempts of a `before` step, and the attempts that isolate one record of two.
 const OUTAGE_CALLS: u32 = 5;
 
-const VIOLATION: &str = "INSERT INTO required VALUES (NULL)";
+pub(super) const VIOLATION: &str = "INSERT INTO required VALUES (NULL)";
 
 pub(super) fn every_record_becomes_one_row_or_one_dead_letter(driver: Driver) {
     let mut cases =
@@ -39,7 +39,7 @@ pub(super) fn every_record_becomes_one_row_or_one_dead_letter(driver: Driver) {
 }
 
 /// An error has the same outcome in the decoder, the `before` step and the handler, and in both languages.
-fn in_any_stage(driver: Driver, stage: Stage) -> Vec<Script> {
+pub(super) fn in_any_stage(driver: Driver, stage: Stage) -> Vec<Script> {
     let case = |name: &str| Script::at(stage).named(&format!("{name} in {stage:?}"));
     let outage = |name: &str| case(name).times(OUTAGE_CALLS).rejecting_errors();
     let bad_data = |name: &str| case(name).rejecting_errors().becomes(Outcome::Letter);
@@ -70,7 +70,7 @@ fn in_any_stage(driver: Driver, stage: Stage) -> Vec<Script> {
 }
 
 /// Each of these undoes the row that the handler has inserted, or may do so. The offset must not move without the row.
-fn in_the_transaction(dialect: Dialect) -> Vec<Script> {
+pub(super) fn in_the_transaction(dialect: Dialect) -> Vec<Script> {
     let case = |name: &str| Script::at(Handler).named(name).times(3);
     let ignored = |name: &str| case(name).ignoring_errors();
     let orphan = case("a failure at COMMIT").sql("INSERT INTO children VALUES (1)");
@@ -96,7 +96,7 @@ fn in_the_transaction(dialect: Dialect) -> Vec<Script> {
     cases
 }
 
-fn schema(dialect: Dialect) -> String {
+pub(super) fn schema(dialect: Dialect) -> String {
     let deferred = if dialect == Dialect::Mysql { "" } else { "DEFERRABLE INITIALLY DEFERRED" };
     format!(
         "CREATE TABLE required (id int NOT NULL PRIMARY KEY); \

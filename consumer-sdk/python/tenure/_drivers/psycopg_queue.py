@@ -1,0 +1,64 @@
+"""Queued writes on psycopg, which sends them in pipeline mode."""
+
+from contextlib import AsyncExitStack, suppress
+from typing import Any
+
+from .._queue import Queue, Run, Write
+from .._wires import resolve
+from .layered import enter
+
+
+class PsycopgQueue(Queue):
+    """Replaces the connection's lock, which psycopg takes before all I/O, by one that flushes."""
+
+    def __init__(self, raw: Any, is_async: bool) -> None:
+        super().__init__(is_async)
+        self._raw = raw
+        self._lock: Any = None
+
+    def add(self, write: Write) -> None:
+        if self._lock is None:
+            self._lock = self._raw.lock
+            self._raw.lock = _FlushingLock(self._lock, self)
+        super().add(write)
+
+    def close(self) -> None:
+        if self._lock is not None:
+            self._raw.lock, self._lock = self._lock, None
+
+    async def _send(self, runs: list[Run]) -> None:
+        async with AsyncExitStack() as stack:
+            # Inside the handler's own pipeline, this one waits for the results when it ends.
+            if len(runs) > 1 or len(runs[0].parameters) > 1 or self._raw.pgconn.pipeline_status:
+                await enter(stack, self._raw.pipeline())
+
+            for statement, parameters in runs:
+                if len(parameters) == 1:
+                    await resolve(self._raw.execute(statement, parameters[0]))
+                else:
+                    await resolve(self._raw.cursor().executemany(statement, parameters))
+
+
+class _FlushingLock:
+    def __init__(self, lock: Any, queue: Queue) -> None:
+        self._lock = lock
+        self._queue = queue
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._lock, name)
+
+    def __enter__(self) -> None:
+        # On a synchronous connection nothing suspends, so one step runs the whole coroutine.
+        with suppress(StopIteration):
+            self._queue.flush().send(None)
+        self._lock.acquire()
+
+    def __exit__(self, *_: object) -> None:
+        self._lock.release()
+
+    async def __aenter__(self) -> None:
+        await self._queue.flush()
+        await self._lock.acquire()
+
+    async def __aexit__(self, *_: object) -> None:
+        self._lock.release()

@@ -154,18 +154,11 @@ impl RecordTable {
     pub(crate) fn delete_exactly(&self, ids: &[String]) -> Vec<String> {
         let (rows, count, delete) = (self.with_ids(ids), ids.len(), self.delete(ids));
         match self.dialect {
-            // Each ID is looked up alone: with outdated statistics, a list is found by a scan of the whole group. `left`
-            // keeps the planner from evaluating the cast.
+            // `left` keeps the planner from evaluating the cast.
             Dialect::Postgres => vec![format!(
-                "WITH deleted AS (DELETE FROM {name} WHERE ctid = ANY (ARRAY(\
-                     SELECT (SELECT ctid FROM {name} WHERE group_name = {group} AND id = wanted) \
-                     FROM unnest(ARRAY[{list}]) AS wanted\
-                 )) RETURNING 1) \
+                "WITH deleted AS ({delete} RETURNING 1) \
                  SELECT ('the record is no longer stored' || left(count(*)::text, 0))::int \
-                 FROM deleted HAVING count(*) <> {count}",
-                name = self.name,
-                group = self.group,
-                list = self.list(ids)
+                 FROM deleted HAVING count(*) <> {count}"
             )],
             Dialect::Mysql => vec![
                 format!(
@@ -198,16 +191,15 @@ impl RecordTable {
     }
 
     pub(crate) fn with_ids(&self, ids: &[String]) -> String {
-        format!(
-            "FROM {} WHERE group_name = {} AND id IN ({})",
-            self.name,
-            self.group,
-            self.list(ids)
-        )
-    }
-
-    fn list(&self, ids: &[String]) -> String {
-        ids.iter().map(|id| self.dialect.text(id)).collect::<Vec<_>>().join(", ")
+        let list = ids.iter().map(|id| self.dialect.text(id)).collect::<Vec<_>>().join(", ");
+        let is_wanted = match self.dialect {
+            // If the planner saw the length of the list and had outdated statistics, it would scan the whole group.
+            Dialect::Postgres if ids.len() > 1 => {
+                format!("= ANY (ARRAY(SELECT unnest(ARRAY[{list}])))")
+            }
+            Dialect::Postgres | Dialect::Mysql | Dialect::Sqlite => format!("IN ({list})"),
+        };
+        format!("FROM {} WHERE group_name = {} AND id {is_wanted}", self.name, self.group)
     }
 }
 

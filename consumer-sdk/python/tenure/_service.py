@@ -410,6 +410,8 @@ class Service:
         program = Program(self._group, routes, [*_tracing(), *self._middleware], driver)
         try:
             with forward_log():
+                # Parsing warns of ignored Kafka properties, and so far nothing was logged.
+                _settings.parse(self._group, keywords)
                 return await Dispatcher(start(plan), program).run()
         finally:
             await driver.close()

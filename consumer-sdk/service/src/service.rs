@@ -166,7 +166,13 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     ///
     /// As [`Service::run_until`].
     pub async fn run(self) -> Result<()> {
+        let had_log = tracing::dispatcher::has_been_set();
         run::start_log()?;
+
+        // Reading the file warns of its ignored properties, and the first time nothing was logged.
+        if let Some(file) = self.plan.settings.kafka_file.as_ref().filter(|_| !had_log) {
+            drop(tenure_kafka::KafkaSettings::from_file(file));
+        }
         self.run_until(run::termination()?).await
     }
 

@@ -74,6 +74,8 @@ pub struct Settings {
     #[doc(hidden)]
     pub shares_http_listen: bool,
     pub(crate) consumer: ConsumerSettings,
+    /// The file that `kafka` was read from.
+    pub(crate) kafka_file: Option<String>,
 }
 
 impl Settings {
@@ -110,6 +112,7 @@ impl Settings {
             shutdown_timeout: Duration::from_secs(20),
             shares_http_listen: false,
             consumer: ConsumerSettings::default(),
+            kafka_file: None,
         })
     }
 

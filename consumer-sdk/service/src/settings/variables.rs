@@ -83,6 +83,8 @@ pub(super) fn read(
         }
     }
 
+    settings.kafka_file = get("KAFKA_CONFIG");
+
     match credentials(&get) {
         Ok(credentials) => settings.credentials = credentials,
         Err(error) => problems.push(format!("{error:#}")),

@@ -8,6 +8,7 @@ mod faults;
 mod isolation;
 mod queued;
 mod records;
+mod settings;
 
 use tenure_harness::pipeline::Dialect::{Mysql, Postgres, Sqlite};
 
@@ -44,6 +45,7 @@ macro_rules! groups {
 groups! { $
     records: records::every_record_becomes_one_row_or_one_dead_letter;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
+    settings: settings::ignored_kafka_property_is_logged;
     commits: faults::lost_commit_response_neither_repeats_nor_loses_a_record;
     owners:
         faults::killed_worker_leaves_no_trace,
@@ -70,13 +72,13 @@ groups! { $
 }
 
 contract! {
-    tokio_postgres(Rust, Postgres): ci [records, commits, owners, sessions, partitions, counters], full [bounds];
+    tokio_postgres(Rust, Postgres): ci [settings, records, commits, owners, sessions, partitions, counters], full [bounds];
     tokio_postgres_queued(Rust, Postgres): ci [pooler], full [records, commits, owners, sessions, partitions, counters, bounds];
     sqlx_postgres(Rust, Postgres): ci [records, commits, sessions], full [owners, partitions, counters];
     sqlx_mysql(Rust, Mysql): ci [records, commits], full [owners];
     rusqlite(Rust, Sqlite): ci [records], full [owners];
 
-    psycopg(Python, Postgres): ci [records, commits, owners, sessions, partitions], full [counters, bounds];
+    psycopg(Python, Postgres): ci [settings, records, commits, owners, sessions, partitions], full [counters, bounds];
     psycopg_async(Python, Postgres): ci [records, commits], full [owners, sessions, partitions, counters, bounds];
     psycopg_queued(Python, Postgres): ci [pooler], full [records, commits, owners, sessions, partitions, counters, bounds];
     psycopg_async_queued(Python, Postgres): ci [], full [pooler, records, commits, owners, sessions, partitions, counters];

@@ -336,6 +336,8 @@ class Lane:
 
         if call.kind in STEP_NAMES and not decision and not self._is_closing:
             text = f"the {STEP_NAMES[call.kind]} of {self._topic} failed: {message}"
+            if call.kind == "flush" and self._position:
+                text += " (partition {partition}, offset {offset})".format_map(self._position)
             fields = {"group": self._program.group, "topic": self._topic, **self._position}
             log(logging.ERROR, text, fields, error)
         return message, decision, *diagnosis

@@ -19,6 +19,9 @@ Parameters = Sequence[Any] | Mapping[str, Any] | None
 # The writes after such a statement would commit without the fence.
 ENDS_TRANSACTION = re.compile(r"[\s;]*(abort|commit|end|rollback)\b", re.IGNORECASE)
 
+# The number of statements that a traceback lists.
+NAMED_MAX = 5
+
 # Set while the current thread or task sends the writes, whose statements must not flush again.
 _is_sending = ContextVar("tenure_is_sending", default=False)
 
@@ -82,7 +85,7 @@ class Queue(ABC):
         try:
             await self._send(runs_of(writes))
         except Exception as error:
-            self.failure = failure_of(error, any(write.rejects for write in writes))
+            self.failure = failure_of(error, writes)
         except BaseException:
             self.failure = Error("a call was cancelled while it sent queued writes")
             raise
@@ -106,13 +109,16 @@ def runs_of(writes: list[Write]) -> list[Run]:
     return [Run(key[0], [write.parameters for write in run]) for key, run in runs]
 
 
-def failure_of(error: Exception, rejects: bool) -> Exception:
+def failure_of(error: Exception, writes: list[Write]) -> Exception:
     """An error of the program, such as a missing parameter, is never a rejection."""
+    rejects = any(write.rejects for write in writes)
     is_of_data = isinstance(error, UnicodeError) or type(error).__name__ == "DataError"
     kind = Reject if rejects and (is_of_data or diagnose(error, "postgres")) else Error
 
     failure = kind(f"a queued write failed: {describe(error, None)}")
     failure.__cause__ = error
+    for statement in list(dict.fromkeys(str(write.statement) for write in writes))[:NAMED_MAX]:
+        failure.add_note(f"queued: {' '.join(statement.split())[:200]}")
     return failure
 
 

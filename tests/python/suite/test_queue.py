@@ -167,6 +167,19 @@ def test_only_the_failure_of_a_rejecting_write_is_a_rejection(db, stack):
         drill(db, stack, body, [0])
 
 
+@pytest.mark.parametrize("stack", [stacks.PSYCOPG, stacks.ASYNC_PSYCOPG], ids=repr)
+def test_log_names_the_record_and_the_statement_and_psycopg_does_not_warn(db, stack, caplog):
+    async def body(order, tx):
+        for number in range(2000):
+            tenure.queue(tx, VIOLATION if number == 1 else insert(stack), [1] * (number != 1))
+
+    with pytest.raises(AssertionError, match="division by zero"):
+        drill(db, stack, body)
+    assert "(partition 0, offset 0)" in caplog.text
+    assert f"queued: {VIOLATION}" in caplog.text
+    assert "error ignored" not in caplog.text
+
+
 @pytest.mark.parametrize(
     ("stack", "arguments", "problem"),
     [

@@ -89,7 +89,7 @@ const LAYERS: &[Layer] = &[
         package: "tenure-sink-postgres",
         ours: &["tenure-model", "tenure-sdk", "tenure-text"],
         others: &[
-            "deadpool-postgres", "futures", "percent-encoding", "rustls", "rustls-native-certs",
+            "bytes", "deadpool-postgres", "futures", "percent-encoding", "rustls", "rustls-native-certs",
             "thiserror", "tokio", "tokio-postgres", "tokio-postgres-rustls", "tracing",
         ],
     },

@@ -3,6 +3,8 @@
 from contextlib import AsyncExitStack, suppress
 from typing import Any
 
+from psycopg.errors import PipelineAborted
+
 from .._queue import Queue, Run, Write
 from .._wires import resolve
 from .layered import enter
@@ -27,16 +29,27 @@ class PsycopgQueue(Queue):
             self._raw.lock, self._lock = self._lock, None
 
     async def _send(self, runs: list[Run]) -> None:
-        async with AsyncExitStack() as stack:
-            # Inside the handler's own pipeline, this one waits for the results when it ends.
-            if len(runs) > 1 or len(runs[0].parameters) > 1 or self._raw.pgconn.pipeline_status:
-                await enter(stack, self._raw.pipeline())
+        # Inside the handler's own pipeline, only another one waits for the result.
+        if len(runs) == len(runs[0].parameters) == 1 and not self._raw.pgconn.pipeline_status:
+            return await self._execute(runs)
 
-            for statement, parameters in runs:
-                if len(parameters) == 1:
-                    await resolve(self._raw.execute(statement, parameters[0]))
-                else:
-                    await resolve(self._raw.cursor().executemany(statement, parameters))
+        pipeline = AsyncExitStack()
+        await enter(pipeline, self._raw.pipeline())
+        try:
+            await self._execute(runs)
+        except BaseException:
+            # If it were given the error, psycopg would warn of the writes after the failed one.
+            with suppress(PipelineAborted):
+                await pipeline.aclose()
+            raise
+        await pipeline.aclose()
+
+    async def _execute(self, runs: list[Run]) -> None:
+        for statement, parameters in runs:
+            if len(parameters) == 1:
+                await resolve(self._raw.execute(statement, parameters[0]))
+            else:
+                await resolve(self._raw.cursor().executemany(statement, parameters))
 
 
 class _FlushingLock:

@@ -182,6 +182,9 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
 
         if let Err(error) = handled {
             let error = SinkError::from_handler(error, |link| self.driver.class_of(link));
+            if lock == Lock::Parallel && Self::is_conflict(&error) {
+                tracing::info!(topic = %grant.topic, %error, "transactions conflict; running them serially");
+            }
             ticket.end = match (Self::is_conflict(&error), limit.is_some_and(|limit| took >= limit))
             {
                 (true, _) => End::Conflict,

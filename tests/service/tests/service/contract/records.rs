@@ -184,7 +184,10 @@ pub(super) fn failing_record_is_named_whatever_its_sqlstate(driver: Driver) {
         let guess = pipeline.tenure(&format!("offsets skip @ @/{partition} --reason test"));
         assert!(!guess.status.success(), "{guess:?}");
     }
-    pipeline.why_of_shows("@ @/2", "record at offset 2 keeps failing");
+    // A handler cannot ignore the failure of a queued write.
+    let is_queued = driver.name.ends_with("_queued");
+    let cause = if is_queued { "failed at offset 2" } else { "record at offset 2 keeps failing" };
+    pipeline.why_of_shows("@ @/2", cause);
 
     for partition in 0..3 {
         pipeline.operate(&format!("offsets skip @ @/{partition} --at 2 --timeout-ms 60000"));

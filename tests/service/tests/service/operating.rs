@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tenure_harness::cluster::Cluster;
+use tenure_harness::pipeline::{Database, Pipeline};
 use tenure_harness::process::{Process, tenure_bin};
 
-use crate::world::{BILLS, TIMEOUT, World, eventually};
+use crate::world::{BILLS, SCHEMA, TIMEOUT, World, eventually};
 
 const STORED_OFFSET: &str = "SELECT next_offset FROM tenure_fence";
 
@@ -107,7 +108,14 @@ impl Billing {
 
 #[test]
 fn export_under_a_backlog_and_after_a_kill_skips_nothing() {
-    let Some(billing) = Billing::new(1) else { return };
+    let Some(mut pipeline) = Database::postgres("").and_then(|db| Pipeline::new(db, 1)) else {
+        return;
+    };
+    // `report-lag` reports on every group of its cluster, also on those that read from another broker.
+    pipeline.cluster = Arc::new(Cluster::start(1));
+    pipeline.db.sql(SCHEMA);
+    let billing = Billing { cluster: Arc::clone(&pipeline.cluster), world: World::of(pipeline) };
+
     let mut service = billing.start(&[("HANG_AT", "11")]);
     billing.produce(0, 1..=10);
     billing.stores_once(1..=10);

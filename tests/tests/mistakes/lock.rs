@@ -124,6 +124,13 @@ fn interrupt_reaches_the_command_once_from_the_keyboard_and_from_kill() {
 
     fs::write(site.folder().join("job.keys"), "\u{3}").unwrap();
     holder.process.wait_for_line(|line| line.contains("interrupted"), LONGEST).unwrap();
+
+    // A signal merges with an equal one that its process has not handled yet.
+    let status = format!("/proc/{}/status", holder.lock.as_raw_nonzero());
+    let is_delivered =
+        || fs::read_to_string(&status).unwrap().contains("ShdPnd:\t0000000000000000");
+    until("the first signal to be delivered", is_delivered);
+    std::thread::sleep(std::time::Duration::from_millis(500));
     kill_process(holder.lock, Signal::INT).unwrap();
     holder.process.wait_for_line(|line| line.contains("interrupted"), LONGEST).unwrap();
 

@@ -15,6 +15,9 @@ use crate::leader::reported_ends::ReportedEnd;
 /// How long a report says how far a group is behind that goes on. Reports come every 10 s.
 const REPORT_HOLDS_MS: u64 = 60_000;
 
+/// An older end offset is no evidence that nothing waits.
+const END_FRESH_MS: u64 = 25_000;
+
 /// Reads a report.
 pub(crate) fn ends(
     wire: &v1::ReportEndsRequest,
@@ -49,7 +52,7 @@ impl<'a> Lags<'a> {
             let has_end = held.end_offset.is_some() || reported.is_some();
             let found = || group.partitions.get(&held.partition);
             has_end
-                && is_reading(held.phase)
+                && shows_lag(held)
                 && found().is_some_and(|found| found.epoch == Some(held.epoch))
         });
         let held: BTreeMap<Partition, &Held> = held.map(|held| (held.partition, held)).collect();
@@ -108,6 +111,12 @@ fn is_silent(group: &Group, member: &MemberId) -> bool {
     group.members.get(member).is_some_and(|member| member.silent_until.is_some())
 }
 
+/// While a partition restarts, its owner knows only the records that were already waiting.
+fn shows_lag(held: &Held) -> bool {
+    let range = held.committed.zip(held.end_offset);
+    is_reading(held.phase) || range.is_some_and(|(committed, end)| committed.get() < end)
+}
+
 /// The lag of one partition, without a pass over its group.
 pub(super) fn of_partition(
     id: &GroupId,
@@ -120,7 +129,7 @@ pub(super) fn of_partition(
     let report = owner.and_then(|owner| heard.report(id, owner));
     let held = report.and_then(|report| held_by(report, partition, found));
     let reported = heard.statuses?.ends.get(id).and_then(|ends| ends.get(&partition));
-    lag(found, held.as_ref().filter(|held| is_reading(held.phase)), reported)
+    lag(found, held.as_ref().filter(|held| shows_lag(held)), reported)
 }
 
 /// The owner's word counts before that of a reporter. A partition without an owner stays where it was.
@@ -138,6 +147,10 @@ fn lag(
         (None, None) => return None,
     };
     let records = end.saturating_sub(position);
+    if records == 0 && age_ms >= END_FRESH_MS {
+        return None;
+    }
+
     let waiting_ms = match reported {
         _ if records == 0 => Some(0),
         Some(reported) if reported.position == Some(position) => {
@@ -249,6 +262,32 @@ mod tests {
         let held = Held { committed: NextOffset::new(60).ok(), ..held(Epoch::FIRST) };
         let of_owner = lag(40, None, 0);
         check(held, &[], [Some(of_owner), None, None], Some(v1::Lag { unknown: 2, ..of_owner }));
+    }
+
+    #[test]
+    fn restarting_partition_keeps_its_lag_but_never_shows_zero() {
+        let restarting = |committed| Held {
+            phase: Phase::Resuming,
+            committed: NextOffset::new(committed).ok(),
+            ..held(Epoch::FIRST)
+        };
+        let known = lag(40, None, 0);
+        check(
+            restarting(60),
+            &[],
+            [Some(known), None, None],
+            Some(v1::Lag { unknown: 2, ..known }),
+        );
+        check(restarting(100), &[], [None; 3], None);
+    }
+
+    #[test]
+    fn old_report_does_not_show_that_nothing_waits() {
+        let blind = || Held { end_offset: None, ..held(Epoch::FIRST) };
+        let (fresh, none) = (reported(Some(70), None), lag(0, Some(0), 4_000));
+        let sum = v1::Lag { unknown: 2, waiting_ms: None, ..none };
+        check(blind(), &[(0, fresh)], [Some(none), None, None], Some(sum));
+        check(blind(), &[(0, ReportedEnd { age_ms: END_FRESH_MS, ..fresh })], [None; 3], None);
     }
 
     #[test]

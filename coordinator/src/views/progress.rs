@@ -11,9 +11,6 @@ use super::lag::{Lags, has_records};
 use crate::leader::member_status::{Held, Hindrance, MemberStatus};
 use crate::leader::waits::{Evidence, STILL_REPORTED_MS, Sample};
 
-/// An older end offset is no evidence that nothing waits. A reporter sends one every 10 s.
-const END_FRESH_MS: u64 = 25_000;
-
 pub(crate) struct GroupProgress {
     pub(crate) lag: Option<v1::Lag>,
     /// The members that have sent a heartbeat.
@@ -87,7 +84,7 @@ pub(super) fn evidence(
     let for_ms = held.map_or(0, |held| held.still_ms);
     // Without a committed offset, the lag omits the records that a stuck handler holds.
     let is_exact = held.is_none() || for_ms < STILL_REPORTED_MS || committed(found, held).is_some();
-    if is_exact && lag.is_some_and(|lag| lag.records == 0 && lag.age_ms < END_FRESH_MS) {
+    if is_exact && lag.is_some_and(|lag| lag.records == 0) {
         return Evidence::NothingWaits;
     }
 

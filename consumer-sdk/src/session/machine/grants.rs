@@ -255,7 +255,12 @@ impl Grants {
             held.went_on_at = now;
         }
         held.move_to(position, now);
-        held.end_offset = end_offset;
+
+        // A retry opens a new reader, which knows no end at first. The uncommitted records still wait.
+        let is_waiting = |end: &NextOffset| {
+            held.status.fault.is_some() && held.status.committed.is_some_and(|next| next < *end)
+        };
+        held.end_offset = end_offset.or(held.end_offset.filter(is_waiting));
     }
 
     /// Everything that the member believes to hold, for a heartbeat.

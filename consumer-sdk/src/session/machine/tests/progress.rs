@@ -114,6 +114,23 @@ fn retries_without_a_commit_are_no_progress_and_keep_their_fault() {
 }
 
 #[test]
+fn retry_keeps_the_end_offset_while_records_are_known_to_wait() {
+    let (partition, epoch) = parse_grant("0:e1");
+    for (committed, fault, end) in
+        [(7, Some(FaultKind::Sink), Some(20)), (20, Some(FaultKind::Sink), None), (7, None, None)]
+    {
+        let mut rig = Rig::new();
+        rig.progress(100, 20, false);
+        rig.0.handle(status(committed, fault), at_ms(200));
+
+        let position = NextOffset::new(committed).unwrap();
+        let progress = Progress { position, end_offset: None, is_idle: false };
+        rig.0.handle(Input::Act(Act::Progress { partition, epoch, progress }), at_ms(300));
+        assert_eq!(rig.held(1_010).end_offset, end);
+    }
+}
+
+#[test]
 fn first_commit_and_refused_write_are_reported_once() {
     let mut rig = Rig::new();
     rig.0.handle(status(7, None), at_ms(20));

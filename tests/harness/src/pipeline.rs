@@ -72,9 +72,8 @@ impl Pipeline {
 
         let (topics, producer) = (vec![name.clone()], producer.expect("the settings are valid"));
         let subject = Subject::new(&cluster, kafka, &topics, Some(&db.url));
-        let auditor = (db.dialect == Dialect::Postgres).then(|| subject.audit());
         Self {
-            auditor,
+            auditor: Some(subject.audit()),
             name,
             topics,
             db,

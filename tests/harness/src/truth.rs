@@ -12,13 +12,14 @@ use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use rusqlite::{Connection, OpenFlags};
 use serde_json::Value;
 use tokio_postgres::NoTls;
 
 use crate::cluster::Cluster;
 use crate::cluster::block_on;
 use crate::pipeline::eventually;
-use crate::servers::Kafka;
+use crate::servers::{Kafka, MariaDb};
 
 /// Records that have waited this long without a commit must be reported.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -35,7 +36,7 @@ pub struct Subject {
     pub bootstrap: String,
     /// The groups, which need not exist yet.
     pub groups: Vec<String>,
-    /// The URL of the PostgreSQL database with the fence table. `None`: the coordinator is the home.
+    /// The URL of the database with the fence table. `None`: the coordinator is the home.
     pub database_url: Option<String>,
 }
 
@@ -207,13 +208,38 @@ fn committed(subject: &Subject) -> Option<Offsets> {
     Some(offsets)
 }
 
-fn fences(url: &str) -> Option<BTreeMap<String, Option<i64>>> {
+/// The offset of each resource.
+type Fences = BTreeMap<String, Option<i64>>;
+
+const FENCES: &str = "SELECT resource, next_offset FROM tenure_fence";
+
+fn fences(url: &str) -> Option<Fences> {
+    match url.split_once(':')? {
+        ("sqlite", path) => sqlite_fences(path).ok(),
+        ("mysql", rest) => mysql_fences(rest.rsplit('/').next()?),
+        _ => postgres_fences(url),
+    }
+}
+
+fn sqlite_fences(path: &str) -> rusqlite::Result<Fences> {
+    let connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    connection.busy_timeout(CALL_TIMEOUT)?;
+    connection.prepare(FENCES)?.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect()
+}
+
+fn mysql_fences(database: &str) -> Option<Fences> {
+    let query = format!("SET lock_wait_timeout = 1; {FENCES}");
+    let rows = MariaDb::shared().ok()?.try_sql(database, &query).ok()?;
+    let rows = rows.lines().filter_map(|row| row.split_once('\t'));
+    Some(rows.map(|(resource, offset)| (resource.to_owned(), offset.parse().ok())).collect())
+}
+
+fn postgres_fences(url: &str) -> Option<Fences> {
     let read = async {
         let (client, connection) = tokio_postgres::connect(url, NoTls).await.ok()?;
         tokio::spawn(connection);
         client.batch_execute("SET statement_timeout = 1000").await.ok()?;
-        let rows =
-            client.query("SELECT resource, next_offset FROM tenure_fence", &[]).await.ok()?;
+        let rows = client.query(FENCES, &[]).await.ok()?;
         Some(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
     };
     block_on(async { tokio::time::timeout(CALL_TIMEOUT, read).await.ok()? })

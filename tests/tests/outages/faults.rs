@@ -8,7 +8,7 @@ use tenure_harness::proxy::{Direction, Proxy};
 use tenure_harness::servers::{Kafka, Postgres, require};
 use tenure_harness::tier::Tier;
 
-use crate::pipeline::{Counts, PARTITIONS, Pipeline};
+use crate::pipeline::{Counts, PARTITIONS, Pipeline, auditor};
 use crate::workers::{Policy, sink_settings};
 
 fn servers() -> Option<(&'static Kafka, &'static Postgres)> {
@@ -100,10 +100,10 @@ fn check_lossy_failover(is_busy: bool) {
     let Some(kafka) = require(Kafka::shared()) else { return };
     let Some(primary) = require(Postgres::start()) else { return };
     let mut pipeline = Pipeline::new(kafka, &primary);
-    pipeline.auditor = None;
     let replica = primary.start_standby().unwrap();
     let proxy = Proxy::to_port(primary.port());
     pipeline.workers.database_url = primary.url_of(&pipeline.database, proxy.port());
+    pipeline.auditor = auditor(&pipeline.cluster, kafka, &pipeline.workers);
     let feed = pipeline.start(kafka, &primary);
 
     pipeline.advances(&replica);

@@ -27,13 +27,18 @@ const WAIT_MAX: Duration = Duration::from_secs(90);
 pub(crate) type Counts = BTreeMap<String, u64>;
 
 pub(crate) struct Pipeline {
-    /// It reads one server, so a test that fails over removes it.
-    pub(crate) auditor: Option<Auditor>,
+    pub(crate) auditor: Auditor,
     runtime: Runtime,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) database: String,
     pub(crate) workers: Workers,
     counters: Vec<(Policy, Arc<Counters>)>,
+}
+
+/// Audits the database that the workers connect to.
+pub(crate) fn auditor(cluster: &Cluster, kafka: &Kafka, workers: &Workers) -> Auditor {
+    let groups = Policy::ALL.map(|policy| policy.group(&workers.topic));
+    Subject::new(cluster, kafka, &groups, Some(&workers.database_url)).audit()
 }
 
 /// Coordinators with default settings, shared by the tests that are running.
@@ -60,9 +65,8 @@ impl Pipeline {
         };
 
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let groups = Policy::ALL.map(|policy| policy.group(&workers.topic));
-        let auditor = Subject::new(&cluster, kafka, &groups, Some(&workers.database_url)).audit();
-        Self { auditor: Some(auditor), runtime, cluster, database, workers, counters: Vec::new() }
+        let auditor = auditor(&cluster, kafka, &workers);
+        Self { auditor, runtime, cluster, database, workers, counters: Vec::new() }
     }
 
     pub(crate) fn start_workers(&mut self) {

@@ -120,6 +120,11 @@ impl MariaDb {
     ///
     /// When MariaDB refuses a statement.
     pub fn sql(&self, database: &str, statements: &str) -> String {
+        let rows = self.try_sql(database, statements);
+        rows.unwrap_or_else(|error| panic!("MariaDB refused {statements:?}: {error}"))
+    }
+
+    pub(crate) fn try_sql(&self, database: &str, statements: &str) -> Result<String, String> {
         let output = Command::new(&self.programs.client)
             .args(["--no-defaults", "--batch", "--skip-column-names", "--user=root"])
             .args(["--host=127.0.0.1", "--protocol=tcp", &format!("--port={}", self.port)])
@@ -127,9 +132,10 @@ impl MariaDb {
             .arg(database)
             .output()
             .expect("the client starts");
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "MariaDB refused {statements:?}: {error}");
-        String::from_utf8(output.stdout).expect("the client prints UTF-8").trim_end().to_owned()
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).into());
+        }
+        Ok(String::from_utf8(output.stdout).expect("the client prints UTF-8").trim_end().to_owned())
     }
 
     fn start_once(programs: &Programs, has_tls: bool) -> Result<Self, String> {

@@ -8,6 +8,7 @@ use tenure_harness::pipeline::Stage::Handler;
 use tenure_harness::pipeline::{Database, Pipeline, Script, Worker};
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::{Postgres, require};
+use tenure_harness::truth::Subject;
 
 use super::{Driver, PARTITIONS, RECOVERY_MAX, all_run, assert_in_time, recovers, submit_to_all};
 
@@ -25,8 +26,12 @@ impl Pair {
     fn new(driver: Driver) -> Option<Self> {
         let primary = require(Postgres::start())?;
         let mut pipeline = driver.pipeline_on(Database::connect(&primary.url()), PARTITIONS)?;
-        pipeline.auditor = None;
         let standby = require(primary.start_synchronous_standby())?;
+
+        // The standby has every commit, before and after its promotion.
+        let Pipeline { cluster, kafka, topics, .. } = &pipeline;
+        let subject = Subject::new(cluster, kafka, topics, Some(&standby.url()));
+        pipeline.auditor = Some(subject.audit());
         Some(Self { pipeline, proxy: Proxy::to_port(primary.port()), primary, standby })
     }
 

@@ -194,6 +194,12 @@ async fn change(args: &ChangeArgs, change: Change) -> Result<(), Failure> {
             count(left, selection.noun())
         ));
     }
+    if changed > 0 && change == Change::Retry && !dry_run {
+        let group = &target.group;
+        line(format_args!(
+            "next: they wait while their partition is stopped; `tenure why {group}` shows whether one is"
+        ));
+    }
     Ok(())
 }
 

@@ -55,6 +55,8 @@ struct Evidence {
     grants: Option<Vec<v1::GrantRecord>>,
     /// Why it is where it is.
     why: String,
+    /// What to do if the subject has no problem itself.
+    next: Option<String>,
 }
 
 pub(crate) async fn run(args: &WhyArgs) -> Result<(), Failure> {
@@ -87,7 +89,8 @@ impl Evidence {
                 line(format_args!("{}\nnext: {}", shown(&found.cause), shown(&found.next)))
             }
             None if self.is_known => {
-                line(format_args!("nothing is wrong with {subject}\nnext: nothing"))
+                let next = self.next.as_deref().unwrap_or("nothing");
+                line(format_args!("nothing is wrong with {subject}\nnext: {}", shown(next)))
             }
             None => line(UNKNOWN),
         }
@@ -198,6 +201,7 @@ async fn of_group(cluster: &Cluster, group: &str) -> Result<Evidence, Failure> {
         members,
         grants: None,
         why: String::new(),
+        next: None,
     })
 }
 
@@ -229,14 +233,21 @@ async fn of_member(cluster: &Cluster, group: &str, name: &str) -> Result<Evidenc
         members: vec![member.clone()],
         grants: None,
         why: String::new(),
+        next: None,
     })
 }
 
 /// A partition with its current, next and past owners.
 async fn of_partition(cluster: &Cluster, group: &str, name: &str) -> Result<Evidence, Failure> {
     let info = cluster.partition(group, name).await?;
-    let mut members = cluster.overview(group).await?.members;
+    let v1::DescribeGroupResponse { mut members, diagnosis, .. } = cluster.overview(group).await?;
     members.retain(|member| [&info.member, &info.target_member].contains(&&member.member));
+
+    // Dead letters and stuck rows are reported for the group, although they may belong to this partition.
+    let shared = diagnosis.filter(|found| found.partition.is_empty() && !found.passes);
+    let next = shared.map(|found| {
+        format!("`tenure why {group}` explains the problem {} of its group", found.problem)
+    });
 
     let request = v1::HistoryRequest {
         group: group.to_owned(),
@@ -255,5 +266,6 @@ async fn of_partition(cluster: &Cluster, group: &str, name: &str) -> Result<Evid
         members,
         grants,
         why,
+        next,
     })
 }

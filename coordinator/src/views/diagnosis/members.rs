@@ -98,8 +98,8 @@ impl Known<'_> {
         if !status.setup_error.is_empty() {
             return Some(Diagnosis::new(
                 Problem::SetupFails,
-                format!("{name} is not ready: {}", status.setup_error),
-                "fix the cause of the error; the member retries automatically, but reads changed settings only at a restart",
+                format!("{name} cannot use its source or a sink: {}", status.setup_error),
+                "fix the cause of the error; the member retries automatically, and needs a restart only if you change its settings",
             ));
         }
 

@@ -175,7 +175,9 @@ impl Known<'_> {
             return Some(Diagnosis::new(
                 Problem::ErrorReported,
                 format!("{owner} runs {name} and reports an error{error}"),
-                format!("check the log of {owner}"),
+                format!(
+                    "check the log of {owner}; an error stays visible for 30 s after a recovery"
+                ),
             ));
         }
 

@@ -158,7 +158,9 @@ impl Known<'_> {
         let Some(mut named) = named else { return failure };
 
         if let Some((record, may_skip)) = failure.record {
-            named.cause += &format!("; the record at offset {record} keeps failing");
+            let is_blocked = named.problem == Problem::BlockedByLock;
+            let state = if is_blocked { "waits for it" } else { "keeps failing" };
+            named.cause += &format!("; the record at offset {record} {state}");
             if may_skip && named.problem == Problem::SlowHandler {
                 named.next += &format!(
                     "; if the record is at fault, skip it with {}",

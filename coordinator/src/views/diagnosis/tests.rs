@@ -277,7 +277,7 @@ const CASES: &[Case] = &[
             scene.lock_table();
         },
         Problem::BlockedByLock,
-        "process 77 (user eve) holds a database lock on bills; the record at offset 41 keeps failing; last error: refused",
+        "process 77 (user eve) holds a database lock on bills; the record at offset 41 waits for it; last error: refused",
     ),
     (
         |scene| {
@@ -360,7 +360,7 @@ const CASES: &[Case] = &[
     (
         |scene| scene.status.setup_error = "wrong password".to_owned(),
         Problem::SetupFails,
-        "ann is not ready: wrong password",
+        "ann cannot use its source or a sink: wrong password",
     ),
     (
         |scene| scene.report(Fault::Source),

@@ -268,6 +268,7 @@ fn dead_letter_flood(incident: &Incident) {
         "{why}"
     );
     assert!(!incident.prometheus.alerts(&pipeline.name).contains(NO_PROGRESS));
+    pipeline.why_of_shows("@ @/0", "the problem dead-letters of its group");
 
     worker.stop();
     let _discreet = incident.start(&[("TENURE_REPORT_REASONS", "off")]);

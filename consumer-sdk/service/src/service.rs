@@ -199,7 +199,8 @@ impl<X: Transaction> Plan<X> {
     /// Connects to the database only.
     pub(crate) async fn into_worker(self) -> Result<Worker<X>> {
         let (routes, outbox) = (self.validate_routes()?, self.validate_outputs()?);
-        let home = startup::open_home::<X>(self.sink, &self.schema, &self.settings).await?;
+        let home =
+            startup::open_home::<X>(self.sink, &self.schema, &outbox, &self.settings).await?;
         startup::outbox::install(&home, &outbox, &self.settings).await?;
         Ok(Worker::new(home, routes, &self.settings).publishing(outbox))
     }

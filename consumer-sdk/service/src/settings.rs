@@ -1,6 +1,7 @@
 //! Settings of a service.
 
 mod consumer;
+mod unknown;
 mod variables;
 
 use std::fmt;
@@ -132,6 +133,15 @@ impl Settings {
     /// Lists every invalid variable.
     pub fn from_variables(group: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         variables::read(Self::new(group)?, &lookup)
+    }
+
+    /// Logs the variables of the process that look like settings and are not read.
+    pub(crate) fn warn_of_unknown_variables(&self) {
+        let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+        let names = Vec::from_iter(variables.filter_map(|(name, _)| name.into_string().ok()));
+        for warning in unknown::warnings(&names, !self.kafka.extra.is_empty()) {
+            tracing::warn!("{warning}");
+        }
     }
 
     /// The database's URL; `form` shows what it looks like.

@@ -11,11 +11,13 @@ use tenure_sdk::model::{ErrorCode, TopicName};
 use tenure_sdk::session::{CallError, CoordinatorClient};
 use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sdk::source::{RecordSource, SourceError};
+use tenure_sink_postgres::tables;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::missing::Missing;
 use crate::home::{Home, Transaction, placeholder};
 use crate::letter_table::{self, Dialect, LetterTable};
+use crate::outbox::Outbox;
 use crate::rejection::describe;
 use crate::settings::Settings;
 
@@ -136,6 +138,7 @@ async fn call_coordinator(client: &CoordinatorClient, settings: &Settings) -> Re
 pub(crate) async fn open_home<X: Transaction>(
     sink: Option<X::Sink>,
     schema: &[String],
+    outbox: &Outbox,
     settings: &Settings,
 ) -> Result<X::Home> {
     let connect = || async { Ok(X::Home::connect(settings).await?) };
@@ -150,7 +153,7 @@ pub(crate) async fn open_home<X: Transaction>(
         return Ok(home);
     };
     let (database, letters) = (&home, LetterTable::new(dialect, &settings.group));
-    retry("the database", settings, || install(database, &letters, settings)).await?;
+    retry("the database", settings, || install(database, &letters, outbox, settings)).await?;
     for script in schema {
         retry("the schema", settings, || async { Ok(database.execute(script).await?) }).await?;
     }
@@ -160,6 +163,7 @@ pub(crate) async fn open_home<X: Transaction>(
 async fn install(
     database: &impl Home,
     letters: &LetterTable,
+    outbox: &Outbox,
     settings: &Settings,
 ) -> Result<(), Problem> {
     let missing = Missing::find(database, &settings.group).await;
@@ -177,12 +181,19 @@ async fn install(
         return Err(Problem::Permanent(problem));
     }
 
-    let Some(script) = setup_script(database, letters).await else {
+    let Some(script) = setup_script(database, letters, outbox).await else {
         return Err(Problem::Permanent(cause));
     };
-    // The sink's own advice does not cover the dead-letter table.
+    Err(needs_administrator(&cause, &script))
+}
+
+fn needs_administrator(cause: &str, script: &str) -> Problem {
+    // The sink's own advice covers only the fence.
     let cause = cause.split("; ").next().unwrap_or_default();
-    Err(Problem::Permanent(format!("{cause}\nHave an administrator run this SQL:\n\n{script}")))
+    Problem::Permanent(format!(
+        "{cause}\nHave an administrator run this SQL:\n\n{script}\
+         -- The service cannot start until an administrator has run the SQL above."
+    ))
 }
 
 async fn install_letters(database: &impl Home, letters: &LetterTable) -> Result<(), SinkError> {
@@ -197,7 +208,11 @@ async fn install_letters(database: &impl Home, letters: &LetterTable) -> Result<
 }
 
 /// Everything that the current role needs; `None` where privileges are not the problem.
-async fn setup_script<H: Home>(database: &H, letters: &LetterTable) -> Option<String> {
+async fn setup_script<H: Home>(
+    database: &H,
+    letters: &LetterTable,
+    outbox: &Outbox,
+) -> Option<String> {
     let role = match H::DIALECT? {
         Dialect::Sqlite => return None,
         Dialect::Postgres => "SELECT quote_ident(current_user)",
@@ -209,13 +224,21 @@ async fn setup_script<H: Home>(database: &H, letters: &LetterTable) -> Option<St
     let role = database.query(role).await.ok()?.pop()?.pop()??;
 
     let (fence, create_fence) = database.fence_sql()?;
-    Some(format!(
+    let mut script = format!(
         "{create_fence}\n{};\n\n\
          GRANT SELECT, INSERT, UPDATE ON {fence} TO {role};\n\
          GRANT SELECT, INSERT, UPDATE ON {fence}_leader_epoch TO {role};\n\
-         GRANT SELECT, INSERT, DELETE ON {} TO {role};\n\
-         -- The service cannot start until an administrator has run the SQL above.",
+         GRANT SELECT, INSERT, DELETE ON {} TO {role};\n",
         letters.create(),
         letter_table::TABLE
-    ))
+    );
+
+    // Without the table, the first deferral would stop its partition until the administrator returns.
+    if H::DIALECT == Some(Dialect::Postgres) {
+        script += &format!("\n{}", tables::DEFERRED);
+    }
+    if outbox.topics().next().is_some() {
+        script += &format!("\n{}", outbox::setup_script(&role));
+    }
+    Some(script)
 }

@@ -41,6 +41,7 @@ const LISTEN_PAUSE: Duration = Duration::from_secs(1);
 impl<X: Transaction> Plan<X> {
     pub(super) fn run(self, mut shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
+            self.settings.warn_of_unknown_variables();
             let shutdown_timeout = self.settings.shutdown_timeout;
             let _server = serve_probes(&self.settings, &self.readiness).await?;
 
@@ -79,7 +80,7 @@ impl<X: Transaction> Plan<X> {
         ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
 
         let (home, (), (), outputs) = tokio::try_join!(
-            Box::pin(startup::open_home::<X>(sink, &schema, &settings)),
+            Box::pin(startup::open_home::<X>(sink, &schema, &outbox, &settings)),
             Box::pin(startup::check_source(&*source, &topics, &settings)),
             Box::pin(startup::check_coordinator(&settings)),
             Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),

@@ -70,6 +70,15 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_COMMIT_INTERVAL" => consumer.commit_interval = Some(duration(text)?),
 };
 
+const LOGIN: [&str; 3] =
+    ["DATABASE_USER_FILE", "DATABASE_PASSWORD_FILE", "DATABASE_PASSWORD_COMMAND"];
+const CREDENTIALS: [&str; 4] =
+    ["TENURE_AUTHORITY", "TENURE_CERTIFICATE", "TENURE_KEY", "TENURE_TOKEN_FILE"];
+
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    VARIABLES.iter().map(|(name, _)| *name).chain(LOGIN).chain(CREDENTIALS)
+}
+
 pub(super) fn read(
     mut settings: Settings,
     lookup: &dyn Fn(&str) -> Option<String>,
@@ -100,8 +109,7 @@ pub(super) fn read(
 }
 
 fn database_login(get: &dyn Fn(&str) -> Option<String>) -> Result<Login> {
-    let [user, file, command] =
-        ["DATABASE_USER_FILE", "DATABASE_PASSWORD_FILE", "DATABASE_PASSWORD_COMMAND"].map(get);
+    let [user, file, command] = LOGIN.map(get);
     let mut login = Login::default();
 
     if let Some(user) = user {
@@ -123,8 +131,7 @@ fn database_login(get: &dyn Fn(&str) -> Option<String>) -> Result<Login> {
 }
 
 fn credentials(get: &dyn Fn(&str) -> Option<String>) -> Result<Option<Credentials>> {
-    let [authority, certificate, key, token] =
-        ["TENURE_AUTHORITY", "TENURE_CERTIFICATE", "TENURE_KEY", "TENURE_TOKEN_FILE"].map(get);
+    let [authority, certificate, key, token] = CREDENTIALS.map(get);
     let Some(authority) = authority else {
         let has_identity = certificate.or(key).or(token).is_some();
         ensure!(

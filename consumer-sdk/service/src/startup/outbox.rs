@@ -6,7 +6,7 @@ use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sdk::source::RecordSource;
 use tenure_sink_postgres::tables;
 
-use super::{Problem, check_source, retry};
+use super::{Problem, check_source, needs_administrator, retry};
 use crate::home::Home;
 use crate::letter_table::Dialect;
 use crate::outbox::table::{CHECK_ACCESS, OutboxTable};
@@ -76,13 +76,14 @@ async fn declare(database: &impl Home, script: &str) -> Result<(), Problem> {
 
     let role = database.query("SELECT quote_ident(current_user)").await?;
     let role = role.into_iter().flatten().flatten().next().unwrap_or_default();
-    // The sink's own advice does not cover the outbox.
-    let cause = cause.split("; ").next().unwrap_or_default();
-    Err(Problem::Permanent(format!(
-        "{cause}\nHave an administrator run this SQL:\n\n{}\n\
-         GRANT SELECT, INSERT, UPDATE, DELETE ON tenure_outbox TO {role};\n\
-         GRANT SELECT, INSERT, UPDATE ON tenure_outbox_topic TO {role};\n\
-         -- The service cannot start until an administrator has run the SQL above.",
+    Err(needs_administrator(&cause, &setup_script(&role)))
+}
+
+/// Creates the outbox, and lets `role` use it.
+pub(super) fn setup_script(role: &str) -> String {
+    format!(
+        "{}\nGRANT SELECT, INSERT, UPDATE, DELETE ON tenure_outbox TO {role};\n\
+         GRANT SELECT, INSERT, UPDATE ON tenure_outbox_topic TO {role};\n",
         tables::OUTBOX
-    )))
+    )
 }

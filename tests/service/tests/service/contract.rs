@@ -45,7 +45,7 @@ macro_rules! groups {
 groups! { $
     records: records::every_record_becomes_one_row_or_one_dead_letter;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
-    settings: settings::ignored_kafka_property_is_logged;
+    settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
     commits: faults::lost_commit_response_neither_repeats_nor_loses_a_record;
     owners:
         faults::killed_worker_leaves_no_trace,

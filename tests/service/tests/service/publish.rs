@@ -261,11 +261,16 @@ fn role_without_privileges_publishes_after_the_printed_sql() {
     world.db.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC");
     let url = world.db.url.replace("tenure@", &format!("{role}@"));
 
-    // First the fence, then the outbox.
-    for _ in 0..2 {
-        let error = start(forwarding(&world, &output, &[("DATABASE_URL", &url)])).error();
-        world.db.sql(error.split_once("run this SQL:").unwrap().1);
-    }
+    let error = start(forwarding(&world, &output, &[("DATABASE_URL", &url)])).error();
+    world.db.sql(error.split_once("run this SQL:").unwrap().1);
+    let may_defer = format!("SELECT has_table_privilege('{role}', 'tenure_deferred', 'INSERT')");
+    assert_eq!(world.db.sql(&may_defer), "t");
+    assert_eq!(world.db.sql(&may_defer.replace("deferred", "outbox")), "t");
+
+    // An existing service begins to publish.
+    world.db.sql(&format!("REVOKE ALL ON tenure_outbox FROM {role}"));
+    let error = start(forwarding(&world, &output, &[("DATABASE_URL", &url)])).error();
+    world.db.sql(error.split_once("run this SQL:").unwrap().1);
 
     world.produce(0, &["1"]);
     let _running = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));

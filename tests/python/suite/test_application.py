@@ -192,6 +192,17 @@ def test_standby_before_the_primary_is_skipped(db):
         store_one(stack, url)
 
 
+def test_error_of_a_host_list_names_the_cause_at_each_host(db):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        hosts = f"127.0.0.1:{closed.getsockname()[1]},127.0.0.1:{request('standby')}"
+        url, topic = re.sub("@[^/]*", f"@{hosts}", db.url), Topic()
+        service = storing(stacks.PSYCOPG, url, topic.name, **topic.settings(startup_timeout="2s"))
+
+        with pytest.raises(tenure.Error, match=r"host 1: .*refused.*; host 2: "):
+            asyncio.run(service.__aenter__())
+
+
 def test_dropped_table_is_recreated_with_a_warning_if_that_is_safe(db, caplog):
     store_one(stacks.PSYCOPG, db.url)
     assert "missing" not in caplog.text

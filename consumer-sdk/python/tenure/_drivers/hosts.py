@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from .._errors import describe
 from .._native import Error, Settings
 from .._wires import diagnose, resolve
 
@@ -41,16 +42,28 @@ class Hosts:
         count = len(self._hosts)
         first = random.randrange(count) if self._is_random else self._first
 
-        errors: list[Exception] = []
+        errors: dict[int, Exception] = {}
         for index in (*range(first, count), *range(first)):
             try:
                 connection = await resolve(self._log_in(self._hosts[index] | login))
             except Exception as error:
-                errors.append(error)
+                errors[index] = error
             else:
                 self._first = index
                 return connection
-        raise next(filter(_is_refusal, errors), errors[-1])
+        raise self._failure(errors)
+
+    def _failure(self, errors: dict[int, Exception]) -> Exception:
+        """Returns a refused login, or else all errors: a standby's must not hide the primary's."""
+        *others, last = errors.values()
+        refusal = next(filter(_is_refusal, errors.values()), None)
+        if refusal or not others:
+            return refusal or last
+
+        causes = (f"host {at + 1}: {describe(error, None)}" for at, error in sorted(errors.items()))
+        failure = ConnectionError(f"no host of DATABASE_URL is usable; {'; '.join(causes)}")
+        failure.__cause__ = last
+        return failure
 
     def connect_blocking(self) -> Any:
         try:

@@ -1,7 +1,7 @@
 //! A command for a lane.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use pyo3::prelude::*;
@@ -15,8 +15,8 @@ use crate::message::{Message, Topic};
 /// The message, a decision with its delay in seconds, and the code, detail and routine of a database error.
 type Described = (String, Option<(String, f64)>, Option<String>, Option<String>, Option<String>);
 
-/// One object or `None` per record.
-type Objects<'a> = Vec<Option<&'a Py<PyAny>>>;
+/// What a decoder returned, until it is taken.
+type Decoded = Mutex<Option<Py<PyAny>>>;
 
 #[pyclass]
 pub(crate) struct Call {
@@ -91,10 +91,22 @@ impl Call {
         self.records().into_iter().map(|record| record.value.as_deref()).collect()
     }
 
-    /// What the lanes returned for `decode` and for `before`.
-    fn retained(&self) -> (Objects<'_>, Objects<'_>) {
-        let before = |entry| Option::as_ref(entry).and_then(object);
-        self.entries().iter().map(|entry| (object(&entry.value), before(&entry.before))).unzip()
+    /// What the lanes returned for `decode`.
+    fn values(&self, py: Python<'_>) -> Vec<Option<Py<PyAny>>> {
+        let share = |entry| Some(decoded(entry)?.lock().ok()?.as_ref()?.clone_ref(py));
+        self.entries().iter().map(share).collect()
+    }
+
+    /// As `values`, but each only once. Later calls get `used` in its place.
+    fn take_values(&self, used: &Bound<'_, PyAny>) -> Vec<Py<PyAny>> {
+        let take = |entry| decoded(entry)?.lock().ok()?.take();
+        let values = self.entries().iter().map(take);
+        values.map(|value| value.unwrap_or_else(|| used.clone().unbind())).collect()
+    }
+
+    /// What the lanes returned for `before`.
+    fn results(&self) -> Vec<Option<&Py<PyAny>>> {
+        self.entries().iter().map(|entry| entry.before.as_ref()?.downcast_ref()).collect()
     }
 
     /// Combines the records with their payloads, decoded values and `before` results.
@@ -155,7 +167,8 @@ impl Call {
         let mut reply = Reply::default();
         for (index, value) in values.into_iter().enumerate() {
             let failed = failures.remove(&index).map(failure);
-            reply.decoded.push(failed.map_or_else(|| Ok(Arc::new(value) as Value), Err));
+            let keep = || Ok(Arc::new(Decoded::new(Some(value))) as Value);
+            reply.decoded.push(failed.map_or_else(keep, Err));
         }
         self.respond(Ok(reply));
     }
@@ -165,8 +178,8 @@ impl Call {
     }
 }
 
-fn object(value: &Value) -> Option<&Py<PyAny>> {
-    value.downcast_ref()
+fn decoded(entry: &Entry) -> Option<&Decoded> {
+    entry.value.downcast_ref()
 }
 
 fn failure((message, decision, code, detail, routine): Described) -> Failure {

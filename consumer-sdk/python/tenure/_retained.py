@@ -15,9 +15,9 @@ class Retained:
 
     __slots__ = "_snapshot", "_unused"
 
-    def __init__(self, value: object, is_copied: bool) -> None:
+    def __init__(self, value: object) -> None:
         self._unused = [value]
-        self._snapshot = Snapshot(value) if is_copied else None
+        self._snapshot = Snapshot(value)
 
     def take(self) -> Any:
         try:
@@ -26,12 +26,12 @@ class Retained:
             return self.copy()
 
     def copy(self) -> Any:
-        return self._snapshot.restore() if self._snapshot else USED
+        return self._snapshot.restore()
 
     @property
     def problem(self) -> Exception | None:
         """Why the last copy failed."""
-        return self._snapshot.problem if self._snapshot else None
+        return self._snapshot.problem
 
 
 class Snapshot:

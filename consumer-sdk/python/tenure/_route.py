@@ -76,13 +76,14 @@ class Route:
         self._decode = decoder or decoder_for(value_type)
         # Another decoder may call a schema registry, which must not happen in a transaction.
         self._copies_values = decoder is not None
+        self.decode: Decoder = self._decode_retained if self._copies_values else self._decode
 
-    def decode(self, payload: bytes | None) -> Retained:
-        return Retained(self._decode(payload), self._copies_values)
+    def _decode_retained(self, payload: bytes | None) -> Retained:
+        return Retained(self._decode(payload))
 
     def retain(self, result: object) -> Retained:
         """Keeps the result of the `before` step for every attempt."""
-        retained = Retained(result, is_copied=True)
+        retained = Retained(result)
         if self.is_drilled and self.before and retained.copy() is USED:
             raise Error(
                 f"the result of {self.before.name} cannot be copied ({retained.problem}), so after "
@@ -95,12 +96,18 @@ class Route:
         is_repeat = self.is_drilled or call.kind == "before"
         take = Retained.copy if is_repeat else Retained.take
 
-        payloads, (values, results) = call.payloads(), call.retained()
+        payloads = call.payloads()
+        if self._copies_values:
+            kept = [take(retained) for retained in call.values()]
+        else:
+            kept = [USED] * len(payloads) if is_repeat else call.take_values(USED)
+
         values = [
-            self._decode(payload) if (value := take(retained)) is USED else value
-            for payload, retained in zip(payloads, values, strict=True)
+            self._decode(payload) if value is USED else value
+            for payload, value in zip(payloads, kept, strict=True)
         ]
-        return call.take_messages(payloads, values, [each and take(each) for each in results])
+        results = [each and take(each) for each in call.results()]
+        return call.take_messages(payloads, values, results)
 
     def decoded_again(self, message: Message[Any, Any]) -> Message[Any, Any]:
         return with_fields(message, self._decode(message.payload), None)

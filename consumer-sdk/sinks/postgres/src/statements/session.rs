@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Sets equivalent values, so that the check also notices a later `RESET`.
-const MARK: &str = "set_config('tenure.session', set_config('role', current_user, true) \
-    || set_config('search_path', rtrim(current_setting('search_path')) || ' ', true) || session_user, true)";
+///
+/// The server parses `concat` faster than `||`.
+const MARK: &str = "set_config('tenure.session', concat(set_config('role', current_user, true), \
+    set_config('search_path', concat(rtrim(current_setting('search_path')), ' '), true), session_user), true)";
 
-/// `left` keeps the planner from evaluating the cast.
-const CHECK: &str = "SELECT ('a handler changed the role or search_path' || left(actual, 0))::int \
-    FROM concat(current_setting('role'), current_setting('search_path'), session_user) AS actual \
-    WHERE actual <> current_setting('tenure.session')";
+const CHECK: &str = "SELECT (CASE concat(current_setting('role'), current_setting('search_path'), session_user) \
+    WHEN current_setting('tenure.session') THEN '0' ELSE 'a handler changed the role or search_path' END)::int";
 
 const SAVE: &str = "set_config('tenure.session_authorization', session_user, true), \
     set_config('tenure.role', current_setting('role'), true), \

@@ -6,7 +6,7 @@ use tenure_harness::process::Process;
 use tenure_harness::servers::Kafka;
 
 use crate::nodes::{Nodes, TIMEOUT};
-use crate::release::{CURRENT, Release, WITH_SERVICE};
+use crate::release::{CURRENT, Release, WITH_SERVICE, succeed};
 use crate::sinks::Store;
 
 const DRIVERS: [&str; 4] = ["postgres", "postgres-sqlx", "mysql", "sqlite"];
@@ -37,6 +37,22 @@ fn recorded_dead_letters_are_listed_and_retried() {
         assert_eq!(store.column(BILLS), ["-5", "-2", "1", "6"], "{driver} of {release:?}");
         let undecodable = listed.lines().skip(1).take(2);
         assert!(shop(CURRENT, "list").lines().eq(undecodable), "{driver} of {release:?}");
+    }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn released_retry_leaves_the_letters_that_an_operator_has_made_due() {
+    for release in WITH_SERVICE {
+        let Some(store) = Store::empty("postgres") else { return };
+        store.load(&std::fs::read_to_string(release.file("dead-letters/postgres.sql")).unwrap());
+        let mut retry = CURRENT.tenure();
+        retry.args(["letters", "retry", "shop", "--all", "-r", "test"]);
+        succeed(retry.env("DATABASE_URL", url(&store)));
+
+        assert_eq!(release.shop(&["retry", "postgres", &url(&store)]), "0 handled, 0 failed");
+        assert_eq!(store.column("SELECT count(*) FROM tenure_deferred"), ["4"]);
+        assert_eq!(store.column(BILLS), ["1", "6"]);
     }
 }
 

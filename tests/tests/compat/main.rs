@@ -16,6 +16,7 @@ mod protocol;
 mod python;
 mod release;
 mod service;
+mod services;
 mod settings;
 mod shop;
 mod sinks;

@@ -12,7 +12,8 @@ use crate::workers::Workers;
 const TTL_MS: u64 = 10_000;
 const RECORD_COUNT: u64 = 30_000;
 /// Keeps the leader in office on a busy test machine.
-const RAFT: &str = "[raft]\nelection_timeout_min_ms = 1000\nelection_timeout_max_ms = 2000\n";
+pub(crate) const RAFT: &str =
+    "[raft]\nelection_timeout_min_ms = 1000\nelection_timeout_max_ms = 2000\n";
 
 #[test]
 #[ignore = "full tier"]

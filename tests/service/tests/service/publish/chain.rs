@@ -252,12 +252,6 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
 
 #[test]
 fn chained_services_store_and_publish_each_order_once_under_faults() {
-    run_chain(None, 5000, [[RUST; 2], ["psycopg"; 2]]);
-}
-
-#[test]
-#[ignore = "full tier"]
-fn medium_chain_stores_and_publishes_each_order_once() {
     run_chain(None, 20_000, [[RUST; 2], ["psycopg"; 2]]);
 }
 

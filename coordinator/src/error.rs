@@ -57,7 +57,7 @@ impl CallError {
     pub(crate) fn no_majority() -> Self {
         Self::new(
             ErrorCode::NoLeader,
-            "this node hears no majority of the nodes: `tenure cluster` shows which are down, start them",
+            "this node cannot reach a majority of the nodes: start those that `tenure cluster` shows as down",
         )
     }
 

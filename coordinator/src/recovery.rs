@@ -48,7 +48,7 @@ pub enum RecoveryError {
     /// The cluster can still work, and would go on beside the new one.
     #[error(
         "nodes {answering:?} of the cluster respond, a majority of its voters {voters:?}: it works, or does so once all of \
-         them run; stop them for good before another cluster takes its place"
+         them run; stop them permanently before another cluster replaces it"
     )]
     MajorityAnswers {
         /// Voters that answer, this node among them where its folder has data.

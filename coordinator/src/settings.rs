@@ -454,7 +454,7 @@ impl NodeSettings {
             if let Some(advertised) = advertised
                 && advertised != listed
             {
-                return problem(format!("{name} is {advertised}, but the peers say {listed}"));
+                return problem(format!("{name} is {advertised}, but the peers list has {listed}"));
             }
         }
         Ok(())

@@ -93,7 +93,7 @@ pub fn offset_target(
         Some(Target::Past(offset)) => OffsetTarget::Past(next_offset(field, offset)?),
         Some(Target::BackTo(offset)) => OffsetTarget::BackTo(next_offset(field, offset)?),
         Some(Target::Earliest(false) | Target::Latest(false)) | None => {
-            let problem = "says nothing: give earliest, latest, a time or an offset";
+            let problem = "is empty: specify earliest, latest, a time or an offset";
             return Err(Malformed::new(field, problem));
         }
     })

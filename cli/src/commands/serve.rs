@@ -108,7 +108,7 @@ pub(crate) async fn run(args: &ServeArgs) -> Result<(), Failure> {
         )),
         Some(StopReason::Outdated) => Err(Failure::new(
             exit::NODE_OUTDATED,
-            "the cluster was restored since, and this node is of the time before\n\
+            "the cluster has been restored, and this node's data predates the restore\n\
                       next: keep its data directory, which may hold later writes than the backup; to add the node to the restored \
                       cluster, give it a new, empty data_dir and start = \"join\"",
         )),

@@ -67,7 +67,7 @@ impl Ways {
             if address.has_password() {
                 complain(format_args!(
                     "warning: the password in {} is shown by `ps` to everyone on this machine\n\
-                     next: give the address by {} FILE or in {}",
+                     next: pass the address with {} FILE or in {}",
                     self.argument, self.file, self.variable
                 ));
             }

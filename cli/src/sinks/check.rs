@@ -33,7 +33,7 @@ pub(crate) async fn check(
                 "time",
                 format!("not done within {timeout_ms} ms"),
                 format!(
-                    "give it more with --timeout-ms; what is named {}/… may be left and may be deleted",
+                    "raise --timeout-ms; objects named {}/… may remain and can be deleted",
                     super::trial::PREFIX
                 ),
             );

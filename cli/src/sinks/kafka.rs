@@ -176,7 +176,7 @@ async fn settings(
     let minutes = number("offsets.retention.minutes");
     let found = format!("offsets.retention.minutes is {minutes}");
     if minutes < OFFSETS_RETENTION_MIN_MINUTES {
-        let next = "a partition that is paused or unowned for that long loses its offset and stops: give it a week or more";
+        let next = "a partition that is paused or unowned for that long loses its offset and stops: set it to a week or more";
         report.warn("retention", found, next);
     } else {
         report.ok("retention", found);

@@ -38,7 +38,7 @@ pub(super) async fn check(report: &mut Report, options: MySqlConnectOptions, tab
             report.fail(
                 "server",
                 words(&error),
-                "give a user that may read the server's variables",
+                "connect as a user who can read the server's variables",
             );
             return;
         }
@@ -49,7 +49,9 @@ pub(super) async fn check(report: &mut Report, options: MySqlConnectOptions, tab
     idle_transaction(report, &options, &mut connection, &server).await;
     match table::look(&mut connection, table).await {
         Ok(found) => found.add_to(report, table),
-        Err(error) => report.fail("fence table", words(&error), "give a user that may read it"),
+        Err(error) => {
+            report.fail("fence table", words(&error), "connect as a user who can read it")
+        }
     }
     if report.has_failed() {
         report.skip("trial", "fix the failed checks first");

@@ -32,7 +32,7 @@ pub(super) async fn check(report: &mut Report, url: &PostgresUrl, table: &str) {
         }
     };
     if let Err(error) = look::server(report, &client).await {
-        report.fail("server", words(&error), "give a user that may connect to the database");
+        report.fail("server", words(&error), "use a role that can connect to the database");
         return;
     }
     pooler(report, &client).await;
@@ -40,7 +40,9 @@ pub(super) async fn check(report: &mut Report, url: &PostgresUrl, table: &str) {
     idle_transaction(report, url).await;
     match table::look(&client, table).await {
         Ok(found) => found.add_to(report, table),
-        Err(error) => report.fail("fence table", words(&error), "give a user that may read it"),
+        Err(error) => {
+            report.fail("fence table", words(&error), "connect as a user who can read it")
+        }
     }
     functions(report, &client, table).await;
     report.leader_epochs(

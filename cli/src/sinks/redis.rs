@@ -63,7 +63,7 @@ fn server(report: &mut Report, info: &Info) {
         "cluster",
         !cluster,
         found,
-        "this sink speaks to one server: give one that is alone",
+        "this sink does not support Redis Cluster: use a standalone server",
     );
     let policy = info.get("maxmemory_policy");
     report.hold(

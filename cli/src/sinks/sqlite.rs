@@ -26,7 +26,7 @@ pub(super) async fn check(report: &mut Report, path: &Path, table: &str) {
     let found = match looked {
         Ok(found) => found,
         Err(error) => {
-            report.fail("file", error.to_string(), "give a SQLite file that this user may read");
+            report.fail("file", error.to_string(), "specify a SQLite file that this user can read");
             return;
         }
     };

@@ -36,7 +36,7 @@ pub(crate) fn open(url: &str) -> Result<Opened, Failure> {
     let rest = url.strip_prefix("s3://").unwrap_or_default();
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if bucket.is_empty() {
-        return Err(Failure::usage("give s3://BUCKET/PREFIX or file:FOLDER"));
+        return Err(Failure::usage("use s3://BUCKET/PREFIX or file:DIRECTORY"));
     }
     choose_tls();
     let store = AmazonS3Builder::from_env().with_bucket_name(bucket).build().map_err(|error| {

@@ -100,7 +100,7 @@ fn mysql(url: &str) -> Result<SinkUrl, Failure> {
 fn sqlite(path: &str) -> Result<SinkUrl, Failure> {
     if path.is_empty() || path.starts_with(":memory:") {
         return Err(Failure::usage(
-            "give the path of a file, as in sqlite:/var/lib/billing/data.db",
+            "specify the path of a file, as in sqlite:/var/lib/billing/data.db",
         ));
     }
     Ok(SinkUrl::Sqlite(path.into()))

@@ -122,7 +122,7 @@ impl Owner {
         self.unread.settle_all();
         self.client = None;
         if let Some(Err(())) = stopped.map(|reply| reply.send(())) {
-            tracing::debug!("nobody waits for the end of the kafka source any more");
+            tracing::debug!("the Kafka source ended after its caller");
         }
     }
 
@@ -185,7 +185,7 @@ impl Owner {
             Command::Close { partition, reply } => {
                 self.close(partition);
                 if reply.send(()).is_err() {
-                    tracing::debug!(%partition, "nobody waits for the close any more");
+                    tracing::debug!(%partition, "the close finished after its caller");
                 }
             }
             Command::TopicSeen { topic, topic_id, partition_count } => {
@@ -461,7 +461,7 @@ impl Owner {
             self.rebuild_after = self.rebuilds.pause();
         }
         self.rebuilt_at = Instant::now();
-        tracing::warn!(reason, again_in = ?self.rebuild_after, "kafka client failed for good, making a new one");
+        tracing::warn!(reason, again_in = ?self.rebuild_after, "the Kafka client failed permanently; creating a new one");
         drop_elsewhere(client);
     }
 

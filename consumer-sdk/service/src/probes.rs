@@ -63,7 +63,7 @@ async fn ready(State(readiness): State<SharedReadiness>) -> (StatusCode, &'stati
     match readiness.get().map(Readiness::is_ready) {
         Some(true) => (StatusCode::OK, "ready\n"),
         Some(false) if readiness.get().is_some_and(Readiness::is_refused) => {
-            (unavailable, "not ready: a server refuses the credentials; see the log\n")
+            (unavailable, "not ready: a login or a certificate keeps being refused; see the log\n")
         }
         Some(false) => (unavailable, "not ready: not in the group, or the lease has expired\n"),
         None => (unavailable, "not ready: the startup checks have not passed; see the log\n"),

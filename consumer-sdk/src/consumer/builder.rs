@@ -45,7 +45,7 @@ pub enum BuildError {
     #[error("topic {0} is named twice")]
     TopicTwice(TopicName),
     /// The named duration or count is zero.
-    #[error("{0} is 0: give it a value above 0")]
+    #[error("{0} is 0: it must be positive")]
     Zero(&'static str),
     /// The weight is too large.
     #[error("weight is {0}: use 1 to {WEIGHT_MAX}")]
@@ -69,7 +69,9 @@ pub enum BuildError {
     )]
     LettersUnused,
     /// `returning_within` is set without `instance_id`.
-    #[error("returning_within needs an instance id to return by: give one")]
+    #[error(
+        "returning_within requires an instance ID: set instance_id, or TENURE_INSTANCE_ID for a service"
+    )]
     ReturnWithoutInstance,
     /// `returning_within` is shorter than 1 ms or longer than one hour.
     #[error("returning_within is {given_ms} ms: use 1 to {RETURNING_WITHIN_MS_MAX}")]
@@ -81,11 +83,11 @@ pub enum BuildError {
     #[error(transparent)]
     Settings(#[from] SettingsError),
     /// The sink passed to `home` cannot store offsets.
-    #[error("sink {0:?} is given as home, but holds no offset: give it to also()")]
+    #[error("sink {0:?} is set as the home, but stores no offset: pass it to also()")]
     NotAHome(String),
     /// The sink passed to `also` works only as the home.
     #[error(
-        "sink {0:?} is set as a secondary sink, but writes only as the home: give it to home()"
+        "sink {0:?} is set as a secondary sink, but writes only as the home: pass it to home()"
     )]
     OnlyAHome(String),
     /// A mirror is set, but the home stores its offsets in Kafka, where the mirror could overwrite them.

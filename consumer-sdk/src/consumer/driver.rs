@@ -464,12 +464,12 @@ impl Driver {
         if reason.is_failure() {
             tracing::warn!(
                 %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason, error,
-                "partition given back"
+                "partition released"
             );
         } else {
             tracing::info!(
                 %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason, error,
-                "partition given back"
+                "partition released"
             );
         }
         scope.emit(Lifecycle::Released { partition, epoch, reason, error });
@@ -540,7 +540,7 @@ impl Scope {
         let flush = tokio::time::timeout(left.min(CLOSE_MAX), tracker.flush_metadata());
         if !matches!(flush.await, Ok(Ok(()))) {
             tracing::warn!(
-                "last metadata is not committed: the partition is given back without it"
+                "the last metadata is not committed: the partition is released without it"
             );
         }
     }

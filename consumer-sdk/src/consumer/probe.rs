@@ -55,7 +55,7 @@ impl Readiness {
                     return;
                 }
                 if let Err(error) = stream.and_then(|stream| answer(stream, &readiness)) {
-                    tracing::debug!(%error, "probe was not answered");
+                    tracing::debug!(%error, "cannot respond to a probe");
                 }
             }
         };

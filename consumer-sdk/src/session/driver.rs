@@ -139,13 +139,13 @@ impl Prepared {
 
 fn check(config: &SessionConfig) -> Result<(), String> {
     if config.coordinators.is_empty() {
-        return Err("no coordinator is named: give the host:port of at least one node".to_owned());
+        return Err("no coordinator is set: specify the host:port of at least one node".to_owned());
     }
     if config.topics.is_empty() {
-        return Err("no topic is named: give at least one".to_owned());
+        return Err("no topic is set: specify at least one".to_owned());
     }
     if config.returning_within.is_some() && config.instance.is_none() {
-        return Err("returning_within needs an instance id to return by: give one".to_owned());
+        return Err("returning_within requires an instance ID: set one".to_owned());
     }
     config.lease.validate().map_err(|error| error.to_string())?;
     config.settings.clone().validate().map_err(|error| error.to_string())?;

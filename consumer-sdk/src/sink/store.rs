@@ -323,7 +323,7 @@ impl<S: FenceStore> FenceWriter<S> {
                 return self.standing.note(Err(error));
             }
         };
-        tracing::debug!(resource = %self.grant.resource, %failure, "answer to a commit lost, looking");
+        tracing::debug!(resource = %self.grant.resource, %failure, "commit response lost; checking the outcome");
         look_up(self, SinkError::transient(failure)).await
     }
 }

@@ -168,7 +168,7 @@ impl Caller {
             Proof::Encrypted => {
                 let authorization = authorization.ok_or_else(|| {
                     Refusal::Unidentified(
-                        "authentication is required: give a client certificate or a token".to_owned(),
+                        "authentication is required: use a client certificate or a token".to_owned(),
                     )
                 })?;
                 self.by_token(access, authorization)

@@ -44,9 +44,9 @@ impl Services {
         match timeout(ANSWER_WAIT, ask(client, question)).await {
             Ok(Ok(answer)) => return Some(Response::new(answer.into_inner())),
             Ok(Err(status)) => {
-                tracing::debug!(address, reason = status.message(), "raft leader does not answer");
+                tracing::debug!(address, reason = status.message(), "raft leader does not respond");
             }
-            Err(_elapsed) => tracing::debug!(address, "raft leader does not answer in time"),
+            Err(_elapsed) => tracing::debug!(address, "raft leader does not respond in time"),
         }
         None
     }

@@ -26,11 +26,8 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn new() -> Self {
         let calls = HistogramVec::new(
-            HistogramOpts::new(
-                "tenure_call_duration_seconds",
-                "How long calls took until they were answered",
-            )
-            .buckets(CALL_BOUNDS.to_vec()),
+            HistogramOpts::new("tenure_call_duration_seconds", "Duration of calls")
+                .buckets(CALL_BOUNDS.to_vec()),
             &["method"],
         )
         .expect("names and bounds are in order");

@@ -116,7 +116,7 @@ impl v1::operator_server::Operator for Services {
             ("", true) => None,
             (member, false) => Some(name::<MemberId>("member", member)?),
             (_, true) => {
-                let problem = "is set together with former_owners: give one of both";
+                let problem = "is set together with former_owners: set only one";
                 return Err(Malformed::new("member", problem).into());
             }
         };

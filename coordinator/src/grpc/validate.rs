@@ -61,7 +61,7 @@ fn scope(wire: &v1::ChangeIntentRequest) -> Result<Scope, Malformed> {
         (None, topic) => Ok(Scope::Topic(name("topic", topic)?)),
         (found, "") => Ok(Scope::Partition(partition("partition", found.as_ref())?)),
         (Some(_), _) => {
-            Err(Malformed::new("topic", "is set together with partition: give one of them"))
+            Err(Malformed::new("topic", "is set together with partition: set only one"))
         }
     }
 }
@@ -75,7 +75,7 @@ fn selector(wire: &v1::ChangeIntentRequest) -> Result<Selector, Malformed> {
             Ok(Selector::Label { name, value })
         }
         _ => {
-            let problem = "is set together with instance_id or label: give one of them";
+            let problem = "is set together with instance_id or label: set only one";
             Err(Malformed::new("member", problem))
         }
     }
@@ -173,11 +173,11 @@ pub fn operator(wire: Option<&v1::OperatorContext>) -> Result<(OperatorContext, 
         given => name::<RequestId>("context.request_id", given)?,
     };
     if wire.reason.trim().is_empty() {
-        let problem = format!("is empty: give a reason of 1 to {REASON_BYTES_MAX} bytes");
+        let problem = format!("is empty: specify a reason of 1 to {REASON_BYTES_MAX} bytes");
         return Err(Malformed::new("context.reason", problem));
     }
     if wire.actor.trim().is_empty() {
-        let problem = format!("is empty: give a name of 1 to {NAME_BYTES_MAX} bytes");
+        let problem = format!("is empty: specify a name of 1 to {NAME_BYTES_MAX} bytes");
         return Err(Malformed::new("context.actor", problem));
     }
     let operator = OperatorContext {
@@ -199,11 +199,11 @@ pub struct ClusterChange {
 pub fn cluster_change(wire: Option<&v1::ClusterChange>) -> Result<ClusterChange, Malformed> {
     let wire = wire.ok_or_else(|| Malformed::new("change", "is missing: set actor and reason"))?;
     if wire.reason.trim().is_empty() {
-        let problem = format!("is empty: give a reason of 1 to {REASON_BYTES_MAX} bytes");
+        let problem = format!("is empty: specify a reason of 1 to {REASON_BYTES_MAX} bytes");
         return Err(Malformed::new("change.reason", problem));
     }
     if wire.actor.trim().is_empty() {
-        let problem = format!("is empty: give a name of 1 to {NAME_BYTES_MAX} bytes");
+        let problem = format!("is empty: specify a name of 1 to {NAME_BYTES_MAX} bytes");
         return Err(Malformed::new("change.actor", problem));
     }
     Ok(ClusterChange {

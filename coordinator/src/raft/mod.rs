@@ -356,7 +356,7 @@ impl<M: Machine> RaftNode<M> {
         match timeout(limit, asked).await {
             Ok(Ok(answer)) => Some(answer),
             Ok(Err(status)) => {
-                tracing::debug!(peer = %node, reason = status.message(), "a node does not answer");
+                tracing::debug!(peer = %node, reason = status.message(), "a node does not respond");
                 None
             }
             Err(_elapsed) => None,

@@ -48,7 +48,7 @@ impl SnapshotStore {
             && error.kind() == io::ErrorKind::PermissionDenied
         {
             let folder = folder.display();
-            let message = format!("cannot write to {folder}: give it to the user of the node");
+            let message = format!("cannot write to {folder}: make the node's user its owner");
             return Err(io::Error::new(error.kind(), message));
         }
         for file in list(folder, "tmp")? {

@@ -161,7 +161,7 @@ pub fn report(beat: v1::Heartbeat) -> Result<Report, Malformed> {
         return held(&beat.held).map(Report::List);
     };
     if !beat.held.is_empty() {
-        return Err(Malformed::new(FIELD, "conflicts with heartbeat.held: give one of them"));
+        return Err(Malformed::new(FIELD, "conflicts with heartbeat.held: set only one"));
     }
     at_most("heartbeat.as_listed.positions", positions.len(), REQUEST_PARTITIONS_MAX)?;
     for position in &positions {

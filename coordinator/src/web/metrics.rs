@@ -25,7 +25,7 @@ pub(super) async fn scrape(services: &Services, call: &Call) -> Result<Vec<u8>, 
     gauge("tenure_raft_leader", "1 on the raft leader", f64::from(u8::from(leads)))?;
     gauge(
         "tenure_majority",
-        "1 while this node hears a majority",
+        "1 while this node can reach a majority",
         f64::from(u8::from(services.hears_a_majority())),
     )?;
     gauge("tenure_raft_term", "Newest term that this node knows", number(status.term))?;
@@ -39,7 +39,7 @@ pub(super) async fn scrape(services: &Services, call: &Call) -> Result<Vec<u8>, 
     if let Some(free) = services.disk_free_bytes() {
         gauge(
             "tenure_disk_free_bytes",
-            "Space that is left where the data folder is",
+            "Free space in the file system of the data directory",
             number(free),
         )?;
     }
@@ -179,13 +179,13 @@ const OF_GROUPS: [OfGroup; 17] = [
     ("tenure_group_partitions", "Partitions of a group", |group| Some(group.partitions.into())),
     (
         "tenure_group_unowned_partitions",
-        "Partitions that nobody owns, paused ones left out",
+        "Partitions without an owner, excluding paused ones",
         |group| Some(group.unowned.into()),
     ),
     ("tenure_group_paused_partitions", "Partitions that operators have paused", |group| {
         Some(group.paused.into())
     }),
-    ("tenure_group_revoking_partitions", "Partitions that owners were asked to release", |group| {
+    ("tenure_group_revoking_partitions", "Partitions that are being revoked", |group| {
         Some(group.revoking.into())
     }),
     ("tenure_group_stalled_partitions", "Partitions that are owned and do not advance", |group| {

@@ -51,11 +51,11 @@ fn foreign(
         );
     }
     if text("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none")) {
-        return Some("it was sent by the page of another site");
+        return Some("it was sent from another site");
     }
     let origin = text(header::ORIGIN.as_str())?;
     let own_page = origin.split_once("://").is_some_and(|(_, origin)| origin == address);
-    (!own_page).then_some("it was sent by the page of another site")
+    (!own_page).then_some("it was sent from another site")
 }
 
 #[cfg(test)]

@@ -127,8 +127,8 @@ fn explained(host: &str, error: io::Error) -> io::Error {
                 format!("the certificate of {host} has expired: the node needs a new one")
             }
             CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
-                "the certificate of {host} is of an authority that this client does not know: give the authority's \
-                 certificate, or ask who answers there"
+                "the certificate of {host} was issued by an authority that this client does not trust: specify that \
+                 authority's certificate, or check the address"
             ),
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 format!("the certificate of {host} is for another host: use a name that is in it")
@@ -138,7 +138,7 @@ fn explained(host: &str, error: io::Error) -> io::Error {
         Some(TlsError::AlertReceived(alert)) => refused_by_node(host, *alert),
         _ if speaks_no_tls(&error) => {
             format!(
-                "{host} does not speak TLS at this port: leave the certificates out, or ask its operator"
+                "{host} does not use TLS on this port: omit the certificates, or check the address"
             )
         }
         _ => return error,

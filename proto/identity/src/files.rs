@@ -71,7 +71,7 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Fi
     let read: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let certificates: Vec<_> = read.map_err(|error| FileError::new(path, error))?;
     if certificates.is_empty() {
-        return Err(FileError::new(path, "has no certificate: give a PEM file"));
+        return Err(FileError::new(path, "has no certificate: specify a PEM file"));
     }
     Ok(certificates)
 }

@@ -201,7 +201,7 @@ impl<'a> Crew<'a> {
 
 /// Partition and epoch of a line that says that a grant was lost.
 fn lost_grant(line: &str) -> Option<(u32, u64)> {
-    let is_loss = line.contains("partition given back")
+    let is_loss = line.contains("partition released")
         && (line.contains("reason=LeaseLost") || line.contains("reason=Fenced"));
     let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name));
     let (partition, epoch) = (field("partition=")?, field("epoch=e")?);

@@ -103,13 +103,13 @@ fn each_handoff_has_one_id_in_the_logs_of_the_coordinator_and_of_its_member() {
     rig.wait_for(&ann, "partition acquired", all);
     let bob = rig.member(kafka, "bob");
     rig.wait_for(&bob, "partition acquired", all / 2);
-    rig.wait_for(&ann, "partition given back", all / 2);
+    rig.wait_for(&ann, "partition released", all / 2);
     let granted = with(rig.cluster.node(1), "partition granted");
     let acquired: BTreeSet<_> =
         [&ann, &bob].into_iter().flat_map(|member| with(member, "partition acquired")).collect();
     assert_eq!(granted, acquired, "{}\n{}\n{}", ann.tail(), bob.tail(), rig.cluster.output());
     // A move is two handoffs: what ann gives back bears the id under which she had got it.
-    let given_back = with(&ann, "partition given back");
+    let given_back = with(&ann, "partition released");
     assert!(given_back.is_subset(&with(&ann, "partition acquired")), "{given_back:?}");
 }
 

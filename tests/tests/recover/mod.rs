@@ -162,7 +162,7 @@ fn one_disk_of_three_goes_on_alone_and_the_others_are_refused_when_they_come_bac
     for node in [2, 3] {
         let (code, output) = cluster.wait_for_end(node);
         assert_eq!(code, OUTDATED, "{output}");
-        assert!(output.contains("the cluster was restored since"), "{output}");
+        assert!(output.contains("data predates the restore"), "{output}");
     }
     bystanders.service.assert_undisturbed();
     // With an empty folder a node is welcome.

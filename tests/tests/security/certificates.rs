@@ -124,7 +124,7 @@ async fn node_is_believed_by_its_host_and_authority_alone() {
     certs.args(["certs", "authority", "--dir"]).arg(other.path()).output().unwrap();
     let credentials = Credentials::new(other.path().join("authority.pem"));
     let error = rig.connect(Some(credentials)).await.unwrap_err();
-    assert!(error.contains("of an authority that this client does not know"), "{error}");
+    assert!(error.contains("an authority that this client does not trust"), "{error}");
     rig.node.stop().await;
 }
 

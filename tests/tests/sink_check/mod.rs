@@ -68,10 +68,10 @@ fn what_is_no_name_or_no_database_is_wrong_usage_and_names_the_next_step() {
         (&["check", "kafka://127.0.0.1"][..], "kafka://HOST:PORT,HOST:PORT/TOPIC"),
         (&["check", "mysql://root@127.0.0.1"][..], "names no database"),
         (&["check", "redis://h:port"][..], "redis://USER:PASSWORD@HOST:PORT"),
-        (&["files", "nonsense", "a/b/0"][..], "s3://BUCKET/PREFIX or file:FOLDER"),
+        (&["files", "nonsense", "a/b/0"][..], "s3://BUCKET/PREFIX or file:DIRECTORY"),
         (&["check", "postgres://h:port/x"][..], "postgres://USER:PASSWORD@HOST:PORT/DATABASE"),
         (&["check", "sqlite:a.db", "--table", "x$(echo y)"][..], "is not a name"),
-        (&["check", "sqlite:"][..], "give the path of a file"),
+        (&["check", "sqlite:"][..], "specify the path of a file"),
     ] {
         let output = sink(arguments);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");

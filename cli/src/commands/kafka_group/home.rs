@@ -38,7 +38,7 @@ impl HomeArgs {
         let found = HOME.find(self.home.as_ref(), self.home_file.as_deref())?;
         if found.is_none() && (self.home_name.is_some() || self.home_table.is_some()) {
             return Err(Failure::usage(format!(
-                "--home-name and --home-table are about a home: give it by {} FILE, {} or {}",
+                "--home-name and --home-table require a home: specify it with {} FILE, {} or {}",
                 HOME.file, HOME.variable, HOME.argument
             )));
         }

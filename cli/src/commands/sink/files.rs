@@ -20,7 +20,7 @@ pub(super) async fn files(args: &SinkFilesArgs) -> Result<(), Failure> {
         Ok(found) => found.map_err(|error| Failure::failed(error.to_string()))?,
         Err(_elapsed) => {
             return Err(Failure::failed(format!(
-                "not read within {timeout_ms} ms\nnext: give it more with --timeout-ms"
+                "not read within {timeout_ms} ms\nnext: raise --timeout-ms"
             )));
         }
     };

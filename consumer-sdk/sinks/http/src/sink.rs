@@ -57,7 +57,7 @@ impl HttpSink {
     pub fn new(base: &Uri, settings: HttpSettings) -> Result<Self, SinkError> {
         if base.scheme() != Some(&Scheme::HTTP) {
             return Err(SinkError::Misconfigured(format!(
-                "{base} is not http://HOST:PORT: give a transport of your own for anything else"
+                "{base} is not http://HOST:PORT: other schemes require a custom transport"
             )));
         }
         let transport = HyperTransport::new(settings.http2);

@@ -113,7 +113,7 @@ impl HttpWriter {
                 return self.standing.note(Err(error));
             }
         };
-        tracing::debug!(resource = %self.grant.resource, %failure, "answer lost, looking");
+        tracing::debug!(resource = %self.grant.resource, %failure, "response lost; checking the outcome");
         look_up(self, SinkError::transient(failure)).await.map(|()| lost_answer())
     }
 

@@ -39,6 +39,11 @@ const MISCONFIGURED: [RDKafkaErrorCode; 18] = [
 /// Reads an error of a step that certainly changed nothing, or that the next initialisation undoes.
 pub(crate) fn classify(error: KafkaError) -> SinkError {
     match (error.rdkafka_error_code(), &error) {
+        (Some(RDKafkaErrorCode::UnknownTopic | RDKafkaErrorCode::UnknownTopicOrPartition), _) => {
+            SinkError::Misconfigured(format!(
+                "the output topic does not exist: create it or correct the name ({error})"
+            ))
+        }
         (Some(code), _) => classify_code(code, error.to_string()),
         // Without the value, which may be a password under a misspelt name.
         (None, KafkaError::ClientConfig(_, text, key, _value)) => {

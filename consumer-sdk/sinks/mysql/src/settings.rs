@@ -86,7 +86,9 @@ impl MysqlSettings {
     pub(crate) fn validate(&self) -> Result<(), SinkError> {
         check_table(&self.table, 1)?;
         if self.connections_max == 0 {
-            return Err(SinkError::Misconfigured("connections_max is 0, give at least 1".into()));
+            return Err(SinkError::Misconfigured(
+                "connections_max is 0; it must be at least 1".into(),
+            ));
         }
         Ok(())
     }

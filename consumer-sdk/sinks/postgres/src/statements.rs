@@ -201,18 +201,20 @@ pub fn check_statement(statement: &str) -> Result<(), SinkError> {
 pub fn refused_login(code: &str, message: &str) -> Option<SinkError> {
     // PgBouncer reports everything as a protocol violation.
     let from_pooler = |words: &str| code == "08P01" && message.contains(words);
-    let fix =
-        if code == "28P01" || from_pooler("authentication failed") || from_pooler("no such user") {
-            "check the user name and the password"
-        } else if code == "28000" || from_pooler("SSL required") {
-            "check the user name, sslmode, the client certificate and the server's pg_hba.conf"
-        } else if code == "3D000" || from_pooler("no such database") {
-            "check the database name"
-        } else if from_pooler("unsupported startup parameter") {
-            "remove it from the URL, or add it to the pooler's ignore_startup_parameters"
-        } else {
-            return None;
-        };
+    let fix = if code == "28P01"
+        || from_pooler("authentication failed")
+        || from_pooler("no such user")
+    {
+        "check the user name and the password"
+    } else if code == "28000" || from_pooler("SSL required") {
+        "check the user name, sslmode, sslrootcert, the client certificate and the server's pg_hba.conf"
+    } else if code == "3D000" || from_pooler("no such database") {
+        "check the database name"
+    } else if from_pooler("unsupported startup parameter") {
+        "remove it from the URL, or add it to the pooler's ignore_startup_parameters"
+    } else {
+        return None;
+    };
     Some(SinkError::Misconfigured(format!("{LOGIN_FAILED}{message} ({code}); {fix}")))
 }
 

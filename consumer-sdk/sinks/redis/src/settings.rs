@@ -53,7 +53,7 @@ impl RedisSettings {
         let fault = if self.fence.is_empty() {
             "fence is empty, name a key"
         } else if self.response_timeout.is_zero() {
-            "response_timeout is 0, give it some time"
+            "response_timeout is 0; it must be positive"
         } else if self.replicas_min > 0 && self.wait_timeout < Duration::from_millis(1) {
             "wait_timeout is below 1 ms, which Redis takes for ever"
         } else if self.wait_on_write && self.replicas_min == 0 {

@@ -321,6 +321,6 @@ async fn sink_that_writes_only_as_the_home_is_refused_beside_one() {
     let refused = Bench::new(1).builder().also(beside).build().unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "sink \"rows\" is set as a secondary sink, but writes only as the home: give it to home()"
+        "sink \"rows\" is set as a secondary sink, but writes only as the home: pass it to home()"
     );
 }

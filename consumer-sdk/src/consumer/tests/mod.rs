@@ -202,7 +202,7 @@ async fn contradicting_settings_are_refused_by_name() {
     let check = |builder: ConsumerBuilder<CoordinatorOffsets>, want: &str| {
         assert_eq!(builder.build().unwrap_err().to_string(), want);
     };
-    check(bench.builder().partitions_max(0), "partitions_max is 0: give it a value above 0");
+    check(bench.builder().partitions_max(0), "partitions_max is 0: it must be positive");
     check(
         bench.builder().takeover(tenure_model::Takeover::Fence),
         "takeover is fence, but no sink is named: name the sinks or use takeover = lease",

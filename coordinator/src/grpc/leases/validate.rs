@@ -81,7 +81,7 @@ pub(super) fn acquire(
 pub(super) fn renew(wire: &v1::RenewRequest) -> Result<(Named, MemberEpoch, Epoch), Malformed> {
     let named = Named::read(&wire.group, &wire.resource, &wire.holder)?;
     if wire.member_epoch == 0 {
-        return Err(Malformed::new("member_epoch", "is 0: give the one of the lease"));
+        return Err(Malformed::new("member_epoch", "is 0: use the value of the lease"));
     }
     Ok((named, MemberEpoch(wire.member_epoch), epoch("epoch", wire.epoch)?))
 }

@@ -190,7 +190,7 @@ fn heartbeat_names_its_grants_in_one_form_and_only_offsets_that_can_be() {
     };
     assert_eq!(said(0, vec![1, u64::MAX >> 1]), Ok(short));
     let both = said(1, vec![1]).unwrap_err();
-    assert_eq!(both, "heartbeat.as_listed: conflicts with heartbeat.held: give one of them");
+    assert_eq!(both, "heartbeat.as_listed: conflicts with heartbeat.held: set only one");
     let offset = said(0, vec![u64::MAX]).unwrap_err();
     assert!(offset.starts_with("heartbeat.as_listed.positions: "), "{offset}");
     let many = said(0, vec![1; tenure_model::limits::REQUEST_PARTITIONS_MAX + 1]).unwrap_err();

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-/// The most rows in a batch.
-pub(super) const BATCH_RECORDS: u32 = 1000;
+/// The most rows in a batch. A Kafka transaction has a fixed cost, so this bounds the rate of a topic.
+pub(super) const BATCH_RECORDS: u32 = 4000;
 
 /// The holder of a fence whose relay has shut down.
 pub(super) const RELEASED: &str = "released";

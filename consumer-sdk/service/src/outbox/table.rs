@@ -106,11 +106,15 @@ impl OutboxTable {
             format!("UPDATE {fence_table} SET holder = '{RELEASED}' WHERE resource = '{resource}'")
         } else {
             let size = "coalesce(length(record_key), 0) + coalesce(length(record_value), 0)";
+            // The planner may compare a list of IDs with each row of the backlog, but it looks up a range in the index.
+            let range = format!(
+                "id BETWEEN (SELECT min(id) FROM first) AND (SELECT max(id) FROM summed WHERE earlier < {BATCH_BYTES})"
+            );
+            let is_ready = self.is_ready();
             format!(
                 "WITH first AS (SELECT id, {size} AS size {} LIMIT {limit}), \
                  summed AS (SELECT id, sum(size) OVER (ORDER BY id) - size AS earlier FROM first), \
-                 claimed AS (UPDATE tenure_outbox SET batch = {batch} \
-                     WHERE {ours} AND id = ANY (ARRAY(SELECT id FROM summed WHERE earlier < {BATCH_BYTES})) RETURNING *), \
+                 claimed AS (UPDATE tenure_outbox o SET batch = {batch} WHERE {is_ready} AND {range} RETURNING *), \
                  bounded AS (UPDATE tenure_outbox_topic SET claimed_id_max = (SELECT max(id) FROM claimed) + {HEADROOM} \
                      WHERE {ours} AND coalesce(claimed_id_max, 0) < (SELECT max(id) FROM claimed)) \
                  {} FROM claimed ORDER BY id",
@@ -145,15 +149,20 @@ impl OutboxTable {
         )
     }
 
-    /// The rows that are not held back by a refused row of their key, in order.
+    /// The rows that can be sent, in order.
     fn ready(&self) -> String {
+        format!("FROM tenure_outbox o WHERE {} ORDER BY id", self.is_ready())
+    }
+
+    /// Whether the row `o` is neither refused nor held back by a refused row of its key.
+    fn is_ready(&self) -> String {
         let ours = &self.ours;
         format!(
-            "FROM tenure_outbox o WHERE {ours} AND error IS NULL AND (\
+            "{ours} AND error IS NULL AND (\
                  NOT EXISTS (SELECT FROM tenure_outbox WHERE {ours} AND error IS NOT NULL) OR NOT EXISTS (\
                  SELECT FROM tenure_outbox WHERE {ours} AND error IS NOT NULL AND id < o.id AND record_key = o.record_key \
                  OFFSET 0\
-             )) ORDER BY id"
+             ))"
         )
     }
 

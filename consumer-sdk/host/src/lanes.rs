@@ -63,11 +63,6 @@ impl Lanes {
         Lane { pool, started, permit, is_new, needs_rollback: false, is_reusable: true }
     }
 
-    /// Whether [`Lanes::acquire`] would start a new lane.
-    pub(crate) fn would_start_lane(&self) -> bool {
-        self.idle.lock().is_empty() && self.permits.available_permits() > 0
-    }
-
     fn close_idle(&self, is_affected: impl Fn(&Started) -> bool) {
         for lane in self.idle.lock().extract_if(.., |lane| is_affected(lane)) {
             drop(self.mailbox.send(lane.id, Command::Close));

@@ -4,13 +4,14 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use tenure::backend::{Combined, postgres_settings};
 use tenure::sdk::grant::Grant;
 use tenure::sdk::sink::{BoxError, ErrorClass, Reconnect, SinkError};
 use tenure::{Settings, Transaction};
 use tenure_sink_postgres::statements::{Rows, Statements, refused_login};
 use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_session, refusal};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::call::{Command, Failure, Reply};
@@ -20,6 +21,9 @@ use crate::route::user_error;
 
 /// Overrides the defaults of the user's pool. Fails on a standby.
 const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
+
+/// How many partitions open connections ahead of their grant.
+const WARMING_MAX: usize = 4;
 
 const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step or raise \
      TENURE_IDLE_IN_TRANSACTION_TIMEOUT";
@@ -32,8 +36,8 @@ pub(crate) struct Postgres {
     /// The time that a lane may need for its connection.
     connect_timeout: Duration,
     is_pool: bool,
-    /// Held during [`Driver::warm_up`], which all partitions of a rebalance call at once.
-    warming: tokio::sync::Mutex<()>,
+    /// Bounds [`Driver::warm_up`], which all partitions of a rebalance call at once.
+    warming: Semaphore,
 }
 
 impl Postgres {
@@ -54,7 +58,7 @@ impl Postgres {
                 + settings.database_login.timeout(),
             statements,
             is_pool,
-            warming: tokio::sync::Mutex::default(),
+            warming: Semaphore::new(WARMING_MAX),
         })
     }
 
@@ -93,14 +97,13 @@ impl Driver for Postgres {
     }
 
     /// Rust's drivers connect at startup, but handlers here have lanes of their own. A user's pool is left alone.
-    async fn warm_up(&self) {
-        let _turn = self.warming.lock().await;
-        if self.is_pool || !self.handlers.would_start_lane() {
-            return;
-        }
+    async fn warm_up(&self, text: &str) {
+        let Some(_turn) = self.warming.try_acquire().ok().filter(|_| !self.is_pool) else { return };
 
-        let connect = async { self.handlers.acquire().await.call(Command::Run(MODE.into())).await };
-        drop(timeout(self.connect_timeout, connect).await);
+        let lanes = [&self.reserved, &self.handlers].map(|lanes| async move {
+            lanes.acquire().await.call(Command::Run(format!("{MODE}; {text}"))).await
+        });
+        drop(timeout(self.connect_timeout, join_all(lanes)).await);
     }
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {

@@ -6,12 +6,12 @@ use std::time::Instant;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::SinkError;
-use tenure_sdk::sink::rows::Columns;
+use tenure_sdk::sink::rows::{Columns, Rows};
 use tokio::sync::Mutex;
 
 use crate::deferred::Deferred;
 use crate::home::Home;
-use crate::letter_table::{LetterTable, RecordTable};
+use crate::letter_table::LetterTable;
 
 /// The offset of the last stored record, by topic and partition index.
 type Offsets = HashMap<(String, u32), NextOffset>;
@@ -47,18 +47,28 @@ async fn query(
     letters: Option<&LetterTable>,
     deferred: &Deferred,
 ) -> Result<Offsets, SinkError> {
-    let deferred = deferred.check(database).await?.then_some(&deferred.table.rows);
-    let tables = letters.map(|letters| &letters.rows).into_iter().chain(deferred);
-    let queries: Vec<_> = tables.map(RecordTable::select_last).collect();
-    if queries.is_empty() {
-        return Ok(Offsets::new());
-    }
+    let with_letters = |query: String| match letters {
+        Some(letters) => format!("{} UNION ALL {query}", letters.rows.select_last()),
+        None => query,
+    };
 
-    let rows = database.query(&queries.join(" UNION ALL ")).await?;
+    // A handoff waits for this, so the same query checks whether the optional table has been created.
+    if !deferred.is_usable() {
+        let check =
+            format!("SELECT NULL, NULL, NULL FROM ({}) AS usable", deferred.table.select_usable());
+        let rows = database.query(&with_letters(check)).await?;
+        if rows.iter().all(|row| decode(row).is_some()) || !deferred.check(database).await? {
+            return Ok(offsets(&rows));
+        }
+    }
+    Ok(offsets(&database.query(&with_letters(deferred.table.rows.select_last())).await?))
+}
+
+fn offsets(rows: &Rows) -> Offsets {
     let mut found: Vec<_> = rows.iter().filter_map(decode).collect();
     // Of two offsets of a partition, the later one stays in the map.
     found.sort_by_key(|(_, offset)| *offset);
-    Ok(found.into_iter().collect())
+    found.into_iter().collect()
 }
 
 fn decode(row: &Columns) -> Option<((String, u32), NextOffset)> {

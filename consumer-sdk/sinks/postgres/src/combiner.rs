@@ -163,7 +163,8 @@ impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
     }
 
     async fn make_ready(&self) {
-        self.driver.warm_up().await;
+        // A session's first write takes 10 ms longer, because it compiles the function.
+        self.driver.warm_up(&self.statements().move_only(&[])).await;
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {

@@ -38,9 +38,9 @@ pub trait Driver: Send + Sync + 'static {
         self.statements().settings().connections_max
     }
 
-    /// Opens a connection for handlers unless one is idle. A failure is not reported.
+    /// Opens the connections that one more partition needs, and runs `text` on them. A failure is not reported.
     #[doc(hidden)]
-    fn warm_up(&self) -> impl Future<Output = ()> + Send {
+    fn warm_up(&self, _text: &str) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 

@@ -268,8 +268,9 @@ impl Known<'_> {
                     self.lift(&pause),
                     seconds(again)
                 );
-                let offset = first_unprocessed(found)
-                    .map(|offset| format!("; the first unprocessed record is at offset {offset}"));
+                let offset = first_unprocessed(found).map(|offset| {
+                    format!("; the cause may be any record from offset {offset} on, so do not skip before you have found it")
+                });
                 let why = intent.reason.clone() + &offset.unwrap_or_default();
                 return diagnosis(Problem::Quarantined, why, next);
             }

@@ -567,7 +567,7 @@ mod tests {
                 s.peers = vec![peer(1)];
                 s.client_advertised = Some("b:2".to_owned());
             },
-            "client_advertised is b:2, but the peers say a:2",
+            "client_advertised is b:2, but the peers list has a:2",
         );
     }
 }

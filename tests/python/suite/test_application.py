@@ -195,7 +195,7 @@ def test_standby_before_the_primary_is_skipped(db):
 def test_error_of_a_host_list_names_the_cause_at_each_host(db):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        hosts = f"127.0.0.1:{closed.getsockname()[1]},127.0.0.1:{request('standby')}"
+        hosts = f"127.0.0.1:{closed.getsockname()[1]},localhost:{request('standby')}"
         url, topic = re.sub("@[^/]*", f"@{hosts}", db.url), Topic()
         service = storing(stacks.PSYCOPG, url, topic.name, **topic.settings(startup_timeout="2s"))
 

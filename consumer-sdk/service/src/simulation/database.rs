@@ -197,7 +197,7 @@ impl Transaction {
                 "CLOSE",
                 "DELETE",
                 "SELECT set_config",
-                "SELECT ('a handler",
+                "SELECT (CASE concat(",
             ];
             assert!(ignored.iter().any(|start| text.starts_with(start)), "not modelled: {text}");
         }

@@ -169,10 +169,11 @@ mod tests {
     fn work_costs_processor_time() {
         let (meter, load) = (Meter::start(vec![]).unwrap(), Load::start().unwrap());
         let mut sum = 0_u64;
-        while meter.stop().unwrap().client_s < 0.02 {
+        // The kernel samples the machine's counters by ticks, so they can lag behind those of a process.
+        while meter.stop().unwrap().client_s < 0.02 || load.busy_share().unwrap() <= 0.0 {
+            assert!(meter.stop().unwrap().wall_s < 30.0, "the work is not counted");
             sum = (0..1_000_000_u64).fold(sum, |sum, next| sum.wrapping_mul(31).wrapping_add(next));
         }
         assert_ne!(sum, 1);
-        assert!(load.busy_share().unwrap() > 0.0);
     }
 }

@@ -249,8 +249,10 @@ fn init_secured(programs: &Path, directory: &Path, user: Option<User>) {
     Certificates::shared().write_to(directory);
 
     let at = directory.display();
+    // PostgreSQL 13 stores MD5 hashes by default, which SCRAM cannot use.
     let tls = format!(
-        "ssl = on\nssl_ca_file = '{at}/ca.pem'\nssl_cert_file = '{at}/server.pem'\nssl_key_file = '{at}/server.key'\n"
+        "ssl = on\nssl_ca_file = '{at}/ca.pem'\nssl_cert_file = '{at}/server.pem'\nssl_key_file = '{at}/server.key'\n\
+         password_encryption = 'scram-sha-256'\n"
     );
     let access = format!(
         "host all,replication tenure 127.0.0.1/32 trust\n\

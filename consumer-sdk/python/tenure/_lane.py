@@ -30,6 +30,9 @@ Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | N
 
 STEP_NAMES = {"handle": "handler", "flush": "handler", "before": "before step", "decode": "decoder"}
 
+# A serialization failure, a deadlock and a cancelled statement: the transaction is repeated.
+CONFLICTS = ("40001", "40P01", "57014")
+
 
 class Program(NamedTuple):
     """What all lanes of a service share."""
@@ -339,7 +342,8 @@ class Lane:
             if call.kind == "flush" and self._position:
                 text += " (partition {partition}, offset {offset})".format_map(self._position)
             fields = {"group": self._program.group, "topic": self._topic, **self._position}
-            log(logging.ERROR, text, fields, error)
+            level = logging.WARNING if diagnosis.code in CONFLICTS else logging.ERROR
+            log(level, text, fields, error)
         return message, decision, *diagnosis
 
     async def _disconnect(self) -> None:

@@ -168,6 +168,9 @@ impl Transaction {
             for call in text.split("pg_advisory_xact_lock").skip(1) {
                 self.lock(between(call, "'", "'"), Mode::Exclusive).await?;
             }
+        } else if text.contains("pg_cancel_backend") {
+            let name = between(text, "hashtextextended('", "'");
+            return Ok(self.database.locks.cancel_waiting(name).then(Columns::new));
         } else if text.contains("pg_stat_activity") {
             return Ok(self.has_active_holders(&quoted[1..3]).then(Columns::new));
         } else if text.contains("tenure_fence_register(") {

@@ -22,6 +22,7 @@ pub(super) struct Locks {
     /// The holders of each lock, followed by its waiters.
     queues: Mutex<BTreeMap<String, Vec<(TransactionId, Mode)>>>,
     released: Notify,
+    cancelled: Mutex<BTreeSet<TransactionId>>,
 }
 
 impl Locks {
@@ -38,9 +39,12 @@ impl Locks {
         let granted = async {
             loop {
                 let released = self.released.notified();
+                if self.cancelled.lock().remove(&id) {
+                    return Err("57014");
+                }
                 if blockers(self.queues.lock().get(name).map_or(&[], Vec::as_slice), id).is_empty()
                 {
-                    return;
+                    return Ok(());
                 }
                 released.await;
             }
@@ -54,7 +58,7 @@ impl Locks {
 
         tokio::select! {
             biased;
-            granted = timeout(limit, granted) => granted.map_err(|_| "57014"),
+            granted = timeout(limit, granted) => granted.unwrap_or(Err("57014")),
             () = deadlocked => Err("40P01"),
         }
     }
@@ -65,6 +69,24 @@ impl Locks {
             !queue.is_empty()
         });
         self.released.notify_waiters();
+    }
+
+    /// Cancels each shared holder of `name` that waits for another, and returns whether there are any holders.
+    pub(super) fn cancel_waiting(&self, name: &str) -> bool {
+        let queues = self.queues.lock();
+        let shared =
+            queues.get(name).into_iter().flatten().take_while(|(_, mode)| *mode == Mode::Shared);
+        let holders = BTreeSet::from_iter(shared.map(|(id, _)| *id));
+
+        let is_waiting = |id: &&TransactionId| {
+            queues
+                .values()
+                .flat_map(|queue| blockers(queue, **id))
+                .any(|other| holders.contains(&other))
+        };
+        self.cancelled.lock().extend(holders.iter().filter(is_waiting));
+        self.released.notify_waiters();
+        !holders.is_empty()
     }
 
     pub(super) fn holder(&self, name: &str) -> Option<TransactionId> {

@@ -192,7 +192,7 @@ pub(super) fn three_processes_keep_up_on_shared_rows() {
         hold(&world, "table a", 1).await;
         pass(45).await;
 
-        assert_within(&world.audit("a"), DELAY_MAX + Duration::from_secs(1));
+        assert_within(&world.audit("a"), DELAY_MAX);
         assert!(world.count("40P01") > 0);
     });
 }

@@ -5,6 +5,7 @@
 
 mod calls;
 mod queue;
+mod rivals;
 mod schedule;
 mod writes;
 

@@ -62,6 +62,7 @@ groups! { $
         isolation::hanging_step_does_not_stop_other_partitions,
         isolation::backlog_runs_concurrently_after_a_step_failed;
     counters:
+        isolation::first_deadlock_ends_the_others,
         isolation::shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_suspended;
     bounds:
         faults::handler_that_outlives_its_transaction_is_abandoned,

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
 use super::schedule::{End, Limits, Request, SHARED_MAX};
-use super::{CombinerSettings, Handler, Part};
+use super::{CombinerSettings, Handler, Part, rivals};
 use crate::driver::Driver;
 use crate::statements::{CHECK_FAILED, Lock, Move, Statements};
 
@@ -57,7 +57,7 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
     pub(super) async fn write(&self, to: Move<'_>, part: Part<T>) -> Result<(), SinkError> {
         let (grant, part) = (to.grant, Arc::new(part));
         let mut wait = if part.is_urgent { Duration::ZERO } else { self.wait };
-        let mut conflict_count = 0;
+        let (mut conflict_count, mut was_cancelled) = (0, false);
 
         loop {
             grant.lease.check()?;
@@ -79,6 +79,17 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
             let check = || Ok(grant.lease.check()?);
             let result =
                 self.runner.run(grant, &[to], &[&part.data], check, &mut ticket).boxed().await;
+
+            // A process that has met a conflict may have cancelled it.
+            let is_cancelled = ticket.attempt.lock == Lock::Parallel
+                && matches!(ticket.end, End::Failed(took) if took < SHARED_MAX)
+                && result
+                    .as_ref()
+                    .is_err_and(|error| Runner::<D, T>::sqlstate(error) == Some(QUERY_CANCELED));
+            if is_cancelled && !std::mem::replace(&mut was_cancelled, true) {
+                continue;
+            }
+
             conflict_count += u32::from(ticket.end == End::Conflict);
             if matches!(ticket.end, End::Committed(_) | End::Failed(_))
                 || conflict_count == CONFLICTS_MAX
@@ -184,6 +195,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             let error = SinkError::from_handler(error, |link| self.driver.class_of(link));
             if lock == Lock::Parallel && Self::is_conflict(&error) {
                 tracing::info!(topic = %grant.topic, %error, "transactions conflict; running them serially");
+                tokio::spawn(rivals::cancel_waiting(Arc::clone(&self.driver), grant.clone()));
             }
             ticket.end = match (Self::is_conflict(&error), limit.is_some_and(|limit| took >= limit))
             {

@@ -140,10 +140,43 @@ pub(super) fn three_processes_with_shared_counters_are_at_most_3_s_behind(driver
     let Some(pipeline) = driver.pipeline(COUNTER_PARTITIONS) else { return };
     let _workers = start_counting(driver, &pipeline, &[]);
 
-    let count = pace(200, until(Duration::from_secs(40)), |number| increment(&pipeline, number));
+    // The batches that build up behind a lock deadlock: once at first, and once after serial mode has ended.
+    let (count, ()) = while_counting(&pipeline, || {
+        for seconds in [2, 34] {
+            sleep(Duration::from_secs(seconds));
+            pipeline.db.sql("BEGIN; LOCK counters; SELECT pg_sleep(0.3); COMMIT");
+        }
+        sleep(Duration::from_secs(4));
+    });
 
     audit_counters(&pipeline, count);
+    let deadlocks = "SELECT deadlocks > 0 FROM pg_stat_database WHERE datname = current_database()";
+    pipeline.db.reaches(deadlocks, "t");
     assert_at_most(Some(pipeline.longest_delay("true")), DELAY_MAX);
+}
+
+/// Partitions 0 and 1 deadlock. So do 2 and 3, which the server does not notice.
+pub(super) fn first_deadlock_ends_the_others(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(4) else { return };
+    let _workers = [(); 4].map(|()| driver.start(&pipeline, &[]));
+    wait_for_owners(&pipeline, 4, 4);
+
+    pipeline.db.sql("SELECT pg_advisory_lock(9)");
+    for (partition, timeout) in [(0, "1s"), (1, "1s"), (2, "1h"), (3, "1h")] {
+        let script = Script::at(Handler)
+            .sql(&format!("SET LOCAL deadlock_timeout = '{timeout}'"))
+            .sql(&format!("SELECT pg_advisory_xact_lock({partition})"))
+            .sql("SELECT pg_advisory_xact_lock_shared(9)")
+            .sql(&format!("SELECT pg_advisory_xact_lock({})", partition ^ 1));
+        pipeline.submit(partition, &script);
+    }
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory' AND datname = current_database()";
+    pipeline.db.reaches(waiting, "4");
+    pipeline.db.sql("SELECT pg_advisory_unlock(9)");
+
+    // The statement timeout is 10 s.
+    pipeline.audit();
+    assert_at_most(Some(pipeline.longest_delay("true")), Duration::from_secs(7));
 }
 
 pub(super) fn shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_suspended(

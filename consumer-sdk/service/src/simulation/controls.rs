@@ -37,8 +37,11 @@ impl Protection {
         REMOVED.get() == Some(self)
     }
 
+    /// The scenario must pass with the protection, or its failure would prove nothing.
     #[track_caller]
     fn is_missed_by(self, scenario: fn()) {
+        scenario();
+
         REMOVED.set(Some(self));
         let result = std::panic::catch_unwind(scenario);
         REMOVED.set(None);

@@ -13,6 +13,9 @@ use crate::deferred::Deferred;
 use crate::home::Home;
 use crate::letter_table::LetterTable;
 
+/// A row that names no record, and tells that the table of deferred records exists.
+const MARKER: &str = "NULL, NULL, NULL";
+
 /// The offset of the last stored record, by topic and partition index.
 type Offsets = HashMap<(String, u32), NextOffset>;
 
@@ -54,10 +57,10 @@ async fn query(
 
     // A handoff waits for this, so the same query checks whether the optional table has been created.
     if !deferred.is_usable() {
-        let check =
-            format!("SELECT NULL, NULL, NULL FROM ({}) AS usable", deferred.table.select_usable());
+        let check = format!("SELECT {MARKER} FROM ({}) AS usable", deferred.table.select_usable());
         let rows = database.query(&with_letters(check)).await?;
-        if rows.iter().all(|row| decode(row).is_some()) || !deferred.check(database).await? {
+        let has_marker = rows.iter().any(|row| decode(row).is_none());
+        if !has_marker || !deferred.check(database).await? {
             return Ok(offsets(&rows));
         }
     }

@@ -307,6 +307,13 @@ fn failing_record(
         .next(format!("`tenure why {group} {name}`")));
     }
 
+    if info.diagnosis.as_ref().is_some_and(|found| found.problem == "quarantined") {
+        return Err(Failure::failed(format!("{name} is quarantined, so it has no owner to report a record"))
+            .next(format!(
+                "take the offset from `tenure why {group} {name}`, repeat with --at OFFSET, and then run `tenure resume {group} {name} --reason TEXT`"
+            )));
+    }
+
     // An unclassified error of a running partition may be an outage.
     let is_running = info.diagnosis.as_ref().is_some_and(|found| found.problem == "error-reported");
     if fault.offset.is_none() && (is_running || !stands_still(info)) {

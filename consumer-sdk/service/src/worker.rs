@@ -154,7 +154,13 @@ impl<X: Transaction> Worker<X> {
         let _counted = self.count_partition(owner.topic);
         let (mut limits, mut idle_max) = (self.limits(false), GAP_CHECKS[0]);
         let due = self.deferred.as_ref().map(|deferred| deferred.watch(&grant));
+        let mut suspect_count = if input.follows_lost_owners() { self.limits.records } else { 0 };
         loop {
+            // A crash rolls back its batch, so only a batch of one record shows the cause.
+            if suspect_count > 0 {
+                limits.records = 1;
+            }
+
             // The random choice keeps either kind of backlog from starving the other.
             let fetched = tokio::select! {
                 fetched = timeout(idle_max, input.next_batch(&limits)) => Some(fetched),
@@ -191,6 +197,7 @@ impl<X: Transaction> Worker<X> {
             }
 
             limits = self.limits(input.lag().is_some_and(|lag| lag > 0));
+            suspect_count = suspect_count.saturating_sub(1);
             (owner.is_urgent, idle_max) = (false, GAP_CHECKS[0]);
         }
     }

@@ -67,6 +67,7 @@ pub struct Input {
     /// Batches of records before it hold one record each.
     pub(super) singly_before: NextOffset,
     pub(super) ramp: Ramp,
+    pub(super) follows_lost_owners: bool,
     pub(super) journal: Arc<Journal>,
     pub(super) tracker: Option<Arc<Tracker>>,
     /// Nothing before it is delivered: a stream that was opened early may still hold some.
@@ -220,6 +221,13 @@ impl Input {
     pub fn lag(&self) -> Option<u64> {
         let end = self.parts().source.end_offset(self.scope.grant.partition)?;
         Some(end.get().saturating_sub(self.position().get()))
+    }
+
+    /// Whether the partition's last two owners were lost within ten minutes, so that one of the next records may crash
+    /// the process. Committing each of them alone shows which.
+    #[must_use]
+    pub const fn follows_lost_owners(&self) -> bool {
+        self.follows_lost_owners
     }
 
     /// Reports the handler's activity, so that a partition that loads state is not reported as stalled. It applies

@@ -221,7 +221,7 @@ impl Scope {
 
     fn owned(self: &Arc<Self>, run: Run, tools: Tools) -> OwnedParts {
         let Run { resume, skipped, singly_before, is_retry: _, ramp } = run;
-        let Tools { writer, stream, buffer, .. } = tools;
+        let Tools { writer, stream, buffer, verified, .. } = tools;
         let input = Records {
             scope: Arc::clone(self),
             stream: stream.expect("the source is opened before the handler runs"),
@@ -231,6 +231,7 @@ impl Scope {
             skipped,
             singly_before,
             ramp,
+            follows_lost_owners: verified.is_some_and(|verified| verified.follows_lost_owners()),
             journal: self.journal(),
             tracker: self.tracker(),
             resume,

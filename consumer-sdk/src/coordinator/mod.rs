@@ -168,12 +168,14 @@ impl Coordinator for SessionCoordinator {
         deadline: Duration,
     ) -> Result<(Verified, Option<PendingReset>), CallError> {
         let part = (grant.partition, grant.epoch);
-        let Verdict { ok, position, shift } = queue(&self.verifies, grant, part, deadline).await?;
+        let Verdict { ok, position, shift, follows_lost_owners } =
+            queue(&self.verifies, grant, part, deadline).await?;
         let verified = Verified::new(ok.next_offset, ok.home_initialised)
             .starting_at_earliest(ok.starts_at_earliest)
             .under_fence(ok.fence_holds)
             .with_position(position)
-            .with_shift(shift);
+            .with_shift(shift)
+            .after_lost_owners(follows_lost_owners);
         Ok((verified, ok.reset))
     }
 

@@ -109,6 +109,7 @@ pub(crate) struct Verdict {
     pub(crate) position: Option<(NextOffset, i32)>,
     /// Set if the pending reset is relative to the home's offset.
     pub(crate) shift: Option<i64>,
+    pub(crate) follows_lost_owners: bool,
 }
 
 /// A committed offset.

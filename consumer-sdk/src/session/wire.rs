@@ -130,7 +130,8 @@ pub(super) fn verify_verdict(
         starts_at_earliest: wire.starts_at_earliest,
         fence_holds: wire.fence_holds,
     };
-    Ok(Ok(Verdict { ok, position: wire.position.map(log_position).transpose()?, shift }))
+    let position = wire.position.map(log_position).transpose()?;
+    Ok(Ok(Verdict { ok, position, shift, follows_lost_owners: wire.follows_lost_owners }))
 }
 
 fn log_position(wire: v1::LogPosition) -> Result<(NextOffset, i32), Malformed> {

@@ -97,6 +97,7 @@ pub struct Verified {
     fence_holds: bool,
     position: Option<(NextOffset, i32)>,
     shift: Option<i64>,
+    follows_lost_owners: bool,
 }
 
 impl Verified {
@@ -108,6 +109,7 @@ impl Verified {
             fence_holds: false,
             position: None,
             shift: None,
+            follows_lost_owners: false,
         }
     }
 
@@ -125,6 +127,14 @@ impl Verified {
 
     pub(crate) const fn with_shift(self, shift: Option<i64>) -> Self {
         Self { shift, ..self }
+    }
+
+    pub(crate) const fn after_lost_owners(self, follows_lost_owners: bool) -> Self {
+        Self { follows_lost_owners, ..self }
+    }
+
+    pub(crate) const fn follows_lost_owners(&self) -> bool {
+        self.follows_lost_owners
     }
 
     /// How far the pending reset moves the home's offset, if it is relative.

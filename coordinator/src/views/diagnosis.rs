@@ -10,9 +10,10 @@ use tenure_core::history::PastGrant;
 use tenure_core::intent::{Intent, IntentId};
 use tenure_core::state::{Group, Member, Ownership, PartitionState, Topic};
 use tenure_model::limits::SINK_UNREACHABLE_AFTER;
-use tenure_model::{GroupId, MemberId, NextOffset, Partition, TopicName};
+use tenure_model::{GroupId, Home, MemberId, NextOffset, Partition, TopicName};
 use tenure_proto::v1;
 
+use super::crashes::crashing_record;
 use super::heard::{Heard, committed};
 use super::operations::target_text;
 use super::wire::count;
@@ -268,10 +269,7 @@ impl Known<'_> {
                     self.lift(&pause),
                     seconds(again)
                 );
-                let offset = first_unprocessed(found).map(|offset| {
-                    format!("; the cause may be any record from offset {offset} on, so do not skip before you have found it")
-                });
-                let why = intent.reason.clone() + &offset.unwrap_or_default();
+                let why = intent.reason.clone() + &suspects(found, group.settings.home);
                 return diagnosis(Problem::Quarantined, why, next);
             }
             let why = format!("it is paused{}", self.by(&pause));
@@ -470,6 +468,19 @@ fn first_unprocessed(found: &PartitionState) -> Option<u64> {
     let mut past = found.past.iter().flat_map(|past| past.grants.iter().rev());
     committed(found, None)
         .or_else(|| past.find_map(|grant| grant.records.first).map(NextOffset::get))
+}
+
+/// The end of a quarantine's cause: the records that may be crashing the owners.
+fn suspects(found: &PartitionState, home: Home) -> String {
+    match (crashing_record(found).filter(|_| home == Home::Sink), first_unprocessed(found)) {
+        (Some(offset), _) => format!(
+            "; the cause is the record at offset {offset} if the members run `Service` 0.1.3 or later, and otherwise any record from there on"
+        ),
+        (None, Some(offset)) => format!(
+            "; the cause may be any record from offset {offset} on, so do not skip before you have found it"
+        ),
+        (None, None) => String::new(),
+    }
 }
 
 fn seconds(ms: u64) -> String {

@@ -1,5 +1,6 @@
 //! Read-only responses, computed from the state and the members' heartbeats. No IO and no clock.
 
+mod crashes;
 pub(crate) mod describe;
 mod diagnosis;
 pub(crate) mod dry_run;

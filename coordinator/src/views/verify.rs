@@ -5,6 +5,7 @@ use tenure_model::{Epoch, ErrorCode, GroupId, Home, MemberId, Partition};
 use tenure_proto::convert::offset_target_to_wire;
 use tenure_proto::v1;
 
+use super::crashes::follows_lost_owners;
 use super::wire::position_to_wire;
 use crate::error::CallError;
 
@@ -44,6 +45,7 @@ pub fn verify(
                 }),
                 fence_holds: known.is_fenced() || found.only_registers(),
                 position: found.position.as_deref().map(position_to_wire),
+                follows_lost_owners: follows_lost_owners(found, state.now),
             },
             Err(rejection) => v1::VerifyVerdict {
                 error: Some(CallError::from(rejection).named(state, group).to_wire()),

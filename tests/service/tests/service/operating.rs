@@ -249,3 +249,27 @@ fn record_that_crashes_the_only_member_is_quarantined_and_the_others_finish() {
     );
     billing.stores_once(1..=30);
 }
+
+#[test]
+fn record_that_crashes_its_owners_is_named_and_can_be_skipped() {
+    let Some(mut billing) = Billing::new(1) else { return };
+    let settings = "[cluster_settings]\nquarantine_ms = 19200000";
+    billing.cluster = Arc::new(Cluster::start_with(1, settings));
+    billing.produce(0, 1..=7);
+    billing.produce(0, 0..=0);
+    billing.produce(0, 8..=20);
+
+    for _ in 0..5 {
+        billing.start(&[("EXIT_AT", "0")]).wait(TIMEOUT).unwrap();
+        billing.until_ownerless();
+    }
+    let _service = billing.start(&[("EXIT_AT", "0")]);
+    let why = eventually(|| billing.run("why @ @/0").0, |why| why.contains("were lost"));
+    assert!(why.contains("the cause is the record at offset 7 "), "{why}");
+
+    let (_, refusal) = billing.run("offsets skip @ @/0 --reason poison");
+    assert!(refusal.contains("is quarantined") && refusal.contains("tenure resume"), "{refusal}");
+    billing.run("offsets skip @ @/0 --at 7 --reason poison");
+    billing.run("resume @ @/0 --reason poison");
+    billing.stores_once(1..=20);
+}

@@ -1,0 +1,34 @@
+//! Narrows repeated losses of a partition's owner down to one record.
+//!
+//! A crash rolls back a whole batch. So after two losses the next owners are told to commit each record alone, and the
+//! offset at which they then stop is that of the record.
+
+use tenure_core::history::PastGrant;
+use tenure_core::state::PartitionState;
+use tenure_model::{NextOffset, Timestamp};
+
+/// The number of consecutive lost owners after which a record is suspected.
+const SUSPECT_AFTER: usize = 2;
+
+/// The longest time from the first of these losses until a grant that is told of them.
+const SUSPECT_FOR_MS: u64 = 600_000;
+
+/// Whether a grant that is verified at `now` follows recently lost owners.
+pub(super) fn follows_lost_owners(partition: &PartitionState, now: Timestamp) -> bool {
+    partition.lost_owners(SUSPECT_AFTER).is_some_and(|lost| are_recent(&lost, now))
+}
+
+/// The offset of the record at which an owner was lost although it had been told to commit each record alone.
+pub(super) fn crashing_record(partition: &PartitionState) -> Option<NextOffset> {
+    let lost = partition.lost_owners(SUSPECT_AFTER + 2)?;
+    let [last, told, earlier @ ..] = lost.as_slice() else { return None };
+
+    // The last owner resumed where its predecessor had, so that one committed nothing.
+    let is_proven =
+        are_recent(earlier, told.ended.time) && told.records.first == last.records.first;
+    last.records.first.filter(|_| is_proven)
+}
+
+fn are_recent(lost: &[&PastGrant], now: Timestamp) -> bool {
+    lost.iter().all(|grant| now.0.saturating_sub(grant.ended.time.0) < SUSPECT_FOR_MS)
+}

@@ -169,8 +169,8 @@ impl Transaction {
                 self.lock(between(call, "'", "'"), Mode::Exclusive).await?;
             }
         } else if text.contains("pg_cancel_backend") {
-            let name = between(text, "hashtextextended('", "'");
-            return Ok(self.database.locks.cancel_waiting(name).then(Columns::new));
+            let (group, topic) = (quoted[1], quoted[2]);
+            return Ok(self.database.locks.cancel_waiting(topic, group).then(Columns::new));
         } else if text.contains("pg_stat_activity") {
             return Ok(self.has_active_holders(&quoted[1..3]).then(Columns::new));
         } else if text.contains("tenure_fence_register(") {

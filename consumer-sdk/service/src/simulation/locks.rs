@@ -71,8 +71,10 @@ impl Locks {
         self.released.notify_waiters();
     }
 
-    /// Cancels each shared holder of `name` that waits for another, and returns whether there are any holders.
-    pub(super) fn cancel_waiting(&self, name: &str) -> bool {
+    /// Cancels each shared holder of `name` that waits for another or for the holder of `serial`, and returns whether
+    /// there are any.
+    pub(super) fn cancel_waiting(&self, name: &str, serial: &str) -> bool {
+        let serial = self.holder(serial);
         let queues = self.queues.lock();
         let shared =
             queues.get(name).into_iter().flatten().take_while(|(_, mode)| *mode == Mode::Shared);
@@ -82,7 +84,7 @@ impl Locks {
             queues
                 .values()
                 .flat_map(|queue| blockers(queue, **id))
-                .any(|other| holders.contains(&other))
+                .any(|other| holders.contains(&other) || Some(other) == serial)
         };
         self.cancelled.lock().extend(holders.iter().filter(is_waiting));
         self.released.notify_waiters();

@@ -1,4 +1,4 @@
-//! Ends the lock waits among a topic's parallel transactions after one of them has met a conflict.
+//! Ends the lock waits among a topic's parallel transactions after any of its transactions has met a conflict.
 //!
 //! The server resolves one deadlock per second. The transactions that queued behind the first would form the next ones,
 //! also those of other processes and those whose handler was interrupted.

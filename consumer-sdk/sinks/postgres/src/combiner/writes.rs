@@ -13,7 +13,7 @@ use tenure_sdk::sink::{SinkError, causes};
 use tokio::time::{Instant, sleep};
 
 use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
-use super::schedule::{End, Limits, Request, SHARED_MAX};
+use super::schedule::{Attempt, End, Limits, Request, SHARED_MAX};
 use super::{CombinerSettings, Handler, Part, rivals};
 use crate::driver::Driver;
 use crate::statements::{CHECK_FAILED, Lock, Move, Statements};
@@ -57,7 +57,7 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
     pub(super) async fn write(&self, to: Move<'_>, part: Part<T>) -> Result<(), SinkError> {
         let (grant, part) = (to.grant, Arc::new(part));
         let mut wait = if part.is_urgent { Duration::ZERO } else { self.wait };
-        let (mut conflict_count, mut was_cancelled) = (0, false);
+        let mut conflict_count = 0;
 
         loop {
             grant.lease.check()?;
@@ -79,17 +79,6 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
             let check = || Ok(grant.lease.check()?);
             let result =
                 self.runner.run(grant, &[to], &[&part.data], check, &mut ticket).boxed().await;
-
-            // A process that has met a conflict may have cancelled it.
-            let is_cancelled = ticket.attempt.lock == Lock::Parallel
-                && matches!(ticket.end, End::Failed(took) if took < SHARED_MAX)
-                && result
-                    .as_ref()
-                    .is_err_and(|error| Runner::<D, T>::sqlstate(error) == Some(QUERY_CANCELED));
-            if is_cancelled && !std::mem::replace(&mut was_cancelled, true) {
-                continue;
-            }
-
             conflict_count += u32::from(ticket.end == End::Conflict);
             if matches!(ticket.end, End::Committed(_) | End::Failed(_))
                 || conflict_count == CONFLICTS_MAX
@@ -195,14 +184,11 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             let error = SinkError::from_handler(error, |link| self.driver.class_of(link));
             if lock == Lock::Parallel && Self::is_conflict(&error) {
                 tracing::info!(topic = %grant.topic, %error, "transactions conflict; running them serially");
+            }
+            if Self::is_conflict(&error) {
                 tokio::spawn(rivals::cancel_waiting(Arc::clone(&self.driver), grant.clone()));
             }
-            ticket.end = match (Self::is_conflict(&error), limit.is_some_and(|limit| took >= limit))
-            {
-                (true, _) => End::Conflict,
-                (false, true) => End::TimedOut,
-                (false, false) => End::Failed(took),
-            };
+            ticket.end = end_in_handler(ticket.attempt, Self::sqlstate(&error), took);
             return Err(error);
         }
 
@@ -247,6 +233,25 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
     }
 
     fn is_conflict(error: &(dyn std::error::Error + 'static)) -> bool {
-        matches!(Self::sqlstate(error), Some("40001" | "40P01"))
+        is_conflict(Self::sqlstate(error))
     }
+}
+
+/// How a transaction ends whose handler has failed after `took`.
+fn end_in_handler(attempt: Attempt, sqlstate: Option<&str>, took: Duration) -> End {
+    let is_late = took >= SHARED_MAX;
+    if is_conflict(sqlstate) {
+        End::Conflict
+    } else if attempt.is_bounded && is_late {
+        End::TimedOut
+    } else if attempt.lock == Lock::Parallel && sqlstate == Some(QUERY_CANCELED) && !is_late {
+        // A handler's own short timeout has the same code. It fails again in serial mode.
+        End::ConflictElsewhere
+    } else {
+        End::Failed(took)
+    }
+}
+
+fn is_conflict(sqlstate: Option<&str>) -> bool {
+    matches!(sqlstate, Some("40001" | "40P01"))
 }

@@ -85,17 +85,17 @@ impl Statements {
         )
     }
 
-    /// Returns a row for each holder of the topic's [`Lock::Parallel`], and cancels the statement of each one that waits
-    /// for another. The wait of another login role is not visible, and is left alone.
+    /// Returns a row for each holder of the topic's [`Lock::Parallel`], and cancels its statement if it waits for the
+    /// holder of any [`Lock`]. The wait of another login role is not visible, and is left alone.
     pub(crate) fn cancel_waiting(grant: &Grant) -> String {
-        let [_, topic] = serial_keys(grant);
+        let [group, topic] = serial_keys(grant);
         format!(
-            "SET LOCAL ROLE NONE; WITH parallel AS MATERIALIZED (SELECT pid, wait_event_type \
+            "SET LOCAL ROLE NONE; WITH holder AS MATERIALIZED (SELECT pid, mode, wait_event_type \
              FROM pg_locks JOIN pg_stat_activity USING (pid) \
-             WHERE locktype = 'advisory' AND granted AND mode = 'ShareLock' AND objsubid = 1 \
-             AND datname = current_database() AND (classid::bigint << 32 | objid::bigint) = {topic}) \
-             SELECT CASE WHEN wait_event_type = 'Lock' AND pg_blocking_pids(pid) && ARRAY(SELECT pid FROM parallel) \
-             THEN pg_cancel_backend(pid) END FROM parallel"
+             WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database() \
+             AND (classid::bigint << 32 | objid::bigint) IN ({group}, {topic})) \
+             SELECT CASE WHEN wait_event_type = 'Lock' AND pg_blocking_pids(pid) && ARRAY(SELECT pid FROM holder) \
+             THEN pg_cancel_backend(pid) END FROM holder WHERE mode = 'ShareLock'"
         )
     }
 

@@ -140,11 +140,11 @@ pub(super) fn three_processes_with_shared_counters_are_at_most_3_s_behind(driver
     let Some(pipeline) = driver.pipeline(COUNTER_PARTITIONS) else { return };
     let _workers = start_counting(driver, &pipeline, &[]);
 
-    // The batches that build up behind a lock deadlock: once at first, and once after serial mode has ended.
+    // A quiet machine has no deadlock by itself. The second ones come after serial mode has ended.
     let (count, ()) = while_counting(&pipeline, || {
         for seconds in [2, 34] {
             sleep(Duration::from_secs(seconds));
-            pipeline.db.sql("BEGIN; LOCK counters; SELECT pg_sleep(0.3); COMMIT");
+            provoke_deadlocks(&pipeline);
         }
         sleep(Duration::from_secs(4));
     });
@@ -153,6 +153,21 @@ pub(super) fn three_processes_with_shared_counters_are_at_most_3_s_behind(driver
     let deadlocks = "SELECT deadlocks > 0 FROM pg_stat_database WHERE datname = current_database()";
     pipeline.db.reaches(deadlocks, "t");
     assert_at_most(Some(pipeline.longest_delay("true")), DELAY_MAX);
+}
+
+/// Each partition takes a lock of its own and then, at the same moment, those of all others.
+fn provoke_deadlocks(pipeline: &Pipeline) {
+    pipeline.db.sql("SELECT pg_advisory_lock(-1)");
+    for partition in 0..COUNTER_PARTITIONS {
+        let script = Script::at(Handler)
+            .sql(&format!("SELECT pg_advisory_xact_lock({partition})"))
+            .sql("SELECT pg_advisory_xact_lock_shared(-1)")
+            .sql(&format!(
+                "SELECT pg_advisory_xact_lock(generate_series(0, {COUNTER_PARTITIONS}))"
+            ));
+        pipeline.submit(partition.into(), &script);
+    }
+    pipeline.db.sql("SELECT pg_sleep(0.3); SELECT pg_advisory_unlock(-1)");
 }
 
 /// Partitions 0 and 1 deadlock. So do 2 and 3, which the server does not notice.

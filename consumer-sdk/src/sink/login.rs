@@ -1,6 +1,7 @@
 //! A user name and a password that change while the process runs.
 
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -107,6 +108,10 @@ pub struct Login {
     password: Option<Secret>,
     last: Arc<Mutex<Option<Reading>>>,
 }
+
+// A panic in a callback leaves the cache unchanged. Released types that hold a login have these traits.
+impl UnwindSafe for Login {}
+impl RefUnwindSafe for Login {}
 
 struct Reading {
     at: Instant,

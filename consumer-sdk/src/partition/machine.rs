@@ -197,7 +197,8 @@ impl Machine {
                 let within = self.settings.acquire_deadline;
                 let timeout = format!("{}: no response within {within:?}", self.name_of(&step));
                 // The error of an earlier attempt names the cause.
-                let error = self.error.take().unwrap_or(timeout);
+                let earlier = self.error.take().filter(|_| self.phase != Phase::Frozen);
+                let error = earlier.unwrap_or(timeout);
                 self.step_failed(&step, &error);
                 let failure = self.failure_of(&step, error.clone());
                 self.release(LostCause::Acquire(error), failure, out);
@@ -225,7 +226,10 @@ impl Machine {
             self.acquire_ends_at = now.after(self.settings.acquire_deadline);
         }
         self.attempts.reset();
+
+        // A frozen partition is reported as frozen until a retry has another result.
         if let Some(phase) = step.phase()
+            && self.phase != Phase::Frozen
             && (phase != self.phase || self.error.is_some())
         {
             self.say(phase, None, out);

@@ -427,9 +427,37 @@ fn frozen_partition_stays_and_is_acquired_again_now_and_then() {
         verified -> Resuming; read offset
         offset at 5 -> open 5
         frozen said out of range -> frozen; Frozen (frozen: out of range)
-        wake -> Registering; register 0
+        wake -> register 0
         frozen said out of range -> Frozen (frozen: out of range)
         revoked 20 -> release Revoked: frozen: out of range
+        ",
+    );
+}
+
+#[test]
+fn frozen_partition_is_reported_as_frozen_until_it_opens() {
+    check(
+        AfterRetries::Release,
+        0,
+        "
+        tick
+        frozen said out of range
+        wake
+        registered
+        registered
+        verified
+        offset at 5
+        opened
+        ",
+        "
+        tick -> Registering; register 0
+        frozen said out of range -> frozen; Frozen (frozen: out of range)
+        wake -> register 0
+        registered -> register 1
+        registered -> verify
+        verified -> read offset
+        offset at 5 -> open 5
+        opened -> acquired 5; Running; run from 5, singly to 0, without []
         ",
     );
 }

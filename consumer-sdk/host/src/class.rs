@@ -13,6 +13,12 @@ impl Failure {
         let of_postgres = || Meaning::of_routine(code, self.routine.as_deref()).into();
         Some(class_of_name(code, self.detail.as_deref()).unwrap_or_else(of_postgres))
     }
+
+    /// Whether it is a database error that may not recur, such as a deadlock or a lost connection.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        self.class() == Some(ErrorClass::Transient)
+    }
 }
 
 /// For the failure of one of Tenure's own statements.

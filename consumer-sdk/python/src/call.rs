@@ -182,6 +182,11 @@ fn decoded(entry: &Entry) -> Option<&Decoded> {
     entry.value.downcast_ref()
 }
 
+#[pyfunction]
+pub(crate) fn is_transient(described: Described) -> bool {
+    failure(described).is_transient()
+}
+
 fn failure((message, decision, code, detail, routine): Described) -> Failure {
     let mut failure = Failure::default();
     failure.message = message;

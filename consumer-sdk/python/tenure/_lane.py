@@ -17,7 +17,7 @@ from ._drivers.base import Callback, Connection, Driver
 from ._errors import Diagnosis, decision_of, describe, ungroup
 from ._log import log, logger
 from ._middleware import Invocation, Middleware, around
-from ._native import Call, Error, Message
+from ._native import Call, Error, Message, is_transient
 from ._queue import Queue
 from ._retained import USED
 from ._route import Route, Step, with_fields
@@ -29,9 +29,6 @@ Messages = list[Message[Any, Any]]
 Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | None]
 
 STEP_NAMES = {"handle": "handler", "flush": "handler", "before": "before step", "decode": "decoder"}
-
-# A serialization failure, a deadlock and a cancelled statement: the transaction is repeated.
-CONFLICTS = ("40001", "40P01", "57014")
 
 
 class Program(NamedTuple):
@@ -336,15 +333,16 @@ class Lane:
             diagnosis = diagnose(error, self._program.driver.store) or Diagnosis()
         cause = ungroup(error)
         message, decision = describe(cause, diagnosis.code), decision_of(cause)
+        described: Described = (message, decision, *diagnosis)
 
         if call.kind in STEP_NAMES and not decision and not self._is_closing:
             text = f"the {STEP_NAMES[call.kind]} of {self._topic} failed: {message}"
             if call.kind == "flush" and self._position:
                 text += " (partition {partition}, offset {offset})".format_map(self._position)
             fields = {"group": self._program.group, "topic": self._topic, **self._position}
-            level = logging.WARNING if diagnosis.code in CONFLICTS else logging.ERROR
+            level = logging.WARNING if is_transient(described) else logging.ERROR
             log(level, text, fields, error)
-        return message, decision, *diagnosis
+        return described
 
     async def _disconnect(self) -> None:
         try:

@@ -7,11 +7,10 @@ use tenure_core::history::PastGrant;
 use tenure_core::state::PartitionState;
 use tenure_model::{NextOffset, Timestamp};
 
+use super::diagnosis::OWNERS_LOST_TOLD_MS;
+
 /// The number of consecutive lost owners after which a record is suspected.
 const SUSPECT_AFTER: usize = 2;
-
-/// The longest time from the first of these losses until a grant that is told of them.
-const SUSPECT_FOR_MS: u64 = 600_000;
 
 /// Whether a grant that is verified at `now` follows recently lost owners.
 pub(super) fn follows_lost_owners(partition: &PartitionState, now: Timestamp) -> bool {
@@ -30,5 +29,5 @@ pub(super) fn crashing_record(partition: &PartitionState) -> Option<NextOffset> 
 }
 
 fn are_recent(lost: &[&PastGrant], now: Timestamp) -> bool {
-    lost.iter().all(|grant| now.0.saturating_sub(grant.ended.time.0) < SUSPECT_FOR_MS)
+    lost.iter().all(|grant| now.0.saturating_sub(grant.ended.time.0) < OWNERS_LOST_TOLD_MS)
 }

@@ -38,7 +38,7 @@ pub(super) use verdict::health;
 const OWNERS_LOST: usize = 3;
 
 /// How long that is told of, in milliseconds, after the last of them.
-const OWNERS_LOST_TOLD_MS: u64 = 600_000;
+pub(super) const OWNERS_LOST_TOLD_MS: u64 = 600_000;
 
 /// One problem, with names and numbers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

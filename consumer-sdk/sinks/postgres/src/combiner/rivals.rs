@@ -24,7 +24,12 @@ pub(super) async fn cancel_waiting<D: Driver>(driver: Arc<D>, grant: Grant) {
         match driver.run(&grant, &query).await {
             Ok(rows) if rows.is_empty() => return,
             Ok(_) => {}
-            Err(error) => return tracing::debug!(%error, "cannot cancel conflicting transactions"),
+            Err(error) => {
+                return tracing::warn!(
+                    %error,
+                    "cannot cancel conflicting transactions; the server resolves each deadlock after deadlock_timeout"
+                );
+            }
         }
     }
 }

@@ -68,7 +68,7 @@ pub(super) enum End {
     TimedOut,
     /// A deadlock or a serialization failure.
     Conflict,
-    /// Another process has announced a conflict of the topic.
+    /// Another process has announced a conflict of the topic, or has cancelled a statement because of one.
     ConflictElsewhere,
     /// The topic's lock was not available, and its holder does nothing.
     StalledLock,

@@ -152,7 +152,18 @@ pub(super) fn three_processes_with_shared_counters_are_at_most_3_s_behind(driver
     audit_counters(&pipeline, count);
     let deadlocks = "SELECT deadlocks > 0 FROM pg_stat_database WHERE datname = current_database()";
     pipeline.db.reaches(deadlocks, "t");
+    print_delays(&pipeline);
     assert_at_most(Some(pipeline.longest_delay("true")), DELAY_MAX);
+}
+
+/// A deadlock appears as a peak, and a lack of CPU as a slope.
+#[allow(clippy::print_stdout, reason = "shown on failure")]
+fn print_delays(pipeline: &Pipeline) {
+    let seconds = pipeline.db.rows("SELECT DISTINCT timestamp_ms / 1000 FROM handled ORDER BY 1");
+    let delays = seconds
+        .iter()
+        .map(|second| pipeline.longest_delay(&format!("timestamp_ms / 1000 = {second}")));
+    println!("longest delay in each second: {:?}", Vec::from_iter(delays));
 }
 
 /// Each partition takes a lock of its own and then, at the same moment, those of all others.

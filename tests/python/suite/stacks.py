@@ -49,18 +49,20 @@ class Stack:
         return self.name
 
     @asynccontextmanager
-    async def database(self, db, isolation=None):
+    async def database(self, db, isolation=None, **connect_args):
         """Yields a URL, a pool or a sessionmaker."""
         async with AsyncExitStack() as stack:
             if self.library is None:
                 yield db.url
             elif self.is_alchemy:
-                engine = self.engine(db, isolation)
+                engine = self.engine(db, isolation, **connect_args)
                 stack.push_async_callback(lambda: resolve(engine.dispose()))
                 yield (async_sessionmaker if self.is_async else sessionmaker)(engine)
             elif self.library == "asyncpg":
                 settings = {"default_transaction_isolation": isolation} if isolation else None
-                pool = asyncpg.create_pool(db.url, min_size=0, server_settings=settings)
+                pool = asyncpg.create_pool(
+                    db.url, min_size=0, server_settings=settings, **connect_args
+                )
                 yield await stack.enter_async_context(pool)
             else:
                 level = isolation and psycopg.IsolationLevel[isolation.replace(" ", "_")]
@@ -70,11 +72,13 @@ class Stack:
                 stack.push_async_callback(lambda: resolve(pool.close()))
                 yield pool
 
-    def engine(self, db, isolation=None):
+    def engine(self, db, isolation=None, **connect_args):
         options = {"isolation_level": isolation} if isolation else {}
         arguments = {"dsn": db.url} if self.library == "asyncpg" else conninfo_to_dict(db.url)
         create = create_async_engine if self.is_async else sqlalchemy.create_engine
-        return create(f"postgresql+{self.library}://", connect_args=arguments, **options)
+        return create(
+            f"postgresql+{self.library}://", connect_args=arguments | connect_args, **options
+        )
 
     async def sql(self, tx, text):
         await resolve(tx.execute(sqlalchemy.text(text) if self.is_alchemy else text))

@@ -190,6 +190,7 @@ class Layered(Connection):
 
         self._connected = self._wire_type(await self._connect())
         try:
+            await self._wire.adapt_to_pooler()
             await self._configure()
         except BaseException:
             # It may still be in autocommit mode.

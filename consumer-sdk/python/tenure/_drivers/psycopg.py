@@ -38,10 +38,6 @@ class Psycopg(Layered):
             await resolve(connection.set_autocommit(False))
         return connection
 
-    async def _configure(self) -> None:
-        if self._pool is None:
-            await self._wire.detect_pooler()
-
     def _new_queue(self) -> Queue:
         return PsycopgQueue(self._wire.raw, isinstance(self, AsyncPsycopg))
 

@@ -11,7 +11,7 @@ from sqlalchemy.orm import Session
 
 from .._log import logger
 from .._native import Error, Settings
-from .._wires import Library, Wire, resolve, wire_of
+from .._wires import Library, resolve, wire_of
 from .._wires.sqlite import PRAGMAS
 from .base import Callback, Driver
 from .hosts import Hosts
@@ -81,8 +81,8 @@ class SqlAlchemy(Layered):
             level = "READ COMMITTED" if level in (None, "AUTOCOMMIT") else level
             await resolve(self._connection.execution_options(isolation_level=level))
 
-        if self._is_own and "tenure" not in pooled.info:
-            await _initialize(self._wire)
+        if self._is_own and self._wire.store == "sqlite" and "tenure" not in pooled.info:
+            await self._wire.query(PRAGMAS)
             pooled.info["tenure"] = True
 
     async def _begin(self) -> None:
@@ -137,13 +137,6 @@ class SqlAlchemy(Layered):
         from sqlalchemy.util import greenlet_spawn
 
         await greenlet_spawn(function)
-
-
-async def _initialize(wire: Wire) -> None:
-    if wire.store == "sqlite":
-        await wire.query(PRAGMAS)
-    elif detect_pooler := getattr(wire, "detect_pooler", None):
-        await detect_pooler()
 
 
 def driver(

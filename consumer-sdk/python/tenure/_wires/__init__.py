@@ -18,6 +18,10 @@ OUTAGES = "08", "40", "53", "55", "57", "58"
 
 POSTGRES_LIBRARIES: list[Library] = ["asyncpg", "psycopg", "psycopg2"]
 
+# Whether the process ID that a connection received at its login is a pooler's invention.
+_IS_POOLED: dict[int, bool] = {}
+_IS_POOLED_MAX = 10_000
+
 
 class Wire(ABC):
     """With a synchronous library, the coroutines block and never suspend."""
@@ -43,6 +47,24 @@ class Wire(ABC):
     async def execute(self, sql: str) -> Rows:
         """Runs statements. Only SQLite must return the rows."""
         return await self.query(sql)
+
+    async def adapt_to_pooler(self) -> None:  # noqa: B027
+        """Stops the reuse of prepared statements behind a pooler, or refuses the connection.
+
+        In a session that clients share, a statement's name may refer to another client's statement.
+        """
+
+    async def _is_pooled(self, process_id: int) -> bool:
+        if (is_pooled := _IS_POOLED.get(process_id)) is None:
+            is_pooled = await self._backend_id() != process_id
+            if len(_IS_POOLED) >= _IS_POOLED_MAX:
+                _IS_POOLED.clear()
+            _IS_POOLED[process_id] = is_pooled
+        return is_pooled
+
+    async def _backend_id(self) -> int:
+        [[text]] = await self.query("SELECT pg_backend_pid()")
+        return int(text or 0)
 
     async def protect(self) -> None:  # noqa: B027
         """Opens the transaction unless the first statement does, and makes `COMMIT` fail."""

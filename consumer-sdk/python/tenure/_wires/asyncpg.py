@@ -72,6 +72,14 @@ class AsyncpgWire(Wire):
             await self.raw.execute(sql)
         return []
 
+    async def adapt_to_pooler(self) -> None:
+        """asyncpg cannot turn off the cache of an open connection."""
+        if self.raw._stmt_cache.get_max_size() and await self._is_pooled(self.raw.get_server_pid()):
+            raise asyncpg.FeatureNotSupportedError(
+                "behind a pooler, asyncpg's statement cache can run another client's statement: "
+                "pass statement_cache_size=0 to create_pool(), or in SQLAlchemy's connect_args"
+            )
+
     def interrupt(self) -> None:
         self.is_interrupted = True
         if not self.is_closed:

@@ -21,6 +21,7 @@ class PsycopgWire(LibpqWire):
         super().__init__(raw)
         # Queued writes replace the attribute for one transaction.
         self._lock = raw.lock
+        self._replaced_threshold: int | None = None
 
     @property
     def in_transaction(self) -> bool:
@@ -61,11 +62,23 @@ class PsycopgWire(LibpqWire):
             if is_held:
                 lock.release()
 
-    async def detect_pooler(self) -> None:
-        """A pooler invents the process ID, and may not support prepared statements."""
-        if await self.query("SELECT pg_backend_pid()") != [[str(self.raw.info.backend_pid)]]:
-            self.raw.prepare_threshold = None
-        await resolve(self.raw.rollback())
+    async def adapt_to_pooler(self) -> None:
+        threshold = self.raw.prepare_threshold
+        if threshold is not None and await self._is_pooled(self.raw.info.backend_pid):
+            self._replaced_threshold, self.raw.prepare_threshold = threshold, None
+
+    async def _backend_id(self) -> int:
+        was_idle = not self.in_transaction
+        backend_id = await super()._backend_id()
+
+        if was_idle:
+            await resolve(self.raw.rollback())
+        return backend_id
+
+    def detach(self) -> None:
+        if self._replaced_threshold is not None:
+            self.raw.prepare_threshold = self._replaced_threshold
+        super().detach()
 
     @staticmethod
     def diagnosis(error: BaseException) -> Diagnosis | None:

@@ -85,6 +85,10 @@ def describe(error: BaseException, code: str | None) -> str:
     # Unlike str(), this tolerates a `__str__` that raises.
     text = str(traceback.TracebackException(type(error), error, None, limit=0))
     if not isinstance(error, Reject | RetryAfter | Error) or not text:
+        # SQLAlchemy puts its notes, such as one on autoflush, before the cause.
+        for note in notes if isinstance(notes := vars(error).get("detail"), list) else ():
+            text = text.removeprefix(f"({note})\n")
+
         # The further lines of a database error contain row values.
         first_line = text.partition("\n")[0]
         text = f"{type(error).__name__}: {first_line}"
@@ -92,3 +96,11 @@ def describe(error: BaseException, code: str | None) -> str:
     if code:
         text += f" ({code})"
     return " ".join(text.split()).encode(errors="backslashreplace").decode()
+
+
+def summarize(error: BaseException) -> str:
+    """Describes an error without the script that follows its first paragraph."""
+    summary, _, script = str(error).partition("\n\n") if isinstance(error, Error) else ("", "", "")
+    if script:
+        return f"{describe(Error(summary), None)} (see the exception)"
+    return describe(error, None)

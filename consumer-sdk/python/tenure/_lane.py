@@ -340,8 +340,11 @@ class Lane:
             if call.kind == "flush" and self._position:
                 text += " (partition {partition}, offset {offset})".format_map(self._position)
             fields = {"group": self._program.group, "topic": self._topic, **self._position}
-            level = logging.WARNING if is_transient(described) else logging.ERROR
-            log(level, text, fields, error)
+            if is_transient(described):
+                details = error if logger.isEnabledFor(logging.DEBUG) else None
+                log(logging.WARNING, f"{text}; retrying", fields, details)
+            else:
+                log(logging.ERROR, text, fields, error)
         return described
 
     async def _disconnect(self) -> None:

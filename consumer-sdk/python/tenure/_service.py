@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 from . import _drivers, _effects, _native, _publish, _settings
 from ._decoders import Decoder
 from ._dispatcher import Dispatcher
-from ._errors import describe
+from ._errors import summarize
 from ._lane import Program
 from ._letters import DeadLetter, RetryReport
 from ._log import forward_log, log, logger
@@ -368,7 +368,7 @@ class Service:
             await self._perform(partial(self._start, shares_address))
         except Exception as error:
             # Nothing may ever await the task.
-            text = f"the service has stopped: {describe(error, None)}"
+            text = f"the service has stopped: {summarize(error)}"
             details = None if isinstance(error, Error) else error
             log(logging.ERROR, text, {"group": self._group}, details)
             raise

@@ -5,16 +5,17 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import AsyncExitStack, suppress
+from types import SimpleNamespace
 
 import asyncpg
 import psycopg
 import pytest
 import sqlalchemy
-from psycopg_pool import NullConnectionPool
+from psycopg_pool import ConnectionPool, NullConnectionPool
 from sqlalchemy import StaticPool, create_engine, event, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
-from tenure import Message, Reject, Service
+from tenure import Error, Message, Reject, Service
 from tenure.testing import Drill
 
 import stacks
@@ -112,6 +113,56 @@ def test_asyncpg_prepares_nothing_behind_a_pooler(db):
         assert await tx.fetchval("SELECT count(*) FROM pg_prepared_statements") == 0
 
     Drill(db.pooler_url).send("orders", 1).expect(BILLS, "1").run(stacks.ASYNCPG.service(body))
+
+
+@pytest.mark.parametrize("stack", [stacks.CORE, stacks.ASYNC_CORE, *stacks.POOLS], ids=repr)
+def test_no_pool_prepares_statements_behind_a_pooler(db, stack):
+    async def body(_, tx):
+        # psycopg prepares a statement at its sixth use.
+        for _ in range(7):
+            await stack.sql(tx, "INSERT INTO audit VALUES (1)")
+        await stack.sql(tx, "INSERT INTO bills SELECT count(*) FROM pg_prepared_statements")
+
+    async def main():
+        options = {"statement_cache_size": 0} if stack.library == "asyncpg" else {}
+        async with stack.database(SimpleNamespace(url=db.pooler_url), **options) as database:
+            checked = Drill(database).send("orders", 1).expect(BILLS, "0")
+            await checked.run_async(stack.service(body))
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("stack", [stacks.ASYNCPG_POOL, stacks.SESSIONS[3]], ids=repr)
+def test_statement_cache_of_asyncpg_is_refused_behind_a_pooler(db, stack):
+    async def body(_, tx):
+        await stack.sql(tx, "INSERT INTO bills VALUES (1)")
+
+    async def main():
+        async with stack.database(SimpleNamespace(url=db.pooler_url)) as database:
+            topic = Topic(1)
+            service = stack.service(body, database, topic.name, **topic.settings())
+            await asyncio.wait_for(service.run_async(), 60)
+
+    with pytest.raises(Error, match="pass statement_cache_size=0"):
+        asyncio.run(main())
+
+
+def test_pool_behind_a_pooler_gets_its_threshold_back(db):
+    async def body(_, tx):
+        assert tx.prepare_threshold is None
+
+    with ConnectionPool(db.pooler_url, kwargs={"prepare_threshold": 2}, min_size=3) as pool:
+        Drill(pool).send("orders", 1).run(stacks.PSYCOPG_POOL.service(body))
+        assert {pool.getconn().prepare_threshold for _ in range(3)} == {2}
+
+
+def test_failure_in_an_autoflush_is_described_by_its_cause(db):
+    async def body(_, tx):
+        tx.add(Bill(id=2**40))
+        tx.query(Bill).count()
+
+    with pytest.raises(AssertionError, match=r"DataError: .*integer out of range \(22003\)"):
+        drill(db, stacks.SESSIONS[0], body)
 
 
 @pytest.mark.parametrize("stack", stacks.POOLS, ids=repr)

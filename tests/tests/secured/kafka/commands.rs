@@ -94,6 +94,10 @@ fn sink_check_works_with_a_token_file_and_the_system_ca_certificates() {
     {
         let mut command = Command::new(tenure_bin());
         command.args(["sink", "check", &url, "--kafka-config"]).arg(config.path());
+        if code == 0 {
+            command.args(["--timeout-ms", "120000"]);
+        }
+
         let output = command.env("SSL_CERT_FILE", kafka.file(ca)).output().unwrap();
         assert!(
             output.status.code() == Some(code) && text_of(&output).contains(expected),

@@ -197,7 +197,7 @@ async fn change(args: &ChangeArgs, change: Change) -> Result<(), Failure> {
     if changed > 0 && change == Change::Retry && !dry_run {
         let group = &target.group;
         line(format_args!(
-            "next: they wait while their partition is stopped; `tenure why {group}` shows whether one is"
+            "next: the service retries them; if they remain, `tenure why {group}` shows whether their partition is stopped"
         ));
     }
     Ok(())

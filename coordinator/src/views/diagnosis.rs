@@ -221,7 +221,7 @@ impl Known<'_> {
             Problem::OwnersLost,
             format!("{name} has lost {OWNERS_LOST} owners in a row: {lost}"),
             format!(
-                "check why their processes exited; if a record crashes them, {} protects the other members",
+                "check why their processes exited; if a record of this partition crashes them, {} protects the other members; a crash also affects the other partitions of its process",
                 self.change("pause", Some(name), &[])
             ),
         ))

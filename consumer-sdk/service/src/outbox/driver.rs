@@ -159,7 +159,7 @@ impl Driver {
             );
         }
 
-        tracing::debug!(topic, %epoch, "relay is active");
+        tracing::info!(topic, %epoch, "this process relays the outbox");
         held.writer = Some(writer);
         Ok(Outcome::Registered { sent: sent.map_or(0, NextOffset::get) })
     }
@@ -199,7 +199,7 @@ impl Driver {
     fn failed(&self, error: &anyhow::Error) -> Outcome {
         let (topic, text) = (self.topic(), describe(&**error));
         if let Some(SinkError::Fenced { .. }) = error.downcast_ref() {
-            tracing::debug!(topic, "another process relays the outbox");
+            tracing::info!(topic, "another process relays the outbox");
         } else if self.error.lock().replace(text.clone()).as_ref() != Some(&text) {
             tracing::warn!(topic, error = text, "cannot relay the outbox; retrying");
         }

@@ -22,7 +22,11 @@ pub struct Process {
     output: Arc<Output>,
     /// Until the child has been waited for, since its id may then be reused.
     watch: Option<Watch>,
+    ended_at: Option<Instant>,
 }
+
+/// How long after its exit the output of a process may still arrive. A descendant can keep the pipes open for longer.
+const OUTPUT_DELAY_MAX: Duration = Duration::from_secs(2);
 
 impl Process {
     /// Starts `command` with standard output and standard error captured. `name` is for messages.
@@ -43,7 +47,7 @@ impl Process {
         read_lines(child.stdout.take().expect("stdout is piped"), Arc::clone(&output));
         read_lines(child.stderr.take().expect("stderr is piped"), Arc::clone(&output));
         let watch = Some(Watch::on(&child));
-        Self { name: name.to_owned(), child, output, watch }
+        Self { name: name.to_owned(), child, output, watch, ended_at: None }
     }
 
     /// Name given at the start.
@@ -92,10 +96,17 @@ impl Process {
         }
     }
 
-    /// All lines so far, both streams in the order of arrival.
+    /// All lines so far, both streams in the order of arrival. After an exit, waits for the last ones.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        self.output.lock().all.clone()
+        let mut lines = self.output.lock();
+        while lines.open_streams > 0
+            && let Some(ended_at) = self.ended_at
+            && let Some(left) = OUTPUT_DELAY_MAX.checked_sub(ended_at.elapsed())
+        {
+            lines = self.output.wait(lines, left);
+        }
+        lines.all.clone()
     }
 
     /// The last lines so far, for a failure's message.
@@ -157,6 +168,7 @@ impl Process {
         });
         if status.is_some() {
             drop(self.watch.take());
+            self.ended_at.get_or_insert_with(Instant::now);
         }
         status
     }

@@ -25,7 +25,8 @@ pub(super) fn new_database(server: &Postgres) -> String {
              DEFAULT current_setting('transaction_isolation') || ' ' || current_setting('statement_timeout'));
          GRANT SELECT, INSERT, UPDATE ON tenure_fence, tenure_fence_leader_epoch TO {SERVICE};
          GRANT INSERT ON bill TO {SERVICE};
-         ALTER DATABASE {database} SET default_transaction_isolation = serializable",
+         ALTER DATABASE {database} SET default_transaction_isolation = serializable;
+         ALTER ROLE CURRENT_USER IN DATABASE {database} SET default_transaction_isolation = 'read committed'",
         sql::MIGRATE
     );
     server.sql(&database, &setup);

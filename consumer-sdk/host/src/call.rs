@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tenure::backend::{Decision, Delivery, Entry, Value};
 use tenure_sink_postgres::statements::Rows;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 /// What a lane does. Exhaustive, because a binding must implement all of it. SQL may consist of several statements.
 /// A number selects a handler, in the order in which they were added.
@@ -23,8 +23,8 @@ pub enum Command {
     Flush,
     /// Calls the `before` step of a record and returns the result.
     Before(usize, Entry),
-    /// Runs SQL in the open transaction and commits.
-    Commit(String),
+    /// Runs SQL in the open transaction, commits, and runs the handlers' callbacks, each after [`Call::note_callback`].
+    Commit(String, Arc<Notify>),
     /// Rolls back the open transaction, if any.
     RollBack,
     /// Interrupts the running command, closes the connection and ends the lane. No other command reaches a busy lane.
@@ -41,6 +41,13 @@ pub struct Call {
 }
 
 impl Call {
+    /// Reports that the transaction has committed, and that its next callback starts.
+    pub fn note_callback(&self) {
+        if let Command::Commit(_, callback_started) = &self.command {
+            callback_started.notify_one();
+        }
+    }
+
     /// Sends the response.
     pub fn respond(self, response: Result<Reply, Failure>) {
         drop(self.response.send(response));

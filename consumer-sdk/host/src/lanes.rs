@@ -124,7 +124,7 @@ impl Lane {
     }
 
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
-        let commits = matches!(command, Command::Run(_) | Command::Commit(_));
+        let commits = matches!(command, Command::Run(_) | Command::Commit(..));
         self.needs_rollback |= matches!(command, Command::Run(_) | Command::Begin(_));
 
         self.is_reusable = false;

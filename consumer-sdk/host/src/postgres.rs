@@ -11,7 +11,7 @@ use tenure::sdk::sink::{BoxError, ErrorClass, Reconnect, SinkError};
 use tenure::{Settings, Transaction};
 use tenure_sink_postgres::statements::{Rows, Statements, refused_login};
 use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_session, refusal};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
 use crate::call::{Command, Failure, Reply};
@@ -24,6 +24,9 @@ const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
 
 /// How many partitions open connections ahead of their grant.
 const WARMING_MAX: usize = 4;
+
+/// The longest wait for one commit callback.
+const CALLBACK_MAX: Duration = Duration::from_secs(10);
 
 const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step or raise \
      TENURE_IDLE_IN_TRANSACTION_TIMEOUT";
@@ -120,8 +123,7 @@ impl Driver for Postgres {
     }
 
     async fn commit_with(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
-        let committed = tx.sql(Command::Commit(text.into()), tx.response_timeout).await;
-        committed.map(drop).map_err(SinkError::in_doubt)
+        tx.commit(text).await.map_err(SinkError::in_doubt)
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
@@ -149,19 +151,49 @@ impl Tx {
         match timeout(limit, self.call(command)).await {
             Ok(Ok(reply)) => Ok(reply.rows),
             Ok(Err(failure)) => Err(sink_error(failure, &self.grant)),
-            Err(_) => {
-                self.lane.disconnect();
-                self.reconnect.note_silence();
-                Err(SinkError::transient(format!(
-                    "no response from the database within {limit:.1?}"
-                )))
-            }
+            Err(_) => Err(self.note_silence(limit)),
         }
+    }
+
+    /// The response follows the commit's callbacks, whose time is not the database's.
+    async fn commit(&mut self, text: &str) -> Result<(), SinkError> {
+        let (callback_started, limit) = (Arc::new(Notify::new()), self.response_timeout);
+        let command = Command::Commit(text.into(), Arc::clone(&callback_started));
+        let overdue = async {
+            let has_committed = timeout(limit, callback_started.notified()).await.is_ok();
+            while has_committed && timeout(CALLBACK_MAX, callback_started.notified()).await.is_ok()
+            {
+            }
+            has_committed
+        };
+
+        let has_committed = tokio::select! {
+            biased;
+            reply = self.call(command) => {
+                return reply.map(drop).map_err(|failure| sink_error(failure, &self.grant));
+            }
+            has_committed = overdue => has_committed,
+        };
+        if !has_committed {
+            return Err(self.note_silence(limit));
+        }
+
+        tracing::warn!(
+            topic = %self.grant.topic,
+            "a commit callback has run for {CALLBACK_MAX:?}, and its partitions no longer wait for it; give its calls a timeout"
+        );
+        Ok(())
+    }
+
+    fn note_silence(&mut self, limit: Duration) -> SinkError {
+        self.lane.disconnect();
+        self.reconnect.note_silence();
+        SinkError::transient(format!("no response from the database within {limit:.1?}"))
     }
 
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
         let follows_handler =
-            matches!(command, Command::Handle(..) | Command::Flush | Command::Commit(_));
+            matches!(command, Command::Handle(..) | Command::Flush | Command::Commit(..));
         let mut failure = match self.lane.call(command).await {
             Ok(reply) => {
                 self.has_queued = reply.has_queued;

@@ -100,7 +100,7 @@ impl FenceStore for Sqlite {
         let leader_epoch =
             grant.leader_epoch(next).map_or("NULL".into(), |epoch| epoch.to_string());
         let store = bind(sql::STORE_LEADER_EPOCH, grant, &[next.to_string(), leader_epoch]);
-        tx.sql(Command::Commit(store)).await.map(drop).map_err(SinkError::in_doubt)
+        tx.sql(Command::Commit(store, Arc::default())).await.map(drop).map_err(SinkError::in_doubt)
     }
 }
 

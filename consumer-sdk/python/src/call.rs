@@ -40,7 +40,7 @@ impl Call {
             Command::Run(sql) => ("run", sql.as_str()),
             Command::Begin(sql) => ("begin", sql.as_str()),
             Command::Execute(sql) => ("execute", sql.as_str()),
-            Command::Commit(sql) => ("commit", sql.as_str()),
+            Command::Commit(sql, _) => ("commit", sql.as_str()),
             Command::Decode(_, records) => ("decode", records[0].topic.as_str()),
             Command::Handle(_, entries) => ("handle", entries[0].record.topic.as_str()),
             Command::Before(_, entry) => ("before", entry.record.topic.as_str()),
@@ -55,7 +55,7 @@ impl Call {
             Command::Run(_)
             | Command::Begin(_)
             | Command::Execute(_)
-            | Command::Commit(_)
+            | Command::Commit(..)
             | Command::Flush
             | Command::RollBack
             | Command::Close => 0,
@@ -142,6 +142,10 @@ impl Call {
             call.command = Command::Handle(self.route, Vec::new());
         }
         messages
+    }
+
+    fn note_callback(&self) {
+        self.pending.iter().for_each(tenure_host::Call::note_callback);
     }
 
     fn return_rows(&mut self, rows: Vec<Vec<Option<String>>>) {

@@ -157,7 +157,7 @@ class Lane:
             return []
         if call.kind == "commit":
             await connection.commit(call.text)
-            await self._run_commit_callbacks()
+            await self._run_commit_callbacks(call)
             return []
 
         if call.kind == "begin":
@@ -165,7 +165,7 @@ class Lane:
             await connection.begin()
         return await connection.execute(call.text)
 
-    async def _run_commit_callbacks(self) -> None:
+    async def _run_commit_callbacks(self, call: Call) -> None:
         """Runs before Rust learns of the commit, which keeps a partition's effects in order."""
         callbacks, self._after_commit = self._after_commit, []
         if not callbacks:
@@ -174,6 +174,7 @@ class Lane:
         # The records will not be handled again, so closing the lane must not cancel the callbacks.
         self._is_busy = False
         for context, callback in callbacks:
+            call.note_callback()
             try:
                 await run_in(context, callback())
             except Exception as error:
@@ -224,7 +225,7 @@ class Lane:
         """Without a database, a handler that returns has committed."""
         self._after_commit.clear()
         await self._handle(call)
-        await self._run_commit_callbacks()
+        await self._run_commit_callbacks(call)
 
     async def _handle(self, call: Call) -> None:
         route = self._program.routes[call.route]

@@ -1,7 +1,10 @@
 """Publishing, deferring, skipping and callbacks. `tests/service` runs them with Kafka."""
 
 import pickle
+import re
 import sqlite3
+import threading
+import time
 import uuid
 from contextlib import closing
 from datetime import timedelta
@@ -155,6 +158,46 @@ def test_callbacks_run_once_and_only_for_the_attempt_that_commits():
     assert calls == [(1, False), (3, False)]
     with pytest.raises(Error, match="only a running handler"):
         tenure.after_commit(print)
+
+
+def calling_back(db, topic, callback):
+    service = Service(topic.name, **topic.settings(database_url=db.url))
+
+    @service.on(topic.name)
+    def bill(order: Message[int], tx: psycopg.Connection):
+        for step in range(order.value):
+            tenure.after_commit(lambda step=step: callback((order.offset, step)))
+
+    return running(service)
+
+
+def test_slow_callbacks_stay_in_order_and_are_no_outage(db, caplog):
+    topic, calls = Topic(), []
+    topic.produce([14])
+
+    with calling_back(db, topic, lambda call: (time.sleep(1), calls.append(call))):
+        db.has_committed(1)
+        topic.produce([1])
+        eventually(lambda: len(calls) == 15)
+
+    assert calls == sorted(calls)
+    assert not re.search("no response|stopped responding|still running", caplog.text)
+
+
+def test_partition_continues_past_a_callback_that_hangs(db, caplog):
+    topic, released, calls = Topic(), threading.Event(), []
+    topic.produce([2])
+
+    with calling_back(db, topic, lambda call: (released.wait(60), calls.append(call))):
+        db.has_committed(1)
+        topic.produce([0])
+        db.has_committed(2)
+        assert not calls
+
+        released.set()
+        eventually(lambda: calls == [(0, 0), (0, 1)])
+
+    assert "a commit callback has run for 10s" in caplog.text
 
 
 def test_async_callback_runs_without_a_database_and_its_message_has_the_grant():

@@ -7,7 +7,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} has no valid lease in {{ $labels.group }}."
+          summary: "{{ $labels.instance }} of {{ $labels.group }} has no valid lease, or its login is refused."
           next: Run `tenure cluster`, and check the log and network of that process.
       - alert: TenureServiceWithoutCoordinator
         expr: tenure_consumer_unconfirmed_seconds > 60

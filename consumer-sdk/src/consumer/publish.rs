@@ -30,6 +30,7 @@ pub(super) async fn publish(
     let mut last = Last(|| {
         let coordinator = coordinator.upgrade();
         let is_ready = setup.has_passed()
+            && !setup.is_refused()
             && coordinator.as_ref().is_some_and(|coordinator| coordinator.is_ready());
         let gauges = Gauges {
             parked_count: grants.unread(Unread::Parked),

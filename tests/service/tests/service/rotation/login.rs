@@ -147,6 +147,9 @@ pub(super) fn fixed_password_that_is_refused_ends_readiness(driver: Driver) {
     let response = worker.get("/ready");
     assert!(response.contains(" 503 ") && response.contains("credentials"), "{response}");
     assert!(worker.get("/live").contains(" 200 "));
+    let is_unready =
+        |line: &str| line.starts_with("tenure_consumer_ready{") && line.ends_with(" 0");
+    eventually(|| worker.get("/metrics"), |metrics| metrics.lines().any(is_unready));
 
     rig.set_password("fixed");
     recovers(&rig.pipeline);

@@ -88,6 +88,20 @@ def test_failed_start_raises_from_the_block_and_is_logged_by_a_forgotten_task(ca
     asyncio.run(main())
 
 
+def test_script_for_the_administrator_is_raised_but_not_logged(db, caplog):
+    role = f"role_{conninfo_to_dict(db.url)['dbname']}"
+    with psycopg.connect(db.admin_url, autocommit=True) as admin:
+        admin.execute(f"CREATE ROLE {role} LOGIN PASSWORD 'secret'")
+
+    topic, url = Topic(), make_conninfo(db.url, user=role, password="secret")
+    service = storing(stacks.PSYCOPG, url, topic.name, **topic.settings())
+    with pytest.raises(tenure.Error, match="GRANT SELECT"):
+        asyncio.run(asyncio.wait_for(service.run_async(), 60))
+
+    assert "Have an administrator run this SQL: (see the exception)" in caplog.text
+    assert "GRANT" not in caplog.text
+
+
 def test_cancelled_start_leaves_nothing_running(db):
     topic = Topic()
     service = storing(
@@ -360,6 +374,24 @@ def test_log_records_have_fields_and_escape_record_text(caplog):
     text = "\n".join(map(logging.Formatter().format, caplog.records))
     assert r"ValueError: \x1b[2J\u202e%s\nERROR forged" in text
     assert not re.search("\x1b|\u202e|^ERROR forged", text, re.MULTILINE)
+
+
+@pytest.mark.parametrize("level", [logging.INFO, logging.DEBUG])
+def test_transient_error_is_a_warning_with_a_traceback_only_for_debugging(db, caplog, level):
+    caplog.set_level(level, "tenure")
+    statements = ["DO $$ BEGIN RAISE serialization_failure; END $$"]
+
+    async def body(_, tx):
+        await stacks.PSYCOPG.sql(tx, statements.pop() if statements else "SELECT 1")
+
+    topic = Topic(1)
+    topic.produce([1])
+    with running(stacks.PSYCOPG.service(body, db.url, topic.name, **topic.settings())):
+        db.has_committed(1)
+
+    [record] = [each for each in caplog.records if "(40001); retrying" in each.getMessage()]
+    assert record.levelno == logging.WARNING
+    assert bool(record.exc_info) == (level == logging.DEBUG)
 
 
 ALIASES = """

@@ -328,7 +328,7 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     /// Keeps processing acquired partitions for `length` after the lease has ended. Default: zero.
     ///
     /// This declares that all effects of the handler are fenced. The consumer then survives an outage of the coordinators, and
-    /// is replaced within the cluster's `fence_grace_ms` if its process dies. In exchange, it may run beside its successor
+    /// is replaced within the cluster's `fence_grace_ms` if its process dies. In exchange, it may overlap its successor
     /// until a sink refuses it; see [`Grant::check_owner`].
     ///
     /// Requires a sink as [`home`](Self::home), and that every sink has [`Enforcement::Resource`]. Members of a group may

@@ -11,21 +11,21 @@ use super::{Consumer, ConsumerError, Handler, Input, Owned, Stopped, Stopper};
 use crate::grant::Grant;
 use crate::sink::{BoxError, FencedSink};
 
-/// One thing that a framework learns of its consumer.
+/// An event of an [`OwnershipStream`].
 #[derive(Debug)]
 pub enum Ownership<S: FencedSink> {
-    /// A partition is acquired: work on it, and give it back through [`Finish::finish`] once its input has ended.
+    /// A partition was acquired. Process it, and call [`Finish::finish`] once its input has ended.
     Work(Box<Work<S>>),
-    /// Something happened.
+    /// A lifecycle event.
     Happened(Lifecycle),
-    /// The consumer has ended; the last item.
+    /// The consumer has ended. This is the last event.
     Ended(Result<Stopped, ConsumerError>),
 }
 
-/// An acquired partition in the hands of a framework.
+/// An acquired partition.
 ///
-/// What a handler's return is to [`Consumer::run`], [`Finish::finish`] is here: deadlines, error policy and all. Dropped
-/// without it, the partition is given back as after an error.
+/// [`Finish::finish`] has the same effect as returning from a handler of [`Consumer::run`], including the deadlines and
+/// the error policy. If the work is dropped without that call, the partition is released as after an error.
 pub struct Work<S: FencedSink> {
     owned: Owned<S>,
     finished: oneshot::Sender<Result<(), BoxError>>,
@@ -38,13 +38,13 @@ impl<S: FencedSink> fmt::Debug for Work<S> {
 }
 
 impl<S: FencedSink> Work<S> {
-    /// The grant that it is done under.
+    /// The partition's grant.
     #[must_use]
     pub const fn grant(&self) -> &Grant {
         self.owned.grant()
     }
 
-    /// The records, the writer, and what ends the work.
+    /// Splits the work into its input, its writer and its [`Finish`] handle.
     #[must_use]
     pub fn split(self) -> (Input, S::Writer, Finish) {
         let (input, writer) = self.owned.split();
@@ -59,14 +59,14 @@ pub struct Finish {
 }
 
 impl Finish {
-    /// Says how the work ended. Nothing may be written under the grant after this.
+    /// Reports the result. Nothing may be written under the grant after this.
     pub fn finish(self, result: Result<(), BoxError>) {
         // Aborted already, because it came after its deadline.
         let _in_time = self.finished.send(result);
     }
 }
 
-/// Events of one consumer. Dropped, it ends the consumer as a crash would, except that it leaves the group.
+/// The events of one consumer. Dropping the stream aborts the consumer without draining it, and leaves the group.
 pub struct OwnershipStream<S: FencedSink> {
     work: mpsc::UnboundedReceiver<Work<S>>,
     happened: Option<LifecycleEvents>,
@@ -88,8 +88,8 @@ impl<S: FencedSink> Drop for OwnershipStream<S> {
 }
 
 impl<S: FencedSink> Consumer<S> {
-    /// Joins the group and hands everything out as events, instead of running a handler for each partition. Within a
-    /// tokio runtime.
+    /// Joins the group and returns its partitions and lifecycle changes as events, instead of running a handler for each
+    /// partition. Must be called within a Tokio runtime.
     #[must_use]
     pub fn into_stream(self) -> OwnershipStream<S> {
         self.into_stream_by(|consumer, handler| {
@@ -124,13 +124,13 @@ fn handing_out<S: FencedSink>(works: mpsc::UnboundedSender<Work<S>>) -> Handler<
 }
 
 impl<S: FencedSink> OwnershipStream<S> {
-    /// Starts a shutdown, as [`Consumer::stopper`]; events go on until [`Ownership::Ended`].
+    /// A handle that shuts the consumer down. Events continue until [`Ownership::Ended`].
     #[must_use]
     pub fn stopper(&self) -> Stopper {
         self.stopper.clone()
     }
 
-    /// Waits for the next event; nothing after [`Ownership::Ended`]. Cancel-safe.
+    /// Waits for the next event. Returns `None` after [`Ownership::Ended`]. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Ownership<S>> {
         if self.has_ended {
             return None;

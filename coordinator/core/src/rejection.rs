@@ -40,7 +40,7 @@ pub enum Rejection {
     )]
     UnknownPartition { group: GroupId, partition: Partition },
     #[error(
-        "{setting} of group {group} is {existing}, the join says {given}: use the same setting in every member"
+        "{setting} of group {group} is {existing}, but the member requested {given}: use the same setting in every member"
     )]
     SettingsConflict { group: GroupId, setting: &'static str, existing: String, given: String },
     #[error(

@@ -44,7 +44,7 @@ impl Leader {
                 && intent.is_automatic()
             {
                 let what = with_topic_names(state, group, &id.to_string());
-                tracing::warn!(%group, reason = intent.reason, "{what} by itself");
+                tracing::warn!(%group, reason = intent.reason, "{what} (automatic)");
             }
             if let Event::BisectionChanged { group, bisection: Some(bisection) } = event {
                 let (on_trial, withheld) = (bisection.on_trial.len(), bisection.withheld.len());

@@ -19,7 +19,7 @@ pub(crate) fn refuse(directory: &Path) -> io::Result<()> {
     }
 
     Err(io::Error::other(
-        "it has the format of release 28246fe, and was not changed: stop all nodes and convert the \
+        "it has the format of release 0.1.0 (28246fe), and was not changed: stop all nodes and convert the \
          cluster with `tenure cluster migrate` (`tenure cluster migrate --help` lists the steps)",
     ))
 }

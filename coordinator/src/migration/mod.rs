@@ -49,8 +49,8 @@ pub enum MigrationError {
     DirectoryInUse(PathBuf),
     /// Nodes respond at the addresses in the export.
     #[error(
-        "nodes {0:?} are running: if they run 28246fe, stop them and export again; if the cluster \
-         is already migrated, add this node to it with start = \"join\""
+        "nodes {0:?} are running: if they run release 0.1.0 (28246fe), stop them and export again; \
+         if the cluster is already migrated, add this node to it with start = \"join\""
     )]
     NodesRunning(Vec<NodeId>),
     /// The settings or the data directory cannot be used.

@@ -68,7 +68,7 @@ fn check(
     Err(SettingsError::Range { name, value, least: *allowed.start(), most: *allowed.end() })
 }
 
-// docs/operations.md has the same table; a test compares them.
+// docs/reference/configuration.md has the same table; a test compares them.
 cluster_settings! {
     /// Ttl of members that name none: how long a member keeps its partitions after its last heartbeat. Default 10000.
     ttl_ms: 10_000, 1..=DAY_MS;

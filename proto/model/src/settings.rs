@@ -161,7 +161,7 @@ pub enum SettingsError {
         ttl_ms: u64,
     },
     /// A length is zero.
-    #[error("{name} is 0: give it a length above 0")]
+    #[error("{name} is 0: use a duration above 0")]
     Zero {
         /// The setting's name.
         name: &'static str,
@@ -242,15 +242,13 @@ pub enum SettingsError {
     #[error("takeover is fence, but no sink is named: name the sinks or use takeover = lease")]
     NoSink,
     /// One topic alone is named as read together with others.
-    #[error("co_partitioned names {topic} alone: name the topics that are read together with it")]
+    #[error("co_partitioned names only {topic}: name at least two topics")]
     TogetherAlone {
         /// The topic.
         topic: TopicName,
     },
     /// A member wants some of the topics that are read together, and not all.
-    #[error(
-        "{wanted} is read together with {missing} (co_partitioned): subscribe to both, or to neither"
-    )]
+    #[error("{wanted} is co-partitioned with {missing}: subscribe to both, or to neither")]
     NotTogether {
         /// One that it wants.
         wanted: TopicName,
@@ -433,7 +431,7 @@ mod tests {
         };
         check(0, 1, 0, "ttl_ms is 0: use 300 to 3600000");
         check(u64::MAX, 1, 0, "ttl_ms is 18446744073709551615: use 300 to 3600000");
-        check(900, 0, 0, "heartbeat_interval_ms is 0: give it a length above 0");
+        check(900, 0, 0, "heartbeat_interval_ms is 0: use a duration above 0");
         check(
             900,
             301,

@@ -54,10 +54,10 @@ impl Clock for ManualClock {
 /// leader or of its majority takes beyond that does not count.
 pub const AHEAD_MS_MAX: u64 = 2_000;
 
-/// Time during which a raft leader served, in milliseconds since the cluster was founded.
+/// The time for which a Raft leader has served, in milliseconds since the cluster was bootstrapped.
 ///
-/// It is part of the replicated state. It stands still while there is no raft leader, never runs faster than real time,
-/// and goes on over elections. All deadlines are moments of it; docs/protocol.md has its rules.
+/// It is part of the replicated state. It stops while there is no leader, never runs faster than real time, and
+/// continues across elections. All deadlines use it; see `docs/reference/protocol.md`.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -11,7 +11,7 @@ use crate::error::Failure;
 use crate::files;
 use crate::render::line;
 
-/// Convert the data of a stopped cluster of release 28246fe.
+/// Convert the data of a stopped cluster of release 0.1.0 (28246fe).
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Steps:

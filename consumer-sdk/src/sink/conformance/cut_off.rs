@@ -39,7 +39,7 @@ pub(super) async fn perform<S: Subject>(run: &Run<S>, partition: u32) -> Held {
         next = one.next;
     }
     if steps == 0 {
-        return Ok(Verdict::Skipped("a write never waits for an answer"));
+        return Ok(Verdict::Skipped("a write never waits for a response"));
     }
     let (mut cut, mut takeovers, mut landed) = (0, 0_usize, 0);
     for round in 0..ROUNDS {

@@ -24,7 +24,7 @@ impl State {
     pub(super) fn found_cluster(&self, settings: ClusterSettings, first_epoch: Epoch) -> Decided {
         if self.is_founded {
             return Err(Rejection::NothingToDo {
-                what: "the cluster is founded already".to_owned(),
+                what: "the cluster is already bootstrapped".to_owned(),
             });
         }
         let settings = settings.validate().map_err(|error| refused(&error))?;

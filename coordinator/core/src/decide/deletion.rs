@@ -31,7 +31,7 @@ impl State {
         if group.is_fenced() {
             return Err(Rejection::InUse {
                 what: format!(
-                    "group {id} is fenced, and made anew it would not be: `tenure unfence {id}` first"
+                    "group {id} is fenced, and deleting it would remove the fence: run `tenure unfence {id}` first"
                 ),
             });
         }
@@ -68,7 +68,9 @@ impl State {
         let (lives, user) = group.removable_lives(topic);
         if let Some(member) = user.filter(|_| lives.is_empty()) {
             return Err(Rejection::InUse {
-                what: format!("member {member} of group {id} wants topic {topic}: stop it first"),
+                what: format!(
+                    "member {member} of group {id} subscribes to topic {topic}: stop it first"
+                ),
             });
         }
         let mut draft = Draft::default();

@@ -68,16 +68,14 @@ impl State {
         let invalid = |what: String| Err(Rejection::Invalid { what });
         match (&change.id, change.most) {
             (IntentId::Pin(partition), _) => {
-                return invalid(format!("{partition} is pinned by moving it: `tenure move`"));
+                return invalid(format!("to pin {partition}, run `tenure move`"));
             }
             (IntentId::Fence, _) if change.lasts_ms.is_some() => {
-                return invalid(
-                    "a fence ends by `tenure unfence` alone: leave the length out".into(),
-                );
+                return invalid("only `tenure unfence` ends a fence: omit the duration".into());
             }
             (IntentId::Cap(_), None | Some(0)) => {
                 return invalid(
-                    "a cap is at least 1: drain members that are to own nothing".into(),
+                    "a cap is at least 1: drain a member to move all its partitions".into(),
                 );
             }
             (IntentId::Cap(members), Some(most)) => {
@@ -86,7 +84,7 @@ impl State {
             }
             (other, Some(_)) => {
                 return invalid(format!(
-                    "a number belongs to a cap, not to a {}: leave it out",
+                    "only a cap takes a number, not a {}: omit it",
                     other.kind()
                 ));
             }
@@ -111,7 +109,7 @@ impl State {
         let is_done = || !group.partitions.values().any(|state| state.ownership.owner().is_some());
         let is_again = change.id == IntentId::Fence && is_done();
         if group.intents.contains_key(&change.id) && !is_again {
-            let what = format!("the {} is there already", change.id);
+            let what = format!("the {} already exists", change.id);
             return Err(Rejection::NothingToDo { what });
         }
         Ok(())
@@ -148,7 +146,7 @@ fn check_pins(group: &Group, members: &Selector, most: u32) -> Verdict {
             let count = pinned.len();
             return Err(Rejection::Invalid {
                 what: format!(
-                    "{count} partitions are pinned to {name}, {first} among them: allow as many, or unpin some first"
+                    "{count} partitions are pinned to {name}, {first} among them: raise the cap, or unpin some first"
                 ),
             });
         }

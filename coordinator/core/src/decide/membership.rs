@@ -324,7 +324,7 @@ fn check_return(leave: &LeaveGroup, member: &Member) -> Verdict {
     if member.instance.is_none() {
         return Err(Rejection::Invalid {
             what: format!(
-                "member {} has no instance id to return by: leave for good, or join with one",
+                "member {} has no instance ID, so its partitions cannot be reserved: leave permanently, or join with one",
                 leave.member
             ),
         });
@@ -374,7 +374,7 @@ fn check_join(join: &JoinGroup) -> Verdict {
             join.ttl_ms / 3
         )
     } else if join.partitions_max == Some(0) {
-        "partitions_max is 0: leave it out, or give at least 1".to_owned()
+        "partitions_max is 0: omit it, or use at least 1".to_owned()
     } else if !(1..=WEIGHT_MAX).contains(&join.weight) {
         format!("weight is {}: use 1 to {WEIGHT_MAX}", join.weight)
     } else if let Err(error) = join.settings.load.validate() {
@@ -582,7 +582,7 @@ fn grown_topics<'a>(
             if joining.contains(topic) {
                 return Err(Rejection::Invalid {
                     what: format!(
-                        "{topic} is a topic of the group, and no name for a lock or a schedule: take another"
+                        "{topic} is a topic of the group: choose another name for the lock or schedule"
                     ),
                 });
             }

@@ -47,7 +47,7 @@ impl State {
         let pin = group.intents.get(&IntentId::Pin(*partition));
         let is_kept = pin.is_some_and(|pin| pin.to.as_ref() == Some(to) && pin.until.is_none());
         if stays && is_kept && lasts_ms.is_none() {
-            let what = format!("{to} owns {partition} already, and is to keep it");
+            let what = format!("{to} already owns {partition} and keeps it");
             return Err(Rejection::NothingToDo { what });
         }
         // What has one owner together with it moves too.
@@ -55,7 +55,7 @@ impl State {
         if !units.is_whole(*partition) {
             return Err(Rejection::Invalid {
                 what: format!(
-                    "not all topics that are read together have the partition {partition}: give them the same number"
+                    "not all co-partitioned topics have partition {partition}: give them the same partition count"
                 ),
             });
         }
@@ -250,7 +250,7 @@ impl State {
         if before != *wish {
             return Some(Err(Rejection::Invalid {
                 what: format!(
-                    "request id {} was used for another request ({before}): take a new one for this",
+                    "request id {} was used for another request ({before}): use a new ID",
                     operator.request
                 ),
             }));

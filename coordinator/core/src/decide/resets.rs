@@ -40,7 +40,7 @@ impl State {
             // Nobody is granted it again.
             let topic = group.topics.get(&partition.topic_id);
             if topic.is_some_and(|topic| topic.frozen_by.is_some()) {
-                let what = format!("{partition} is of an earlier life of its topic");
+                let what = format!("{partition} belongs to a previous topic ID");
                 left_out = Some(Rejection::NothingToDo { what });
                 continue;
             }
@@ -172,7 +172,7 @@ fn check_resource(
     } else if matches!(to, None | Some(OffsetTarget::At(_))) {
         return Ok(());
     } else {
-        format!("{name} has no records to look for: give the offset as a number")
+        format!("{name} has no records to search: specify the offset as a number")
     };
     Err(Rejection::Invalid { what })
 }
@@ -190,7 +190,7 @@ fn undo(partition: Partition, state: &PartitionState) -> Result<Option<OffsetTar
         ResetStage::Found(OffsetMove { from: Some(from), .. })
         | ResetStage::Done(OffsetMove { from: Some(from), .. }) => Ok(Some(OffsetTarget::At(from))),
         ResetStage::Done(OffsetMove { from: None, .. }) => {
-            nothing("was not there before its reset: reset it to earliest or latest")
+            nothing("did not exist before its reset: reset it to earliest or latest")
         }
     }
 }

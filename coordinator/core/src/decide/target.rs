@@ -131,7 +131,7 @@ pub(super) fn check_candidate(
     if topic.frozen_by.is_some() && !group.is_fenced() {
         return Err(Rejection::Invalid {
             what: format!(
-                "partition {partition} is of an earlier life of topic {}: name one of the present life",
+                "partition {partition} belongs to a previous topic ID of {}: name a partition of the current topic",
                 topic.name
             ),
         });

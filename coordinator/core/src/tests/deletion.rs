@@ -31,7 +31,7 @@ fn topic_is_deleted_with_its_offsets_once_no_member_wants_it() {
     check(
         "
         join ann wants t,u sees t=1 sees u=2 -> group g created; ann joined; u has 2; t has 1; group epoch 1; member epoch 1, ttl 10000
-        delete-topic r1 u -> no: member ann of group g wants topic u: stop it first
+        delete-topic r1 u -> no: member ann of group g subscribes to topic u: stop it first
         delete-topic r1 v -> no: topic v is not known to group g: `tenure describe g` lists its topics
         join bob wants t -> bob joined; group epoch 2; member epoch 4, ttl 10000
         leave ann -> ann left; group epoch 3
@@ -52,11 +52,11 @@ fn partitions_of_earlier_lives_go_while_the_topic_is_in_use() {
         acquired ann 0 e1 -> 0 runs at ann
         commit ann 0@e1#1:42 -> 0 = 42
         sees ann t#2=1 -> t has 1; group epoch 2
-        delete-topic r1 t -> no: member ann of group g wants topic t: stop it first
+        delete-topic r1 t -> no: member ann of group g subscribes to topic t: stop it first
         target t#2/0=ann -> target for 2; t#2/0 to ann at e2; 0 asked back from ann
         release ann 0@e1 -> 0 e1 of ann free: released
         delete-topic r1 t -> partitions of t removed; group epoch 3; r1 logged; epoch 3 moves []
-        delete-topic r2 t -> no: member ann of group g wants topic t: stop it first
+        delete-topic r2 t -> no: member ann of group g subscribes to topic t: stop it first
         sees ann t=2 -> ok
         verify ann t#2/0 e2 -> owner
         ",

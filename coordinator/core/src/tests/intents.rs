@@ -9,7 +9,7 @@ fn paused_partition_has_no_owner_until_it_goes_on_and_keeps_its_offset() {
         join ann sees t=2 -> group g created; ann joined; t has 2; group epoch 1; member epoch 1, ttl 10000
         target 0=ann 1=ann -> target for 1; 0 to ann at e1; 1 to ann at e2
         pause r1 0 -> pause of 0; group epoch 2; r1 logged; epoch 2 moves [0 ann>-]
-        pause r2 0 -> no: nothing to do: the pause of 0 is there already
+        pause r2 0 -> no: nothing to do: the pause of 0 already exists
         target 0=ann 1=ann -> no: the target leaves 0 with ann, although it is paused
         target 1=ann -> target for 2; 0 asked back from ann
         release ann 0@e1:7 -> 0 = 7; 0 e1 of ann free: released
@@ -97,7 +97,7 @@ fn smaller_one_of_both_caps_counts_and_room_is_used_once_it_is_lifted() {
     check(
         "
         join ann cap 2 sees t=3 -> group g created; ann joined; t has 3; group epoch 1; member epoch 1, ttl 10000
-        cap r1 ann at 0 -> no: a cap is at least 1: drain members that are to own nothing
+        cap r1 ann at 0 -> no: a cap is at least 1: drain a member to move all its partitions
         cap r2 ann at 1 -> cap of ann at 1; group epoch 2; r2 logged; epoch 2 moves []
         target 0=ann 1=ann -> no: partitions of member ann: 2: the limit is 1
         target 0=ann -> target for 2; 0 to ann at e1
@@ -127,7 +127,7 @@ fn cap_below_what_is_pinned_is_refused_and_a_drain_says_which_pin_yields() {
     }
     let answer = run.line("cap r5 bob at 2");
     let want =
-        "no: 3 partitions are pinned to bob, 0 among them: allow as many, or unpin some first";
+        "no: 3 partitions are pinned to bob, 0 among them: raise the cap, or unpin some first";
     assert_eq!(answer, want);
     let contradictions = |run: &Run, verb: &str, words: &[&str]| -> Vec<String> {
         let found = run.state.groups[&group()].contradictions(&super::intent(verb, words).0);
@@ -210,9 +210,9 @@ fn fence_has_every_partition_registered_by_a_grant_of_its_own_and_holds_until_it
         join ann cap 1 sees t=2 -> group g created; ann joined; t has 2; group epoch 1; member epoch 1, ttl 10000
         target 0=ann -> target for 1; 0 to ann at e1
         pause r1 1 -> pause of 1; group epoch 2; r1 logged; epoch 2 moves []
-        fence r2 for 5000 -> no: a fence ends by `tenure unfence` alone: leave the length out
+        fence r2 for 5000 -> no: only `tenure unfence` ends a fence: omit the duration
         fence r3 -> fence of all partitions; 0 asked back from ann; group epoch 3; r3 logged; epoch 3 moves [0 ann>-]
-        fence r4 -> no: nothing to do: the fence of all partitions is there already
+        fence r4 -> no: nothing to do: the fence of all partitions already exists
         release ann 0@e1 registered -> 0 e1 of ann free: released; 0 to ann at e2
         target 0=ann 1=ann -> target for 3; 1 to ann at e3
         release ann 0@e2 registered -> 0 e2 of ann free: released
@@ -227,7 +227,7 @@ fn fence_has_every_partition_registered_by_a_grant_of_its_own_and_holds_until_it
         target 0=ann 1=ann 2=ann -> target for 7; 2 to ann at e7
         leave ann -> 2 e7 of ann free: left; ann left; group epoch 8
         due -> plan for 8
-        delete-group r5 -> no: group g is fenced, and made anew it would not be: `tenure unfence g` first
+        delete-group r5 -> no: group g is fenced, and deleting it would remove the fence: run `tenure unfence g` first
         unfence r6 -> end of the fence of all partitions; group epoch 9; r6 logged; epoch 9 moves []
         due -> plan for 9; retention of the group within 604800000ms
         join bob -> bob joined; group epoch 10; member epoch 22, ttl 10000

@@ -73,8 +73,8 @@ fn joins_that_contradict_the_group_name_the_setting() {
     check(
         "
         join ann -> group g created; ann joined; group epoch 1; member epoch 1, ttl 10000
-        join bob home sink -> no: home of group g is coordinator, the join says sink: use the same setting in every member
-        join bob sinks pg,s3 -> no: sinks of group g is [], the join says [pg (fenced), s3 (fenced)]: use the same setting in every member
+        join bob home sink -> no: home of group g is coordinator, but the member requested sink: use the same setting in every member
+        join bob sinks pg,s3 -> no: sinks of group g is [], but the member requested [pg (fenced), s3 (fenced)]: use the same setting in every member
         join bob -> bob joined; group epoch 2; member epoch 4, ttl 10000
         ",
     );
@@ -88,7 +88,7 @@ fn joins_out_of_range_are_refused() {
         join ann ttl 299 heartbeat 1 -> no: ttl_ms is 299: use 300 to 3600000
         join ann ttl 900 heartbeat 301 -> no: heartbeat_interval_ms is 301: use 1 to 300, a third of ttl_ms
         join ann heartbeat 0 -> no: heartbeat_interval_ms is 0: use 1 to 3333, a third of ttl_ms
-        join ann cap 0 -> no: partitions_max is 0: leave it out, or give at least 1
+        join ann cap 0 -> no: partitions_max is 0: omit it, or use at least 1
         join ann sinks pg,pg -> no: sink \"pg\": is named twice
         join ann sees t=0 -> no: partition count of topic t is 0: use 1 to 100000
         join ann sees t=100001 -> no: partition count of topic t is 100001: use 1 to 100000
@@ -228,7 +228,7 @@ fn second_life_of_a_topic_is_a_new_topic() {
         target t#2/0=ann -> target for 2; t#2/0 to ann at e2; 0 asked back from ann
         show ann -> version 8; t#2/0 e2 from earliest; 0 e1 revoking initialised
         release ann 0@e1 -> 0 e1 of ann free: released
-        move r1 0 ann -> no: partition 0 is of an earlier life of topic t: name one of the present life
+        move r1 0 ann -> no: partition 0 belongs to a previous topic ID of t: name a partition of the current topic
         commit ann t#2/0@e1#1:42 -> no: partition t#2/0 is fenced: given e1, current is e2: stop writing to it
         commit ann t#2/0@e2#1:7 -> t#2/0 = 7
         ",
@@ -379,7 +379,7 @@ fn return_needs_an_instance_id_and_a_length() {
     check(
         "
         join ann -> group g created; ann joined; group epoch 1; member epoch 1, ttl 10000
-        leave-for 1000 ann -> no: member ann has no instance id to return by: leave for good, or join with one
+        leave-for 1000 ann -> no: member ann has no instance ID, so its partitions cannot be reserved: leave permanently, or join with one
         join bob instance x -> bob joined; group epoch 2; member epoch 3, ttl 10000
         leave-for 0 bob -> no: returning_within_ms is 0: use 1 to 3600000
         leave-for 3600001 bob -> no: returning_within_ms is 3600001: use 1 to 3600000

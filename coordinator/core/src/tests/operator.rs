@@ -14,7 +14,7 @@ fn moved_partition_goes_at_once_and_stays_pinned() {
         move r1 0 bob -> 0 pinned to bob; 0 is for bob; group epoch 3; target holds for 3; r1 logged; 0 asked back from ann; epoch 3 moves [0 ann>bob]
         due -> drain 0 within 30000ms; acquire 1 within 30000ms
         release ann 0@e1:7 -> 0 = 7; 0 e1 of ann free: released; 0 to bob at e3
-        move r2 0 bob -> no: nothing to do: bob owns 0 already, and is to keep it
+        move r2 0 bob -> no: nothing to do: bob already owns 0 and keeps it
         ",
     );
 }
@@ -42,10 +42,10 @@ fn same_request_id_is_the_same_request_p02() {
         move r1 0 bob -> 0 pinned to bob; 0 is for bob; group epoch 3; target holds for 3; r1 logged; 0 asked back from ann; epoch 3 moves [0 ann>bob]
         release ann 0@e1 -> 0 e1 of ann free: released; 0 to bob at e2
         move r1 0 bob -> epoch 3 moves [0 ann>bob]
-        drain r1 ann -> no: request id r1 was used for another request (move 0 to bob in group g): take a new one for this
+        drain r1 ann -> no: request id r1 was used for another request (move 0 to bob in group g): use a new ID
         drain r2 bob -> drain of bob; bob draining; group epoch 4; r2 logged; epoch 4 moves [0 bob>-]
         drain r2 bob -> epoch 4 moves [0 bob>-]
-        drain r3 bob -> no: nothing to do: the drain of bob is there already
+        drain r3 bob -> no: nothing to do: the drain of bob already exists
         undrain r4 bob -> end of the drain of bob; bob undrained; group epoch 5; r4 logged; epoch 5 moves []
         undrain r4 bob -> epoch 5 moves []
         undrain r5 bob -> no: nothing to do: there is no drain of bob under this name: `tenure describe g` shows all intents
@@ -79,17 +79,17 @@ fn request_id_of_another_request_is_refused_and_nothing_happens() {
         join bob -> bob joined; group epoch 2; member epoch 2, ttl 10000
         target 0=ann 1=ann -> target for 2; 0 to ann at e1; 1 to ann at e2
         move r1 0 bob -> 0 pinned to bob; 0 is for bob; group epoch 3; target holds for 3; r1 logged; 0 asked back from ann; epoch 3 moves [0 ann>bob]
-        move r1 1 bob -> no: request id r1 was used for another request (move 0 to bob in group g): take a new one for this
-        move r1 0 ann -> no: request id r1 was used for another request (move 0 to bob in group g): take a new one for this
-        rebalance r1 0=bob -> no: request id r1 was used for another request (move 0 to bob in group g): take a new one for this
+        move r1 1 bob -> no: request id r1 was used for another request (move 0 to bob in group g): use a new ID
+        move r1 0 ann -> no: request id r1 was used for another request (move 0 to bob in group g): use a new ID
+        rebalance r1 0=bob -> no: request id r1 was used for another request (move 0 to bob in group g): use a new ID
         drain r2 ann -> drain of ann; ann draining; group epoch 4; r2 logged; epoch 4 moves [0 ann>-, 1 ann>-]
-        drain r2 bob -> no: request id r2 was used for another request (drain ann in group g): take a new one for this
-        undrain r2 ann -> no: request id r2 was used for another request (drain ann in group g): take a new one for this
+        drain r2 bob -> no: request id r2 was used for another request (drain ann in group g): use a new ID
+        undrain r2 ann -> no: request id r2 was used for another request (drain ann in group g): use a new ID
         floor r3 e1000 -> floor e1000; r3 logged; epoch 0 moves []
-        floor r3 e5000 -> no: request id r3 was used for another request (raise-epoch-floor 1000): take a new one for this
+        floor r3 e5000 -> no: request id r3 was used for another request (raise-epoch-floor 1000): use a new ID
         floor r3 e1000 -> epoch 0 moves []
         settings r4 backoff_ms=700 -> settings changed; r4 logged; epoch 0 moves []
-        settings r4 backoff_ms=800 -> no: request id r4 was used for another request (change-settings backoff_ms=700): take a new one for this
+        settings r4 backoff_ms=800 -> no: request id r4 was used for another request (change-settings backoff_ms=700): use a new ID
         ",
     );
 }
@@ -230,7 +230,7 @@ fn rebalance_lifts_pins_only_where_it_is_asked_to() {
         target 0=ann 1=ann -> target for 2; 0 to ann at e1; 1 to ann at e2
         move r1 0 bob -> 0 pinned to bob; 0 is for bob; group epoch 3; target holds for 3; r1 logged; 0 asked back from ann; epoch 3 moves [0 ann>bob]
         rebalance r2 0=bob 1=ann 2=bob -> group epoch 4; target for 4; r2 logged; 2 to bob at e3; epoch 4 moves [2 ->bob]
-        rebalance-unpinned r2 0=ann 1=bob 2=bob -> no: request id r2 was used for another request (rebalance in group g): take a new one for this
+        rebalance-unpinned r2 0=ann 1=bob 2=bob -> no: request id r2 was used for another request (rebalance in group g): use a new ID
         rebalance-unpinned r3 0=ann 1=bob 2=bob -> 0 not pinned any more; group epoch 5; target for 5; r3 logged; 1 asked back from ann; epoch 5 moves [1 ann>bob]
         due -> drain 0 within 30000ms; drain 1 within 30000ms; acquire 2 within 30000ms
         ",

@@ -42,7 +42,7 @@ fn owner_is_asked_back_and_the_next_grant_moves_the_offset_before_it_reads() {
         moved r1 ann 0@e3 -> ok
         commit ann 0@e3#1:4 -> 0 = 4
         reset r1 earliest 0 -> epoch 1 moves [0 ann>ann]
-        reset r1 7 0 -> no: request id r1 was used for another request (reset-offsets 0 to earliest in group g): take a new one for this
+        reset r1 7 0 -> no: request id r1 was used for another request (reset-offsets 0 to earliest in group g): use a new ID
         ",
     );
 }
@@ -122,7 +122,7 @@ fn last_reset_is_taken_back_with_all_its_parts_and_a_repetition_answers_the_same
         reset r3 back -> 0 is not reset; 1 is not reset; r3 logged; epoch 1 moves [0 ->-, 1 ->-]
         reset r3 back -> epoch 1 moves [0 ->-, 1 ->-]
         reset r4 back -> 2 is not reset; r4 logged; epoch 1 moves [2 ->-]
-        reset r4 back 2 -> no: request id r4 was used for another request (reset-offsets of the last reset back in group g): take a new one for this
+        reset r4 back 2 -> no: request id r4 was used for another request (reset-offsets of the last reset back in group g): use a new ID
         ",
     );
 }

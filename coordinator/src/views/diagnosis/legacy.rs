@@ -35,7 +35,7 @@ impl Known<'_> {
 
         let pending = if group.is_fenced() { "fence" } else { "offset reset" };
         let cause = format!(
-            "{name} has no owner: members with the client of release 28246fe ({}) would ignore the pending {pending}",
+            "{name} has no owner: members with the client of release 0.1.0, commit 28246fe ({}) would ignore the pending {pending}",
             legacy.join(", ")
         );
         Some(Diagnosis::new(Problem::ClientTooOld, cause, "upgrade those members"))

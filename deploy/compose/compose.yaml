@@ -3,7 +3,7 @@
 #   docker compose -f deploy/compose/compose.yaml up --build
 #   docker compose -f deploy/compose/compose.yaml exec tenure-1 tenure groups
 #
-# Ports are open on this machine alone: the page at 7400, Grafana at 3000, Prometheus at 9090.
+# Ports are open on this machine only: the web UI at 7400, Grafana at 3000, Prometheus at 9090.
 name: tenure
 
 x-node: &node
@@ -32,7 +32,7 @@ services:
     command: ["serve", "--config", "/etc/tenure.toml", "--node", "3"]
     volumes: ["./tenure.toml:/etc/tenure.toml:ro", "tenure-3:/var/lib/tenure"]
 
-  # Tells the nodes where partitions end, so that the lag of every group is known.
+  # Reports end offsets to the nodes, so that the lag of every group is known.
   lag:
     <<: *node
     command: ["report-lag", "--kafka", "kafka:9092", "--coordinators", "tenure-1:7400,tenure-2:7400,tenure-3:7400"]

@@ -58,7 +58,7 @@ spec:
             httpGet: {path: /live, port: http}
             periodSeconds: 2
             failureThreshold: 30
-          # Never /ready: that would restart every pod during a coordinator outage.
+          # Never /ready: it also fails for causes that a restart cannot fix.
           livenessProbe:
             httpGet: {path: /live, port: http}
             periodSeconds: 10

@@ -21,7 +21,7 @@ groups:
         for: 10s
         labels: {severity: page}
         annotations:
-          summary: No coordinator leads. Owners keep their partitions until their leases end.
+          summary: No coordinator leads. No partition can move, and only continuing members keep processing.
           next: Run `tenure cluster` and start the nodes that are down.
       - alert: TenureNodeWithoutMajority
         expr: tenure_majority == 0

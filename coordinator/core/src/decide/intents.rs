@@ -68,7 +68,7 @@ impl State {
         let invalid = |what: String| Err(Rejection::Invalid { what });
         match (&change.id, change.most) {
             (IntentId::Pin(partition), _) => {
-                return invalid(format!("to pin {partition}, run `tenure move`"));
+                return invalid(format!("only a move pins {partition}: run `tenure move`"));
             }
             (IntentId::Fence, _) if change.lasts_ms.is_some() => {
                 return invalid("only `tenure unfence` ends a fence: omit the duration".into());

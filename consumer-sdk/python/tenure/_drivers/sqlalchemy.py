@@ -189,7 +189,12 @@ def _create_engine(is_async: bool, settings: Settings) -> Any:
     if not find_spec("psycopg") and is_async and find_spec("asyncpg"):
         from .asyncpg import connector
 
-        return create("postgresql+asyncpg://", async_creator=connector(settings))
+        # asyncpg's close() waits for the server, so a silent connection would block dispose().
+        engine = create("postgresql+asyncpg://", async_creator=connector(settings))
+        event.listen(
+            engine.sync_engine, "close", lambda each, _: each.driver_connection.terminate()
+        )
+        return engine
     if not find_spec("psycopg") and not is_async and find_spec("psycopg2"):
         library, parameters = import_module("psycopg2"), connection_parameters(settings)
         hosts = Hosts(settings, parameters, lambda each: library.connect(**each), is_async)

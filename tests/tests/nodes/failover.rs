@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
 use tenure_harness::figures::tell;
+use tenure_harness::servers::wait_until;
 use tenure_proto::v1::DescribeClusterRequest;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 
@@ -24,6 +25,21 @@ fn settings() -> String {
     format!("{SHORT_LENGTHS}\n{RAFT}\n")
 }
 
+/// A node can appear level to the leader before it serves again.
+fn restart(cluster: &mut Cluster, node: u64) {
+    cluster.run(node);
+
+    let address = format!("http://{}", cluster.client_address(node));
+    let follows = || {
+        let Ok(mut client) = block_on(OwnershipClient::connect(address.clone())) else {
+            return false;
+        };
+        let known = block_on(client.describe_cluster(DescribeClusterRequest {}));
+        known.is_ok_and(|known| ![0, node].contains(&known.into_inner().leader))
+    };
+    assert!(wait_until(PATIENCE, follows), "{}", cluster.output());
+}
+
 /// Kills the raft leader; gives how long the others follow it.
 fn replace(cluster: &mut Cluster) -> Duration {
     let old = cluster.raft_leader().0;
@@ -36,7 +52,7 @@ fn replace(cluster: &mut Cluster) -> Duration {
         let known = block_on(client.describe_cluster(DescribeClusterRequest {})).unwrap();
         if ![0, old].contains(&known.into_inner().leader) {
             let after = killed.elapsed();
-            cluster.run(old);
+            restart(cluster, old);
             return after;
         }
         assert!(killed.elapsed() < PATIENCE, "{}", cluster.output());

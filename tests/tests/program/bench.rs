@@ -116,7 +116,7 @@ fn round_trip_limits_a_loop_that_waits_for_each_statement() {
     // The sample may begin and end with a commit of 500 records.
     assert!(rate("plain") <= 500.0 + 500.0 / 4.0, "{metrics}");
     assert!(rate("pipelined") > rate("plain"), "{metrics}");
-    is_above_0(&metrics, "backlog_to_pipelined_ratio");
+    is_above_0(&metrics, "queued_to_pipelined_ratio");
 }
 
 #[test]

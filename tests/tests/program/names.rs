@@ -69,7 +69,12 @@ fn lock_names_that_are_over_leave_nothing_behind() {
     if !has_time() {
         return;
     }
-    let count = if Tier::current() == Tier::Full { 1_000_000 } else { 20_000 };
+    // A debug build checks the group's invariants after each command, and needs over an hour for a million names.
+    let count = match Tier::current() {
+        Tier::Full if cfg!(debug_assertions) => 100_000,
+        Tier::Full => 1_000_000,
+        Tier::Fast | Tier::Ci => 20_000,
+    };
     let dev = Dev::start();
     block_on(use_up(&dev.address, 0..HISTORY_FULL));
     let (memory, bytes, groups) = left_behind(&dev);

@@ -28,7 +28,7 @@ fn cause_and_next_step_are_said_of_group_partition_and_member() {
     let keep = ["move", "billing", "orders/0", "--to", "ann", "--reason", "again"];
     dev.json(&keep);
     let refused = said(&dev.run(&keep));
-    assert!(refused.contains("ann owns orders/0 already"), "{refused}");
+    assert!(refused.contains("ann already owns orders/0"), "{refused}");
 
     let _bob = member(&runtime, &dev, "bob", &source);
     until("shares", || owner(&dev, 0) != owner(&dev, 1));

@@ -61,7 +61,13 @@ impl Ledger {
     #[track_caller]
     fn audit(&self) {
         let db = &self.world.db;
-        db.reaches("SELECT sum(next_offset) FROM tenure_fence", &self.produced.to_string());
+        let committed = || db.sql("SELECT sum(next_offset) FROM tenure_fence");
+
+        // The timeout applies to each advance.
+        let mut known = committed();
+        while known != self.produced.to_string() {
+            known = eventually(committed, |found| *found != known);
+        }
 
         let row =
             |(customer, (cents, last)): (_, &(i32, i32))| format!("{customer}|{cents}|{last}|0");

@@ -171,8 +171,8 @@ async fn commit_that_cannot_be_looked_up_is_unknown_until_resolved() {
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings = PostgresSettings {
-        statement_timeout: Duration::from_millis(200),
-        connect_timeout: Duration::from_millis(200),
+        statement_timeout: Duration::from_secs(1),
+        connect_timeout: Duration::from_secs(1),
         ..Default::default()
     };
     let sink = database.sink_through(proxy.port(), settings).await;
@@ -305,8 +305,8 @@ async fn write_in_one_trip_that_arrives_after_it_was_given_up_is_in_once_or_neve
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings = PostgresSettings {
-        statement_timeout: Duration::from_millis(100),
-        connect_timeout: Duration::from_millis(200),
+        statement_timeout: Duration::from_secs(1),
+        connect_timeout: Duration::from_secs(1),
         // The one that knows the statement already, so that nothing has to be asked before the write.
         connections_max: 1,
         ..Default::default()

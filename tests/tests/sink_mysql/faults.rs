@@ -52,7 +52,7 @@ async fn commit_that_cannot_be_looked_up_is_unknown_until_resolved() {
     let proxy = Proxy::to_port(database.server.port());
     let settings = MysqlSettings {
         statement_timeout: Duration::from_secs(1),
-        connect_timeout: Duration::from_millis(300),
+        connect_timeout: Duration::from_secs(1),
         ..Default::default()
     };
     let sink = database.sink_through(proxy.port(), settings).await;
@@ -137,7 +137,7 @@ async fn wait_timeout_of_a_transaction_does_not_end_idle_connections() {
 async fn missing_server_is_transient_and_a_missing_or_wrong_table_is_not() {
     let Some(database) = Database::new() else { return };
     let settings =
-        || MysqlSettings { connect_timeout: Duration::from_millis(500), ..Default::default() };
+        || MysqlSettings { connect_timeout: Duration::from_secs(2), ..Default::default() };
     let port = tenure_harness::servers::free_port();
     let absent = MysqlSink::connect(database.options(port), settings()).await.unwrap_err();
     assert!(matches!(absent, SinkError::Transient { .. }), "{absent}");

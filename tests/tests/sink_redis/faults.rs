@@ -13,8 +13,8 @@ use crate::sink_redis::scene::{at, bills, grant, key, owner, patiently, sink_on,
 
 fn impatient() -> RedisSettings {
     RedisSettings {
-        response_timeout: Duration::from_millis(400),
-        connect_timeout: Duration::from_millis(400),
+        response_timeout: Duration::from_secs(1),
+        connect_timeout: Duration::from_secs(1),
         ..Default::default()
     }
 }

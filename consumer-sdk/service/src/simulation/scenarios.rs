@@ -1,6 +1,5 @@
 //! The faults, and what must hold under each.
 
-use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,16 +107,15 @@ async fn run_all_faults(seed: u64) -> Arc<World> {
 
 #[test]
 pub(super) fn each_record_has_one_effect_in_order_under_all_faults() {
-    let missing = RefCell::new(vec!["lost request", "lost response", "TN002", "40P01"]);
     simulate(async |seed| {
         let world = run_all_faults(seed).await;
         for topic in ["a", "b"] {
             assert_committed(&world.audit(topic), 200);
         }
-        missing.borrow_mut().retain(|fault| world.count(fault) == 0);
+        for fault in ["lost request", "lost response", "TN002", "40P01"] {
+            assert!(world.count(fault) > 0, "no {fault}");
+        }
     });
-
-    assert!(missing.borrow().is_empty(), "no seed had {:?}", missing.borrow());
 }
 
 #[test]

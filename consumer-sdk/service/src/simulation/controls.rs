@@ -37,6 +37,10 @@ impl Protection {
         REMOVED.get() == Some(self)
     }
 
+    pub(super) fn is_any_removed() -> bool {
+        REMOVED.get().is_some()
+    }
+
     /// The scenario must pass with the protection, or its failure would prove nothing.
     #[track_caller]
     fn is_missed_by(self, scenario: fn()) {
@@ -51,9 +55,8 @@ impl Protection {
 
 #[test]
 fn safety_needs_each_protection() {
-    for protection in [Protection::Fence, Protection::Classifier] {
-        protection.is_missed_by(scenarios::each_record_has_one_effect_in_order_under_all_faults);
-    }
+    Protection::Fence.is_missed_by(scenarios::each_record_has_one_effect_in_order_under_all_faults);
+    Protection::Classifier.is_missed_by(scenarios::outage_that_a_handler_rejects_is_no_dead_letter);
     Protection::Streak.is_missed_by(scenarios::partition_stops_after_ten_dead_letters_in_a_row);
 }
 

@@ -1,5 +1,6 @@
 //! The faults, and what must hold under each.
 
+use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::application::Kind;
+use super::controls::Protection;
 use super::locks::Mode;
 use super::world::{Progress, Topic, World};
 
@@ -81,6 +83,12 @@ fn assert_committed(partitions: &[Progress], offset: u64) {
     assert!(partitions.iter().all(|partition| partition.committed == offset), "{partitions:?}");
 }
 
+/// Checks that the scenario caused its fault. A control skips this, because it must fail on the outcome.
+#[track_caller]
+fn assert_occurred(fault: &str, count: usize) {
+    assert!(count > 0 || Protection::is_any_removed(), "no {fault}");
+}
+
 async fn run_all_faults(seed: u64) -> Arc<World> {
     let kinds = move |index, offset| match draw((seed, index, offset), 200) {
         0 => Kind::Undecodable,
@@ -107,13 +115,32 @@ async fn run_all_faults(seed: u64) -> Arc<World> {
 
 #[test]
 pub(super) fn each_record_has_one_effect_in_order_under_all_faults() {
+    let counts = RefCell::new(["lost request", "lost response", "TN002", "40P01"].map(|f| (f, 0)));
     simulate(async |seed| {
         let world = run_all_faults(seed).await;
         for topic in ["a", "b"] {
             assert_committed(&world.audit(topic), 200);
         }
-        for fault in ["lost request", "lost response", "TN002", "40P01"] {
-            assert!(world.count(fault) > 0, "no {fault}");
+        for (fault, count) in counts.borrow_mut().iter_mut() {
+            *count += world.count(fault);
+        }
+    });
+
+    for (fault, count) in counts.into_inner() {
+        assert_occurred(fault, count);
+    }
+}
+
+#[test]
+pub(super) fn outage_that_a_handler_rejects_is_no_dead_letter() {
+    simulate(async |seed| {
+        // Shutdown, read-only standby, full disk.
+        for code in ["57P01", "25006", "53100"] {
+            let kinds = move |_, offset| if offset == 7 { Kind::Fails(code) } else { Kind::Plain };
+            let world = World::start(seed, 1, 0.0, vec![with(backlog("a", 2, 20), kinds)]);
+            pass(60).await;
+
+            assert!(world.audit("a").iter().all(|partition| partition.committed <= 7), "{code}");
         }
     });
 }
@@ -193,7 +220,7 @@ pub(super) fn three_processes_keep_up_on_shared_rows() {
         pass(45).await;
 
         assert_within(&world.audit("a"), DELAY_MAX);
-        assert!(world.count("40P01") > 0);
+        assert_occurred("40P01", world.count("40P01"));
     });
 }
 
@@ -222,7 +249,7 @@ pub(super) fn suspended_holder_of_the_serial_lock_delays_its_topic_briefly_and_n
         );
         pass(5).await;
 
-        assert!(world.count("57014") > 0);
+        assert_occurred("57014", world.count("57014"));
         assert_within(&world.audit("a"), DELAY_MAX);
         assert_within(&world.audit("b"), Duration::from_millis(100));
     });

@@ -349,6 +349,7 @@ mod tests {
 
     fn group_of(topics: u32, partitions: u32, members: &[&str]) -> State {
         let mut state = State::default();
+        state.settings.group_partitions_max = 1_000_000;
         for member in members {
             let index = Index(state.applied.0 + 1);
             let context = Context { index, ..Context::default() };
@@ -511,11 +512,11 @@ mod tests {
         assert!(size(&parts[0]) <= 16 * 1024, "{} bytes", size(&parts[0]));
     }
 
-    /// The default limit of 200,000 partitions in the full tier, and 40,000, which still are several parts, in others.
+    /// 400,000 partitions in the full tier, and a tenth of them, which still are several parts, in others.
     #[test]
     fn large_target_is_installed_in_parts_and_a_new_raft_leader_goes_on_from_them() {
         let is_full = std::env::var("TENURE_TEST_TIER").as_deref() == Ok("full");
-        let partition_count = if is_full { 50_000 } else { 10_000 };
+        let partition_count = if is_full { 100_000 } else { 10_000 };
         let members = ["a", "b", "c"].map(|name| name.repeat(249));
         let mut state = group_of(4, partition_count, &members.each_ref().map(String::as_str));
         let id = GroupId::new("g").unwrap();

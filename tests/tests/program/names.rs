@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tempfile::TempDir;
 use tenure_harness::cluster::block_on;
 use tenure_harness::figures::tell;
-use tenure_harness::process::resident_mib;
+use tenure_harness::process::{resident_mib, tenure_bin};
 use tenure_harness::tier::{Tier, has_time};
 use tenure_proto::v1;
 use tenure_proto::v1::leases_client::LeasesClient;
@@ -70,9 +70,10 @@ fn lock_names_that_are_over_leave_nothing_behind() {
         return;
     }
     // A debug build checks the group's invariants after each command, and needs over an hour for a million names.
+    let is_release = tenure_bin().ends_with("release/tenure");
     let count = match Tier::current() {
-        Tier::Full if cfg!(debug_assertions) => 100_000,
-        Tier::Full => 1_000_000,
+        Tier::Full if is_release => 1_000_000,
+        Tier::Full => 100_000,
         Tier::Fast | Tier::Ci => 20_000,
     };
     let dev = Dev::start();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
-use tenure::backend::{Combined, postgres_settings};
+use tenure::backend::{CALLBACK_MAX, Combined, postgres_settings};
 use tenure::sdk::grant::Grant;
 use tenure::sdk::sink::{BoxError, ErrorClass, Reconnect, SinkError};
 use tenure::{Settings, Transaction};
@@ -24,9 +24,6 @@ const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
 
 /// How many partitions open connections ahead of their grant.
 const WARMING_MAX: usize = 4;
-
-/// The longest wait for one commit callback.
-const CALLBACK_MAX: Duration = Duration::from_secs(10);
 
 const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step or raise \
      TENURE_IDLE_IN_TRANSACTION_TIMEOUT";

@@ -13,7 +13,7 @@ use tenure_sdk::source::Record;
 use tokio::time::timeout;
 
 /// A callback that takes longer is cancelled, because its partition waits for it.
-const CALLBACK_MAX: Duration = Duration::from_secs(10);
+pub const CALLBACK_MAX: Duration = Duration::from_secs(10);
 
 type Callback = BoxFuture<'static, anyhow::Result<()>>;
 

@@ -71,7 +71,7 @@ pub mod prelude {
 /// What a language binding implements. Not part of the public API.
 #[doc(hidden)]
 pub mod backend {
-    pub use crate::delivery::Delivery;
+    pub use crate::delivery::{CALLBACK_MAX, Delivery};
     pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::letter_table::Dialect;

@@ -336,8 +336,7 @@ impl Readiness {
     /// for all.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.is_in_group()
-            && self.setups.iter().all(|setup| setup.has_passed() && !setup.is_refused())
+        self.is_in_group() && self.setups.iter().all(|setup| setup.is_ready())
     }
 
     /// Whether the source or a sink has failed to log in for 15 seconds, because of credentials or certificates.

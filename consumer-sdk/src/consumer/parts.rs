@@ -119,6 +119,11 @@ impl Setup {
         self.has_passed.load(Ordering::SeqCst)
     }
 
+    /// Whether the source and the sinks allow the consumer to be ready.
+    pub(super) fn is_ready(&self) -> bool {
+        self.has_passed() && !self.is_refused()
+    }
+
     /// Requests another round of checks, so that the coordinator learns of a member that is cut off.
     pub(super) fn recheck(&self) {
         self.recheck.notify_one();

@@ -29,8 +29,7 @@ pub(super) async fn publish(
     let mut told = vec![0; Counters::METRICS.len()];
     let mut last = Last(|| {
         let coordinator = coordinator.upgrade();
-        let is_ready = setup.has_passed()
-            && !setup.is_refused()
+        let is_ready = setup.is_ready()
             && coordinator.as_ref().is_some_and(|coordinator| coordinator.is_ready());
         let gauges = Gauges {
             parked_count: grants.unread(Unread::Parked),

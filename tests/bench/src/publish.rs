@@ -77,6 +77,8 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
 
     for (name, case) in [("pending", Case::Pending), ("deferred", Case::Deferred)] {
         let (loaded_rate, loaded_mib) = bench.medians(&backlog, case, 1)?;
+        measured.metric(&format!("{name}_records_per_s"), loaded_rate);
+        measured.metric(&format!("{name}_peak_mib"), loaded_mib);
         measured.bounded(&format!("{name}_rate_ratio"), loaded_rate / rate, Bound::AtLeast(0.5));
         measured.bounded(
             &format!("{name}_memory_ratio"),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use tenure_harness::servers::kafka::wait_for_markers;
 use tenure_harness::servers::{Kafka, require};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
@@ -45,8 +46,14 @@ impl Scene {
 
     /// Payloads that a reader of committed records sees, in order.
     pub(crate) fn committed(&self) -> Vec<String> {
-        let reader: BaseConsumer = ClientConfig::new()
-            .set("bootstrap.servers", &self.bootstrap)
+        let mut from = TopicPartitionList::new();
+        from.add_partition_offset(&self.topic, 0, Offset::Beginning).unwrap();
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", &self.bootstrap);
+        // Some tests read while they keep a transaction open.
+        wait_for_markers(&config, &from, Duration::from_secs(5));
+
+        let reader: BaseConsumer = config
             .set("group.id", "reader")
             .set("isolation.level", "read_committed")
             .set("enable.auto.commit", "false")
@@ -54,8 +61,6 @@ impl Scene {
             .set("fetch.wait.max.ms", "20")
             .create()
             .unwrap();
-        let mut from = TopicPartitionList::new();
-        from.add_partition_offset(&self.topic, 0, Offset::Beginning).unwrap();
         reader.assign(&from).unwrap();
         let mut found = Vec::new();
         let deadline = Instant::now() + PATIENCE;

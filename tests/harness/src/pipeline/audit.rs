@@ -9,6 +9,7 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 use serde::Deserialize;
 
 use super::{Dialect, Outcome, Pipeline, TIMEOUT, eventually};
+use crate::servers::kafka::wait_for_markers;
 
 /// A record's topic, partition and offset.
 type Position = (String, i32, i64);
@@ -130,6 +131,9 @@ impl Pipeline {
                 added.expect("the offset is valid");
             }
         }
+
+        let is_stable = wait_for_markers(&self.kafka.client_config(), &partitions, TIMEOUT);
+        assert!(is_stable, "a Kafka transaction is open");
         consumer.assign(&partitions).expect("the partitions exist");
         (consumer, partitions.count())
     }

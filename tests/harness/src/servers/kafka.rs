@@ -5,6 +5,7 @@
 mod cluster;
 mod proxy;
 mod secured;
+mod transactions;
 mod wire;
 
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ use tempfile::TempDir;
 pub use self::cluster::KafkaCluster;
 pub use self::proxy::KafkaProxy;
 pub use self::secured::{Access, SecuredKafka};
+pub use self::transactions::wait_for_markers;
 use super::guarded::Guarded;
 use super::{Missing, downloads, free_port, refuse_in_fast_tier, unique_name, wait_until};
 

@@ -136,7 +136,7 @@ async fn idle_transaction(report: &mut Report, url: &PostgresUrl) {
 async fn functions(report: &mut Report, client: &Client, table: &str) {
     const CHECK: &str = "functions";
     let next = format!(
-        "sink.migrate(), or have an administrator run what `tenure sink sql postgres --table {table}` prints"
+        "start the service once, or have an administrator run what `tenure sink sql postgres --table {table}` prints"
     );
     match ask(client, &format!("SELECT {table}_version()"), &[]).await {
         Ok(row) => {

@@ -99,7 +99,7 @@ impl Found {
             report.fail(
                 "fence table",
                 format!("{table} is not there"),
-                format!("sink.migrate(), or `tenure sink sql sqlite --table {table}`"),
+                format!("start the service once, or run what `tenure sink sql sqlite --table {table}` prints"),
             );
         } else if !missing.is_empty() {
             report.fail(

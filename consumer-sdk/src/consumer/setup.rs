@@ -63,8 +63,12 @@ async fn check_until_passed(running: &Running, grant: &Grant) {
         let error = check(running, grant).await;
         if error != reported {
             match &error {
-                Some(error) => tracing::error!(group = %grant.group, error, "access check failed"),
-                None => tracing::info!(group = %grant.group, "access check passed"),
+                Some(error) => {
+                    tracing::error!(group = %grant.group, error, "cannot use the source or a sink");
+                }
+                None => {
+                    tracing::info!(group = %grant.group, "the source and the sinks work again");
+                }
             }
             running.coordinator.act(Act::SetupError { error: error.clone() });
         }

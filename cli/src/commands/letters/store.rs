@@ -71,8 +71,9 @@ impl Store {
 
         let (has_letters, has_deferred): (bool, bool) = (found[0].get(0), found[0].get(1));
         if !has_letters && !has_deferred {
-            return Err(Failure::failed(format_args!("the database has no table {LETTERS}"))
-                .next("check the URL, which must be that of the service"));
+            return Err(Failure::failed(format_args!("the database has no table {LETTERS}")).next(
+                "check that the URL is that of the service, and that the service has started once",
+            ));
         }
         let (group, fence) = (group.to_string(), fence.to_owned());
         Ok(Self { client, group, fence, has_letters, has_deferred })

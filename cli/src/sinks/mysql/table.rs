@@ -66,7 +66,7 @@ impl Found {
         const CHECK: &str = "fence table";
         let Some(engine) = &self.engine else {
             let next = format!(
-                "sink.migrate(), or run what `tenure sink sql mysql --table {name}` prints"
+                "start the service once, or run what `tenure sink sql mysql --table {name}` prints"
             );
             return report.fail(CHECK, format!("{name} is not there"), next);
         };

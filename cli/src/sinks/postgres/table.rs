@@ -59,7 +59,7 @@ impl Found {
         const CHECK: &str = "fence table";
         let Some(table) = &self.0 else {
             let next = format!(
-                "sink.migrate(), or run what `tenure sink sql postgres --table {name}` prints"
+                "start the service once, or run what `tenure sink sql postgres --table {name}` prints"
             );
             return report.fail(CHECK, format!("{name} is not there"), next);
         };

@@ -36,6 +36,10 @@ impl Process {
     /// When the program does not start.
     #[must_use]
     pub fn spawn(name: &str, command: &mut Command) -> Self {
+        // librdkafka's mock broker accepts connections without `FD_CLOEXEC`. A child that inherited one would keep it
+        // open after the broker has closed it.
+        close_fds::set_fds_cloexec_threadsafe(3, &[]);
+
         let mut child = command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -341,4 +345,24 @@ pub fn beside_this(program: &str) -> PathBuf {
     let folders = this.ancestors().skip(1).filter(|folder| !folder.ends_with("deps"));
     let folder = folders.into_iter().next().expect("a program is in a folder");
     folder.join(program)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixStream;
+
+    use rustix::io::{FdFlags, fcntl_setfd};
+
+    use super::*;
+
+    #[test]
+    fn child_does_not_keep_a_closed_socket_open() {
+        let (mut client, server) = UnixStream::pair().unwrap();
+        fcntl_setfd(&server, FdFlags::empty()).unwrap();
+        let _child = Process::spawn("sleep", Command::new("sleep").arg("60"));
+
+        drop(server);
+        client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap(), 0);
+    }
 }

@@ -274,7 +274,7 @@ fn dead_letter_flood(incident: &Incident) {
     let _discreet = incident.start(&[("TENURE_REPORT_REASONS", "off")]);
     flood("card 4111");
     let why = pipeline.why_shows("/0@279");
-    assert!(!why.contains("card 4111"), "{why}");
+    assert!(!why.contains("4111"), "{why}");
     pipeline.audit();
 }
 

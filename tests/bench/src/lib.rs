@@ -1,6 +1,6 @@
 //! Benches on real parts: a scenario measures, the program prints what and on what.
 //!
-//! `cargo run --release -p tenure-tests --bin bench -- SCENARIO [--json]`
+//! `cargo run --release -p tenure-bench -- SCENARIO [--json]`
 
 mod beside;
 mod commits;

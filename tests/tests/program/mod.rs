@@ -16,7 +16,6 @@ use tenure_sdk::{Consumer, Limits, Owned, Stopper};
 
 const LONGEST: Duration = Duration::from_secs(30);
 
-mod bench;
 mod causes;
 mod compacted;
 mod contexts;

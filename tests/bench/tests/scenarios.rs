@@ -1,11 +1,12 @@
 //! The bench program in small: that each scenario works and what its last line says, not how fast anything is.
 
+#![allow(clippy::unwrap_used, reason = "helpers of tests are outside test functions")]
+
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value;
 use tenure_harness::process::tenure_bin;
-use tenure_harness::tier::has_time;
 
 /// Each starts nodes and ends with an error when their raft leader changes: not beside each other.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -37,9 +38,6 @@ fn is_above_0(metrics: &Value, name: &str) {
 
 #[test]
 fn bench_of_commits_says_rates_and_times() {
-    if !has_time() {
-        return;
-    }
     let metrics = metrics(
         "commits",
         &[],

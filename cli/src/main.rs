@@ -13,15 +13,14 @@ mod usage;
 
 use std::process::ExitCode;
 
-use tikv_jemallocator::Jemalloc;
-
 use crate::commands::Command;
 use crate::error::exit;
 use crate::render::complain;
 
 /// With that of the C library, what a snapshot frees stays in pieces, and a node grows for a long time.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     let cli = match usage::parse(std::env::args_os().collect()) {

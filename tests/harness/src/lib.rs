@@ -17,3 +17,5 @@ pub mod servers;
 pub mod tier;
 pub mod truth;
 pub mod zombie;
+
+pub use tenure_wait as wait;

@@ -7,13 +7,12 @@ mod database;
 mod script;
 mod worker;
 
-use std::fmt::Debug;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Output;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::message::{Header, OwnedHeaders};
@@ -26,9 +25,7 @@ pub use self::worker::Worker;
 use crate::cluster::Cluster;
 use crate::servers::{Kafka, kafka, require};
 use crate::truth::{Auditor, Subject};
-
-/// The longest wait for a condition. A test that passes never waits this long.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub use crate::wait::{TIMEOUT, eventually};
 
 /// The `traceparent` header of every record.
 pub const TRACEPARENT: &str = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
@@ -189,20 +186,6 @@ impl Pipeline {
     fn submit_with(&self, producer: &BaseProducer, topic: &str, partition: i32, script: &Script) {
         let value = script.to_json(self.script_count.fetch_add(1, Ordering::Relaxed));
         kafka::send(producer, BaseRecord::to(topic).partition(partition).payload(value.as_bytes()));
-    }
-}
-
-/// Polls `read` until its result `holds`, and returns that result. Panics with the last one after [`TIMEOUT`].
-#[track_caller]
-pub fn eventually<T: Debug>(mut read: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
-    let started = Instant::now();
-    loop {
-        let found = read();
-        if holds(&found) {
-            return found;
-        }
-        assert!(started.elapsed() < TIMEOUT, "still {found:?}");
-        std::thread::sleep(Duration::from_millis(50));
     }
 }
 

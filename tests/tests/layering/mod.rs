@@ -163,6 +163,7 @@ const TOP: &[&str] = &[
     "tenure-service-tests",
     "tenure-sim",
     "tenure-upgrade",
+    "tenure-wait",
 ];
 
 /// What the pure crates' clippy.toml must ban: anything that two replicas would see differently.

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import tenure
+import tenure.alembic
 import tenure.testing
 
 
@@ -62,7 +63,7 @@ def describe_setting(variable: str) -> Iterator[str]:
 
 
 def inventory(variables: list[str]) -> Iterator[str]:
-    for module in (tenure, tenure.testing):
+    for module in (tenure, tenure.alembic, tenure.testing):
         for name in module.__all__:
             yield from describe(f"{module.__name__}.{name}", getattr(module, name))
     for variable in variables:

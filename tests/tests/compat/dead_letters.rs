@@ -2,16 +2,28 @@
 
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use serde_json::{Map, Value};
 use tenure_harness::process::Process;
 use tenure_harness::servers::Kafka;
+use tenure_harness::wait::TIMEOUT;
 
-use crate::nodes::{Nodes, TIMEOUT};
-use crate::release::{CURRENT, Release, WITH_SERVICE, succeed};
+use crate::nodes::Nodes;
+use crate::release::{CURRENT, LAST, Release, WITH_OUTBOX, WITH_SERVICE, succeed};
 use crate::sinks::Store;
+use crate::stored::compare;
 
 const DRIVERS: [&str; 4] = ["postgres", "postgres-sqlx", "mysql", "sqlite"];
 const BILLS: &str = "SELECT cents FROM bills ORDER BY 1";
 const BINARY: &[u8] = b"'\\\0\xff";
+
+const COMMANDS: [&str; 6] = [
+    "list shop",
+    "show shop -- ID",
+    "discard shop --all -r test --dry-run",
+    "retry shop --matching refund -r test",
+    "list shop --deferred",
+    "discard shop --all -r test",
+];
 
 /// Two valid records, two that the handler rejects until it is fixed, and two that cannot be decoded.
 const VALUES: [Option<&[u8]>; 6] =
@@ -23,7 +35,7 @@ fn recorded_dead_letters_are_listed_and_retried() {
         DRIVERS.into_iter().flat_map(|driver| WITH_SERVICE.map(|release| (driver, release)))
     {
         let Some(store) = Store::empty(driver) else { continue };
-        let shop = |release: Release, command| release.shop(&[command, driver, &url(&store)]);
+        let shop = |release: Release, command| release.shop(&[command, driver, &store.url()]);
         store.load(
             &release.recorded(&format!("dead-letters/{driver}.sql"), || record(driver, release)),
         );
@@ -41,24 +53,63 @@ fn recorded_dead_letters_are_listed_and_retried() {
 }
 
 #[test]
-#[ignore = "full tier"]
-fn released_retry_leaves_the_letters_that_an_operator_has_made_due() {
-    for release in WITH_SERVICE {
-        let Some(store) = Store::empty("postgres") else { return };
-        store.load(&std::fs::read_to_string(release.file("dead-letters/postgres.sql")).unwrap());
-        let mut retry = CURRENT.tenure();
-        retry.args(["letters", "retry", "shop", "--all", "-r", "test"]);
-        succeed(retry.env("DATABASE_URL", url(&store)));
+fn letters_commands_keep_their_exit_codes_and_json_keys() {
+    for release in WITH_OUTBOX {
+        let Some(store) = recorded_letters(release) else { return };
+        let recorded = release.recorded("dead-letters/commands.json", || {
+            run_commands(release, &recorded_letters(release).unwrap()).to_string()
+        });
 
-        assert_eq!(release.shop(&["retry", "postgres", &url(&store)]), "0 handled, 0 failed");
-        assert_eq!(store.column("SELECT count(*) FROM tenure_deferred"), ["4"]);
-        assert_eq!(store.column(BILLS), ["1", "6"]);
+        let (recorded, found) =
+            (serde_json::from_str(&recorded).unwrap(), run_commands(CURRENT, &store));
+        let mut differences = Vec::new();
+        compare("", &recorded, &found, false, &mut differences);
+        assert_eq!(differences, [""; 0], "{release:?}");
     }
 }
 
-fn url(store: &Store) -> String {
-    let scheme = if matches!(store, Store::Sqlite(_)) { "sqlite:" } else { "" };
-    format!("{scheme}{}", store.address())
+#[test]
+fn retry_of_the_last_release_leaves_the_letters_that_an_operator_has_made_due() {
+    let Some(()) = LAST.require_source() else { return };
+    retry_leaves_due_letters(LAST);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn retry_of_earlier_releases_leaves_the_letters_that_an_operator_has_made_due() {
+    WITH_SERVICE.into_iter().filter(|release| *release != LAST).for_each(retry_leaves_due_letters);
+}
+
+fn retry_leaves_due_letters(release: Release) {
+    let Some(store) = recorded_letters(release) else { return };
+    let mut retry = CURRENT.tenure();
+    retry.args(["letters", "retry", "shop", "--all", "-r", "test"]);
+    succeed(retry.env("DATABASE_URL", store.url()));
+
+    assert_eq!(release.shop(&["retry", "postgres", &store.url()]), "0 handled, 0 failed");
+    assert_eq!(store.column("SELECT count(*) FROM tenure_deferred"), ["4"]);
+    assert_eq!(store.column(BILLS), ["1", "6"]);
+}
+
+fn recorded_letters(release: Release) -> Option<Store> {
+    let store = Store::empty("postgres")?;
+    let dump = release.recorded("dead-letters/postgres.sql", || record("postgres", release));
+    store.load(&dump);
+    Some(store)
+}
+
+/// The output of each of [`COMMANDS`], which must succeed.
+fn run_commands(release: Release, store: &Store) -> Value {
+    let id = &store.column("SELECT min(id) FROM tenure_dead_letter")[0];
+
+    let mut outputs = Map::new();
+    for command in COMMANDS {
+        let mut tenure = release.tenure();
+        tenure.args(["letters", "-o", "json"]).env("DATABASE_URL", store.url());
+        tenure.args(command.split(' ').map(|word| if word == "ID" { id } else { word }));
+        outputs.insert(command.to_owned(), serde_json::from_str(&succeed(&mut tenure)).unwrap());
+    }
+    outputs.into()
 }
 
 fn record(driver: &str, release: Release) -> String {
@@ -67,7 +118,7 @@ fn record(driver: &str, release: Release) -> String {
 
     let nodes = Nodes::start(release, 1, "");
     let mut shop = release.program("shop");
-    shop.args(["run", driver, &url(&store)]).env("KAFKA_BOOTSTRAP", kafka.bootstrap());
+    shop.args(["run", driver, &store.url()]).env("KAFKA_BOOTSTRAP", kafka.bootstrap());
     let mut shop = Process::spawn("shop", shop.env("TENURE_COORDINATORS", &nodes.addresses()[0]));
 
     shop.wait_for_line(|line| line.contains("dead letter"), TIMEOUT).unwrap();

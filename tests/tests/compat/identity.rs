@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use tenure_harness::process::Process;
+use tenure_harness::wait::TIMEOUT;
 
-use crate::nodes::{Nodes, TIMEOUT};
+use crate::nodes::Nodes;
 use crate::release::{CURRENT, SECOND, fail, read_tree, succeed, write_tree};
 
 #[test]

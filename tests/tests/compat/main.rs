@@ -7,7 +7,9 @@
 
 mod dead_letters;
 mod flags;
+mod forwarding;
 mod identity;
+mod metrics;
 mod migration;
 mod nodes;
 mod old_clients;
@@ -20,6 +22,7 @@ mod services;
 mod settings;
 mod shop;
 mod sinks;
+mod sql;
 mod stored;
 mod upgrade;
 mod variables;

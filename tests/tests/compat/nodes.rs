@@ -5,21 +5,19 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
 use tenure_harness::cluster::block_on;
 use tenure_harness::process::Process;
-use tenure_harness::servers::{free_port, wait_until};
+use tenure_harness::servers::free_port;
+use tenure_harness::wait::{TIMEOUT, eventually};
 use tenure_proto::v1;
 use tenure_proto::v1::cluster_client::ClusterClient;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_sdk::session::{Channel, CommittedOffset, CoordinatorClient, Repeat};
 
 use crate::release::{CURRENT, Release};
-
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The client and Raft ports in the recorded data directories. They are outside the range of `free_port`.
 const RECORDED_PORTS: (u16, u16) = (7490, 7491);
@@ -52,8 +50,7 @@ impl Nodes {
         let lock = File::create(std::env::temp_dir().join("tenure-compat-ports.lock")).unwrap();
         lock.lock().unwrap();
         for port in [RECORDED_PORTS.0, RECORDED_PORTS.1] {
-            let is_free = wait_until(TIMEOUT, || TcpListener::bind(("127.0.0.1", port)).is_ok());
-            assert!(is_free, "port {port} is in use");
+            eventually(|| TcpListener::bind(("127.0.0.1", port)).err(), Option::is_none);
         }
 
         let nodes = Self::new([(1, RECORDED_PORTS)].into(), Some(lock));
@@ -93,10 +90,11 @@ impl Nodes {
     }
 
     /// Repeats a command until it succeeds.
+    #[track_caller]
     pub(crate) fn retry(&self, release: Release, arguments: &str) {
-        let (mut command, mut last) = (self.tenure(release, arguments), None);
-        let done = poll(|| last.insert(command.output().unwrap()).status.success());
-        assert!(done, "{arguments}: {last:?}\n{}", self.logs());
+        let mut command = self.tenure(release, arguments);
+        let run = || (arguments, command.output().unwrap());
+        eventually(run, |(_, output)| output.status.success());
     }
 
     /// The JSON output of a command of the working tree; null if it prints none.
@@ -105,8 +103,9 @@ impl Nodes {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
-    pub(crate) fn wait_for(&self, what: &str, condition: impl FnMut() -> bool) {
-        assert!(poll(condition), "timed out: {what}\n{}", self.logs());
+    #[track_caller]
+    pub(crate) fn wait_for(&self, what: &str, mut condition: impl FnMut() -> bool) {
+        eventually(|| (what, condition()), |(_, holds)| *holds);
     }
 
     /// The committed offsets of the group `offsets`, in partition order.
@@ -168,6 +167,15 @@ impl Nodes {
     }
 }
 
+impl Drop for Nodes {
+    #[allow(clippy::print_stderr, reason = "the test runner captures it")]
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("the nodes printed:\n{}", self.logs());
+        }
+    }
+}
+
 /// Makes a repeatable gRPC call that must succeed.
 fn call<T, F>(addresses: Vec<String>, send: impl Fn(Channel) -> F) -> T
 where
@@ -175,15 +183,4 @@ where
 {
     let client = CoordinatorClient::new(addresses);
     block_on(client.call(Repeat::Safe, TIMEOUT, send)).unwrap().into_inner()
-}
-
-/// Waits for a condition that is costly to check: a tight loop would take the CPU from the nodes.
-fn poll(mut condition: impl FnMut() -> bool) -> bool {
-    wait_until(TIMEOUT, || {
-        let holds = condition();
-        if !holds {
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        holds
-    })
 }

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 
 use futures::channel::mpsc;
 use tenure_harness::cluster::block_on;
+use tenure_harness::wait::TIMEOUT;
 use tenure_model::TopicId;
 use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_proto::v1::membership_client::MembershipClient;
@@ -14,7 +15,7 @@ use tenure_proto::v1::session_up::Up;
 use tenure_proto::{CODE_METADATA_KEY, v1};
 use tenure_sdk::session::{Channel, CoordinatorClient, Credentials};
 
-use crate::nodes::{Nodes, TIMEOUT};
+use crate::nodes::Nodes;
 use crate::release::{CURRENT, SECOND, succeed};
 use crate::upgrade::transfer_leadership;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::{env, fs};
 
 use tenure_harness::process::tenure_bin;
+use tenure_harness::servers::{Missing, require};
 use tenure_sdk::sink::BoxError;
 
 use crate::{service, shop};
@@ -17,11 +17,17 @@ pub(crate) const FIRST: Release = Release("28246fe");
 pub(crate) const SECOND: Release = Release("c5269d3");
 /// The release at feature level 2, and the first with `Service` and the Python package.
 pub(crate) const THIRD: Release = Release("c8639e2");
-pub(crate) const RELEASES: [Release; 3] = [FIRST, SECOND, THIRD];
+/// The release at feature level 3, and the first with deferred records and the outbox.
+pub(crate) const FOURTH: Release = Release("4209748");
+pub(crate) const RELEASES: [Release; 4] = [FIRST, SECOND, THIRD, FOURTH];
+/// The only release that is built outside the full tier. `tests/run` builds its programs in advance.
+pub(crate) const LAST: Release = FOURTH;
 /// The releases whose nodes can be upgraded in place, with their feature levels.
-pub(crate) const UPGRADABLE: [(Release, u32); 2] = [(SECOND, 1), (THIRD, 2)];
+pub(crate) const UPGRADABLE: [(Release, u32); 3] = [(SECOND, 1), (THIRD, 2), (FOURTH, 3)];
 /// The releases that have `Service` and the Python package.
-pub(crate) const WITH_SERVICE: [Release; 1] = [THIRD];
+pub(crate) const WITH_SERVICE: [Release; 2] = [THIRD, FOURTH];
+/// The releases that have deferred records, the outbox and `tenure letters`.
+pub(crate) const WITH_OUTBOX: [Release; 1] = [FOURTH];
 /// The working tree.
 pub(crate) const CURRENT: Release = Release("current");
 
@@ -59,13 +65,28 @@ impl Release {
         self.run("shop", shop::run, arguments)
     }
 
+    /// The service that defers and publishes.
+    pub(crate) fn forwarder(self) -> Command {
+        if self == CURRENT {
+            return Command::new(env!("CARGO_BIN_EXE_forwarder"));
+        }
+        self.program("forwarder")
+    }
+
+    /// `None` if the clone's history lacks this release and the test is skipped.
+    pub(crate) fn require_source(self) -> Option<()> {
+        let output =
+            Command::new("compat/build-release").args([self.0, "source"]).output().unwrap();
+        let missing = Missing::new("a release", String::from_utf8_lossy(&output.stderr).trim());
+        require(output.status.success().then_some(()).ok_or(missing))
+    }
+
     pub(crate) fn program(self, name: &str) -> Command {
         Command::new(self.build(name))
     }
 
     /// Builds an artifact of this release from git history, unless it is cached.
     pub(crate) fn build(self, name: &str) -> PathBuf {
-        let _building = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
         succeed(Command::new("compat/build-release").args([self.0, name])).trim().into()
     }
 
@@ -78,9 +99,6 @@ impl Release {
         main(&arguments).unwrap_or_else(|error| panic!("{arguments:?}: {error:#}"))
     }
 }
-
-/// The releases share one target directory.
-pub(crate) static BUILDING: Mutex<()> = Mutex::new(());
 
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn succeed(command: &mut Command) -> String {

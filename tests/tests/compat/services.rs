@@ -16,24 +16,35 @@ use tenure_harness::cluster::block_on;
 use tenure_harness::process::Process;
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Kafka, require};
+use tenure_harness::wait::TIMEOUT;
 
-use crate::nodes::{Nodes, TIMEOUT};
-use crate::release::{CURRENT, THIRD};
+use crate::nodes::Nodes;
+use crate::release::{CURRENT, LAST, Release, THIRD, WITH_SERVICE};
 use crate::sinks::Store;
 use crate::upgrade::RAFT;
 
-const PARTITIONS: u16 = 8;
+pub(crate) const PARTITIONS: u16 = 8;
 const RECORD_INTERVAL: Duration = Duration::from_millis(10);
 /// Longer than a lease.
 const OUTAGE: Duration = Duration::from_secs(15);
 
 #[test]
+fn services_of_the_last_release_survive_the_upgrade_and_share_their_group_with_current_ones() {
+    let Some(()) = LAST.require_source() else { return };
+    upgrade_and_roll_back(LAST);
+}
+
+#[test]
 #[ignore = "full tier"]
-fn released_services_survive_the_upgrade_and_share_their_group_with_current_ones() {
+fn services_of_earlier_releases_survive_the_upgrade_and_share_their_group_with_current_ones() {
+    WITH_SERVICE.into_iter().filter(|release| *release != LAST).for_each(upgrade_and_roll_back);
+}
+
+fn upgrade_and_roll_back(release: Release) {
     let Some(package) = require(Package::shared()) else { return };
-    let released = Package::of(&THIRD.build("source"), &THIRD.build("libtenure_python.so"));
-    THIRD.build("shop");
-    let Some(mut shop) = Shop::open() else { return };
+    let released = Package::of(&release.build("source"), &release.build("libtenure_python.so"));
+    release.build("shop");
+    let Some(mut shop) = Shop::open(release) else { return };
 
     let old = [shop.released_rust(), shop.python(&released)];
     shop.runs_on(2);
@@ -50,12 +61,14 @@ fn released_services_survive_the_upgrade_and_share_their_group_with_current_ones
     let new_rust = shop.current_rust();
     shop.runs_on(4);
 
-    // Members that continue work through an outage, and those of the earlier release stop.
+    // Members work through an outage, except those of the third release, which stop.
+    let (least, most) =
+        if release == THIRD { (2, PARTITIONS / 2) } else { (PARTITIONS, PARTITIONS) };
     (1..=3).for_each(|node| shop.nodes.kill(node));
     thread::sleep(OUTAGE);
     let produced = shop.feed.count();
-    shop.nodes.wait_for("rows without coordinators", || shop.partitions_past(produced) >= 2);
-    assert!(shop.partitions_past(produced) <= PARTITIONS / 2);
+    shop.nodes.wait_for("rows without coordinators", || shop.partitions_past(produced) >= least);
+    assert!(shop.partitions_past(produced) <= most);
     (1..=3).for_each(|node| shop.nodes.run(node, CURRENT, "existing"));
     shop.runs_on(4);
 
@@ -75,6 +88,7 @@ fn released_services_survive_the_upgrade_and_share_their_group_with_current_ones
 }
 
 struct Shop {
+    release: Release,
     feed: Feed,
     nodes: Nodes,
     store: Store,
@@ -82,11 +96,12 @@ struct Shop {
 }
 
 impl Shop {
-    fn open() -> Option<Self> {
+    fn open(release: Release) -> Option<Self> {
         let (kafka, store) = (require(Kafka::start_with(""))?, Store::empty("postgres")?);
         kafka.create_topic("orders", PARTITIONS);
         store.column("CREATE TABLE bills (cents bigint)");
-        Some(Self { nodes: Nodes::start(THIRD, 3, RAFT), feed: Feed::start(&kafka), store, kafka })
+        let nodes = Nodes::start(release, 3, RAFT);
+        Some(Self { release, nodes, feed: Feed::start(&kafka), store, kafka })
     }
 
     fn variables(&self) -> [(&'static str, String); 3] {
@@ -106,7 +121,7 @@ impl Shop {
     }
 
     fn released_rust(&self) -> Process {
-        self.spawn(THIRD.program("shop").args(["run", "postgres", &self.store.address()]))
+        self.spawn(self.release.program("shop").args(["run", "postgres", &self.store.address()]))
     }
 
     /// Runs in this process until the result is dropped.
@@ -157,14 +172,14 @@ impl Shop {
 }
 
 /// Produces 1, 2, 3 and so on, to one partition after the other.
-struct Feed {
+pub(crate) struct Feed {
     count: Arc<AtomicU64>,
     stop: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Feed {
-    fn start(kafka: &Kafka) -> Self {
+    pub(crate) fn start(kafka: &Kafka) -> Self {
         let producer: BaseProducer =
             kafka.client_config().set("enable.idempotence", "true").create().unwrap();
         let (count, (stop, stopped)) = (Arc::new(AtomicU64::new(0)), mpsc::channel());
@@ -187,7 +202,7 @@ impl Feed {
         self.count.load(Ordering::SeqCst)
     }
 
-    fn end(self) -> u64 {
+    pub(crate) fn end(self) -> u64 {
         drop(self.stop);
         self.thread.join().unwrap();
         self.count.load(Ordering::SeqCst)

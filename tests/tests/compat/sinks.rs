@@ -7,15 +7,18 @@ use std::process::Command;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::{Offset, TopicPartitionList};
 use tempfile::TempDir;
-use tenure_harness::servers::{Kafka, MariaDb, Postgres, Redis, require, wait_until};
+use tenure_harness::servers::{Kafka, MariaDb, Postgres, Redis, require};
+use tenure_harness::wait::{TIMEOUT, eventually};
 
-use crate::nodes::TIMEOUT;
-use crate::release::{CURRENT, RELEASES, Release, read_tree, succeed, write_tree};
+use crate::release::{CURRENT, LAST, RELEASES, Release, read_tree, succeed, write_tree};
 
 const SINKS: [&str; 8] =
     ["sqlite", "object-store", "postgres", "postgres-sqlx", "http", "mysql", "redis", "kafka"];
 
-/// Both tests use one transactional ID at the shared broker.
+/// The transactional ID of the Kafka sink, and the group that stores its fence.
+const GROUP: &str = "tenure/orders/7";
+
+/// All tests use one transactional ID at the shared broker.
 static KAFKA: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 #[test]
@@ -32,10 +35,20 @@ fn recorded_fences_refuse_earlier_epochs_and_keep_their_offsets() {
 }
 
 #[test]
+fn sinks_of_the_last_release_and_current_ones_take_turns_at_one_fence() {
+    let Some(()) = LAST.require_source() else { return };
+    take_turns(LAST);
+}
+
+#[test]
 #[ignore = "full tier"]
-fn released_and_current_sinks_take_turns_at_one_fence() {
+fn sinks_of_earlier_releases_and_current_ones_take_turns_at_one_fence() {
+    RELEASES.into_iter().filter(|release| *release != LAST).for_each(take_turns);
+}
+
+fn take_turns(release: Release) {
     let _exclusive = KAFKA.lock();
-    for (sink, release) in combinations() {
+    for sink in SINKS {
         for (first, second) in [(CURRENT, release), (release, CURRENT)] {
             let Some(store) = Store::empty(sink) else { continue };
 
@@ -105,6 +118,12 @@ impl Store {
         }
     }
 
+    /// `DATABASE_URL`.
+    pub(crate) fn url(&self) -> String {
+        let scheme = if matches!(self, Self::Sqlite(_)) { "sqlite:" } else { "" };
+        format!("{scheme}{}", self.address())
+    }
+
     /// The values of a query that returns one column.
     pub(crate) fn column(&self, query: &str) -> Vec<String> {
         let rows = match self {
@@ -143,13 +162,7 @@ impl Store {
                 let key = server.call(&["KEYS", "*"]);
                 format!("HSET {key} {}", server.call(&["HGETALL", &key]).replace('\n', " "))
             }
-            Self::Kafka(broker, topic) => {
-                let mut list = TopicPartitionList::new();
-                list.add_partition(topic, 0);
-                let list = fence_group(broker).committed_offsets(list, TIMEOUT).unwrap();
-                let committed = list.find_partition(topic, 0).unwrap();
-                format!("{} {}", committed.offset().to_raw().unwrap(), committed.metadata())
-            }
+            Self::Kafka(broker, topic) => CommittedFence { broker, group: GROUP, topic }.dump(),
         }
     }
 
@@ -165,23 +178,42 @@ impl Store {
             Self::Postgres(server, database) => drop(server.sql(database, dump)),
             Self::Mysql(server, database) => drop(server.sql(database, dump)),
             Self::Redis(server) => drop(server.call(&dump.split_whitespace().collect::<Vec<_>>())),
-            Self::Kafka(broker, topic) => {
-                let (offset, metadata) = dump.trim().split_once(' ').unwrap();
-                let mut list = TopicPartitionList::new();
-                let mut committed = list.add_partition(topic, 0);
-                committed.set_offset(Offset::Offset(offset.parse().unwrap())).unwrap();
-                committed.set_metadata(metadata);
-
-                let group = fence_group(broker);
-                assert!(wait_until(TIMEOUT, || group.commit(&list, CommitMode::Sync).is_ok()));
-            }
+            Self::Kafka(broker, topic) => CommittedFence { broker, group: GROUP, topic }.load(dump),
         }
     }
 }
 
-/// A client of the Kafka group whose committed offset is the fence.
-fn fence_group(broker: &Kafka) -> BaseConsumer {
-    broker.client_config().set("group.id", "tenure/orders/7").create().unwrap()
+/// A fence in Kafka: the offset that a group has committed for a topic's first partition.
+pub(crate) struct CommittedFence<'a> {
+    pub(crate) broker: &'a Kafka,
+    pub(crate) group: &'a str,
+    pub(crate) topic: &'a str,
+}
+
+impl CommittedFence<'_> {
+    /// `OFFSET METADATA`.
+    pub(crate) fn dump(&self) -> String {
+        let mut list = TopicPartitionList::new();
+        list.add_partition(self.topic, 0);
+        let list = self.client().committed_offsets(list, TIMEOUT).unwrap();
+        let committed = list.find_partition(self.topic, 0).unwrap();
+        format!("{} {}", committed.offset().to_raw().unwrap(), committed.metadata())
+    }
+
+    pub(crate) fn load(&self, dump: &str) {
+        let (offset, metadata) = dump.trim().split_once(' ').unwrap();
+        let mut list = TopicPartitionList::new();
+        let mut committed = list.add_partition(self.topic, 0);
+        committed.set_offset(Offset::Offset(offset.parse().unwrap())).unwrap();
+        committed.set_metadata(metadata);
+
+        let client = self.client();
+        eventually(|| client.commit(&list, CommitMode::Sync).err(), Option::is_none);
+    }
+
+    fn client(&self) -> BaseConsumer {
+        self.broker.client_config().set("group.id", self.group).create().unwrap()
+    }
 }
 
 /// A SQL dump without comments and client commands.

@@ -74,7 +74,13 @@ fn check(nodes: &mut Nodes, release: Release, recording: &Recording) {
 }
 
 /// Checks that `found` has every key of `recorded` with the same type and, if `values` is set, the same stored values.
-fn compare(path: &str, recorded: &Value, found: &Value, values: bool, out: &mut Vec<String>) {
+pub(crate) fn compare(
+    path: &str,
+    recorded: &Value,
+    found: &Value,
+    values: bool,
+    out: &mut Vec<String>,
+) {
     match (recorded, found) {
         (Value::Object(recorded), Value::Object(found)) => {
             for (key, recorded) in recorded {
@@ -105,7 +111,15 @@ fn compare(path: &str, recorded: &Value, found: &Value, values: bool, out: &mut 
 /// Whether the value of a key comes from stored data, as opposed to clocks, heartbeats and explanations.
 fn is_stored(key: &str) -> bool {
     let of_request = ["revision", "index", "diagnosis", "lease_remaining_ms"];
-    let of_heartbeats = ["error", "not_advancing", "position", "end_offset", "still_ms"];
+    let of_heartbeats = [
+        "error",
+        "health",
+        "no_progress_ms",
+        "not_advancing",
+        "position",
+        "end_offset",
+        "still_ms",
+    ];
     !of_request.contains(&key) && !of_heartbeats.contains(&key) && !key.starts_with("lag")
 }
 

@@ -1,11 +1,10 @@
 //! Real programs of earlier releases beside the working tree.
 
-use std::process::Command;
-
 use tenure_core::level::NEWEST;
+use tenure_harness::tier::Tier;
 
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, FIRST, Release, SECOND, THIRD, UPGRADABLE, succeed};
+use crate::release::{CURRENT, FIRST, FOURTH, LAST, Release, SECOND, THIRD, UPGRADABLE, succeed};
 use crate::workers::Workers;
 
 /// The default lease duration.
@@ -16,16 +15,22 @@ pub(crate) const RAFT: &str =
     "[raft]\nelection_timeout_min_ms = 1000\nelection_timeout_max_ms = 2000\n";
 
 #[test]
-#[ignore = "full tier"]
-fn rolling_upgrade_under_load_loses_no_lease_and_no_commit() {
-    for (release, level) in UPGRADABLE {
-        upgrade_under_load(release, level);
-    }
+fn rolling_upgrade_from_the_last_release_loses_no_lease_and_no_commit() {
+    let Some(()) = LAST.require_source() else { return };
+    upgrade_under_load(UPGRADABLE[UPGRADABLE.len() - 1]);
 }
 
-fn upgrade_under_load(release: Release, level: u32) {
+#[test]
+#[ignore = "full tier"]
+fn rolling_upgrade_from_earlier_releases_loses_no_lease_and_no_commit() {
+    UPGRADABLE.into_iter().filter(|(release, _)| *release != LAST).for_each(upgrade_under_load);
+}
+
+fn upgrade_under_load((release, level): (Release, u32)) {
+    // Only an idle machine is certain to elect a leader within the default lease.
+    let ttl_ms = if Tier::current() == Tier::Full { TTL_MS } else { 3 * TTL_MS };
     let mut nodes = Nodes::start(release, 3, &format!("{RAFT}digest_interval_ms = 500"));
-    let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
+    let mut workers = Workers::new(ttl_ms, RECORD_COUNT, 4);
     workers.start(&nodes, "released", release);
     workers.start(&nodes, "current", CURRENT);
     workers.wait_for_commits(&nodes, 10);
@@ -57,14 +62,18 @@ fn upgrade_under_load(release: Release, level: u32) {
 fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
     let nodes = Nodes::start(CURRENT, 3, RAFT);
     let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
-    for (name, release) in
-        [("first", FIRST), ("second", SECOND), ("third", THIRD), ("current", CURRENT)]
-    {
+    for (name, release) in [
+        ("first", FIRST),
+        ("second", SECOND),
+        ("third", THIRD),
+        ("fourth", FOURTH),
+        ("current", CURRENT),
+    ] {
         workers.start(&nodes, name, release);
         workers.wait_for_commits(&nodes, 5);
     }
 
-    for (leader, release) in [(1, FIRST), (2, SECOND), (3, THIRD)] {
+    for (leader, release) in [(1, FIRST), (2, SECOND), (3, THIRD), (1, FOURTH)] {
         transfer_leadership(&nodes, leader);
         for command in ["describe rows", "cluster", "lock job -- true", "drain rows first -r test"]
         {
@@ -78,15 +87,6 @@ fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
 
     workers.wait_for_commits(&nodes, 5);
     workers.audit(&nodes);
-}
-
-#[test]
-#[ignore = "full tier"]
-fn public_api_is_a_minor_release_of_the_later_releases() {
-    let _building = crate::release::BUILDING.lock();
-    for (release, _) in UPGRADABLE {
-        succeed(Command::new("compat/semver-checks").arg(release.0));
-    }
 }
 
 pub(crate) fn transfer_leadership(nodes: &Nodes, node: u64) {

@@ -53,6 +53,8 @@ fn released_values_keep_their_meaning() {
         ("TENURE_DEAD_LETTERS_IN_A_ROW=0", |all| all.dead_letters_in_a_row == 0),
         ("TENURE_STARTUP_TIMEOUT=24h", |all| all.startup_timeout.as_secs() == 86_400),
         ("TENURE_SHUTDOWN_TIMEOUT=500ms", |all| all.shutdown_timeout.as_millis() == 500),
+        ("TENURE_ATTEMPTS_MAX=3", |all| all.attempts_max == 3),
+        ("TENURE_REPORT_REASONS=off", |all| !all.report_reasons),
         ("TENURE_MIRROR= ", |all| all.mirror.is_none()),
     ];
 

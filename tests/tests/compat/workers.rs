@@ -5,8 +5,9 @@ use std::fs;
 use std::thread::{self, JoinHandle};
 
 use tenure_harness::process::Process;
+use tenure_harness::wait::TIMEOUT;
 
-use crate::nodes::{Nodes, TIMEOUT};
+use crate::nodes::Nodes;
 use crate::release::{CURRENT, Release};
 use crate::service;
 

@@ -31,7 +31,7 @@ pub use self::proxy::KafkaProxy;
 pub use self::secured::{Access, SecuredKafka};
 pub use self::transactions::wait_for_markers;
 use super::guarded::Guarded;
-use super::{Missing, downloads, free_port, refuse_in_fast_tier, unique_name, wait_until};
+use super::{Missing, downloads, free_port, unique_name, wait_until};
 
 const PART: &str = "Kafka";
 /// Folder of the jars below the downloads; the version that `tests/run` fetches.
@@ -66,17 +66,19 @@ impl Kafka {
     /// Rack of a broker that this starts.
     pub const RACK: &str = "rack-1";
 
+    /// The variable with the address of the broker that test processes share.
+    pub const SHARED_VARIABLE: &str = "TENURE_TEST_SHARED_KAFKA";
+
     /// Starts a broker, in about four seconds.
     ///
     /// # Errors
     ///
-    /// [`Missing`] where Java or the jars are not found or in the fast tier.
+    /// [`Missing`] where Java or the jars are not found.
     ///
     /// # Panics
     ///
     /// When Kafka is there and does not start.
     pub fn start() -> Result<Self, Missing> {
-        refuse_in_fast_tier(PART)?;
         if let Ok(bootstrap) = env::var("KAFKA_BOOTSTRAP") {
             assert!(answers(&bootstrap), "no broker answers at KAFKA_BOOTSTRAP={bootstrap}");
             return Ok(Self { bootstrap, server: None });
@@ -98,7 +100,6 @@ impl Kafka {
         format_options: &[&str],
         mut configure: impl FnMut(&Path, u16, u16) -> String,
     ) -> Result<Self, Missing> {
-        refuse_in_fast_tier(PART)?;
         let class_path = class_path()?;
 
         let mut last_log = String::new();
@@ -114,7 +115,7 @@ impl Kafka {
         panic!("Kafka did not start; the end of its log:\n{last_log}");
     }
 
-    /// The one broker of this test process, started by the first caller. Tests keep apart by
+    /// The broker that `tests/run` has started for all tests, or else one for this test process. Tests keep apart by
     /// topic names, see [`Kafka::new_topic`].
     ///
     /// # Errors
@@ -122,7 +123,11 @@ impl Kafka {
     /// As [`Kafka::start`].
     pub fn shared() -> Result<&'static Self, Missing> {
         static SHARED: OnceLock<Result<Kafka, Missing>> = OnceLock::new();
-        SHARED.get_or_init(Self::start).as_ref().map_err(Clone::clone)
+        let attach = || match env::var(Self::SHARED_VARIABLE) {
+            Ok(bootstrap) => Ok(Self { bootstrap, server: None }),
+            Err(_) => Self::start(),
+        };
+        SHARED.get_or_init(attach).as_ref().map_err(Clone::clone)
     }
 
     /// Value for `bootstrap.servers`.
@@ -318,7 +323,7 @@ impl Kafka {
         let command = [
             "java",
             "-Xms128m",
-            "-Xmx512m",
+            "-Xmx1g",
             "-XX:+UseSerialGC",
             "-XX:TieredStopAtLevel=1",
             "-Dlog4j2.configurationFile=log4j2.properties",

@@ -2,6 +2,8 @@
 
 mod failover;
 
+use std::fs::File;
+use std::io::Write as _;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,12 +15,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 pub use self::failover::Frozen;
 use super::guarded::{Guarded, User};
-use super::{
-    Certificates, Missing, PASSWORD, SERVICE, free_port, refuse_in_fast_tier, unique_name,
-    wait_until,
-};
+use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, unique_name, wait_until};
 
 const PART: &str = "PostgreSQL";
+const NOT_OWN: &str = "the test has started a server of its own";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Another process may take the port between the look and the start.
 const START_ATTEMPTS: usize = 3;
@@ -32,17 +32,21 @@ pub(super) const SCRAM_SECRET: &str = "SCRAM-SHA-256$16:dGVudXJlLXRlc3Qtc2FsdA==
 /// password. Its commits are durable as in production. Dropping it stops it and removes its data.
 #[derive(Debug)]
 pub struct Postgres {
-    server: Guarded,
+    /// `None` if another process runs it.
+    server: Option<Guarded>,
     programs: PathBuf,
     port: u16,
 }
 
 impl Postgres {
+    /// The variable with the port of the server that test processes share.
+    pub const SHARED_VARIABLE: &str = "TENURE_TEST_SHARED_POSTGRES";
+
     /// Starts a server, in about a second.
     ///
     /// # Errors
     ///
-    /// [`Missing`] where no `initdb` is found or in the fast tier.
+    /// [`Missing`] where no `initdb` is found.
     ///
     /// # Panics
     ///
@@ -87,24 +91,18 @@ impl Postgres {
 
     /// Stops the server without a checkpoint, starts it again and waits for its recovery.
     pub fn restart(&mut self) {
-        let starts = self.server.log().matches(READY).count();
+        let starts = self.own().log().matches(READY).count();
         let pid = Pid::from_raw(self.pid().cast_signed()).expect("a process id is positive");
         kill_process(pid, Signal::QUIT).expect("the server runs");
-        assert!(wait_until(START_TIMEOUT, || !self.server.is_running()), "PostgreSQL did not stop");
+        assert!(wait_until(START_TIMEOUT, || !self.own().is_running()), "PostgreSQL did not stop");
 
-        self.server.restart();
-        let is_ready = || self.server.log().matches(READY).count() > starts;
-        assert!(wait_until(START_TIMEOUT, is_ready), "{}", self.server.log_tail());
+        self.server.as_mut().expect(NOT_OWN).restart();
+        let is_ready = || self.own().log().matches(READY).count() > starts;
+        assert!(wait_until(START_TIMEOUT, is_ready), "{}", self.own().log_tail());
     }
 
     fn start_from(create: &impl Fn(&Path, &Path, Option<User>)) -> Result<Self, Missing> {
-        refuse_in_fast_tier(PART)?;
-        let programs = find_programs().ok_or_else(|| {
-            Missing::new(
-                PART,
-                "no initdb found; apt-get install postgresql, or run tests/run as root",
-            )
-        })?;
+        let programs = programs()?;
         let mut last_log = String::new();
         for _ in 0..START_ATTEMPTS {
             match Self::start_once(&programs, create) {
@@ -115,7 +113,7 @@ impl Postgres {
         panic!("PostgreSQL did not start; the end of its log:\n{last_log}");
     }
 
-    /// The one server of this test process, started by the first caller. Tests keep apart by
+    /// The server that `tests/run` has started for all tests, or else one for this test process. Tests keep apart by
     /// [`Postgres::new_database`].
     ///
     /// # Errors
@@ -123,7 +121,14 @@ impl Postgres {
     /// As [`Postgres::start`].
     pub fn shared() -> Result<&'static Self, Missing> {
         static SHARED: OnceLock<Result<Postgres, Missing>> = OnceLock::new();
-        SHARED.get_or_init(Self::start).as_ref().map_err(Clone::clone)
+        let attach = || match env::var(Self::SHARED_VARIABLE) {
+            Ok(port) => {
+                let port = port.parse().expect("the variable is a port");
+                Ok(Self { server: None, programs: programs()?, port })
+            }
+            Err(_) => Self::start(),
+        };
+        SHARED.get_or_init(attach).as_ref().map_err(Clone::clone)
     }
 
     /// URL of the database `postgres`.
@@ -148,7 +153,7 @@ impl Postgres {
     /// Path of one of the [`Certificates`] of a secured server.
     #[must_use]
     pub fn file(&self, name: &str) -> String {
-        self.server.file(name)
+        self.own().file(name)
     }
 
     /// Port on 127.0.0.1.
@@ -160,7 +165,7 @@ impl Postgres {
     /// Process id of the server's first process.
     #[must_use]
     pub fn pid(&self) -> u32 {
-        self.server.pid()
+        self.own().pid()
     }
 
     /// Makes an empty database and returns its name.
@@ -194,6 +199,10 @@ impl Postgres {
         psql
     }
 
+    fn own(&self) -> &Guarded {
+        self.server.as_ref().expect(NOT_OWN)
+    }
+
     fn start_once(
         programs: &Path,
         create: &impl Fn(&Path, &Path, Option<User>),
@@ -216,8 +225,6 @@ impl Postgres {
             "-c".into(),
             format!("port={port}"),
             "-c".into(),
-            "max_connections=200".into(),
-            "-c".into(),
             "track_commit_timestamp=on".into(),
         ];
         // SIGQUIT: PostgreSQL ends at once without waiting for clients.
@@ -225,7 +232,7 @@ impl Postgres {
         let is_ready = || server.log().contains(READY);
         wait_until(START_TIMEOUT, || is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
-            Ok(Self { server, programs: programs.to_owned(), port })
+            Ok(Self { server: Some(server), programs: programs.to_owned(), port })
         } else {
             Err(server.log_tail())
         }
@@ -242,6 +249,10 @@ fn init(programs: &Path, folder: &Path, user: Option<User>) {
     }
     let output = initdb.output().expect("initdb starts");
     assert!(output.status.success(), "initdb: {}", String::from_utf8_lossy(&output.stderr));
+
+    // On the command line, it would override `ALTER SYSTEM`.
+    let settings = File::options().append(true).open(folder.join("data/postgresql.conf"));
+    writeln!(settings.expect("initdb wrote it"), "max_connections = 200").expect("it is writable");
 }
 
 fn init_secured(programs: &Path, directory: &Path, user: Option<User>) {
@@ -263,6 +274,11 @@ fn init_secured(programs: &Path, directory: &Path, user: Option<User>) {
     for (name, text) in [("data/postgresql.auto.conf", tls), ("data/pg_hba.conf", access)] {
         fs::write(directory.join(name), text).expect("the data directory is writable");
     }
+}
+
+fn programs() -> Result<PathBuf, Missing> {
+    let why = "no initdb found; apt-get install postgresql, or run tests/run as root";
+    find_programs().ok_or_else(|| Missing::new(PART, why))
 }
 
 /// Folder with initdb, postgres and psql: `TENURE_TEST_POSTGRES`, else Debian's newest version, else what is in `PATH`.

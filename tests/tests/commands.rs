@@ -1,5 +1,4 @@
 //! Suites that run the `tenure` program as an operator does.
 
-mod demo;
 mod operate;
 mod program;

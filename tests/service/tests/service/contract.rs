@@ -9,40 +9,14 @@ mod isolation;
 mod queued;
 mod records;
 mod settings;
+mod stale;
 
 use tenure_harness::pipeline::Dialect::{Mysql, Postgres, Sqlite};
 
 use self::driver::Driver;
 use self::driver::Language::{Python, Rust};
 
-/// Declares a module for each driver, with tests that run in CI and tests that run only in the full tier.
-macro_rules! contract {
-    ($($name:ident($language:ident, $dialect:ident): ci [$($ci:ident),*], full [$($full:ident),*];)*) => {$(
-        mod $name {
-            use super::*;
-
-            const DRIVER: Driver = Driver { name: stringify!($name), language: $language, dialect: $dialect };
-            $($ci!(#[test]);)*
-            $($full!(#[test] #[ignore = "full tier"]);)*
-        }
-    )*};
-}
-
-/// Declares a macro for each group of tests. The macro takes the attributes of those tests.
-macro_rules! groups {
-    ($dollar:tt $($group:ident: $($module:ident::$test:ident),*;)*) => {$(
-        macro_rules! $group {
-            ($dollar(#[$dollar attribute:meta])*) => {$(
-                $dollar(#[$dollar attribute])*
-                fn $test() {
-                    $module::$test(DRIVER);
-                }
-            )*};
-        }
-    )*};
-}
-
-groups! { $
+groups! {
     records: records::every_record_becomes_one_row_or_one_dead_letter;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
@@ -51,6 +25,7 @@ groups! { $
         faults::killed_worker_leaves_no_trace,
         faults::write_of_a_stale_owner_is_refused,
         records::dead_letters_are_retried_once;
+    registration: stale::registered_epoch_refuses_a_stale_owner_before_its_successor_writes;
     sessions:
         isolation::role_and_search_path_apply_to_one_message,
         records::any_reason_is_stored_in_a_latin1_database;
@@ -64,6 +39,7 @@ groups! { $
     counters:
         isolation::first_deadlock_ends_the_others,
         isolation::shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_suspended;
+    #[ignore = "full tier"]
     bounds:
         faults::handler_that_outlives_its_transaction_is_abandoned,
         isolation::locked_table_delays_another_topic_by_at_most_3_s,
@@ -72,24 +48,24 @@ groups! { $
         isolation::suspended_holder_of_the_serial_lock_delays_only_its_topic;
 }
 
-contract! {
-    tokio_postgres(Rust, Postgres): ci [settings, records, commits, owners, sessions, partitions, counters], full [bounds];
-    tokio_postgres_queued(Rust, Postgres): ci [pooler], full [records, commits, owners, sessions, partitions, counters, bounds];
-    sqlx_postgres(Rust, Postgres): ci [records, commits, sessions], full [owners, partitions, counters];
-    sqlx_mysql(Rust, Mysql): ci [records, commits], full [owners];
-    rusqlite(Rust, Sqlite): ci [records], full [owners];
+drivers! {
+    tokio_postgres(Rust, Postgres): settings, records, commits, owners, sessions, partitions, counters, bounds;
+    tokio_postgres_queued(Rust, Postgres): pooler, records, commits, owners, registration, sessions, partitions, counters, bounds;
+    sqlx_postgres(Rust, Postgres): records, commits, owners, sessions, partitions, counters;
+    sqlx_mysql(Rust, Mysql): records, commits, owners;
+    rusqlite(Rust, Sqlite): records, owners;
 
-    psycopg(Python, Postgres): ci [settings, records, commits, owners, sessions, partitions], full [counters, bounds];
-    psycopg_async(Python, Postgres): ci [records, commits], full [owners, sessions, partitions, counters, bounds];
-    psycopg_queued(Python, Postgres): ci [pooler], full [records, commits, owners, sessions, partitions, counters, bounds];
-    psycopg_async_queued(Python, Postgres): ci [], full [pooler, records, commits, owners, sessions, partitions, counters];
-    asyncpg_queued(Python, Postgres): ci [], full [pooler, records, commits, owners, sessions, partitions, counters];
-    sqlalchemy(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
-    sqlalchemy_async(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
-    sqlalchemy_psycopg2(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
-    sqlalchemy_asyncpg(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
-    asyncpg(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
-    django(Python, Postgres): ci [records], full [commits, owners, sessions, partitions, counters];
-    django_sqlite(Python, Sqlite): ci [], full [records, owners];
-    sqlite3(Python, Sqlite): ci [records], full [owners];
+    psycopg(Python, Postgres): settings, records, commits, owners, sessions, partitions, counters, bounds;
+    psycopg_async(Python, Postgres): records, commits, owners, sessions, partitions, counters, bounds;
+    psycopg_queued(Python, Postgres): pooler, records, commits, owners, registration, sessions, partitions, counters, bounds;
+    psycopg_async_queued(Python, Postgres): pooler, records, commits, owners, sessions, partitions, counters;
+    asyncpg_queued(Python, Postgres): pooler, records, commits, owners, sessions, partitions, counters;
+    sqlalchemy(Python, Postgres): records, commits, owners, sessions, partitions, counters;
+    sqlalchemy_async(Python, Postgres): records, commits, owners, sessions, partitions, counters;
+    sqlalchemy_psycopg2(Python, Postgres): records, commits, owners, sessions, partitions, counters;
+    sqlalchemy_asyncpg(Python, Postgres): records, commits, owners, sessions, partitions, counters;
+    asyncpg(Python, Postgres): records, commits, owners, sessions, partitions, counters;
+    django(Python, Postgres): records, commits, owners, sessions, partitions, counters;
+    django_sqlite(Python, Sqlite): records, owners;
+    sqlite3(Python, Sqlite): records, owners;
 }

@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "the lint knows test functions, not their helpers")]
 
+#[macro_use]
+mod matrix;
+
 mod before;
 mod combiner;
 mod continuity;

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use tenure_harness::pipeline::Dialect::{Mysql, Postgres};
 use tenure_harness::pipeline::{Database, Pipeline, Script};
 use tenure_harness::servers::unique_name;
-use tenure_harness::tier::Tier;
+use tenure_harness::wait::assert_elapsed;
 
 use crate::contract::driver::Driver;
 use crate::contract::driver::Language::{Python, Rust};
@@ -25,34 +25,7 @@ use crate::contract::driver::Language::{Python, Rust};
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
 const PARTITIONS: u16 = 4;
 
-/// Declares a module for each driver, with tests that run in CI and tests that run only in the full tier.
-macro_rules! rotation {
-    ($($name:ident($language:ident, $dialect:ident): ci [$($ci:ident),*], full [$($full:ident),*];)*) => {$(
-        mod $name {
-            use super::*;
-
-            const DRIVER: Driver = Driver { name: stringify!($name), language: $language, dialect: $dialect };
-            $($ci!(#[test]);)*
-            $($full!(#[test] #[ignore = "full tier"]);)*
-        }
-    )*};
-}
-
-/// Declares a macro for each group of tests. The macro takes the attributes of those tests.
-macro_rules! groups {
-    ($dollar:tt $($group:ident: $($module:ident::$test:ident),*;)*) => {$(
-        macro_rules! $group {
-            ($dollar(#[$dollar attribute:meta])*) => {$(
-                $dollar(#[$dollar attribute])*
-                fn $test() {
-                    $module::$test(DRIVER);
-                }
-            )*};
-        }
-    )*};
-}
-
-groups! { $
+groups! {
     password: login::password_file_is_read_again;
     tokens:
         login::token_comes_from_a_command_that_may_fail,
@@ -80,18 +53,18 @@ groups! { $
     node: coordinator::token_is_revoked_before_its_file_is_replaced;
 }
 
-rotation! {
-    tokio_postgres(Rust, Postgres): ci [password, roles], full [tokens, restart, files, demoted, failovers, silence, route, brokers, node];
-    sqlx_postgres(Rust, Postgres): ci [tokens, demoted], full [password, restart, files, failovers, silence];
-    sqlx_mysql(Rust, Mysql): ci [password], full [tokens, restart, silence];
+drivers! {
+    tokio_postgres(Rust, Postgres): password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node;
+    sqlx_postgres(Rust, Postgres): password, tokens, restart, files, demoted, failovers, silence;
+    sqlx_mysql(Rust, Mysql): password, tokens, restart, silence;
 
-    psycopg(Python, Postgres): ci [password, demoted], full [tokens, restart, files, failovers, silence, roles, route, brokers, node];
-    psycopg_async(Python, Postgres): ci [], full [password, tokens, demoted, failovers, silence];
-    asyncpg(Python, Postgres): ci [], full [password, tokens, restart, files, demoted, failovers, silence];
-    sqlalchemy_from_url(Python, Postgres): ci [], full [password, demoted, failovers, silence];
-    sqlalchemy_async_from_url(Python, Postgres): ci [], full [password, demoted, silence];
-    sqlalchemy_psycopg2_from_url(Python, Postgres): ci [], full [password, demoted, silence];
-    sqlalchemy_asyncpg_from_url(Python, Postgres): ci [], full [password, demoted, silence];
+    psycopg(Python, Postgres): password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node;
+    psycopg_async(Python, Postgres): password, tokens, demoted, failovers, silence;
+    asyncpg(Python, Postgres): password, tokens, restart, files, demoted, failovers, silence;
+    sqlalchemy_from_url(Python, Postgres): password, demoted, failovers, silence;
+    sqlalchemy_async_from_url(Python, Postgres): password, demoted, silence;
+    sqlalchemy_psycopg2_from_url(Python, Postgres): password, demoted, silence;
+    sqlalchemy_asyncpg_from_url(Python, Postgres): password, demoted, silence;
 }
 
 /// Sends a record to each partition, and waits until `database` has them all.
@@ -121,11 +94,8 @@ fn recovers(pipeline: &Pipeline) {
 }
 
 #[track_caller]
-#[allow(clippy::print_stderr, reason = "the test runner captures it")]
 fn assert_in_time(started: Instant, limit: Duration) {
-    let (took, thread) = (started.elapsed(), std::thread::current());
-    eprintln!("{} recovered after {took:.1?}", thread.name().unwrap_or_default());
-    assert!(took <= limit || Tier::current() != Tier::Full, "the recovery took {took:?}");
+    assert_elapsed("the recovery", started.elapsed(), limit);
 }
 
 /// Files that change as those of a mounted Kubernetes secret do: all at once, behind a symbolic link.

@@ -5,10 +5,11 @@
 use std::process::{Command, Output};
 
 use serde_json::Value;
-use tenure_harness::process::tenure_bin;
+
+const TENURE: &str = env!("CARGO_BIN_EXE_tenure");
 
 fn demo(flags: &[&str]) -> (Output, Value) {
-    let output = Command::new(tenure_bin()).args(["demo", "--json"]).args(flags).output().unwrap();
+    let output = Command::new(TENURE).args(["demo", "--json"]).args(flags).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let last = text.lines().last().unwrap_or_default();
     let json = serde_json::from_str(last).unwrap_or_else(|error| {
@@ -47,8 +48,7 @@ fn demo_without_fencing_shows_damage_and_says_so() {
 fn demo_keeps_its_files_where_it_is_told_and_refuses_a_folder_that_is_in_use() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("mine"), "x").unwrap();
-    let output =
-        Command::new(tenure_bin()).args(["demo", "--keep"]).arg(folder.path()).output().unwrap();
+    let output = Command::new(TENURE).args(["demo", "--keep"]).arg(folder.path()).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.contains("give --keep a new or an empty directory"), "{error}");

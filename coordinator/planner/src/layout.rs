@@ -111,7 +111,9 @@ impl<'a> Layout<'a> {
                 homes.resize(*partition_count as usize, NOBODY);
                 homes
             });
-            all.push(homes_of_units(rows.collect()));
+            let is_cordoned =
+                |place: Place| self.members[family.subscribers[place as usize] as usize].1.cordoned;
+            all.push(homes_of_units(rows.collect(), is_cordoned));
         }
         let strange = owners.topics().filter(|topic_id| !self.input.topics.contains_key(topic_id));
         for topic_id in strange {
@@ -216,16 +218,20 @@ impl<'a> Layout<'a> {
 }
 
 /// Of a unit of several partitions, who has most of them counts. The first row is the longest.
-fn homes_of_units(mut rows: Vec<Vec<Place>>) -> Vec<Place> {
+///
+/// A cordoned member counts only if it has the whole unit, because it cannot receive the rest.
+fn homes_of_units(mut rows: Vec<Vec<Place>>, is_cordoned: impl Fn(Place) -> bool) -> Vec<Place> {
     if rows.len() == 1 {
         return rows.remove(0);
     }
     let home = |index: usize| {
         let owners = rows.iter().filter_map(|row| row.get(index).copied());
+        let size = owners.clone().count();
         let mut owners: Vec<Place> = owners.filter(|owner| *owner != NOBODY).collect();
         owners.sort_unstable();
         let alike = owners.chunk_by(|one, other| one == other).rev();
-        alike.max_by_key(|alike| alike.len()).map_or(NOBODY, |alike| alike[0])
+        let able = alike.filter(|alike| alike.len() == size || !is_cordoned(alike[0]));
+        able.max_by_key(|alike| alike.len()).map_or(NOBODY, |alike| alike[0])
     };
     (0..rows[0].len()).map(home).collect()
 }

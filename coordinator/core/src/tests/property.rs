@@ -598,6 +598,17 @@ fn target_that_leaves_a_part_of_a_paused_unit_with_a_member_is_refused() {
     run([&joined[..], &read_together].concat()).unwrap();
 }
 
+/// The member has one of two topics when they become co-partitioned.
+#[test]
+fn group_settles_although_a_cordoned_member_has_part_of_a_unit() {
+    let owning = [(0, 26, 10, 0, 0), (0, 72, 6, 91, 129), (8, 0, 0, 0, 0)];
+    let cordoned = [(24, 152, 1, 0, 46)];
+    let co_partitioned = [(0, 8, 0, 164, 1), (0, 3, 54, 253, 1)];
+
+    let mut world = run([&owning[..], &cordoned, &co_partitioned].concat()).unwrap();
+    world.settle().unwrap();
+}
+
 fn run(steps: Vec<Step>) -> Result<World, TestCaseError> {
     let mut world = World::default();
     for step in steps {

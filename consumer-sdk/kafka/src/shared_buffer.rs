@@ -261,7 +261,7 @@ mod tests {
         let mut buffers = Vec::new();
         let mut fetched = client.take(Duration::ZERO);
         while buffers.len() * each < count {
-            assert!(now.elapsed() < Duration::from_secs(20), "{} of {count}", buffers.len() * each);
+            assert!(now.elapsed() < tenure_wait::TIMEOUT, "{} of {count}", buffers.len() * each);
             if fetched.len() < each {
                 fetched.append(client.take(Duration::from_millis(100)));
                 continue;
@@ -349,7 +349,7 @@ mod tests {
             drop((unread, client));
             tell.send(()).expect("the test waits");
         });
-        told.recv_timeout(Duration::from_secs(5)).expect("it waits for nobody");
+        told.recv_timeout(tenure_wait::TIMEOUT).expect("it waits for nobody");
         ended.join().expect("it ends");
         let mut kept = kept.into_iter();
         let last = kept.next_back().expect("three packs");
@@ -359,11 +359,7 @@ mod tests {
         assert!(consumer.strong_count() > 0, "it ended while a message is left");
         check(&last, 20);
         drop(last);
-        let limit = Instant::now() + Duration::from_secs(20);
-        while consumer.strong_count() > 0 {
-            assert!(Instant::now() < limit, "the client does not end");
-            std::thread::yield_now();
-        }
+        tenure_wait::until("the end of the client", || consumer.strong_count() == 0);
     }
 
     #[test]

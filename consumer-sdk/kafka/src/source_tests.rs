@@ -2,6 +2,7 @@
 
 use tenure_model::PartitionIndex;
 use tenure_sdk::source::{Fetched, Payload, Record};
+use tenure_wait::{TIMEOUT, assert_elapsed, eventually, eventually_async, until_some};
 
 use super::*;
 use crate::command::Counts;
@@ -18,11 +19,7 @@ async fn counts(source: &KafkaSource) -> Counts {
 async fn break_client(source: &KafkaSource) {
     let before = counts(source).await.clients;
     assert!(source.send(Command::Break));
-    let limit = std::time::Instant::now() + Duration::from_secs(10);
-    while counts(source).await.clients != before + 1 {
-        assert!(std::time::Instant::now() < limit, "no new client after {before}");
-        tokio::task::yield_now().await;
-    }
+    eventually_async(async || counts(source).await.clients, |clients| *clients == before + 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,7 +53,7 @@ async fn streams_go_on_without_gap_or_repeat_after_the_client_failed_for_good() 
     for stream in &mut streams {
         let mut next = 0;
         while next < 6000 {
-            let item = tokio::time::timeout(Duration::from_secs(20), stream.recv()).await;
+            let item = tokio::time::timeout(TIMEOUT, stream.recv()).await;
             let fetched = item.expect("records in time").expect("the stream goes on");
             for record in fetched.into_records().unwrap() {
                 assert_eq!(record.offset.get(), next);
@@ -88,7 +85,7 @@ async fn records_that_are_kept_outlast_their_client_and_keep_nothing_from_its_en
     let mut kept: Vec<Record> = Vec::new();
     for round in 1..=3 {
         while kept.len() < round * 300 {
-            let item = tokio::time::timeout(Duration::from_secs(20), stream.recv()).await;
+            let item = tokio::time::timeout(TIMEOUT, stream.recv()).await;
             let fetched = item.expect("records in time").expect("the stream goes on");
             kept.extend(fetched.into_records().unwrap());
         }
@@ -97,9 +94,10 @@ async fn records_that_are_kept_outlast_their_client_and_keep_nothing_from_its_en
         }
     }
     let begun = std::time::Instant::now();
-    source.shutdown(Duration::from_secs(20)).await;
+    let ended = tokio::time::timeout(TIMEOUT, source.shutdown(2 * TIMEOUT)).await;
+    ended.expect("the shutdown does not wait for kept records");
     drop((source, stream));
-    assert!(begun.elapsed() < Duration::from_secs(5), "the shutdown waited for kept records");
+    assert_elapsed("the shutdown", begun.elapsed(), Duration::from_secs(5));
     for (number, record) in kept.iter().enumerate() {
         assert_eq!(record.offset.get(), u64::try_from(number).unwrap());
         assert_eq!(record.key.as_deref(), Some(format!("k{number}").as_bytes()));
@@ -111,21 +109,18 @@ async fn records_that_are_kept_outlast_their_client_and_keep_nothing_from_its_en
 
 /// Id of a topic, once the brokers answer.
 async fn until_found(source: &KafkaSource, topic: &TopicName) -> tenure_model::TopicId {
-    let limit = std::time::Instant::now() + Duration::from_secs(20);
-    loop {
-        assert!(std::time::Instant::now() < limit, "the topic is not found");
-        match source.topics(std::slice::from_ref(topic)).await.as_deref() {
-            Ok([info]) => return info.topic_id,
-            Ok(_) | Err(SourceError::Transient(_)) => tokio::task::yield_now().await,
-            Err(error) => panic!("{error}"),
-        }
-    }
+    let find = async || match source.topics(std::slice::from_ref(topic)).await.as_deref() {
+        Ok([info]) => Some(info.topic_id),
+        Ok(_) | Err(SourceError::Transient(_)) => None,
+        Err(error) => panic!("{error}"),
+    };
+    until_some("the topic", find).await
 }
 
 /// What a stream brings next: the offset of the next record, or the error that ends it.
 async fn next_of(stream: &mut RecordStream) -> Result<u64, String> {
     loop {
-        let item = tokio::time::timeout(Duration::from_secs(20), stream.recv()).await;
+        let item = tokio::time::timeout(TIMEOUT, stream.recv()).await;
         let fetched = item.expect("something in time").expect("the stream goes on");
         if matches!(fetched, Fetched::Passed(_)) {
             continue;
@@ -331,18 +326,10 @@ async fn open_all(source: &KafkaSource, topic: &TopicName) -> Vec<(Partition, Re
 
 async fn expect_offsets(stream: &mut RecordStream, mut offsets: std::ops::Range<u64>) {
     while !offsets.is_empty() {
-        let fetched = tokio::time::timeout(Duration::from_secs(60), stream.recv()).await;
+        let fetched = tokio::time::timeout(TIMEOUT, stream.recv()).await;
         for record in fetched.expect("records in time").unwrap().into_records().unwrap() {
             assert_eq!(Some(record.offset.get()), offsets.next());
         }
-    }
-}
-
-async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
-    let started = std::time::Instant::now();
-    while !condition().await {
-        assert!(started.elapsed() < Duration::from_secs(60), "timed out: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -375,7 +362,7 @@ async fn slow_reader_that_holds_the_budget_does_not_starve_another_partition() {
 
     append(&kafka, &topic, 1, 6000);
     let (slow, mut slow_stream) = streams.remove(0);
-    eventually("the budget is spent", async || source.is_deferred(slow)).await;
+    until_some("a spent budget", async || source.is_deferred(slow).then_some(())).await;
     append(&kafka, &topic, 2, 600);
 
     let read_slowly = async {
@@ -404,12 +391,18 @@ async fn stuck_readers_give_up_their_read_ahead_and_later_get_every_record() {
     };
 
     (0..3).for_each(append_to);
-    eventually("the budget is spent", async || source.is_deferred(streams[2].0)).await;
-    append_to(3);
+    until_some("a spent budget", async || source.is_deferred(streams[2].0).then_some(())).await;
 
-    // Without eviction it gets four turns of 16 KiB per second, and needs a minute.
-    let healthy = expect_offsets(&mut streams[3].1, 0..4000);
-    tokio::time::timeout(Duration::from_secs(40), healthy).await.expect("full turns");
+    // Without eviction it gets four turns of 16 KiB per second, and needs a minute for each round.
+    let healthy = async {
+        for round in 0..3 {
+            append_to(3);
+            let started = std::time::Instant::now();
+            expect_offsets(&mut streams[3].1, round * 4000..(round + 1) * 4000).await;
+            assert_elapsed("a round", started.elapsed(), Duration::from_secs(40));
+        }
+    };
+    tokio::time::timeout(TIMEOUT, healthy).await.expect("full turns");
     for (_, stream) in &mut streams[..3] {
         expect_offsets(stream, 0..4000).await;
     }
@@ -439,12 +432,11 @@ async fn fetch_wait_is_raised_when_a_partition_with_records_delivers_none() {
     append(&kafka, &topic, 1, 6000);
     let source = KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), 100_000).unwrap();
     let (partition, mut stream) = open_all(&source, &topic).await.remove(0);
-    eventually("the end is known", async || source.is_deferred(partition)).await;
+    until_some("the end offset", async || source.is_deferred(partition).then_some(())).await;
 
     kafka.fail_fetches(10_000);
     let raise = async {
-        eventually("a longer wait", async || counts(&source).await.fetch_wait_ms == Some(500))
-            .await;
+        eventually_async(async || counts(&source).await.fetch_wait_ms, |ms| *ms == Some(500)).await;
         kafka.fail_fetches(0);
     };
     tokio::join!(raise, expect_offsets(&mut stream, 0..6000));
@@ -461,7 +453,7 @@ async fn batch_above_a_limit_stops_its_partition_with_the_name_of_the_limit() {
         config.set("bootstrap.servers", kafka.bootstrap()).set("compression.codec", codec);
         let producer: BaseProducer = config.create().unwrap();
         producer.send(BaseRecord::to(codec).key("").payload(&"v".repeat(500_000))).unwrap();
-        producer.flush(Duration::from_secs(60)).unwrap();
+        producer.flush(TIMEOUT).unwrap();
 
         let limits =
             "message.max.bytes=1000\nfetch.max.bytes=1000\nreceive.message.max.bytes=100000";
@@ -469,7 +461,7 @@ async fn batch_above_a_limit_stops_its_partition_with_the_name_of_the_limit() {
         let source =
             KafkaSource::new(KafkaSettings { bootstrap: kafka.bootstrap(), ..settings }).unwrap();
         let (_, mut stream) = open_all(&source, &TopicName::new(codec).unwrap()).await.remove(0);
-        let fetched = tokio::time::timeout(Duration::from_secs(60), stream.recv()).await;
+        let fetched = tokio::time::timeout(TIMEOUT, stream.recv()).await;
         let error = fetched.unwrap().unwrap().into_records().unwrap_err().to_string();
         assert!(error.contains("receive.message.max.bytes"), "{codec}: {error}");
     };
@@ -486,7 +478,7 @@ async fn zstd_batch_that_expands_beyond_100_mb_is_read() {
     config.set("bootstrap.servers", kafka.bootstrap()).set("compression.codec", "zstd");
     let producer: BaseProducer = config.set("message.max.bytes", "200000000").create().unwrap();
     producer.send(BaseRecord::to("large").key("").payload(&vec![0_u8; 101_000_000])).unwrap();
-    producer.flush(Duration::from_secs(120)).unwrap();
+    producer.flush(TIMEOUT).unwrap();
 
     let source = KafkaSource::new(KafkaSettings::new(kafka.bootstrap())).unwrap();
     expect_offsets(&mut open_all(&source, &topic).await[0].1, 0..1).await;

@@ -11,8 +11,7 @@ use tenure_model::{NextOffset, Partition, PartitionIndex, TopicId, TopicName};
 use tenure_sdk::source::{
     Fetched, ReadAhead, Record, RecordSource, RecordStream, ResetPolicy, SourceError,
 };
-
-const PATIENCE: Duration = Duration::from_secs(30);
+use tenure_wait::{TIMEOUT, assert_elapsed, eventually_async};
 
 struct Setup {
     kafka: MockKafka,
@@ -51,12 +50,8 @@ impl Setup {
 
     /// Waits until the source says that a partition ends there.
     async fn ends_at(&self, partition: Partition, wanted: u64) {
-        let started = Instant::now();
-        let end = || self.source.end_offset(partition).map(NextOffset::get);
-        while end() != Some(wanted) {
-            assert!(started.elapsed() < PATIENCE, "the end is {:?}, not {wanted}", end());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let end = async || self.source.end_offset(partition).map(NextOffset::get);
+        eventually_async(end, |end| *end == Some(wanted)).await;
     }
 
     async fn open(&self, index: u32, from: u64, records: usize) -> RecordStream {
@@ -67,7 +62,7 @@ impl Setup {
 }
 
 async fn item(stream: &mut RecordStream) -> Option<Fetched> {
-    tokio::time::timeout(PATIENCE, stream.recv()).await.expect("an item in time")
+    tokio::time::timeout(TIMEOUT, stream.recv()).await.expect("an item in time")
 }
 
 async fn records(stream: &mut RecordStream) -> Vec<Record> {
@@ -209,7 +204,7 @@ async fn nothing_is_put_into_a_stream_after_its_close_was_answered() {
     assert!(seen > 0);
     eprintln!("200 opens and closes under load: {late} late items, {seen} records read first");
     assert_eq!(late, 0);
-    setup.source.shutdown(PATIENCE).await;
+    setup.source.shutdown(TIMEOUT).await;
     for reader in readers {
         reader.await.unwrap();
     }
@@ -328,9 +323,9 @@ async fn shutdown_ends_the_streams_in_time_when_the_brokers_are_away() {
     read_through(&mut streams[0], 0, 1).await;
     setup.kafka.take_brokers_down().unwrap();
     let begun = Instant::now();
-    setup.source.shutdown(Duration::from_secs(10)).await;
-    eprintln!("shutdown with the brokers away: {:?}", begun.elapsed());
-    assert!(begun.elapsed() < Duration::from_secs(11));
+    let shutdown = setup.source.shutdown(Duration::from_secs(10));
+    tokio::time::timeout(TIMEOUT, shutdown).await.expect("the shutdown ends");
+    assert_elapsed("the shutdown", begun.elapsed(), Duration::from_secs(11));
     for stream in &mut streams {
         while let Some(fetched) = item(stream).await {
             assert!(!fetched.into_records().unwrap().is_empty());

@@ -1,7 +1,7 @@
 //! A coordinator node in the test's process: real gRPC on loopback, answers by a few rules.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::Stream;
@@ -11,12 +11,10 @@ use tenure_proto::v1::offsets_server::{Offsets, OffsetsServer};
 use tenure_proto::v1::session_down::Down;
 use tenure_proto::v1::session_up::Up;
 use tenure_proto::{status_of_error, v1};
+use tenure_wait::until;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
-
-/// Longest wait for something that must happen.
-pub(crate) const WAIT: Duration = Duration::from_secs(20);
 
 /// What a node does.
 #[derive(Default)]
@@ -42,7 +40,7 @@ pub(crate) struct State {
 #[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) address: String,
-    state: Arc<(Mutex<State>, Condvar)>,
+    state: Arc<Mutex<State>>,
 }
 
 impl Node {
@@ -70,17 +68,12 @@ impl Node {
     }
 
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let answer = change(&mut self.state.0.lock().unwrap());
-        self.state.1.notify_all();
-        answer
+        change(&mut self.state.lock().unwrap())
     }
 
     /// Waits until the condition holds; blocks the thread.
     pub(crate) fn wait_for(&self, what: &str, condition: impl Fn(&State) -> bool) {
-        let state = self.state.0.lock().unwrap();
-        let (_state, timeout) =
-            self.state.1.wait_timeout_while(state, WAIT, |state| !condition(state)).unwrap();
-        assert!(!timeout.timed_out(), "waited in vain for: {what}");
+        until(what, || condition(&self.state.lock().unwrap()));
     }
 
     /// Breaks all streams.

@@ -21,7 +21,8 @@ use tenure_sdk::session::{
 };
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use node::{Node, WAIT};
+use node::Node;
+use tenure_wait::{TIMEOUT, assert_elapsed, eventually_async, until};
 
 fn partition(index: u32) -> Partition {
     Partition { topic_id: TopicId::from_bits(1), index: PartitionIndex::new(index).unwrap() }
@@ -49,7 +50,7 @@ fn config(nodes: &[&Node], ttl_ms: u64) -> SessionConfig {
 }
 
 async fn next(events: &mut UnboundedReceiver<SessionEvent>) -> SessionEvent {
-    tokio::time::timeout(WAIT, events.recv()).await.expect("an event").expect("a live session")
+    tokio::time::timeout(TIMEOUT, events.recv()).await.expect("an event").expect("a live session")
 }
 
 async fn granted(events: &mut UnboundedReceiver<SessionEvent>) -> Grant {
@@ -87,7 +88,7 @@ fn release(handle: &SessionHandle, grant: &Grant, offset: u64) {
 #[tokio::test]
 async fn answered_heartbeats_keep_a_lease_live_beyond_its_ttl() {
     let node = node_with(vec![assigned(0, 4)]);
-    let (handle, mut events) = Session::start(config(&[&node], 2400));
+    let (handle, mut events) = Session::start(config(&[&node], 4800));
     let grant = granted(&mut events).await;
     assert_eq!((grant.partition, grant.epoch.get()), (partition(0), 4));
     assert_eq!(grant.member, handle.member());
@@ -98,7 +99,7 @@ async fn answered_heartbeats_keep_a_lease_live_beyond_its_ttl() {
     .await
     .unwrap();
     assert!(grant.lease.is_live() && handle.is_ready());
-    handle.leave(Duration::from_secs(10)).await;
+    handle.leave(TIMEOUT).await;
     assert!(!grant.lease.is_live() && !handle.is_ready());
 }
 
@@ -128,7 +129,7 @@ async fn redirect_leads_to_the_raft_leader() {
     let (handle, mut events) = Session::start(config(&[&follower], 6000));
     granted(&mut events).await;
     assert_eq!(follower.change(|state| state.calls), 1);
-    handle.leave(Duration::from_secs(10)).await;
+    handle.leave(TIMEOUT).await;
 }
 
 #[tokio::test]
@@ -169,21 +170,20 @@ async fn blocked_runtime_does_not_delay_heartbeats() {
     let (handle, mut events) = Session::start(config);
     let grant = granted(&mut events).await;
     let blocked = Instant::now();
-    while blocked.elapsed() < Duration::from_millis(6500) {
-        std::hint::spin_loop();
-    }
+    until("three heartbeats", || {
+        blocked.elapsed() >= Duration::from_millis(6500)
+            && node.change(|state| heartbeats(&state.seen).len() >= 3)
+    });
     let sent = node.change(|state| {
         let mut sent = vec![state.seen[0].0];
         sent.extend(heartbeats(&state.seen));
         sent
     });
-    assert!(sent.len() >= 4, "{} messages in {:?}", sent.len(), blocked.elapsed());
     for pair in sent.windows(2) {
-        let late = (pair[1] - pair[0]).saturating_sub(INTERVAL);
-        assert!(late < INTERVAL / 10, "late by {late:?}");
+        assert_elapsed("a heartbeat interval", pair[1] - pair[0], INTERVAL + INTERVAL / 10);
     }
     assert!(grant.lease.is_live());
-    handle.leave(Duration::from_secs(10)).await;
+    handle.leave(TIMEOUT).await;
 }
 
 #[tokio::test]
@@ -193,7 +193,7 @@ async fn leave_says_goodbye_with_what_was_queued() {
     let grant = granted(&mut events).await;
     node.change(|state| state.releases_cut = 1);
     release(&handle, &grant, 41);
-    handle.leave(Duration::from_secs(10)).await;
+    handle.leave(TIMEOUT).await;
     let left = node.change(|state| {
         state.seen.iter().find_map(|(_, up)| match up {
             Up::Leave(leave) => Some(leave.partitions.clone()),
@@ -229,8 +229,9 @@ async fn leave_returns_in_time_when_nobody_answers() {
     let (handle, mut events) = Session::start(config);
     let _connection = tokio::task::spawn_blocking(move || silent.accept().unwrap()).await.unwrap();
     let asked = Instant::now();
-    handle.leave(Duration::from_millis(500)).await;
-    assert!(asked.elapsed() < Duration::from_secs(2), "{:?}", asked.elapsed());
+    let left = tokio::time::timeout(TIMEOUT, handle.leave(Duration::from_millis(500))).await;
+    left.expect("the leave ends");
+    assert_elapsed("the leave", asked.elapsed(), Duration::from_secs(2));
     let end = next(&mut events).await;
     let SessionEvent::Ended { cause } = end else { panic!("not an end: {end:?}") };
     assert!(matches!(cause, EndCause::LeaveUnanswered | EndCause::Left), "{cause:?}");
@@ -284,7 +285,7 @@ async fn commit_finds_the_raft_leader_and_repeats_a_lost_answer_with_the_same_se
     let client = CoordinatorClient::new(vec![nobody.to_string(), follower.address.clone()]);
     let (group, member) = names();
     let commits = vec![offset(0, 4), offset(1, 1)];
-    let verdicts = client.commit(&group, &member, commits.clone(), WAIT).await.unwrap();
+    let verdicts = client.commit(&group, &member, commits.clone(), TIMEOUT).await.unwrap();
     assert_eq!(verdicts[0], Ok(()));
     let refused = verdicts[1].as_ref().unwrap_err();
     assert_eq!((refused.code, refused.current_epoch), (ErrorCode::Fenced, Epoch::new(9).ok()));
@@ -292,7 +293,7 @@ async fn commit_finds_the_raft_leader_and_repeats_a_lost_answer_with_the_same_se
     assert_eq!(seen.len(), 4, "said twice");
     assert_eq!(seen[..2], seen[2..]);
     let asked = follower.change(|state| state.calls);
-    client.commit(&group, &member, commits, WAIT).await.unwrap();
+    client.commit(&group, &member, commits, TIMEOUT).await.unwrap();
     assert_eq!(follower.change(|state| state.calls), asked, "the raft leader is remembered");
 }
 
@@ -302,7 +303,7 @@ async fn call_that_may_have_happened_is_not_repeated_unless_that_is_safe() {
     node.change(|state| state.commits_lost = 1);
     let client = CoordinatorClient::new(vec![node.address.clone()]);
     let answer = client
-        .call(Repeat::OnlyWhenNothingHappened, WAIT, |channel| async move {
+        .call(Repeat::OnlyWhenNothingHappened, TIMEOUT, |channel| async move {
             let mut client = v1::offsets_client::OffsetsClient::new(channel);
             client.commit(v1::CommitRequest::default()).await
         })
@@ -322,25 +323,23 @@ fn late_leader(delay: Duration) -> (Node, Node, Node, CoordinatorClient) {
 
 #[tokio::test]
 async fn raft_leader_that_stands_still_holds_a_commit_up_until_another_is_known_and_no_longer() {
-    let (leader, follower, next, client) = late_leader(WAIT);
+    let (leader, follower, next, client) = late_leader(2 * TIMEOUT);
     let (group, member) = names();
     let asked = Instant::now();
     let elected = async {
-        while follower.change(|state| state.calls) < 2 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        eventually_async(async || follower.change(|state| state.calls), |calls| *calls >= 2).await;
         follower.change(|state| state.redirect = Some(next.address.clone()));
         asked.elapsed()
     };
     let commits = vec![offset(0, 4)];
-    let commit = client.commit(&group, &member, commits.clone(), WAIT);
+    let commit = client.commit(&group, &member, commits.clone(), TIMEOUT);
     let (verdicts, elected_after) = tokio::join!(commit, elected);
     let took = asked.elapsed();
     assert_eq!(verdicts.unwrap(), [Ok(())]);
     // A pause between two questions is 400 ms at most.
-    assert!(took < elected_after + Duration::from_secs(1), "{took:?} {elected_after:?}");
+    assert_elapsed("the commit", took, elected_after + Duration::from_secs(1));
     assert_eq!(leader.change(|state| state.calls), 1, "nobody asked it again");
-    client.commit(&group, &member, commits, WAIT).await.unwrap();
+    client.commit(&group, &member, commits, TIMEOUT).await.unwrap();
     assert_eq!(next.change(|state| state.calls), 2, "it is remembered");
 }
 
@@ -348,7 +347,7 @@ async fn raft_leader_that_stands_still_holds_a_commit_up_until_another_is_known_
 async fn slow_raft_leader_gets_a_commit_once() {
     let (leader, follower, _next, client) = late_leader(Duration::from_secs(2));
     let (group, member) = names();
-    let verdicts = client.commit(&group, &member, vec![offset(0, 4)], WAIT).await.unwrap();
+    let verdicts = client.commit(&group, &member, vec![offset(0, 4)], TIMEOUT).await.unwrap();
     assert_eq!(verdicts, [Ok(())]);
     assert_eq!(leader.change(|state| state.commits.len()), 1);
     assert!(follower.change(|state| state.calls) > 1, "it was asked meanwhile");
@@ -356,7 +355,7 @@ async fn slow_raft_leader_gets_a_commit_once() {
 
 #[tokio::test]
 async fn call_that_must_not_be_repeated_goes_nowhere_else_while_a_node_is_silent() {
-    let (leader, follower, _next, client) = late_leader(WAIT);
+    let (leader, follower, _next, client) = late_leader(TIMEOUT);
     let answer = client
         .call(Repeat::OnlyWhenNothingHappened, Duration::from_secs(2), |channel| async move {
             let mut client = v1::offsets_client::OffsetsClient::new(channel);
@@ -373,7 +372,7 @@ async fn refusal_is_final_and_silence_is_never_a_no() {
     let node = Node::start();
     let client = CoordinatorClient::new(vec![node.address.clone()]);
     let (group, member) = names();
-    let refused = client.fetch(&group, &[], WAIT).await.unwrap_err();
+    let refused = client.fetch(&group, &[], TIMEOUT).await.unwrap_err();
     assert!(matches!(&refused, CallError::Refused(no) if no.code == ErrorCode::UnknownGroup));
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let client = CoordinatorClient::new(vec![silent.local_addr().unwrap().to_string()]);
@@ -381,7 +380,7 @@ async fn refusal_is_final_and_silence_is_never_a_no() {
     let verdict =
         client.commit(&group, &member, vec![offset(0, 4)], Duration::from_millis(300)).await;
     assert!(matches!(verdict, Err(CallError::Unknown { .. })), "{verdict:?}");
-    assert!(asked.elapsed() < Duration::from_secs(3));
+    assert_elapsed("the commit", asked.elapsed(), Duration::from_secs(3));
 }
 
 /// A follower that names a leader at an address where nothing listens, and the socket that reserves that address.
@@ -410,5 +409,8 @@ async fn call_reaches_the_leader_through_a_balancer_when_its_advertised_address_
     tokio::spawn(balance(listener, [follower, Node::start()]));
 
     let (group, member) = names();
-    assert_eq!(client.commit(&group, &member, vec![offset(0, 4)], WAIT).await.unwrap(), [Ok(())]);
+    assert_eq!(
+        client.commit(&group, &member, vec![offset(0, 4)], TIMEOUT).await.unwrap(),
+        [Ok(())]
+    );
 }

@@ -11,6 +11,7 @@ use tenure_coordinator::settings::StartMode;
 use tenure_coordinator::{Node, NodeSettings, StartError};
 use tenure_proto::v1::cluster_client::ClusterClient;
 use tenure_proto::{error_of_status, v1};
+use tenure_wait::{TIMEOUT, assert_elapsed, until_some};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 
@@ -33,7 +34,7 @@ impl Rig {
 
     /// Id of the raft leader.
     async fn leader(&self) -> u64 {
-        until("a raft leader", || async {
+        until_some("a raft leader", || async {
             let leads = |node: &Node| node.raft().leadership().borrow().is_me;
             self.nodes.iter().find(|(_, node)| leads(node)).map(|(id, _)| *id)
         })
@@ -68,7 +69,7 @@ impl Rig {
     /// Starts `node` and makes it a voter.
     async fn join(&mut self, settings: &NodeSettings) {
         let node = settings.node;
-        let joined = timeout(PATIENCE, Node::start(settings.clone())).await.unwrap().unwrap();
+        let joined = timeout(TIMEOUT, Node::start(settings.clone())).await.unwrap().unwrap();
         let request = v1::AddLearnerRequest {
             change: change("more room"),
             node,
@@ -83,7 +84,7 @@ impl Rig {
 
     /// Waits until all nodes have applied the same.
     async fn level(&self) {
-        until("all nodes to be level", || async {
+        until_some("all nodes to be level", || async {
             let states: Vec<_> = self.nodes.values().map(state_of).collect();
             states.windows(2).all(|pair| pair[0] == pair[1]).then_some(())
         })
@@ -111,7 +112,7 @@ fn change(reason: &str) -> Option<v1::ClusterChange> {
 
 /// Repeats what may be repeated: a learner may still be behind.
 async fn promote(client: &mut ClusterClient<Channel>, node: u64) -> Result<u64, v1::Error> {
-    until("an answer to a promotion", || {
+    until_some("an answer to a promotion", || {
         let mut client = client.clone();
         async move {
             let request = v1::PromoteRequest { change: change("it has the log"), node };
@@ -186,7 +187,7 @@ async fn wiped_voter_comes_back_under_a_new_id_and_nothing_acknowledged_is_lost(
 
     // Under its old id it could vote with an empty log.
     let old = NodeSettings { start: StartMode::Join, ..settings };
-    let refused = timeout(PATIENCE, Node::start(old)).await.unwrap().map(|_| ()).unwrap_err();
+    let refused = timeout(TIMEOUT, Node::start(old)).await.unwrap().map(|_| ()).unwrap_err();
     assert!(matches!(refused, StartError::Open(_)), "{refused}");
 
     let mut nodes = rig.nodes_client().await;
@@ -245,8 +246,7 @@ async fn raft_leader_moves_on_request_and_commits_go_on() {
     let mut client = Client::of(&rig.nodes[&to]).await;
     assert_eq!(client.commit("ann", &grant, 2, 20).await, Ok(()));
     // Without an election: that would take a second at least.
-    let took = asked.elapsed();
-    assert!(took.as_millis() < 900, "{took:?}");
+    assert_elapsed("the transfer", asked.elapsed(), std::time::Duration::from_millis(900));
     // The old one refers to the new one, which has nothing to do.
     let error = error_of_status(&nodes.transfer_leader(request.clone()).await.unwrap_err());
     let address = rig.nodes[&to].client_address().to_string();
@@ -272,7 +272,7 @@ async fn minority_cannot_change_the_cluster() {
     // One of three is absence: without the other one that answers there would be no majority of two.
     rig.nodes.remove(&others[0]).unwrap().stop().await;
     let mut nodes = rig.nodes_client().await;
-    until("the missing node to be noticed", || async {
+    until_some("the missing node to be noticed", || async {
         let status = rig.nodes[&leader].raft().status();
         let away = status.nodes.iter().find(|node| node.node.0 == others[0]).unwrap();
         away.acked_ago.is_none_or(|ago| ago.as_millis() > 2_000).then_some(())
@@ -353,7 +353,7 @@ async fn node_that_moved_is_found_at_its_new_address() {
     rig.nodes.insert(moved, node);
     assert_eq!(rig.voters().await, [1, 2, 3], "its vote is as it was");
     rig.level().await;
-    until("the status to say that it answers", || {
+    until_some("the status to say that it answers", || {
         let mut nodes = nodes.clone();
         async move {
             let status = nodes.status(v1::ClusterStatusRequest::default()).await.unwrap();

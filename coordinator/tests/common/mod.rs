@@ -3,11 +3,9 @@
 #![allow(dead_code, reason = "each test program uses a part of it")]
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use tenure_coordinator::settings::{Peer, StartMode};
 use tenure_coordinator::{Node, NodeSettings};
@@ -21,31 +19,14 @@ use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::v1::session_down::Down;
 use tenure_proto::v1::session_up::Up;
 use tenure_proto::{error_of_status, v1};
+use tenure_wait::{TIMEOUT, eventually_async, until_some};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
-/// No condition of these tests takes longer on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-
 pub(crate) const TTL_MS: u64 = 1_500;
-
-/// Waits until `look` finds something.
-pub(crate) async fn until<T, F: Future<Output = Option<T>>>(
-    what: &str,
-    mut look: impl FnMut() -> F,
-) -> T {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(Instant::now() < end, "not in time: {what}");
-        sleep(Duration::from_millis(10)).await;
-    }
-}
 
 /// Settings of one node that founds its own cluster.
 pub(crate) fn lone(folder: &Path) -> NodeSettings {
@@ -105,6 +86,9 @@ pub(crate) fn cluster(folder: &Path, count: u64) -> Vec<NodeSettings> {
                 ..NodeSettings::dev()
             };
             hasten(&mut settings);
+            // Long enough that a busy machine causes no election.
+            settings.raft.election_timeout_min_ms = 1_000;
+            settings.raft.election_timeout_max_ms = 2_000;
             settings
         })
         .collect()
@@ -114,13 +98,13 @@ pub(crate) fn cluster(folder: &Path, count: u64) -> Vec<NodeSettings> {
 pub(crate) async fn start_all(settings: &[NodeSettings]) -> Vec<Node> {
     let starts = settings.iter().map(|settings| Node::start(settings.clone()));
     // The first that fails says why; the others would wait for it.
-    let started = timeout(PATIENCE, futures::future::try_join_all(starts)).await;
+    let started = timeout(TIMEOUT, futures::future::try_join_all(starts)).await;
     started.expect("all nodes start in time").unwrap()
 }
 
 /// Position of the node that leads.
 pub(crate) async fn leader_of(nodes: &[Node]) -> usize {
-    until("a raft leader", || async {
+    until_some("a raft leader", || async {
         nodes.iter().position(|node| node.raft().leadership().borrow().is_me)
     })
     .await
@@ -128,7 +112,7 @@ pub(crate) async fn leader_of(nodes: &[Node]) -> usize {
 
 /// Waits until a node knows the raft leader: it may hear of it later than the leader itself.
 pub(crate) async fn knows_the_leader(node: &Node) {
-    until("the node to know the raft leader", || async {
+    until_some("the node to know the raft leader", || async {
         node.raft().leadership().borrow().leader_client_address.clone()
     })
     .await;
@@ -141,7 +125,7 @@ pub(crate) fn state_of(node: &Node) -> State {
 
 pub(crate) async fn channel(address: SocketAddr) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-    until("a connection", || async { endpoint.connect().await.ok() }).await
+    until_some("a connection", || async { endpoint.connect().await.ok() }).await
 }
 
 /// Clients of all services of one node.
@@ -263,9 +247,9 @@ pub(crate) fn join(member: &str, partition_count: u32) -> v1::Join {
     }
 }
 
-/// A join whose lease no busy machine outlasts.
+/// A join whose lease outlasts any wait of a test.
 pub(crate) fn steady(member: &str, partition_count: u32) -> v1::Join {
-    v1::Join { ttl_ms: 30_000, ..join(member, partition_count) }
+    v1::Join { ttl_ms: 600_000, ..join(member, partition_count) }
 }
 
 pub(crate) fn operator(reason: &str) -> Option<v1::OperatorContext> {
@@ -284,12 +268,14 @@ pub(crate) async fn together_until(
     other: &mut Session,
     wanted: impl Fn(&v1::Assignment, &v1::Assignment) -> bool,
 ) {
-    let end = Instant::now() + PATIENCE;
-    while !wanted(&one.assignment, &other.assignment) {
-        assert!(Instant::now() < end, "not in time: {what}");
-        one.heartbeat().await.unwrap();
-        other.heartbeat().await.unwrap();
-    }
+    until_some(what, async || {
+        if !wanted(&one.assignment, &other.assignment) {
+            one.heartbeat().await.unwrap();
+            other.heartbeat().await.unwrap();
+        }
+        wanted(&one.assignment, &other.assignment).then_some(())
+    })
+    .await;
 }
 
 /// One member's stream.
@@ -310,7 +296,7 @@ impl Session {
 
     /// The next message; nothing at the end of the stream.
     pub(crate) async fn next(&mut self) -> Result<Option<Down>, Status> {
-        let next = timeout(PATIENCE, self.down.message()).await.expect("an answer in time");
+        let next = timeout(TIMEOUT, self.down.message()).await.expect("an answer in time");
         let down = next?.map(|message| message.down.expect("this version knows the message"));
         if let Some(Down::Assignment(assignment)) = &down {
             self.take(assignment.clone());
@@ -367,12 +353,13 @@ impl Session {
         what: &str,
         wanted: impl Fn(&v1::Assignment) -> bool,
     ) -> v1::Assignment {
-        let end = Instant::now() + PATIENCE;
-        while !wanted(&self.assignment) {
-            assert!(Instant::now() < end, "not in time: {what}; {:?}", self.assignment);
-            self.heartbeat().await.unwrap();
-        }
-        self.assignment.clone()
+        let read = async || {
+            if !wanted(&self.assignment) {
+                self.heartbeat().await.unwrap();
+            }
+            (what, self.assignment.clone())
+        };
+        eventually_async(read, |(_, assignment)| wanted(assignment)).await.1
     }
 
     pub(crate) fn assigned(&self, index: u32) -> Option<v1::Assigned> {

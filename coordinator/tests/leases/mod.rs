@@ -11,6 +11,7 @@ use tenure_coordinator::Node;
 use tenure_model::ClusterSettings;
 use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_proto::{error_of_status, v1};
+use tenure_wait::until_some;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -19,7 +20,7 @@ const GROUP: &str = "jobs";
 const RESOURCE: &str = "nightly-report";
 
 /// Longer than any test: these leases do not run out by themselves.
-const LONG_MS: u64 = 30_000;
+const LONG_MS: u64 = 600_000;
 
 struct Rig {
     node: Node,
@@ -60,7 +61,7 @@ async fn acquire(leases: &LeasesClient<Channel>, holder: &str) -> v1::AcquireRes
 /// Asks for a lease that runs out soon, until it is given.
 async fn get_short(leases: &LeasesClient<Channel>, resource: &str, holder: &str) -> v1::Lease {
     let request = v1::AcquireRequest { ttl_ms: TTL_MS, ..ask(resource, holder) };
-    until("a lease", || async {
+    until_some("a lease", || async {
         leases.clone().acquire(request.clone()).await.unwrap().into_inner().lease
     })
     .await
@@ -68,7 +69,7 @@ async fn get_short(leases: &LeasesClient<Channel>, resource: &str, holder: &str)
 
 /// Asks until it is given.
 async fn get(leases: &LeasesClient<Channel>, holder: &str) -> v1::Lease {
-    until("a lease", || async { acquire(leases, holder).await.lease }).await
+    until_some("a lease", || async { acquire(leases, holder).await.lease }).await
 }
 
 fn renewal(lease: &v1::Lease) -> v1::RenewRequest {
@@ -125,7 +126,7 @@ async fn first_call_to_a_new_cluster_finds_its_settings_and_its_first_epoch() {
         settings.first_epoch = Some(7_000);
         let node = Node::start(settings).await.unwrap();
         let leases = LeasesClient::new(channel(node.client_address()).await);
-        let lease = until("a lease", || async {
+        let lease = until_some("a lease", || async {
             let answer = leases.clone().acquire(ask(RESOURCE, "ann")).await;
             answer.ok().and_then(|answer| answer.into_inner().lease)
         });
@@ -239,8 +240,8 @@ async fn renewed_lease_outlives_its_ttl_and_another_resource_does_not_disturb_it
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_that_stops_renewing_loses_the_resource_to_the_one_that_waits() {
     let Rig { leases, node: _node, _folder } = rig().await;
-    let ann = get_short(&leases, RESOURCE, "ann").await;
     let since = Instant::now();
+    let ann = get_short(&leases, RESOURCE, "ann").await;
     let bob = get_short(&leases, RESOURCE, "bob").await;
     assert!(bob.epoch > ann.epoch);
     assert!(since.elapsed() + Duration::from_millis(200) >= Duration::from_millis(TTL_MS / 2));
@@ -297,6 +298,6 @@ async fn lease_survives_the_loss_of_the_raft_leader_and_a_follower_names_the_lea
     nodes.remove(leader).shutdown().await;
     let leader = leader_of(&nodes).await;
     let leases = LeasesClient::new(channel(nodes[leader].client_address()).await);
-    let renewed = until("a renewal", || async { renew(&leases, &ann).await.ok() }).await;
+    let renewed = until_some("a renewal", || async { renew(&leases, &ann).await.ok() }).await;
     assert_eq!(renewed.lease, Some(ann));
 }

@@ -2,6 +2,7 @@
 
 use tenure_coordinator::NodeSettings;
 use tenure_coordinator::settings::Limits;
+use tenure_wait::until_some;
 
 use super::*;
 
@@ -29,7 +30,7 @@ async fn below_the_reserve_members_stay_and_changes_are_refused() {
     // The stream is a new one, the membership is not.
     let mut ann = client.open(v1::Join { member_epoch, ..steady("ann", 1) }).await.unwrap();
     ann.heartbeat().await.unwrap();
-    let refused = until("a refusal", || {
+    let refused = until_some("a refusal", || {
         let mut offsets = client.offsets.clone();
         let commit = v1::CommitRequest {
             group: GROUP.to_owned(),

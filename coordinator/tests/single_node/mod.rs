@@ -10,13 +10,12 @@ mod standing;
 mod strangers;
 mod web;
 
-use std::time::Duration;
-
 use common::*;
 use tenure_coordinator::Node;
 use tenure_proto::v1::session_down::Down;
 use tenure_proto::v1::session_up::Up;
 use tenure_proto::{error_of_status, v1};
+use tenure_wait::TIMEOUT;
 use tonic::Code;
 
 struct Rig {
@@ -112,7 +111,7 @@ async fn silent_owner_is_expired_and_its_late_commit_is_fenced_by_the_current_ep
     assert_eq!(client.commit("ann", &old, 1, 10).await, Ok(()));
 
     // Ann sends nothing from here on, with her stream open; bob waits.
-    let mut bob = client.open(join("bob", 1)).await.unwrap();
+    let mut bob = client.open(steady("bob", 1)).await.unwrap();
     bob.until("ann's partition", |assignment| !assignment.partitions.is_empty()).await;
     let new = bob.assigned(0).unwrap();
     assert!(new.epoch > old.epoch);
@@ -438,9 +437,9 @@ async fn health_reports_each_service() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_tells_sessions_and_calls_where_they_stand() {
     let Rig { node, mut client, _folder, .. } = rig().await;
-    let mut ann = client.open(join("ann", 1)).await.unwrap();
+    let mut ann = client.open(steady("ann", 1)).await.unwrap();
     let stopping = tokio::spawn(async move {
-        tokio::time::timeout(Duration::from_secs(20), node.shutdown()).await.unwrap();
+        tokio::time::timeout(TIMEOUT, node.shutdown()).await.unwrap();
     });
     let code = loop {
         match ann.heartbeat().await {

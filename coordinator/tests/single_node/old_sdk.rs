@@ -13,6 +13,7 @@ use tenure_coordinator::Node;
 use tenure_proto::v1;
 use tenure_proto::v1::session_down::Down;
 use tenure_proto::v1::session_up::Up;
+use tenure_wait::TIMEOUT;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -21,7 +22,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-use crate::common::{GROUP, PATIENCE, SECRET, TOPIC, channel, leader_of, lone, partition, steady};
+use crate::common::{GROUP, SECRET, TOPIC, channel, leader_of, lone, partition, steady};
 
 /// Versions whose bytes are kept.
 const VERSIONS: [&str; 1] = ["0.1.0"];
@@ -204,7 +205,7 @@ impl OldSdk {
 /// Waits for the message that `wanted` takes.
 async fn until<T>(down: &mut Streaming<Bytes>, wanted: impl Fn(Down) -> Option<T>) -> T {
     loop {
-        let bytes = timeout(PATIENCE, down.message()).await.unwrap().unwrap().unwrap();
+        let bytes = timeout(TIMEOUT, down.message()).await.unwrap().unwrap().unwrap();
         let message = v1::SessionDown::decode(bytes).unwrap();
         if let Some(found) = message.down.and_then(&wanted) {
             return found;

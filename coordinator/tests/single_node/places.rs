@@ -1,5 +1,8 @@
 //! Dead processes, and static members that come back.
 
+use std::time::Duration;
+
+use tenure_wait::{assert_elapsed, until_some};
 use tokio::time::Instant;
 
 use super::*;
@@ -52,21 +55,17 @@ fn indexes(assignment: &v1::Assignment) -> Vec<u32> {
 /// Joins again and again until it is taken in; answers the refusals on the way.
 async fn join_until_taken(client: &mut Client, wish: &v1::Join) -> (Session, Vec<v1::Error>) {
     let mut refusals: Vec<v1::Error> = Vec::new();
-    let end = Instant::now() + PATIENCE;
-    loop {
-        match client.open(wish.clone()).await {
-            Ok(session) => return (session, refusals),
-            Err(status) => refusals.push(error_of_status(&status)),
-        }
-        assert!(Instant::now() < end, "not in time: {refusals:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let join = async || {
+        let opened = client.open(wish.clone()).await;
+        opened.map_err(|status| refusals.push(error_of_status(&status))).ok()
+    };
+    (until_some("the join", join).await, refusals)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_of_a_process_that_died_are_owned_again_within_a_second_under_fence() {
     let Rig { node, _folder, .. } = rig().await;
-    // A lease of 30 s: nothing but the closed connection can be the reason.
+    // The lease outlasts the test: nothing but the closed connection can be the reason.
     let mut client = Client::of(&node).await;
     let mut ann = client.open(fenced(steady("ann", 2))).await.unwrap();
     let mut bob = Client::of(&node).await.open(fenced(steady("bob", 2))).await.unwrap();
@@ -79,8 +78,7 @@ async fn partitions_of_a_process_that_died_are_owned_again_within_a_second_under
     while bob.assignment.partitions.len() < 2 {
         bob.next().await.unwrap();
     }
-    let taken = died.elapsed();
-    assert!(taken < Duration::from_secs(1), "after {taken:?}");
+    assert_elapsed("the takeover", died.elapsed(), Duration::from_secs(1));
     node.shutdown().await;
 }
 

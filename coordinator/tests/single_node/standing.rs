@@ -1,5 +1,7 @@
 //! What heartbeats tell of partitions that stand still, and what members say of themselves.
 
+use std::time::Duration;
+
 use super::*;
 
 /// Settings under which a partition is said to stand still after 400 ms.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use tenure_wait::eventually_async;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
@@ -158,9 +159,8 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         ..Default::default()
     };
     let lag = format!("tenure_group_lag_records{{group=\"{GROUP}\"}} 7");
-    let deadline = std::time::Instant::now() + Duration::from_secs(60);
     // The node applies a report after it has responded.
-    let text = loop {
+    let scrape = async || {
         ann.sequence += 1;
         let beat = v1::Heartbeat {
             sequence: ann.sequence,
@@ -171,13 +171,11 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         client.offsets.report_ends(ends.clone()).await.unwrap();
         let (status, text) = get(&node, "/metrics", "").await;
         assert_eq!(status, 200);
-        if text.contains(&lag) && text.contains("tenure_group_outbox_rows") {
-            break text;
-        }
-
-        assert!(std::time::Instant::now() < deadline, "{text}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        text
     };
+    let is_applied =
+        |text: &String| text.contains(&lag) && text.contains("tenure_group_outbox_rows");
+    let text = eventually_async(scrape, is_applied).await;
     assert!(text.contains("\ntenure_raft_leader 1\n"), "{text}");
     assert!(text.contains(&format!("tenure_group_partitions{{group=\"{GROUP}\"}} 2")), "{text}");
     assert!(text.contains("tenure_refusals_total{code=\"UNKNOWN_GROUP\"} 1"), "{text}");

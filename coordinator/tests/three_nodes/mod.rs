@@ -16,6 +16,7 @@ use tenure_model::limits::{MEMBERS_MAX, REASON_BYTES_MAX, TTL_MS_MAX};
 use tenure_model::{ClusterTime, CommitSequence, GroupSettings, NextOffset, Timestamp};
 use tenure_proto::v1::session_up::Up;
 use tenure_proto::{error_of_status, v1};
+use tenure_wait::{TIMEOUT, assert_elapsed, until_some};
 use tokio::time::timeout;
 
 struct Rig {
@@ -158,7 +159,7 @@ async fn follower_tells_of_members_what_the_raft_leader_tells_or_that_it_is_not_
 
     // A question that was forwarded already is answered by whoever gets it.
     let last = (leader + 1) % 3;
-    until("the follower to have it all", || async {
+    until_some("the follower to have it all", || async {
         let applied = |node: &Node| *node.raft().applied().borrow();
         (applied(&nodes[last]) >= applied(&nodes[leader])).then_some(())
     })
@@ -248,13 +249,13 @@ async fn living_member_keeps_its_grant_over_the_election_of_another_raft_leader(
     let Rig { mut nodes, _folder, .. } = rig().await;
     let leader = leader_of(&nodes).await;
     let mut client = Client::of(&nodes[leader]).await;
-    let mut ann = client.open(join("ann", 1)).await.unwrap();
+    let mut ann = client.open(steady("ann", 1)).await.unwrap();
     ann.until("the partition", |assignment| !assignment.partitions.is_empty()).await;
     let (grant, member_epoch) = (ann.assigned(0).unwrap(), ann.member_epoch);
     nodes.remove(leader).stop().await;
     let leader = leader_of(&nodes).await;
     let mut client = Client::of(&nodes[leader]).await;
-    let again = v1::Join { member_epoch, ..join("ann", 1) };
+    let again = v1::Join { member_epoch, ..steady("ann", 1) };
     let mut ann = client.open(again).await.unwrap();
     ann.heartbeat().await.unwrap();
     assert_eq!(ann.assigned(0).unwrap().epoch, grant.epoch);
@@ -273,7 +274,7 @@ async fn member_that_never_comes_back_is_expired_by_the_next_raft_leader() {
     nodes.remove(leader).stop().await;
     let leader = leader_of(&nodes).await;
     let mut client = Client::of(&nodes[leader]).await;
-    let mut bob = client.open(join("bob", 1)).await.unwrap();
+    let mut bob = client.open(steady("bob", 1)).await.unwrap();
     bob.until("ann's partition", |assignment| !assignment.partitions.is_empty()).await;
     let late = client.commit("ann", &old, 1, 5).await.unwrap_err();
     assert_eq!(
@@ -302,7 +303,7 @@ async fn cluster_restarted_from_disk_has_the_same_state() {
     };
     let report = v1::ReportTopics { request: 9, topics: vec![topics] };
     assert_eq!(ann.act(9, Up::ReportTopics(report)).await, Ok(()));
-    until("all nodes to be level", || async {
+    until_some("all nodes to be level", || async {
         let states: Vec<_> = nodes.iter().map(state_of).collect();
         (states[0] == states[1] && states[1] == states[2]).then_some(())
     })
@@ -310,7 +311,7 @@ async fn cluster_restarted_from_disk_has_the_same_state() {
     let before = state_of(&nodes[leader]);
     stop_all(nodes).await;
 
-    let nodes = timeout(PATIENCE, start_all(&settings)).await.unwrap();
+    let nodes = timeout(TIMEOUT, start_all(&settings)).await.unwrap();
     let leader = leader_of(&nodes).await;
     let after = state_of(&nodes[leader]);
     assert_eq!(after.groups, before.groups);
@@ -384,7 +385,7 @@ fn large_commits(node: &Node) -> Vec<Command> {
 /// Each batch again until a raft leader has applied it: a busy machine may elect another one meanwhile.
 async fn propose_all(nodes: &[Node], commands: &[Command]) {
     for batch in commands.chunks(1_000) {
-        let outcomes: std::sync::Arc<[Applied]> = until("a batch to be applied", || async {
+        let outcomes: std::sync::Arc<[Applied]> = until_some("a batch to be applied", || async {
             let leader = &nodes[leader_of(nodes).await];
             let proposed = leader
                 .raft()
@@ -411,7 +412,7 @@ async fn largest_group_is_served_by_the_next_raft_leader_and_loaded_in_time_f02(
     let mut nodes = start_all(&settings).await;
     let joins: Vec<Command> = (0..large()).map(large_join).collect();
     propose_all(&nodes, &joins).await;
-    let owned = until("every partition to be owned", || async {
+    let owned = until_some("every partition to be owned", || async {
         let commits = large_commits(&nodes[leader_of(&nodes).await]);
         (commits.len() == large() as usize).then_some(commits)
     })
@@ -420,7 +421,7 @@ async fn largest_group_is_served_by_the_next_raft_leader_and_loaded_in_time_f02(
     let leader = leader_of(&nodes).await;
     let before = state_of(&nodes[leader]).groups;
     let level = |nodes: &[Node]| nodes.iter().all(|node| state_of(node).groups == before);
-    until("all nodes to be level", || async { level(&nodes).then_some(()) }).await;
+    until_some("all nodes to be level", || async { level(&nodes).then_some(()) }).await;
 
     let since = Instant::now();
     let gone = nodes.remove(leader);
@@ -430,7 +431,7 @@ async fn largest_group_is_served_by_the_next_raft_leader_and_loaded_in_time_f02(
     let last = large() - 1;
     assert_eq!(client.committed(&partition(last)).await, Ok(Some(large().into())));
     let served = since.elapsed();
-    assert!(served < LARGE_WITHIN, "served after {served:?}");
+    assert_elapsed("the failover", served, LARGE_WITHIN);
 
     // What it wrote of the group is read again: from a snapshot.
     let id = nodes[next].raft().status().node;
@@ -442,7 +443,7 @@ async fn largest_group_is_served_by_the_next_raft_leader_and_loaded_in_time_f02(
     nodes.push(Node::start(own.clone()).await.unwrap());
     leader_of(&nodes).await;
     let loaded = since.elapsed();
-    assert!(loaded < LARGE_WITHIN, "loaded after {loaded:?}");
+    assert_elapsed("the restart", loaded, LARGE_WITHIN);
     assert_eq!(nodes[1].raft().with_machine(|machine| machine.state().groups.clone()), before);
     println!("served after {served:?}, loaded after {loaded:?}");
     stop_all(nodes).await;

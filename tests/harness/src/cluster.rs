@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 use tenure_proto::v1;
@@ -12,10 +12,8 @@ use tenure_sdk::session::{CallError, CoordinatorClient, Credentials, Repeat};
 
 use crate::process::{Process, tenure_bin};
 use crate::proxy::Proxy;
-use crate::servers::{free_port, wait_until};
-
-/// Longest wait for the nodes to agree on a raft leader, on a busy machine.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::servers::free_port;
+use crate::wait::{TIMEOUT, happens};
 
 /// Longest single call.
 const CALL: Duration = Duration::from_secs(10);
@@ -108,7 +106,7 @@ impl Cluster {
             cluster.run(node);
         }
         assert!(
-            wait_until(START_TIMEOUT, || cluster.describe_cluster().is_ok()),
+            happens(|| cluster.describe_cluster().is_ok()),
             "no raft leader:\n{}",
             cluster.output()
         );
@@ -163,7 +161,7 @@ impl Cluster {
     /// When it does not run, or does not end in time.
     pub fn wait_for_end(&mut self, node: u64) -> (Option<i32>, String) {
         let mut process = self.nodes.remove(&node).expect("the node runs");
-        let Some(status) = process.wait(START_TIMEOUT) else {
+        let Some(status) = process.wait(TIMEOUT) else {
             panic!("node {node} does not end:\n{}", process.tail());
         };
         (status.code(), process.lines().join("\n"))
@@ -258,7 +256,7 @@ impl Cluster {
     pub fn change(&self, arguments: &[&str]) {
         let all = [&["cluster"], arguments, &["--reason", "test"]].concat();
         let mut last = String::new();
-        let done = wait_until(START_TIMEOUT, || {
+        let done = happens(|| {
             let output = self.tenure(&all);
             last = format!(
                 "{}{}",
@@ -292,7 +290,7 @@ impl Cluster {
             node.lag.is_none_or(|lag| lag > 100) || node.supported_level.is_none()
         };
         let mut last = None;
-        let level = wait_until(START_TIMEOUT, || {
+        let level = happens(|| {
             last = self.status().ok();
             last.as_ref().is_some_and(|status| !status.changing && !status.nodes.iter().any(behind))
         });
@@ -354,19 +352,13 @@ impl Cluster {
     /// When there is none in time.
     #[must_use]
     pub fn raft_leader(&self) -> (u64, u64) {
-        let start = Instant::now();
-        loop {
-            match self.describe_cluster() {
-                Ok(cluster) if self.nodes.contains_key(&cluster.leader) => {
-                    return (cluster.leader, cluster.term);
-                }
-                other => assert!(
-                    start.elapsed() < START_TIMEOUT,
-                    "no raft leader: {other:?}\n{}",
-                    self.output()
-                ),
-            }
-        }
+        let mut last = (0, 0);
+        let runs = happens(|| {
+            last = self.describe_cluster().map_or((0, 0), |cluster| (cluster.leader, cluster.term));
+            self.nodes.contains_key(&last.0)
+        });
+        assert!(runs, "no raft leader: {:?}\n{}", self.describe_cluster(), self.output());
+        last
     }
 
     /// One group as the raft leader sees it.

@@ -9,9 +9,8 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
 use crate::servers::Kafka;
+use crate::wait::TIMEOUT;
 use crate::zombie::payload;
-
-const FLUSH_MAX: Duration = Duration::from_secs(30);
 
 /// How fast records come.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +53,7 @@ impl Feed {
                 due += rate.pause;
                 thread::sleep(due.saturating_duration_since(Instant::now()));
             }
-            producer.flush(FLUSH_MAX).expect("Kafka takes all records");
+            producer.flush(TIMEOUT).expect("Kafka takes all records");
             count
         });
         Self { ending, thread: Some(thread) }

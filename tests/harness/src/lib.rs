@@ -5,6 +5,7 @@
 
 #![allow(clippy::missing_panics_doc, reason = "a test harness reports by panicking")]
 
+pub mod apart;
 pub mod cluster;
 pub mod effects;
 pub mod feed;

@@ -20,12 +20,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::servers::{unique_name, wait_until};
+use crate::servers::unique_name;
+use crate::wait::{TIMEOUT, happens};
 
-/// Longest wait for one commit; longer than any election here.
-const CALL: Duration = Duration::from_secs(30);
-/// Longest wait for the members to share the partitions.
-const START: Duration = Duration::from_secs(60);
 /// Time for a member to leave.
 const LEAVE: Duration = Duration::from_secs(5);
 
@@ -123,10 +120,10 @@ impl Load {
             .collect();
         let load = Self { runtime, group, client, told, stop, tasks };
         let all = shape.partitions as usize;
-        let shared = wait_until(START, || load.told.lock().acknowledged.len() == all);
+        let shared = happens(|| load.told.lock().acknowledged.len() == all);
         assert!(shared, "the members do not start: {:?}", load.report());
         // Those that came first have handed over: from here on nothing should move.
-        let still = wait_until(START, || {
+        let still = happens(|| {
             let before = load.told.lock().epochs.clone();
             std::thread::sleep(Duration::from_millis(1_500));
             load.told.lock().epochs == before
@@ -155,7 +152,7 @@ impl Load {
     pub fn wait_for_more(&self, count: usize) {
         let before = self.told.lock().acknowledged_at.len();
         let more = || self.told.lock().acknowledged_at.len() >= before + count;
-        assert!(wait_until(START, more), "no more commits: {:?}", self.told.lock().complaints);
+        assert!(happens(more), "no more commits: {:?}", self.told.lock().complaints);
     }
 
     /// Ends the commits, and compares what was acknowledged with what the coordinator has.
@@ -170,7 +167,7 @@ impl Load {
             self.runtime.block_on(task).expect("a member does not panic");
         }
         let report = self.report();
-        let found = self.runtime.block_on(self.client.fetch(&self.group, &[], CALL));
+        let found = self.runtime.block_on(self.client.fetch(&self.group, &[], TIMEOUT));
         let found: BTreeMap<Partition, u64> = found
             .expect("the offsets are read")
             .into_iter()
@@ -288,7 +285,7 @@ impl Member {
 
     async fn acquire(&mut self, grant: Grant) {
         let named = [(grant.partition, grant.epoch)];
-        let verified = self.client.verify(&self.group, &self.id, &named, CALL).await;
+        let verified = self.client.verify(&self.group, &self.id, &named, TIMEOUT).await;
         let verdict = verified.map(|mut verdicts| verdicts.remove(0));
         match verdict {
             Ok(Ok(verified)) => {
@@ -336,7 +333,7 @@ impl Member {
                 metadata: metadata.clone(),
             })
             .collect();
-        let answer = self.client.commit(&self.group, &self.id, commits.clone(), CALL).await;
+        let answer = self.client.commit(&self.group, &self.id, commits.clone(), TIMEOUT).await;
         let mut told = self.told.lock();
         match answer {
             Ok(verdicts) => {

@@ -12,7 +12,6 @@ use std::net::TcpStream;
 use std::process::Output;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
 
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::message::{Header, OwnedHeaders};
@@ -177,7 +176,6 @@ impl Pipeline {
     #[track_caller]
     pub fn why_of_shows(&self, arguments: &str, text: &str) -> String {
         let why = || {
-            std::thread::sleep(Duration::from_millis(400));
             String::from_utf8_lossy(&self.tenure(&format!("why {arguments}")).stdout).into_owned()
         };
         eventually(why, |why| why.contains(text))

@@ -12,6 +12,7 @@ use std::{env, fs, thread};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::servers::wait_until;
+use crate::wait::happens;
 
 /// A child process. Dropping it kills it, also while it is paused; so does the end of the test
 /// process, however that comes.
@@ -131,11 +132,10 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// When the process has ended or does not stop within 10 s.
+    /// When the process has ended or does not stop.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
-        let stops = wait_until(Duration::from_secs(10), || self.is_stopped());
-        assert!(stops, "{} does not stop", self.name);
+        assert!(happens(|| self.is_stopped()), "{} does not stop", self.name);
     }
 
     /// SIGCONT.
@@ -362,7 +362,7 @@ mod tests {
         let _child = Process::spawn("sleep", Command::new("sleep").arg("60"));
 
         drop(server);
-        client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        client.set_read_timeout(Some(crate::wait::TIMEOUT)).unwrap();
         assert_eq!(client.read(&mut [0]).unwrap(), 0);
     }
 }

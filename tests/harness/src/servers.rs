@@ -65,7 +65,7 @@ impl Missing {
 ///
 /// # Panics
 ///
-/// Where real parts are required: `TENURE_REQUIRE_PARTS=1` or `CI=true`, except in the fast tier.
+/// Where real parts are required: `TENURE_REQUIRE_PARTS=1` or `CI=true`.
 pub fn require<T>(part: Result<T, Missing>) -> Option<T> {
     match part {
         Ok(part) => Some(part),
@@ -80,7 +80,7 @@ pub fn require<T>(part: Result<T, Missing>) -> Option<T> {
 /// Whether a missing part fails the test instead of skipping it.
 fn parts_are_required() -> bool {
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|set| set == value);
-    Tier::current() != Tier::Fast && (is("TENURE_REQUIRE_PARTS", "1") || is("CI", "true"))
+    is("TENURE_REQUIRE_PARTS", "1") || is("CI", "true")
 }
 
 /// Refuses real parts in the fast tier, whether the machine has them or not.
@@ -145,6 +145,8 @@ pub fn downloads() -> Option<PathBuf> {
 }
 
 /// Polls `condition` every 20 ms until it holds; `false` once `timeout` has passed.
+///
+/// For benchmarks, and for a limit that belongs to a scenario. Other waits use [`crate::wait`].
 pub fn wait_until(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + timeout;
     loop {

@@ -18,7 +18,7 @@ from tenure import Error, Message, Reject, RetryAfter, Service, Skip
 from tenure.testing import Drill, Published
 
 from stacks import SCHEMA, Bill
-from world import Topic, eventually, running
+from world import TIMEOUT, Topic, eventually, running
 
 
 def publishing(handler):
@@ -188,7 +188,7 @@ def test_partition_continues_past_a_callback_that_hangs(db, caplog):
     topic, released, calls = Topic(), threading.Event(), []
     topic.produce([2])
 
-    with calling_back(db, topic, lambda call: (released.wait(60), calls.append(call))):
+    with calling_back(db, topic, lambda call: (released.wait(2 * TIMEOUT), calls.append(call))):
         db.has_committed(1)
         topic.produce([0])
         db.has_committed(2)

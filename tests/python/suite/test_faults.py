@@ -1,11 +1,11 @@
 """Python and Rust members keep exact balances in one group."""
 
+import itertools
 import os
 import signal
-import time
 from pathlib import Path
 
-from world import IS_FULL_TIER, TIMEOUT, Topic, request
+from world import IS_FULL_TIER, Topic, eventually, request
 
 PARTITIONS = 12
 CUSTOMERS = 48
@@ -57,14 +57,14 @@ class Ledger:
         """Returns when the process has stopped itself with records in hand."""
         flag = Path(f"suspend-{process.pid}")
         flag.touch()
-        for tick in range(TIMEOUT * 20):
-            if not flag.exists():
-                break
-            if tick % 40 == 0:
-                self.produce()
-            time.sleep(0.05)
+        ticks = itertools.count()
 
-        assert not flag.exists()
+        def has_stopped() -> bool:
+            if next(ticks) % 20 == 0:
+                self.produce()
+            return not flag.exists()
+
+        eventually(has_stopped)
         os.waitid(os.P_PID, process.pid, os.WSTOPPED)
 
 

@@ -63,6 +63,8 @@ def test_invalid_name_and_unreachable_coordinator_are_errors():
     with pytest.raises(tenure.Error, match="invalid lock name"), tenure.lock("a b"):
         pass
 
-    unreachable = tenure.lock("a", timeout=20, coordinators=free_address(), startup_timeout="0s")
+    unreachable = tenure.lock(
+        "a", timeout=TIMEOUT, coordinators=free_address(), startup_timeout="0s"
+    )
     with pytest.raises(tenure.Error, match="TENURE_COORDINATORS"), unreachable:
         pass

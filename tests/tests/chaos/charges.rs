@@ -1,13 +1,13 @@
 //! An effect outside of any fenced transaction, and its owner killed between it and the commit.
 
 use std::process::Command;
-use std::time::Duration;
 
 use tenure_harness::cluster::Cluster;
 use tenure_harness::effects::{CHARGES, Database, EFFECTS};
 use tenure_harness::figures::tell;
 use tenure_harness::process::Process;
-use tenure_harness::servers::{unique_name, wait_until};
+use tenure_harness::servers::unique_name;
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_harness::zombie::{Line, What, payload};
 use tenure_sink_postgres::sql;
 
@@ -15,7 +15,6 @@ use crate::chaos::parts;
 
 const RECORDS: u64 = 200;
 const TTL_MS: u64 = 1500;
-const STEP_MAX: Duration = Duration::from_secs(60);
 
 #[test]
 fn effect_under_an_idempotency_key_happens_once_when_its_owner_is_killed_before_the_commit() {
@@ -39,7 +38,7 @@ fn effect_under_an_idempotency_key_happens_once_when_its_owner_is_killed_before_
     // It stops itself with the effect done and its offset not committed; there it is killed.
     let mut first = worker("first", &["--point", "before-offset-commit", "--stops", "1"]);
     let is_stopping = |line: &str| Line::read(line).is_some_and(|line| line.what == What::Stopping);
-    let stopped = first.wait_for_line(is_stopping, STEP_MAX).unwrap_or_else(|e| panic!("{e}"));
+    let stopped = first.wait_for_line(is_stopping, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     first.kill();
     let stopped = Line::read(&stopped).unwrap();
 
@@ -48,9 +47,9 @@ fn effect_under_an_idempotency_key_happens_once_when_its_owner_is_killed_before_
     let wanted = i64::try_from(RECORDS).unwrap();
     let is_done =
         || database.number("SELECT count(DISTINCT at_offset) FROM effects") == Some(wanted);
-    assert!(wait_until(STEP_MAX, is_done), "{}\n{}", second.tail(), cluster.output());
+    assert!(happens(is_done), "{}\n{}", second.tail(), cluster.output());
     second.terminate();
-    assert!(second.wait(STEP_MAX).is_some_and(|status| status.success()), "{}", second.tail());
+    assert!(second.wait(TIMEOUT).is_some_and(|status| status.success()), "{}", second.tail());
 
     let count = |query: &str| database.number(query).unwrap_or(0);
     let (charges, attempts) =

@@ -7,15 +7,11 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::process::Process;
+use tenure_harness::wait::TIMEOUT;
 use tenure_proto::v1;
 use tenure_sdk::session::{CallError, Repeat};
 
 use crate::chaos::schedule::Act;
-
-/// Longest wait for one worker's orderly end, on a busy machine.
-pub(crate) const END_MAX: Duration = Duration::from_secs(30);
-
-const CALL_MAX: Duration = Duration::from_secs(5);
 
 /// A process that lost what it had in hand: it was stopped or killed.
 #[derive(Clone, Debug)]
@@ -121,7 +117,7 @@ impl<'a> Crew<'a> {
     fn restart(&mut self, slot: usize) -> Result<(), String> {
         let (worker, committed) = (self.workers[slot].name().to_owned(), self.committed());
         self.workers[slot].terminate();
-        let status = self.workers[slot].wait(END_MAX);
+        let status = self.workers[slot].wait(TIMEOUT);
         let status = status.ok_or_else(|| format!("{worker} does not end"))?;
         if !status.success() {
             self.hits.push(Hit { worker, committed });
@@ -133,7 +129,7 @@ impl<'a> Crew<'a> {
     fn end(&mut self, slot: usize) -> Result<(), String> {
         let worker = &mut self.workers[slot];
         worker.terminate();
-        match worker.wait(END_MAX) {
+        match worker.wait(TIMEOUT) {
             Some(status) if status.success() => Ok(()),
             status => Err(format!("{} ended with {status:?}:\n{}", worker.name(), worker.tail())),
         }
@@ -167,7 +163,7 @@ impl<'a> Crew<'a> {
             lift: undrain,
             ..v1::ChangeIntentRequest::default()
         };
-        let drained = block_on(self.cluster.client().call(Repeat::Safe, CALL_MAX, |channel| {
+        let drained = block_on(self.cluster.client().call(Repeat::Safe, TIMEOUT, |channel| {
             let request = request.clone();
             async move {
                 let mut client = v1::operator_client::OperatorClient::new(channel);
@@ -185,7 +181,7 @@ impl<'a> Crew<'a> {
     /// The coordinator's offsets; none while there is no answer.
     pub(crate) fn committed(&self) -> BTreeMap<u32, u64> {
         let group = self.group.parse().expect("a unique name is a group's");
-        let offsets = block_on(self.cluster.client().fetch(&group, &[], CALL_MAX));
+        let offsets = block_on(self.cluster.client().fetch(&group, &[], TIMEOUT));
         let committed = offsets.unwrap_or_default().into_iter();
         committed
             .filter_map(|found| Some((found.partition.index.get(), found.next_offset?.get())))

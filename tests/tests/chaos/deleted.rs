@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_harness::apart;
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::figures::tell;
-use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
+use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_harness::tier::Tier;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, happens};
 use tenure_proto::v1;
 use tenure_sdk::session::{CoordinatorClient, Repeat};
 
-use crate::chaos::apart;
 use crate::chaos::member::Member;
 
 const ROUNDS: usize = 100;
@@ -19,8 +20,6 @@ const TTL_MS: u64 = 30_000;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// For the scheduler of a busy machine.
 const SLACK: Duration = Duration::from_millis(500);
-const STEP_MAX: Duration = Duration::from_secs(60);
-const CALL_MAX: Duration = Duration::from_secs(5);
 const PARTITIONS: u16 = 2;
 const RECORDS: usize = 5;
 
@@ -50,7 +49,7 @@ fn rounds_of_shutdowns_in_a_process_of_their_own() {
     let mut longest = Duration::ZERO;
     // What the first round leaves belongs to the process: clients of the test, the runtime of its calls.
     longest = longest.max(round(kafka, &client, &address, 0));
-    let left = |wanted: usize| wait_until(STEP_MAX, || apart::threads().len() <= wanted);
+    let left = |wanted: usize| happens(|| apart::threads().len() <= wanted);
     assert!(left(BASE_THREADS_MAX), "{:?}", apart::threads());
     let before = apart::threads();
     let count = Tier::current().repetitions(ROUNDS);
@@ -72,15 +71,16 @@ fn round(kafka: &Kafka, client: &CoordinatorClient, address: &str, number: usize
     let group = unique_name("deleted");
     let member = Member::join(kafka.bootstrap(), address, &group, &topic, TTL_MS, || {});
     let all = usize::from(PARTITIONS) * RECORDS;
-    assert!(wait_until(STEP_MAX, || member.count() == all), "round {number}: {}", member.count());
+    assert!(happens(|| member.count() == all), "round {number}: {}", member.count());
     kafka.delete_topic(&topic);
     // At once, and ever later: while the client learns of it, and when it has.
     std::thread::sleep(Duration::from_millis(number as u64 % 8 * 60));
     let started = Instant::now();
-    let stopped = member.stop(DEADLINE, STEP_MAX);
+    let stopped = member.stop(DEADLINE);
     let took = started.elapsed();
-    assert!(stopped.is_some() && took <= DEADLINE + SLACK, "round {number}: {stopped:?} {took:?}");
-    let described = block_on(client.call(Repeat::Safe, CALL_MAX, |channel| {
+    assert!(stopped.is_some(), "round {number}: the member does not end");
+    assert_elapsed("the shutdown", took, DEADLINE + SLACK);
+    let described = block_on(client.call(Repeat::Safe, TIMEOUT, |channel| {
         let request = v1::DescribeGroupRequest { group: group.clone() };
         async move {
             let mut client = v1::ownership_client::OwnershipClient::new(channel);

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::cluster::Cluster;
 use tenure_harness::figures::tell;
-use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
+use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::wait::{assert_elapsed, happens};
 use tenure_harness::zombie::payload;
 
 use crate::chaos::member::Member;
 
-const TTL_MS: u64 = 2_000;
+const TTL_MS: u64 = 30_000;
 const PARTITIONS: u16 = 4;
-const STEP_MAX: Duration = Duration::from_secs(60);
 const DEADLINE: Duration = Duration::from_secs(3);
 /// For the scheduler of a busy machine.
 const SLACK: Duration = Duration::from_millis(500);
@@ -32,16 +32,17 @@ fn at_work(kafka: &Kafka, cluster: &Cluster) -> (Member, String, String) {
     let address = &cluster.addresses()[0];
     let member = Member::join(kafka.bootstrap(), address, &group, &topic, TTL_MS, || {});
     let all = usize::from(PARTITIONS) * 50;
-    assert!(wait_until(STEP_MAX, || member.count() == all), "{}", cluster.output());
+    assert!(happens(|| member.count() == all), "{}", cluster.output());
     (member, group, topic)
 }
 
 fn assert_ends_in_time(member: Member, what: &str) {
     let started = Instant::now();
-    let stopped = member.stop(DEADLINE, STEP_MAX);
+    let stopped = member.stop(DEADLINE);
     let took = started.elapsed();
     tell(format_args!("shutdown with {what} took {took:?} of {DEADLINE:?}: {stopped:?}"));
-    assert!(stopped.is_some() && took <= DEADLINE + SLACK, "{what}: {took:?}");
+    assert!(stopped.is_some(), "{what}: the member does not end");
+    assert_elapsed(what, took, DEADLINE + SLACK);
 }
 
 #[test]
@@ -81,7 +82,7 @@ fn broker_that_is_killed_and_comes_back_costs_no_grant_and_no_record() {
     kafka.restart();
     produce(&kafka, &topic, 50, 50);
     let all = usize::from(PARTITIONS) * 100;
-    assert!(wait_until(STEP_MAX, || member.count() >= all), "{} of {all}", member.count());
+    assert!(happens(|| member.count() >= all), "{} of {all}", member.count());
     assert_eq!(epochs(), before, "a partition was given up");
     for ((partition, epoch), offsets) in &*member.done.lock().unwrap() {
         assert_eq!(

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::figures::tell;
 use tenure_harness::proxy::Proxy;
-use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
+use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::wait::{assert_elapsed, happens, until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::LeaseSettings;
 use tenure_proto::v1;
@@ -21,7 +22,6 @@ const TTL_MS: u64 = 5_000;
 const NOT_ADVANCING_MS: u64 = 2 * TTL_MS;
 /// As many as threads.
 const PARTITIONS: u16 = THREADS;
-const STEP_MAX: Duration = Duration::from_secs(60);
 /// Head of an HTTP/2 frame: length of what follows in three bytes, type, flags, stream (RFC 9113, section 4.1).
 const FRAME_HEAD_BYTES: usize = 9;
 /// Head of a gRPC message, within a frame of type 0.
@@ -63,7 +63,7 @@ impl Rig {
         let address = proxy.address().to_string();
         let member = Member::join(kafka.bootstrap(), &address, &group, &topic, TTL_MS, each);
         let rig = Self { cluster, proxy, topic, group, member };
-        let owned = wait_until(STEP_MAX, || {
+        let owned = happens(|| {
             rig.partitions().iter().filter(|found| found.acquired).count()
                 == usize::from(PARTITIONS)
         });
@@ -82,8 +82,8 @@ impl Rig {
         partitions.iter().map(|found| found.epoch).collect()
     }
 
-    /// Whether from `since` on heartbeats came each interval, late by less than a tenth of it.
-    fn action_result(&self, what: &str, since: Instant) -> Result<(), String> {
+    /// Asserts that from `since` on heartbeats came each interval, late by less than a tenth of it.
+    fn assert_punctual(&self, what: &str, since: Instant) {
         let beats: Vec<Instant> = self
             .proxy
             .uploads()
@@ -99,11 +99,12 @@ impl Rig {
             beats.len(),
             interval()
         ));
-        let expected = since.elapsed().as_millis() / interval().as_millis();
-        if beats.len() as u128 + 2 < expected || late >= interval() / 10 {
-            return Err(format!("{what}: {} of {expected}, late by {late:?}", beats.len()));
-        }
-        Ok(())
+        assert_elapsed(what, late, interval() / 10);
+        assert_elapsed(
+            what,
+            since.elapsed(),
+            interval() * (u32::try_from(beats.len()).unwrap() + 3),
+        );
     }
 }
 
@@ -115,12 +116,12 @@ fn handler_that_blocks_every_thread_of_the_runtime_for_five_ttls_delays_no_heart
     let blocked = Arc::new(AtomicUsize::new(0));
     let told = Arc::clone(&blocked);
     let judged = Duration::from_millis(TTL_MS * 5);
-    // The handlers do not begin at the same moment: all of them are blocked while it is judged.
-    let length = judged + Duration::from_secs(3);
+    let is_released = Arc::new(AtomicBool::new(false));
+    let release = Arc::clone(&is_released);
     // As many partitions as threads: each handler blocks one of them with its first record.
     let rig = Rig::new(kafka, move || {
         if told.fetch_add(1, Ordering::SeqCst) < threads {
-            thread::sleep(length);
+            until("the release", || is_released.load(Ordering::SeqCst));
         }
     });
     let epochs = rig.epochs();
@@ -129,7 +130,7 @@ fn handler_that_blocks_every_thread_of_the_runtime_for_five_ttls_delays_no_heart
         "an idle one advances"
     );
     (0..PARTITIONS).for_each(|partition| kafka.produce(&rig.topic, partition, &["first"]));
-    let all_blocked = wait_until(STEP_MAX, || blocked.load(Ordering::SeqCst) == threads);
+    let all_blocked = happens(|| blocked.load(Ordering::SeqCst) == threads);
     assert!(all_blocked, "a handler got no record");
     let since = Instant::now();
     kafka.produce(&rig.topic, 0, &["second"]);
@@ -143,13 +144,13 @@ fn handler_that_blocks_every_thread_of_the_runtime_for_five_ttls_delays_no_heart
     }
     assert!(rig.cluster.output().contains("partition has stalled"), "{}", rig.cluster.output());
     assert_eq!(rig.member.count(), threads, "a record was delivered by a blocked runtime");
-    rig.action_result("every thread of the runtime blocked", since).unwrap();
+    rig.assert_punctual("every thread of the runtime blocked", since);
+    release.store(true, Ordering::SeqCst);
     // It goes on as if nothing had been.
-    let goes_on = wait_until(STEP_MAX, || rig.member.count() == threads + 1);
+    let goes_on = happens(|| rig.member.count() == threads + 1);
     assert!(goes_on, "the partition did not go on");
-    let advance = wait_until(STEP_MAX, || {
-        rig.partitions().iter().all(|found| found.not_advancing != Some(true))
-    });
+    let advance =
+        happens(|| rig.partitions().iter().all(|found| found.not_advancing != Some(true)));
     assert!(advance, "{:?}", rig.partitions());
     assert_eq!(rig.epochs(), epochs);
 }
@@ -167,7 +168,7 @@ fn kafka_client_that_is_dropped_while_its_broker_hangs_delays_no_heartbeat() {
     // Inside the runtime of the member, as an application would.
     rig.member.runtime.block_on(async move { drop(other) });
     thread::sleep(Duration::from_millis(TTL_MS * 3));
-    rig.action_result("a kafka client dropped, its broker hung", since).unwrap();
+    rig.assert_punctual("a kafka client dropped, its broker hung", since);
     assert_eq!(rig.epochs(), epochs);
     kafka.resume();
 }
@@ -189,10 +190,9 @@ fn busy_processors_delay_no_heartbeat() {
         }
         let since = Instant::now();
         thread::sleep(Duration::from_millis(TTL_MS * 3));
-        let verdict = rig.action_result("twice as many busy threads as processors", since);
         // Before any panic: the scope waits for its threads.
         ending.store(true, Ordering::Relaxed);
-        verdict.unwrap();
+        rig.assert_punctual("twice as many busy threads as processors", since);
     });
     assert_eq!(rig.epochs(), epochs);
 }

@@ -4,18 +4,17 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
+use tenure_harness::apart;
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::figures::tell;
 use tenure_harness::process::Process;
-use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
-use tenure_harness::tier;
+use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::wait::happens;
 
-use crate::chaos::apart;
 use crate::chaos::member::Member;
 
 const TTL_MS: u64 = 6_000;
 const PARTITIONS: u16 = 4;
-const STEP_MAX: Duration = Duration::from_secs(60);
 
 /// How long something is out of reach.
 const OUTAGE: Duration = Duration::from_secs(8);
@@ -70,7 +69,7 @@ impl Rig {
     }
 
     fn wait_for(&self, member: &Process, what: &str, count: usize) {
-        let said = wait_until(STEP_MAX, || with(member, what).len() >= count);
+        let said = happens(|| with(member, what).len() >= count);
         assert!(said, "{}\n{}", member.tail(), self.cluster.output());
     }
 }
@@ -148,9 +147,6 @@ fn outage_of_kafka_costs_a_member_few_lines_in_its_log() {
 
 #[test]
 fn node_without_a_majority_writes_few_lines_in_its_log() {
-    if !tier::has_time() {
-        return;
-    }
     let mut cluster = Cluster::start(3);
     let (leader, _) = cluster.raft_leader();
     let others: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();

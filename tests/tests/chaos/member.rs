@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tenure_harness::wait::TIMEOUT;
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::LeaseSettings;
 use tenure_sdk::consumer::{ConsumerError, Stopped};
@@ -48,11 +49,11 @@ impl Member {
         Self { runtime, stopper, done, run }
     }
 
-    /// Asks for the end and waits for it, at most `longest`; nothing: it has not ended by then.
-    pub(crate) fn stop(self, deadline: Duration, longest: Duration) -> Option<Stopped> {
+    /// Requests a shutdown and waits for it. `None` if the member does not end.
+    pub(crate) fn stop(self, deadline: Duration) -> Option<Stopped> {
         let Self { runtime, stopper, done: _, run } = self;
         stopper.stop(deadline);
-        let ended = runtime.block_on(async { tokio::time::timeout(longest, run).await });
+        let ended = runtime.block_on(async { tokio::time::timeout(TIMEOUT, run).await });
         runtime.shutdown_background();
         Some(ended.ok()?.unwrap().unwrap())
     }

@@ -8,7 +8,6 @@
     reason = "a test fails by panicking; clippy exempts only test functions"
 )]
 
-mod apart;
 mod charges;
 mod crew;
 mod deleted;

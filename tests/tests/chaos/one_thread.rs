@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use tenure_harness::cluster::Cluster;
 use tenure_harness::figures::tell;
 use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::wait::{assert_elapsed, until_some};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_sdk::source::RecordSource as _;
 
 use crate::chaos::member::{Consuming, Done};
 
 const TTL_MS: u64 = 10_000;
-const STEP_MAX: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(5);
 /// Longest pause between two ticks, beyond what the machine itself takes.
 const GAP_MAX: Duration = Duration::from_millis(100);
@@ -74,7 +74,7 @@ impl Ticks {
     fn judge(&self, what: &str) {
         let (here, beside) = (self.here.take(), self.beside.take());
         tell(format_args!("{what}: longest pause {here:?}, beside the runtime {beside:?}"));
-        assert!(here <= GAP_MAX + beside, "{what}: nothing ran for {here:?}");
+        assert_elapsed(what, here, GAP_MAX + beside);
     }
 }
 
@@ -85,11 +85,7 @@ impl Drop for Ticks {
 }
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !is_so() {
-        assert!(started.elapsed() < STEP_MAX, "{what}: not in time");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until_some(what, async || is_so().then_some(())).await;
 }
 
 fn on_one_thread<T>(future: impl Future<Output = T>) -> T {
@@ -129,7 +125,7 @@ fn one_thread_ticks_on_while_kafka_clients_end_whose_broker_hangs_or_is_gone_s04
         let closed = Instant::now();
         hung.0.stopper.stop(DEADLINE);
         hung.0.run.await.unwrap().unwrap();
-        assert!(closed.elapsed() <= DEADLINE + GAP_MAX, "closed after {:?}", closed.elapsed());
+        assert_elapsed("the shutdown", closed.elapsed(), DEADLINE + GAP_MAX);
         ticks.judge("a consumer closed, its broker hung");
         dropped.0.run.abort();
         drop(dropped.0.run.await);

@@ -9,7 +9,8 @@ use tenure_harness::effects::EFFECTS;
 use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::figures::tell;
 use tenure_harness::process::Process;
-use tenure_harness::servers::{unique_name, wait_until};
+use tenure_harness::servers::unique_name;
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_proto::v1;
 use tenure_sink_postgres::sql;
 
@@ -18,7 +19,6 @@ use crate::chaos::parts;
 const MEMBERS: usize = 6;
 const PARTITIONS: u16 = 24;
 const TTL_MS: u64 = 10_000;
-const STEP_MAX: Duration = Duration::from_secs(90);
 const RATE: Rate = Rate { pause: Duration::from_millis(20), records: 1 };
 
 /// How a member is ended before it comes back.
@@ -41,7 +41,7 @@ impl Rig {
     /// All partitions, once each is at work.
     fn owners(&self, what: &str) -> Owners {
         let mut owners = Owners::new();
-        let settled = wait_until(STEP_MAX, || {
+        let settled = happens(|| {
             owners = self.look();
             owners.len() == usize::from(PARTITIONS)
         });
@@ -136,7 +136,7 @@ fn roll(
         match end {
             End::Clean => {
                 member.terminate();
-                let ended = member.wait(STEP_MAX);
+                let ended = member.wait(TIMEOUT);
                 assert!(ended.is_some_and(|status| status.success()), "{}", member.tail());
             }
             End::Killed => drop(member.kill()),

@@ -181,6 +181,7 @@ fn disturb(
                 || crew.committed().values().filter(|next| **next >= produced).count()
                     == usize::from(PARTITIONS))
     };
+    // The control loses records, which never arrive.
     let rest_max = if plan.must_end { REST_MAX } else { Duration::from_secs(20) };
     if !wait_until(rest_max, || {
         std::thread::sleep(Duration::from_millis(300));

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_harness::servers::{unique_name, wait_until};
+use tenure_harness::servers::unique_name;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, eventually, until};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{
     FailingSubject, Outage, Pauses, Row, Rows, Subject, run_failures,
@@ -251,7 +252,7 @@ async fn pause_beyond_the_idle_timeout_names_the_setting() {
     let (mut writer, _) = owner(&database.sink(settings).await, &grant("ann", 1)).await;
 
     let tx = writer.begin().await.unwrap();
-    assert!(wait_until(Duration::from_secs(20), || tx.client().is_closed()));
+    until("the idle timeout", || tx.client().is_closed());
     let error = tx.execute(VALID, &[]).await.unwrap_err();
     assert!(error.to_string().contains("idle_in_transaction_timeout"), "{error}");
 }
@@ -259,15 +260,14 @@ async fn pause_beyond_the_idle_timeout_names_the_setting() {
 #[tokio::test(flavor = "multi_thread")]
 async fn blocked_write_of_a_dead_owner_does_not_delay_the_next() {
     let Some(database) = Database::new() else { return };
-    let settings =
-        PostgresSettings { statement_timeout: Duration::from_secs(30), ..Default::default() };
+    let settings = PostgresSettings { statement_timeout: 2 * TIMEOUT, ..Default::default() };
     let sink = database.sink(settings).await;
     let (mut dead, _) = owner(&sink, &grant("ann", 2)).await;
     let dying = tokio::spawn(async move {
-        dead.write(("INSERT INTO bill SELECT 0 FROM pg_sleep(25)", &[]), at(1)).await
+        dead.write(("INSERT INTO bill SELECT 0 FROM pg_sleep(150)", &[]), at(1)).await
     });
     let blocked = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
-    assert!(wait_until(Duration::from_secs(20), || database.sql(blocked) == "1"));
+    eventually(|| database.sql(blocked), |count| count == "1");
     dying.abort();
 
     let stale = sink.register(&grant("stale", 1)).await.unwrap_err();
@@ -276,7 +276,7 @@ async fn blocked_write_of_a_dead_owner_does_not_delay_the_next() {
 
     let started = Instant::now();
     let (_, resumed) = owner(&sink, &grant("bob", 3)).await;
-    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
+    assert_elapsed("the takeover", started.elapsed(), Duration::from_secs(3));
     assert_eq!((resumed, database.bills()), (at(0), vec![]));
 }
 

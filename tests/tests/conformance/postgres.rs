@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use tenure_harness::figures::tell;
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::{Postgres, require};
+use tenure_harness::wait::{assert_elapsed, eventually_async, until_some};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError, Verified, conformance};
@@ -32,10 +33,12 @@ impl Database {
     }
 
     async fn sink_through(&self, port: u16, settings: PostgresSettings) -> PostgresSink {
-        let config = self.server.url_of(&self.name, port).parse().unwrap();
-        let sink = PostgresSink::connect(config, settings).await.unwrap();
-        sink.migrate().await.unwrap();
-        sink
+        let connect = |settings| {
+            PostgresSink::connect(self.server.url_of(&self.name, port).parse().unwrap(), settings)
+        };
+        // The short timeouts of a test do not apply to its set-up.
+        connect(PostgresSettings::default()).await.unwrap().migrate().await.unwrap();
+        connect(settings).await.unwrap()
     }
 
     pub(crate) fn bills(&self) -> Vec<u64> {
@@ -155,7 +158,7 @@ async fn lost_answer_to_commit_is_found_out_by_the_commit_itself() {
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings =
-        PostgresSettings { statement_timeout: Duration::from_millis(500), ..Default::default() };
+        PostgresSettings { statement_timeout: Duration::from_secs(3), ..Default::default() };
     let sink = database.sink_through(proxy.port(), settings).await;
     let (mut writer, _) = owner(&sink, &grant("ann", 1)).await;
     proxy.hold_answers_after(b"COMMIT\0");
@@ -171,8 +174,8 @@ async fn commit_that_cannot_be_looked_up_is_unknown_until_resolved() {
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings = PostgresSettings {
-        statement_timeout: Duration::from_secs(1),
-        connect_timeout: Duration::from_secs(1),
+        statement_timeout: Duration::from_secs(3),
+        connect_timeout: Duration::from_secs(3),
         ..Default::default()
     };
     let sink = database.sink_through(proxy.port(), settings).await;
@@ -182,9 +185,7 @@ async fn commit_that_cannot_be_looked_up_is_unknown_until_resolved() {
     proxy.hold_answers_after(b"COMMIT\0");
     let commit = tx.commit(at(1));
     let blind = async {
-        while !proxy.answer_kept(Duration::ZERO) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until_some("the commit", async || proxy.answer_kept(Duration::ZERO).then_some(())).await;
         proxy.hold(tenure_harness::proxy::Direction::ToClient);
     };
     let (answer, ()) = tokio::join!(commit, blind);
@@ -211,7 +212,7 @@ async fn paused_holder_delays_the_next_owner_at_most_as_declared() {
     sink.register(&grant("bob", 2)).await.unwrap();
     let waited = started.elapsed();
     tell(format_args!("registration behind a paused holder: {} ms", waited.as_millis()));
-    assert!(waited < Duration::from_millis(1_000), "waited {waited:?}");
+    assert_elapsed("the registration", waited, Duration::from_millis(1_000));
     let refused = paused.commit(at(1)).await.unwrap_err();
     assert!(matches!(refused, SinkError::Fenced { .. }), "{refused}");
     assert!(matches!(write(&mut old, 0).await, Err(SinkError::Fenced { .. })));
@@ -230,12 +231,8 @@ async fn registration_brings_the_resume_point_and_sees_a_commit_that_it_waited_f
     // It waits for the lock of the open transaction.
     let waits = "SELECT count(*) FROM pg_stat_activity \
                  WHERE datname = current_database() AND wait_event_type = 'Lock'";
-    let waiting = async {
-        while database.server.sql(&database.name, waits) != "1" {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), waiting).await.unwrap();
+    eventually_async(async || database.server.sql(&database.name, waits), |count| count == "1")
+        .await;
     open.commit(at(1)).await.unwrap();
     let mut writer = registering.await.unwrap();
     // Nothing is left to be read.
@@ -305,8 +302,8 @@ async fn write_in_one_trip_that_arrives_after_it_was_given_up_is_in_once_or_neve
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings = PostgresSettings {
-        statement_timeout: Duration::from_secs(1),
-        connect_timeout: Duration::from_secs(1),
+        statement_timeout: Duration::from_secs(3),
+        connect_timeout: Duration::from_secs(3),
         // The one that knows the statement already, so that nothing has to be asked before the write.
         connections_max: 1,
         ..Default::default()
@@ -352,11 +349,7 @@ async fn commit_that_nobody_waited_for_leaves_a_writer_that_goes_on() {
     proxy.hold_answers_after(b"COMMIT\0");
     tokio::select! {
         answer = tx.commit(at(2)) => panic!("no answer can come: {answer:?}"),
-        () = async {
-            while !proxy.answer_kept(Duration::ZERO) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        } => {}
+        () = until_some("the commit", async || proxy.answer_kept(Duration::ZERO).then_some(())) => {}
     }
     assert_eq!(writer.resolve().await.unwrap(), Resolved::Applied(at(2)));
     writer.write((BILLS, &[&vec![2_i64]]), at(3)).await.unwrap();
@@ -413,6 +406,6 @@ async fn many_may_migrate_at_once_and_a_role_without_rights_is_told_who_must() {
     let paused = old.begin().await.unwrap();
     let started = Instant::now();
     owner(&ordinary, &grant("bob", 2)).await;
-    assert!(started.elapsed() < Duration::from_millis(1_500), "{:?}", started.elapsed());
+    assert_elapsed("the takeover", started.elapsed(), Duration::from_millis(1_500));
     paused.commit(at(1)).await.unwrap_err();
 }

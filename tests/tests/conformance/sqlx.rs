@@ -197,7 +197,7 @@ async fn lost_answer_to_commit_is_found_out_by_the_commit_over_sqlx() {
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings =
-        PostgresSettings { statement_timeout: Duration::from_millis(500), ..Default::default() };
+        PostgresSettings { statement_timeout: Duration::from_secs(3), ..Default::default() };
     let sink = sink(&database, proxy.port(), settings).await;
     let (mut writer, _) = own(&sink, &grant("ann", 1)).await;
     proxy.hold_answers_after(b"COMMIT\0");

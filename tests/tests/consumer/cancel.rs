@@ -5,9 +5,11 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
+use futures::future::join_all;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, until_some};
 use tenure_sdk::lease::Lease;
 use tokio::sync::Notify;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::*;
 
@@ -17,7 +19,7 @@ const TTL: Duration = Duration::from_millis(TTL_MS);
 /// For a busy machine.
 const SLACK: Duration = Duration::from_millis(700);
 
-/// Longest wait for a poll that may not come: whoever waits for it is dropped then.
+/// How long a run that owns everything waits for a poll that may not come.
 const STEADY: Duration = Duration::from_secs(2);
 
 /// At most so many places to wait at are tried.
@@ -74,30 +76,40 @@ impl Rig {
         })
     }
 
-    /// Nobody has renewed after an interval, or there would still be a member a ttl later.
+    /// The member expires, which it would not if anything still renewed its lease.
     async fn check_gone(&self, group: &GroupId, what: &str) {
         let dropped = Instant::now();
-        sleep_until(dropped + interval() + TTL + SLACK).await;
-        assert_eq!(self.left_over(group), (0, 0), "{what}: somebody renews, or owns something");
+        // A join may still be on its way.
+        sleep(interval() + TTL).await;
+        until_some(what, async || (self.left_over(group) == (0, 0)).then_some(())).await;
+        assert_elapsed(what, dropped.elapsed(), interval() + TTL + SLACK);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn run_that_is_dropped_wherever_it_waits_renews_nothing_and_owns_nothing_l15() {
-    let rig = Arc::new(Rig::new().await);
+    let rig = Rig::new().await;
     rig.append(100);
-    let mut checks = tokio::task::JoinSet::new();
-    let reached_all = Arc::new(AtomicUsize::new(0));
-    for polls in 1..=PLACES_MAX {
-        let (rig, reached_all) = (Arc::clone(&rig), Arc::clone(&reached_all));
-        checks.spawn(async move {
+    let mut checks = Vec::new();
+    let reached_all = AtomicUsize::new(0);
+    for polls in (1..=PLACES_MAX).chain([usize::MAX]) {
+        let (rig, reached_all) = (&rig, &reached_all);
+        checks.push(async move {
             let group = GroupId::new(&format!("dropped-{polls}")).unwrap();
             let consumer = rig.alone(&group).build().unwrap();
             let counters = consumer.counters();
             let (run, reached) = halted(consumer.run(do_all), polls);
             let run = tokio::spawn(run);
-            if timeout(STEADY, reached.notified()).await.is_ok() {
-                reached_all.fetch_max(polls, Ordering::SeqCst);
+            let idle = async {
+                let has_all = async || (counters.acquired() >= PARTITIONS.into()).then_some(());
+                until_some("all partitions", has_all).await;
+                sleep(STEADY).await;
+            };
+            tokio::select! {
+                () = reached.notified() => {
+                    reached_all.fetch_max(polls, Ordering::SeqCst);
+                }
+                () = idle => {}
             }
             let acquired = counters.acquired();
             run.abort();
@@ -106,7 +118,7 @@ async fn run_that_is_dropped_wherever_it_waits_renews_nothing_and_owns_nothing_l
             acquired
         });
     }
-    let acquired = checks.join_all().await;
+    let acquired = join_all(checks).await;
     // From before the first answer to a run that owns everything and has nothing to do.
     assert!(acquired.contains(&0) && acquired.contains(&PARTITIONS.into()), "{acquired:?}");
     tell(format_args!("{} waits were reached", reached_all.load(Ordering::SeqCst)));
@@ -140,12 +152,12 @@ async fn wait_in_every_way(owned: Owned<CoordinatorOffsets>) -> Result<(), BoxEr
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handler_that_is_dropped_with_its_run_wherever_it_waits_leaves_nothing_behind_l15() {
-    let rig = Arc::new(Rig::new().await);
+    let rig = Rig::new().await;
     rig.append(400);
-    let mut checks = tokio::task::JoinSet::new();
+    let mut checks = Vec::new();
     for polls in 1..=PLACES_MAX {
-        let rig = Arc::clone(&rig);
-        checks.spawn(async move {
+        let rig = &rig;
+        checks.push(async move {
             let what = format!("handlers dropped at their {polls}th wait");
             let group = GroupId::new(&format!("handled-{polls}")).unwrap();
             let consumer = rig.alone(&group).build().unwrap();
@@ -161,7 +173,7 @@ async fn handler_that_is_dropped_with_its_run_wherever_it_waits_leaves_nothing_b
                 };
                 Halted { future: Box::pin(future), polls, reached: Arc::clone(&told) }
             }));
-            timeout(LONGEST, reached.notified()).await.unwrap_or_else(|_| panic!("{what}: never"));
+            timeout(TIMEOUT, reached.notified()).await.unwrap_or_else(|_| panic!("{what}: never"));
             run.abort();
             assert!(run.await.unwrap_err().is_cancelled());
             rig.check_gone(&group, &what).await;
@@ -171,6 +183,6 @@ async fn handler_that_is_dropped_with_its_run_wherever_it_waits_leaves_nothing_b
             }
         });
     }
-    checks.join_all().await;
+    join_all(checks).await;
     rig.node.shutdown().await;
 }

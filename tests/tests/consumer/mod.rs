@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tenure_coordinator::{Node, NodeSettings};
 use tenure_harness::figures::tell;
+use tenure_harness::wait::{TIMEOUT, eventually_async, until_some};
 use tenure_model::{GroupId, LeaseSettings, MemberId, NextOffset, Partition, RequestId, TopicName};
 use tenure_proto::v1;
 use tenure_proto::v1::cluster_client::ClusterClient;
@@ -30,7 +31,6 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 const PARTITIONS: u32 = 4;
-const LONGEST: Duration = Duration::from_secs(20);
 
 struct Rig {
     node: Node,
@@ -72,7 +72,7 @@ impl Rig {
         let source = Arc::new(self.source.reader());
         Consumer::builder(self.group.clone(), vec![self.topic.clone()], source, coordinators)
             .member(MemberId::new(member).unwrap())
-            .lease(LeaseSettings::for_ttl(3_000))
+            .lease(LeaseSettings { heartbeat_interval_ms: 600, ..LeaseSettings::for_ttl(60_000) })
     }
 
     fn with_sink(&self, member: &str, sink: &MemorySink) -> Running {
@@ -98,7 +98,7 @@ impl Rig {
 
 impl Running {
     async fn stop(self) -> Stopped {
-        self.stopper.stop(Duration::from_secs(10));
+        self.stopper.stop(TIMEOUT);
         self.run.await.unwrap().unwrap()
     }
 }
@@ -124,10 +124,7 @@ async fn do_all(owned: Owned<CoordinatorOffsets>) -> Result<(), BoxError> {
 
 async fn until(what: &str, met: impl Fn() -> bool) -> Duration {
     let started = Instant::now();
-    while !met() {
-        assert!(started.elapsed() < LONGEST, "no {what} within {LONGEST:?}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    until_some(what, async || met().then_some(())).await;
     started.elapsed()
 }
 
@@ -219,7 +216,7 @@ async fn metadata_of_an_offset_is_read_by_the_next_owner_and_by_anyone_who_fetch
         assert!(running.stop().await.clean);
     }
     let client = CoordinatorClient::new(vec![rig.node.client_address().to_string()]);
-    let fetched = client.fetch(&rig.group, &rig.partitions, LONGEST).await.unwrap();
+    let fetched = client.fetch(&rig.group, &rig.partitions, TIMEOUT).await.unwrap();
     assert_eq!(fetched.len(), PARTITIONS as usize);
     for offset in fetched {
         assert_eq!(
@@ -366,7 +363,7 @@ async fn one_process_at_a_time_leads_and_the_next_one_follows_under_a_higher_epo
         let name = TopicName::new("reindex").unwrap();
         let member = MemberId::new(member).unwrap();
         let election = Singleton::new(GroupId::new("jobs").unwrap(), name, nodes)
-            .with(|consumer| consumer.member(member).lease(LeaseSettings::for_ttl(3_000)))
+            .with(|consumer| consumer.member(member).lease(LeaseSettings::for_ttl(20_000)))
             .build()
             .unwrap();
         let (stopper, led) = (election.stopper(), Arc::clone(&led));
@@ -385,13 +382,13 @@ async fn one_process_at_a_time_leads_and_the_next_one_follows_under_a_higher_epo
     let (bob_stops, bob) = election("bob");
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert_eq!(led.lock().unwrap().len(), 1, "one leads");
-    ann_stops.stop(Duration::from_secs(5));
+    ann_stops.stop(TIMEOUT);
     assert!(ann.await.unwrap().unwrap().clean);
     until("the next leader", || led.lock().unwrap().len() == 2).await;
     let led = led.lock().unwrap().clone();
     assert_eq!((led[0].0.as_str(), led[1].0.as_str()), ("ann", "bob"));
     assert!(led[0].1 < led[1].1, "{led:?}");
-    bob_stops.stop(Duration::from_secs(5));
+    bob_stops.stop(TIMEOUT);
     assert!(bob.await.unwrap().unwrap().clean);
     rig.node.shutdown().await;
 }
@@ -408,7 +405,7 @@ async fn pattern_takes_topics_in_as_they_appear_and_moves_nothing_else() {
     )
     .topics_matching("orders.*")
     .topics_interval(Duration::from_millis(50))
-    .lease(LeaseSettings::for_ttl(3_000))
+    .lease(LeaseSettings::for_ttl(20_000))
     .build()
     .unwrap();
     let (stopper, counters) = (consumer.stopper(), consumer.counters());
@@ -492,11 +489,7 @@ async fn sink_that_remembers_a_lost_cluster_refuses_the_new_one_until_the_epoch_
     for seen in 40_001..=highest {
         let (told, step) = steps(seen);
         let is_told = |cause: &String| cause.starts_with(&told) && cause.contains(&step);
-        let started = Instant::now();
-        while !causes(&rig).await.iter().any(is_told) {
-            assert!(started.elapsed() < LONGEST, "e{seen}: {:?}", causes(&rig).await);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually_async(async || causes(&rig).await, |causes| causes.iter().any(is_told)).await;
     }
     assert_eq!(status(&rig).await.epoch_seen, highest);
     raise_floor(&rig, highest).await;

@@ -7,11 +7,12 @@
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::figures::tell;
-use tenure_harness::servers::{unique_name, wait_until};
+use tenure_harness::servers::unique_name;
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_model::{
     CommitSequence, Epoch, ErrorCode, GroupId, LeaseSettings, MemberId, NextOffset, Partition,
     TopicId, TopicName,
@@ -30,8 +31,6 @@ const NODES: u64 = 3;
 const PARTITIONS: u32 = 6;
 /// Longer than any election here, and than a machine stands still that others fill: no membership ends.
 const TTL_MS: u64 = 60_000;
-const TIMEOUT: Duration = Duration::from_secs(60);
-const CALL_MAX: Duration = Duration::from_secs(30);
 
 fn at(offset: u64) -> NextOffset {
     NextOffset::new(offset).unwrap()
@@ -96,7 +95,7 @@ impl Member {
     }
 
     fn wait(&mut self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
-        let done = wait_until(TIMEOUT, || {
+        let done = happens(|| {
             self.listen();
             condition(self)
         });
@@ -105,7 +104,7 @@ impl Member {
 
     fn verify(&self, partition: Partition, epoch: Epoch) -> Result<VerifyOk, Refused> {
         let grant = [(partition, epoch)];
-        let verdicts = block_on(self.client.verify(&self.group, &self.id, &grant, CALL_MAX));
+        let verdicts = block_on(self.client.verify(&self.group, &self.id, &grant, TIMEOUT));
         verdicts.unwrap().remove(0)
     }
 
@@ -118,7 +117,7 @@ impl Member {
             next_offset,
             metadata: Vec::new(),
         };
-        let verdicts = self.client.commit(&self.group, &self.id, vec![commit], CALL_MAX);
+        let verdicts = self.client.commit(&self.group, &self.id, vec![commit], TIMEOUT);
         block_on(verdicts).unwrap().remove(0)
     }
 
@@ -221,7 +220,7 @@ fn hand_over(moment: Moment) {
             && partition.committed == Some(30)
     };
     let mut described = v1::DescribeGroupResponse::default();
-    let settled = wait_until(TIMEOUT, || {
+    let settled = happens(|| {
         described = cluster.describe(&group).unwrap();
         described.partitions.iter().all(is_settled)
     });
@@ -296,7 +295,7 @@ fn cluster_that_was_killed_and_started_from_disk_has_the_same_state() {
     let is_acquired = |described: &v1::DescribeGroupResponse| {
         described.partitions.iter().all(|partition| partition.acquired)
     };
-    assert!(wait_until(TIMEOUT, || is_acquired(&lasting(&cluster, &group))));
+    assert!(happens(|| is_acquired(&lasting(&cluster, &group))));
     let before = lasting(&cluster, &group);
 
     for node in cluster.running() {

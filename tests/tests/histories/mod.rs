@@ -87,9 +87,6 @@ fn micros(since: Instant) -> u64 {
 
 #[test]
 fn answers_under_faults_are_those_of_one_resource_asked_one_call_after_the_other() {
-    if !tier::has_time() {
-        return;
-    }
     let Some(checker) = require(Checker::build()) else { return };
     let mut cluster = Cluster::start_with(3, &format!("{SHORT_LENGTHS}\n{RAFT}\n"));
     let started = Instant::now();

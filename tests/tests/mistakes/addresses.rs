@@ -2,8 +2,9 @@
 
 use tenure_harness::cluster::Cluster;
 use tenure_harness::process::Process;
+use tenure_harness::wait::until;
 
-use crate::site::{Site, eventually, free_address, serve, suggested, tenure, until};
+use crate::site::{Site, eventually, free_address, serve, suggested, tenure};
 
 fn advertise(site: &mut Site, key: &str, old: &str, new: &str) {
     site.terminate(3);

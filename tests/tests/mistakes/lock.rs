@@ -5,8 +5,9 @@ use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::{TIMEOUT, until};
 
-use crate::site::{LONGEST, Site, ends, exits, shell, until};
+use crate::site::{Site, ends, exits, shell};
 
 /// Holds a file lock in itself, a child and a daemon. It exits when the file `NAME.end` appears, or the directory goes.
 const JOB: &str = r#"
@@ -49,7 +50,7 @@ impl Holder {
 
         let process = Process::spawn(name, &mut in_shell(site, &script));
         let pid_after = |prefix: &str| {
-            let line = process.wait_for_line(|line| line.starts_with(prefix), LONGEST).unwrap();
+            let line = process.wait_for_line(|line| line.starts_with(prefix), TIMEOUT).unwrap();
             Pid::from_raw(line[prefix.len()..].parse().unwrap()).unwrap()
         };
         Self { lock: pid_after("pid "), supervisor: pid_after("running "), process }
@@ -123,7 +124,7 @@ fn interrupt_reaches_the_command_once_from_the_keyboard_and_from_kill() {
     let mut holder = Holder::start(&site, "job", Launch::Terminal);
 
     fs::write(site.folder().join("job.keys"), "\u{3}").unwrap();
-    holder.process.wait_for_line(|line| line.contains("interrupted"), LONGEST).unwrap();
+    holder.process.wait_for_line(|line| line.contains("interrupted"), TIMEOUT).unwrap();
 
     // A signal merges with an equal one that its process has not handled yet.
     let status = format!("/proc/{}/status", holder.lock.as_raw_nonzero());
@@ -132,7 +133,7 @@ fn interrupt_reaches_the_command_once_from_the_keyboard_and_from_kill() {
     until("the first signal to be delivered", is_delivered);
     std::thread::sleep(std::time::Duration::from_millis(500));
     kill_process(holder.lock, Signal::INT).unwrap();
-    holder.process.wait_for_line(|line| line.contains("interrupted"), LONGEST).unwrap();
+    holder.process.wait_for_line(|line| line.contains("interrupted"), TIMEOUT).unwrap();
 
     kill_process(holder.lock, Signal::TERM).unwrap();
     assert_eq!(ends(&mut holder.process, 3, "").matches("interrupted").count(), 2);

@@ -3,8 +3,9 @@
 use std::fs;
 
 use tenure_harness::process::Process;
+use tenure_harness::wait::{TIMEOUT, until};
 
-use crate::site::{LONGEST, Site, ends, eventually, exits, serve, until, until_serving};
+use crate::site::{Site, ends, eventually, exits, serve, until_serving};
 
 #[test]
 fn bootstrapped_node_is_refused_as_a_learner() {
@@ -124,7 +125,7 @@ fn only_a_committed_removal_retires_a_data_directory() {
     until("the loss of the majority", || until_serving(&site.client_address(3)).no_majority);
     site.run(1);
     site.run(2);
-    third.wait_for_line(|line| line.contains("is there again"), LONGEST).unwrap();
+    third.wait_for_line(|line| line.contains("is there again"), TIMEOUT).unwrap();
 
     site.change(&["remove", "3"]);
     ends(&mut third, 6, "cannot be reused");

@@ -5,8 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::{TIMEOUT, until};
 
-use crate::site::{LONGEST, Site, ends, eventually, exits, serve, shell, until, until_serving};
+use crate::site::{Site, ends, eventually, exits, serve, shell, until_serving};
 
 /// A backup, and three stopped nodes whose data is in `old-ID`.
 fn after_disaster() -> Site {
@@ -52,7 +53,7 @@ fn of_restores_on_every_node_before_any_start_only_one_serves() {
     let mut nodes = [3, 2, 1].map(|node| Process::spawn("node", &mut serve(&site.file(node))));
     let mut serving = 0;
     for node in &mut nodes {
-        match node.wait_for_line(|line| line.contains("serving clients"), LONGEST) {
+        match node.wait_for_line(|line| line.contains("serving clients"), TIMEOUT) {
             Ok(_) => serving += 1,
             Err(_) => drop(ends(node, 9, "keep this data directory")),
         }

@@ -9,12 +9,11 @@ use std::time::Duration;
 use serde_json::Value;
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::{free_port, wait_until};
+use tenure_harness::servers::free_port;
+use tenure_harness::wait::{TIMEOUT, happens, until};
 use tenure_proto::v1;
 use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_sdk::session::{CallError, CoordinatorClient, Repeat};
-
-pub(crate) const LONGEST: Duration = Duration::from_secs(60);
 
 /// Three nodes. Ann holds the lock `job` throughout.
 pub(crate) struct Site {
@@ -62,7 +61,7 @@ impl Site {
             until_serving(&self.client_address(node));
         }
 
-        assert_eq!(acquire(self.client(), "job", "bob", LONGEST), Ok(None), "a second owner");
+        assert_eq!(acquire(self.client(), "job", "bob", TIMEOUT), Ok(None), "a second owner");
         assert_eq!(hold(self.client(), "job", "ann"), self.epoch, "an acknowledged grant was lost");
         self.write();
     }
@@ -100,7 +99,7 @@ impl Site {
     #[track_caller]
     pub(crate) fn until_problem(&self, kind: &str, node: u64) -> String {
         let (mut last, mut found) = (String::new(), None);
-        wait_until(LONGEST, || {
+        happens(|| {
             let output = self.command("cluster -o json").output().unwrap();
             last = text(&output);
 
@@ -110,7 +109,7 @@ impl Site {
                 .find(|problem| problem["kind"] == kind && problem["node"] == node)
                 .cloned();
             found = found.take().filter(|_| output.status.code() == Some(4));
-            pause_unless(found.is_some())
+            found.is_some()
         });
         found.unwrap_or_else(|| panic!("no {kind} for node {node}: {last}")).to_string()
     }
@@ -155,7 +154,7 @@ pub(crate) struct Extra {
 impl Extra {
     pub(crate) fn start(&self) -> Process {
         let process = Process::spawn("extra", &mut serve(&self.file));
-        process.wait_for_line(|line| line.contains("serving clients"), LONGEST).unwrap();
+        process.wait_for_line(|line| line.contains("serving clients"), TIMEOUT).unwrap();
         process
     }
 
@@ -171,7 +170,7 @@ impl Extra {
 fn hold(client: &CoordinatorClient, name: &str, holder: &str) -> u64 {
     let mut epoch = None;
     until("the grant", || {
-        epoch = acquire(client, name, holder, LONGEST).unwrap();
+        epoch = acquire(client, name, holder, TIMEOUT).unwrap();
         epoch.is_some()
     });
     epoch.unwrap()
@@ -203,7 +202,7 @@ pub(crate) fn acquire(
 #[track_caller]
 pub(crate) fn until_serving(address: &str) -> v1::ClusterStatusResponse {
     let client = CoordinatorClient::new(vec![address.to_owned()]);
-    let status = block_on(client.call(Repeat::Safe, LONGEST, |channel| async {
+    let status = block_on(client.call(Repeat::Safe, TIMEOUT, |channel| async {
         let request = v1::ClusterStatusRequest { local: true };
         v1::cluster_client::ClusterClient::new(channel).status(request).await
     }));
@@ -242,9 +241,9 @@ pub(crate) fn exits(command: &mut Command, code: i32, part: &str) -> String {
 /// As [`exits`], for a process that is running.
 #[track_caller]
 pub(crate) fn ends(process: &mut Process, code: i32, part: &str) -> String {
-    let status = process.wait(LONGEST).unwrap_or_else(|| panic!("no exit: {}", process.tail()));
+    let status = process.wait(TIMEOUT).unwrap_or_else(|| panic!("no exit: {}", process.tail()));
     // Reads to the end of the output.
-    process.wait_for_line(|_| false, LONGEST).unwrap_err();
+    process.wait_for_line(|_| false, TIMEOUT).unwrap_err();
 
     let output = process.lines().join("\n");
     assert!(
@@ -258,31 +257,18 @@ pub(crate) fn ends(process: &mut Process, code: i32, part: &str) -> String {
 #[track_caller]
 pub(crate) fn eventually(command: &mut Command, code: i32, part: &str) -> String {
     let mut last = String::new();
-    let holds = wait_until(LONGEST, || {
+    let holds = happens(|| {
         let output = command.output().unwrap();
         last = text(&output);
-        pause_unless(output.status.code() == Some(code) && last.contains(part))
+        output.status.code() == Some(code) && last.contains(part)
     });
     assert!(holds, "wanted {code} and {part:?} from {command:?}: {last}");
     last
 }
 
-#[track_caller]
-pub(crate) fn until(what: &str, condition: impl FnMut() -> bool) {
-    assert!(wait_until(LONGEST, condition), "timed out waiting for {what}");
-}
-
 /// The arguments of the first `tenure` command that a message suggests.
 pub(crate) fn suggested(message: &str) -> &str {
     message.split_once("`tenure ").unwrap().1.split_once('`').unwrap().0
-}
-
-/// Slows down polling that starts a process each time.
-fn pause_unless(is_done: bool) -> bool {
-    if !is_done {
-        std::thread::sleep(Duration::from_millis(250));
-    }
-    is_done
 }
 
 fn text(output: &Output) -> String {

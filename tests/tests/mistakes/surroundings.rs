@@ -9,8 +9,9 @@ use std::{fs, thread};
 
 use rustix::fs::{Mode, OFlags};
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::{TIMEOUT, until};
 
-use crate::site::{LONGEST, Site, ends, eventually, serve, shell, until, until_serving};
+use crate::site::{Site, ends, eventually, serve, shell, until_serving};
 
 /// Restarts node 3 with one of the faults in `faults.c`.
 fn with_fault(site: &mut Site, variable: &str, value: &str) -> Process {
@@ -32,7 +33,7 @@ fn clock_that_is_ahead_is_named_and_does_not_spoil_later_history() {
     site.change(&["transfer", "--to", "3"]);
     site.write();
     skewed
-        .wait_for_line(|line| line.contains("is skewed") && line.contains("node=3"), LONGEST)
+        .wait_for_line(|line| line.contains("is skewed") && line.contains("node=3"), TIMEOUT)
         .unwrap();
     skewed.kill();
 
@@ -133,5 +134,5 @@ fn dropped_log_lines_are_counted() {
     let (sender, found) = mpsc::channel();
     let mut lines = BufReader::new(pipe).lines().map_while(Result::ok);
     thread::spawn(move || sender.send(lines.any(|line| line.contains("log lines were dropped"))));
-    assert_eq!(found.recv_timeout(LONGEST), Ok(true));
+    assert_eq!(found.recv_timeout(TIMEOUT), Ok(true));
 }

@@ -1,17 +1,17 @@
 //! What other nodes say of a group is what the raft leader says, or that they do not know.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Shape};
-use tenure_harness::tier;
+use tenure_harness::wait::until;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::{error_of_status, v1};
 use tonic::transport::Endpoint;
 
-use super::{PATIENCE, beside_others, cluster};
+use super::{beside_others, calm_settings};
 
 /// Comparisons that each follower must pass.
 const COMPARED: usize = 20;
@@ -88,32 +88,29 @@ fn fill(other: &mut v1::DescribeGroupResponse, leader: &v1::DescribeGroupRespons
 /// Compares what `node` says between two equal answers of the raft leader, until that was possible often enough.
 fn compare(cluster: &Cluster, leader: u64, node: u64, group: &str) {
     let (leader, node) = (cluster.client_address(leader), cluster.client_address(node));
-    let start = Instant::now();
     let mut compared = 0;
-    while compared < COMPARED {
-        assert!(start.elapsed() < PATIENCE, "only {compared} comparisons");
+    until("enough comparisons", || {
         let (before, other, after) = (ask(&leader, group), ask(&node, group), ask(&leader, group));
         // A node that the raft leader does not answer within a second answers by itself, and knows less.
         let knows = other.as_ref().is_ok_and(|found| {
             found.summary.as_ref().is_some_and(|summary| summary.not_advancing.is_some())
         });
         if before != after || before.is_err() || !knows {
-            continue;
+            return false;
         }
         assert_eq!(other, before, "of a follower that reaches the raft leader");
         compared += 1;
-    }
+        compared == COMPARED
+    });
 }
 
 #[test]
 fn other_nodes_say_of_a_group_what_the_raft_leader_says_or_that_they_do_not_know() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
-    let cluster = cluster(3);
+    let cluster = Cluster::start_with(3, &calm_settings());
     let pause = Duration::from_millis(300);
-    let load = Load::start(cluster.addresses(), Shape { pause, ..Shape::default() });
+    let load =
+        Load::start(cluster.addresses(), Shape { pause, ttl_ms: 10_000, ..Shape::default() });
     let group = load.group().to_string();
     let (leader, _) = cluster.raft_leader();
     let mut others = cluster.running();
@@ -132,22 +129,22 @@ fn other_nodes_say_of_a_group_what_the_raft_leader_says_or_that_they_do_not_know
     let alone = others.remove(0);
     let silent = [leader, others[0]];
     silent.iter().for_each(|node| cluster.node(*node).pause());
-    let start = Instant::now();
-    let mut answers = 0;
-    let code = loop {
-        assert!(start.elapsed() < PATIENCE, "it never says that it hears nobody");
+    let (mut answers, mut refusal) = (0, None);
+    until("a refusal", || {
         let mut answer = match ask(&cluster.client_address(alone), &group) {
             Ok(answer) => answer,
-            Err(code) => break code,
+            Err(code) => return refusal.replace(code).is_none(),
         };
         answers += 1;
-        let Some(leaders) = said.get(&answer.revision) else { continue };
+        let Some(leaders) = said.get(&answer.revision) else { return false };
         let agrees = leaders.iter().any(|leader| {
             fill(&mut answer, leader);
             answer == *leader
         });
         assert!(agrees, "{answer:#?}\nis none of {leaders:#?}");
-    };
+        false
+    });
+    let code = refusal.unwrap();
     tell(format_args!("{answers} answers by itself, then {code}"));
     assert_eq!(code, "NO_LEADER");
     silent.iter().for_each(|node| cluster.node(*node).resume());

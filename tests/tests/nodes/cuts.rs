@@ -6,10 +6,11 @@ use tenure_harness::cluster::Cluster;
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Shape};
 use tenure_harness::proxy::Direction;
-use tenure_harness::servers::wait_until;
-use tenure_harness::tier;
+use tenure_harness::wait::{assert_elapsed, happens};
 
-use super::{PATIENCE, alone, assert_undisturbed, beside_others, cluster, settings};
+use super::{
+    CALM_ELECTION, alone, assert_undisturbed, beside_others, calm_settings, cluster, settings,
+};
 
 /// Longest time without a commit once the raft leader stands still: the others' wait of 1 s and an election of at most
 /// another, one short wait at the silent node, and a second for a machine that is busy.
@@ -17,9 +18,6 @@ const COMMIT_GAP_MAX: Duration = Duration::from_millis(3_500);
 
 #[test]
 fn raft_leader_that_stood_still_for_three_ttls_revokes_nothing_when_it_wakes_l03() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = alone();
     const TTL_MS: u64 = 7_000;
     let cluster = cluster(3);
@@ -29,7 +27,7 @@ fn raft_leader_that_stood_still_for_three_ttls_revokes_nothing_when_it_wakes_l03
     let paused = Instant::now();
     cluster.node(old).pause();
     let is_other = |(leader, now): (u64, u64)| leader != old && now > term;
-    assert!(wait_until(PATIENCE, || is_other(cluster.raft_leader())), "{}", cluster.output());
+    assert!(happens(|| is_other(cluster.raft_leader())), "{}", cluster.output());
     load.wait_for_more(30);
     std::thread::sleep(Duration::from_millis(3 * TTL_MS).saturating_sub(paused.elapsed()));
     cluster.node(old).resume();
@@ -41,20 +39,13 @@ fn raft_leader_that_stood_still_for_three_ttls_revokes_nothing_when_it_wakes_l03
     let gap = report.longest_gap(paused);
     tell(format_args!("longest gap of commits {gap:?}"));
     assert_undisturbed(&before, &report);
-    assert!(gap <= COMMIT_GAP_MAX, "{gap:?} without a commit");
-}
-
-fn proxied() -> Cluster {
-    Cluster::start_proxied(3, &settings())
+    assert_elapsed("the gap between commits", gap, COMMIT_GAP_MAX);
 }
 
 #[test]
 fn raft_leader_that_is_heard_and_does_not_hear_is_replaced_m02() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
-    let cluster = proxied();
+    let cluster = Cluster::start_proxied(3, &settings());
     let load = Load::start(cluster.addresses(), Shape { ttl_ms: 20_000, ..Shape::default() });
     let before = load.report();
     let (old, term) = cluster.raft_leader();
@@ -65,7 +56,7 @@ fn raft_leader_that_is_heard_and_does_not_hear_is_replaced_m02() {
     // The two others still reach it, and do not reach each other's answers: whoever is elected needs the old one's
     // vote, which comes back.
     let is_other = |(leader, now): (u64, u64)| leader != old && now > term;
-    let replaced = wait_until(PATIENCE, || is_other(cluster.raft_leader()));
+    let replaced = happens(|| is_other(cluster.raft_leader()));
     let after = cut.elapsed();
     for node in cluster.running() {
         cluster.proxy(node).release();
@@ -80,18 +71,15 @@ fn raft_leader_that_is_heard_and_does_not_hear_is_replaced_m02() {
 
 #[test]
 fn raft_leader_that_hears_only_answers_goes_on() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
-    let cluster = proxied();
+    let cluster = Cluster::start_proxied(3, &calm_settings());
     let load = Load::start(cluster.addresses(), Shape { ttl_ms: 10_000, ..Shape::default() });
     let before = load.report();
     let (leader, term) = cluster.raft_leader();
     let cut = Instant::now();
     cluster.proxy(leader).hold(Direction::ToServer);
     load.wait_for_more(200);
-    std::thread::sleep(Duration::from_secs(3));
+    std::thread::sleep(3 * CALM_ELECTION);
     load.wait_for_more(30);
     let report = load.report();
     assert_eq!(cluster.raft_leader(), (leader, term));

@@ -6,10 +6,9 @@ use std::time::Duration;
 use tenure_harness::cluster::Cluster;
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Shape};
-use tenure_harness::servers::wait_until;
-use tenure_harness::tier;
+use tenure_harness::wait::{TIMEOUT, eventually, happens};
 
-use super::{PATIENCE, assert_undisturbed, beside_others, cluster, settings};
+use super::{assert_undisturbed, beside_others, cluster, settings};
 
 /// Outlasts a node that is away for as long as these tests take.
 const TTL_MS: u64 = 60_000;
@@ -35,9 +34,6 @@ fn assert_says_why(cluster: &mut Cluster, node: u64, because: &str) {
 
 #[test]
 fn node_whose_log_cannot_grow_acknowledges_nothing_more_and_has_all_that_it_acknowledged() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
     let mut cluster = cluster(1);
     cluster.terminate(1);
@@ -57,9 +53,6 @@ fn node_whose_log_cannot_grow_acknowledges_nothing_more_and_has_all_that_it_ackn
 
 #[test]
 fn full_disk_of_one_node_stops_nobody_and_room_mends_it() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
     let Some(disk) = SmallDisk::prepare() else { return };
     let limits = format!("{}\n[limits]\ndisk_reserve_mib = {RESERVE_MIB}\n", settings());
@@ -78,17 +71,16 @@ fn full_disk_of_one_node_stops_nobody_and_room_mends_it() {
     let before = load.report();
 
     disk.fill(RESERVE_MIB / 2);
-    let handed_over = wait_until(PATIENCE, || cluster.raft_leader().0 != victim);
+    let handed_over = happens(|| cluster.raft_leader().0 != victim);
     assert!(handed_over, "{}", cluster.output());
     // Below an eighth of the reserve it writes nothing, which it has to notice first.
     disk.fill(1);
     let notices = |line: &str| line.contains("this node writes nothing until there is space");
-    cluster.node(victim).wait_for_line(notices, PATIENCE).unwrap();
+    cluster.node(victim).wait_for_line(notices, TIMEOUT).unwrap();
     disk.fill(0);
     load.wait_for_more(100);
-    let shown = cluster.tenure(&["cluster"]);
-    let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
-    assert!(shown.contains(&format!("DISK FULL: node {victim}")), "{shown}");
+    let shown = || String::from_utf8_lossy(&cluster.tenure(&["cluster"]).stdout).into_owned();
+    eventually(shown, |shown| shown.contains(&format!("DISK FULL: node {victim}")));
 
     disk.make_room();
     cluster.wait_until_level();

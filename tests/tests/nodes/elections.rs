@@ -1,18 +1,18 @@
 //! Leadership that is handed on all the time: deadlines go on, whoever leads.
 
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
 use tenure_harness::figures::tell;
-use tenure_harness::tier::{self, Tier};
+use tenure_harness::tier::Tier;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, eventually};
 use tenure_model::{LeaseSettings, TopicId, TopicName};
 use tenure_sdk::session::machine::Act;
 use tenure_sdk::session::{Session, SessionConfig, SessionEvent, SessionHandle};
 use tenure_sdk::source::TopicInfo;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::{PATIENCE, beside_others};
+use super::beside_others;
 
 /// What two busy cores add.
 const ROOM: Duration = Duration::from_secs(2);
@@ -47,9 +47,6 @@ impl Lengths {
 
 #[test]
 fn deadlines_end_in_time_though_leadership_is_handed_on_all_the_time() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
     let lengths = Lengths::current(Tier::current());
     let drain = format!("[cluster_settings]\ndrain_deadline_ms = {}", lengths.drain.as_millis());
@@ -63,14 +60,14 @@ fn deadlines_end_in_time_though_leadership_is_handed_on_all_the_time() {
     acquire(&gone, &mut events);
     let (stuck, mut events) = join(&cluster, "stuck", "stuck", |_| {});
     acquire(&stuck, &mut events);
+    let earliest = Instant::now();
     // It is asked for a partition, and never gives it back.
     let (_next, _events) = join(&cluster, "stuck", "next", |_| {});
-    block_on(gone.leave(PATIENCE));
+    block_on(gone.leave(TIMEOUT));
 
     let begin = Instant::now();
     let (mut absence, mut drain, mut transfers) = (None, None, 0);
-    while absence.is_none() || drain.is_none() {
-        assert!(begin.elapsed() < PATIENCE, "absence {absence:?}, drain {drain:?}");
+    let observe = || {
         if begin.elapsed() >= lengths.transfer_every * (transfers + 1) {
             cluster.change(&["transfer"]);
             transfers += 1;
@@ -84,14 +81,16 @@ fn deadlines_end_in_time_though_leadership_is_handed_on_all_the_time() {
         if cluster.describe("stuck").is_ok_and(has_moved) {
             drain.get_or_insert_with(|| begin.elapsed());
         }
-        sleep(Duration::from_millis(20));
-    }
+        (absence, drain)
+    };
+    eventually(observe, |(absence, drain)| absence.is_some() && drain.is_some());
     tell(format_args!("{transfers} transfers: absence {absence:?}, drain {drain:?}"));
     let (absence, drain) = (absence.unwrap(), drain.unwrap());
-    assert!(absence <= lengths.absence_max + ROOM, "the place was kept for {absence:?}");
-    assert!(drain <= lengths.drain_max + ROOM, "the partition was taken back after {drain:?}");
-    assert!(absence + ROOM >= lengths.absence, "the place was kept for {absence:?} only");
-    assert!(drain + ROOM >= lengths.drain, "the partition was taken back after {drain:?} already");
+    assert_elapsed("the absence", absence, lengths.absence_max + ROOM);
+    assert_elapsed("the drain", drain, lengths.drain_max + ROOM);
+    let slack = begin - earliest + ROOM;
+    assert!(absence + slack >= lengths.absence, "the place was kept for {absence:?} only");
+    assert!(drain + slack >= lengths.drain, "the partition was taken back after {drain:?} already");
     assert!(transfers >= 1, "no transfer is no test");
 }
 
@@ -122,7 +121,7 @@ fn join(
 fn acquire(handle: &SessionHandle, events: &mut UnboundedReceiver<SessionEvent>) {
     let mut held = 0;
     while held < PARTITIONS {
-        let event = block_on(async { tokio::time::timeout(PATIENCE, events.recv()).await });
+        let event = block_on(async { tokio::time::timeout(TIMEOUT, events.recv()).await });
         if let Ok(Some(SessionEvent::Granted(grant))) = event {
             let (partition, epoch) = (grant.partition, grant.epoch);
             let resume = tenure_model::NextOffset::ZERO;

@@ -2,28 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
+use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::figures::tell;
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::{assert_elapsed, happens};
 use tenure_proto::v1::DescribeClusterRequest;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 
-use super::{PATIENCE, alone, beside_others};
-
-/// Timeouts alone would take 2 to 4 s.
-const RAFT: &str = "[raft]
-heartbeat_interval_ms = 100
-election_timeout_min_ms = 1000
-election_timeout_max_ms = 2000";
+use super::{alone, beside_others, calm_settings};
 
 const KILLS: usize = 3;
 
 /// From the kill to another raft leader, in the middle of all kills.
 const REPLACED_WITHIN: Duration = Duration::from_millis(300);
-
-fn settings() -> String {
-    format!("{SHORT_LENGTHS}\n{RAFT}\n")
-}
 
 /// A node can appear level to the leader before it serves again.
 fn restart(cluster: &mut Cluster, node: u64) {
@@ -37,7 +27,7 @@ fn restart(cluster: &mut Cluster, node: u64) {
         let known = block_on(client.describe_cluster(DescribeClusterRequest {}));
         known.is_ok_and(|known| ![0, node].contains(&known.into_inner().leader))
     };
-    assert!(wait_until(PATIENCE, follows), "{}", cluster.output());
+    assert!(happens(follows), "{}", cluster.output());
 }
 
 /// Kills the raft leader; gives how long the others follow it.
@@ -48,22 +38,21 @@ fn replace(cluster: &mut Cluster) -> Duration {
     let mut client = block_on(OwnershipClient::connect(address)).unwrap();
     let killed = Instant::now();
     cluster.kill(old);
-    loop {
+    let is_replaced = || {
         let known = block_on(client.describe_cluster(DescribeClusterRequest {})).unwrap();
-        if ![0, old].contains(&known.into_inner().leader) {
-            let after = killed.elapsed();
-            restart(cluster, old);
-            return after;
-        }
-        assert!(killed.elapsed() < PATIENCE, "{}", cluster.output());
-        std::thread::sleep(Duration::from_millis(2));
-    }
+        ![0, old].contains(&known.into_inner().leader)
+    };
+    assert!(happens(is_replaced), "{}", cluster.output());
+    let after = killed.elapsed();
+
+    restart(cluster, old);
+    after
 }
 
 #[test]
 fn killed_raft_leader_is_replaced_when_its_connections_close() {
     let _machine = alone();
-    let mut cluster = Cluster::start_with(3, &settings());
+    let mut cluster = Cluster::start_with(3, &calm_settings());
     let mut after: Vec<Duration> = (0..KILLS)
         .map(|_| {
             cluster.wait_until_level();
@@ -72,13 +61,14 @@ fn killed_raft_leader_is_replaced_when_its_connections_close() {
         .collect();
     tell(format_args!("replaced after {after:?}"));
     after.sort();
-    assert!(after[KILLS / 2] <= REPLACED_WITHIN, "{after:?}");
+    assert_elapsed("the median failover", after[KILLS / 2], REPLACED_WITHIN);
+    assert!(cluster.output().contains("is gone, it is replaced"), "{}", cluster.output());
 }
 
 #[test]
 fn cut_connections_of_a_raft_leader_that_lives_cause_no_election() {
     let _machine = beside_others();
-    let cluster = Cluster::start_proxied(3, &settings());
+    let cluster = Cluster::start_proxied(3, &calm_settings());
     cluster.wait_until_level();
     let before = cluster.raft_leader();
     for _ in 0..3 {
@@ -87,7 +77,8 @@ fn cut_connections_of_a_raft_leader_that_lives_cause_no_election() {
         }
         std::thread::sleep(Duration::from_millis(300));
     }
+    let has_noticed = || cluster.output().contains("closed its connections, and lives");
+    assert!(happens(has_noticed), "{}", cluster.output());
     cluster.wait_until_level();
     assert_eq!(cluster.raft_leader(), before, "{}", cluster.output());
-    assert!(cluster.output().contains("closed its connections, and lives"), "{}", cluster.output());
 }

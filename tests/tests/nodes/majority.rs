@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::happens;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::{error_of_status, v1};
 use tonic::Streaming;
@@ -12,7 +12,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::{PATIENCE, beside_others};
+use super::beside_others;
 
 /// No majority is said after five of the longest timeouts: 2 s.
 const RAFT: &str = "[raft]
@@ -46,8 +46,7 @@ fn said(output: &Output) -> String {
 /// Repeats the command until it ends with `exit`; gives what it wrote.
 fn until_exit(cluster: &Cluster, arguments: &[&str], exit: i32) -> String {
     let mut last = None;
-    let ended =
-        wait_until(PATIENCE, || last.insert(cluster.tenure(arguments)).status.code() == Some(exit));
+    let ended = happens(|| last.insert(cluster.tenure(arguments)).status.code() == Some(exit));
     let last = last.expect("it ran");
     assert!(ended, "{arguments:?} ends with {}: {}", last.status, said(&last));
     said(&last)
@@ -82,7 +81,7 @@ fn nodes_that_are_down_removed_or_without_a_majority_say_so() {
     assert_eq!(health(&last), Some(ServingStatus::Serving));
     let mut watch = watch(&last);
     cluster.kill(second);
-    assert!(wait_until(PATIENCE, || health(&last) == Some(ServingStatus::NotServing)));
+    assert!(happens(|| health(&last) == Some(ServingStatus::NotServing)));
     let status = until_exit(&cluster, &["cluster"], 5);
     assert!(status.contains("NO MAJORITY") && status.contains("voter, DOWN"), "{status}");
     let refused = until_exit(&cluster, &["groups", "--timeout-ms", "500"], 1);
@@ -97,5 +96,5 @@ fn nodes_that_are_down_removed_or_without_a_majority_say_so() {
     assert_eq!(ended, "NO_LEADER");
 
     cluster.run(second);
-    assert!(wait_until(PATIENCE, || health(&last) == Some(ServingStatus::Serving)));
+    assert!(happens(|| health(&last) == Some(ServingStatus::Serving)));
 }

@@ -32,6 +32,17 @@ fn settings() -> String {
     format!("{SHORT_LENGTHS}\n{RAFT}\n")
 }
 
+/// The longest election timeout of [`calm_settings`].
+const CALM_ELECTION: Duration = Duration::from_secs(4);
+
+/// For a test that expects no election, also on a busy machine.
+fn calm_settings() -> String {
+    let (min_ms, max_ms) = (CALM_ELECTION.as_millis() * 3 / 4, CALM_ELECTION.as_millis());
+    settings()
+        .replace("min_ms = 500", &format!("min_ms = {min_ms}"))
+        .replace("max_ms = 1000", &format!("max_ms = {max_ms}"))
+}
+
 /// Tests that measure how long something takes run alone, the others beside each other.
 static MACHINE: RwLock<()> = RwLock::new(());
 
@@ -52,6 +63,3 @@ fn assert_undisturbed(before: &Report, after: &Report) {
     assert!(after.complaints.is_empty(), "{:#?}", after.complaints);
     assert_eq!(after.epochs, before.epochs, "nothing has moved");
 }
-
-/// Longest wait for something that takes an election.
-const PATIENCE: Duration = Duration::from_secs(60);

@@ -6,16 +6,16 @@ use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Shape};
 use tenure_harness::servers::wait_until;
-use tenure_harness::tier;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, happens};
 use tenure_model::{TopicId, TopicName};
 use tenure_proto::v1;
 use tenure_proto::v1::session_down::Down;
 use tenure_proto::v1::session_up::Up;
 use tenure_sdk::session::CallError;
 
-use super::{PATIENCE, assert_undisturbed, beside_others};
+use super::{assert_undisturbed, beside_others};
 
-const TTL: Duration = Duration::from_secs(12);
+const TTL: Duration = Duration::from_secs(20);
 const HEARTBEAT: Duration = Duration::from_millis(2_400);
 /// A busy machine takes some of it.
 const SLACK: Duration = Duration::from_secs(1);
@@ -27,9 +27,6 @@ const ROOM: Duration = Duration::from_secs(1);
 #[test]
 fn dead_member_is_freed_in_time_and_no_living_one_expires_though_raft_leaders_come_and_go_l01_l02()
 {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
     let slack = format!("silence_slack_ms = {}", SLACK.as_millis());
     let settings =
@@ -50,13 +47,13 @@ fn dead_member_is_freed_in_time_and_no_living_one_expires_though_raft_leaders_co
         if freed {
             break died.elapsed();
         }
-        assert!(died.elapsed() < PATIENCE, "never freed:\n{}", cluster.output());
+        assert!(died.elapsed() < TIMEOUT, "never freed:\n{}", cluster.output());
         let (leader, term) = cluster.raft_leader();
         tell(format_args!("after {:?} node {leader} is killed in term {term}", died.elapsed()));
         cluster.kill(leader);
         cluster.run(leader);
         reigns += 1;
-        let elected = wait_until(PATIENCE, || cluster.raft_leader().1 > term);
+        let elected = happens(|| cluster.raft_leader().1 > term);
         assert!(elected, "{}", cluster.output());
     };
     load.wait_for_more(30);
@@ -65,7 +62,7 @@ fn dead_member_is_freed_in_time_and_no_living_one_expires_though_raft_leaders_co
     assert_undisturbed(&before, &report);
     assert!(reigns >= 2, "{reigns} kills are no test");
     let bound = TTL + HEARTBEAT + SLACK + ELECTION + ROOM;
-    assert!(freed <= bound, "freed after {freed:?}, the bound is {bound:?}");
+    assert_elapsed("the expiry", freed, bound);
     assert!(freed >= TTL - ROOM, "freed after {freed:?}, before its lease ended");
 }
 

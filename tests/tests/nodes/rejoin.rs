@@ -4,15 +4,12 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Shape};
-use tenure_harness::tier::{self, Tier, seed};
+use tenure_harness::tier::{Tier, seed};
 
 use super::{assert_undisturbed, beside_others, cluster};
 
 #[test]
 fn any_node_that_was_killed_and_wiped_rejoins_under_load_and_nothing_acknowledged_is_lost() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
     let seed = seed();
     tell(format_args!("seed {seed}"));

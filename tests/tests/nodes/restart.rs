@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use tenure_harness::cluster::Cluster;
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Shape};
-use tenure_harness::servers::wait_until;
-use tenure_harness::tier::{self, Tier};
+use tenure_harness::tier::Tier;
+use tenure_harness::wait::{assert_elapsed, happens};
 
 use super::{alone, assert_undisturbed, beside_others, cluster};
 
@@ -22,9 +22,6 @@ const SHAPE: Shape =
 
 #[test]
 fn all_nodes_are_restarted_one_by_one_without_a_gap_and_nobody_loses_a_partition() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = alone();
     let mut cluster = cluster(3);
     let load = Load::start(cluster.addresses(), SHAPE);
@@ -46,7 +43,7 @@ fn all_nodes_are_restarted_one_by_one_without_a_gap_and_nobody_loses_a_partition
         }
     }
     assert_undisturbed(&before, &load.finish());
-    assert!(least <= GAP_MAX + usual, "{least:?} without an acknowledged commit");
+    assert_elapsed("the gap between commits", least, GAP_MAX + usual);
 }
 
 fn roll(cluster: &mut Cluster, load: &Load) {
@@ -63,9 +60,6 @@ fn roll(cluster: &mut Cluster, load: &Load) {
 
 #[test]
 fn raft_leaders_that_change_again_and_again_stop_no_partition_f05() {
-    if !tier::has_time() {
-        return;
-    }
     let _machine = beside_others();
     let changes = Tier::current().repetitions(50);
     let cluster = cluster(3);
@@ -80,6 +74,6 @@ fn raft_leaders_that_change_again_and_again_stop_no_partition_f05() {
         let now = load.report().acknowledged;
         acknowledged.iter().all(|(partition, offset)| now[partition] > *offset)
     };
-    assert!(wait_until(Duration::from_secs(5), all_advance), "{:#?}", load.report());
+    assert!(happens(all_advance), "{:#?}", load.report());
     assert_undisturbed(&before, &load.finish());
 }

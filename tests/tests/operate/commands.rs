@@ -138,7 +138,7 @@ fn filled(part: &str, command: &str, examples: &BTreeMap<&str, String>) -> Vec<S
 
 /// A group with two members that all commands can be tried on.
 fn live_group(name: &'static str) -> (Scene, TempDir) {
-    let scene = Scene::new(name, 4);
+    let scene = Scene::alone(name, 4);
     scene.append(5);
     scene.member("ann");
     scene.until_runs("ann", 4);

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use tenure_harness::cluster::Cluster;
 use tenure_harness::figures::tell;
 use tenure_harness::proxy::Proxy;
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::{assert_elapsed, happens};
 use tenure_sdk::consumer::{Backoff, ErrorPolicy, Then};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::{Consumer, Limits, Owned};
 use tokio::runtime::Runtime;
 
-use crate::operate::scene::{LONGEST, Scene, orders, read_on, runtime};
+use crate::operate::scene::{Scene, orders, read_on, runtime};
 
 const PARTITIONS: u32 = 12;
 
@@ -27,7 +27,7 @@ fn why(scene: &Scene) -> String {
 
 fn until_why_has(scene: &Scene, text: &str) -> String {
     let mut last = String::new();
-    let found = wait_until(LONGEST, || {
+    let found = happens(|| {
         last = why(scene);
         last.contains(text)
     });
@@ -107,7 +107,7 @@ fn crash_loop() -> (Scene, Commits, Doomed) {
 
     for name in ["bad-1", "bad-2"] {
         let worker = Doomed::start(&scene, name);
-        assert!(wait_until(LONGEST, || {
+        assert!(happens(|| {
             produce(&scene);
             worker.has_batch()
         }));
@@ -144,7 +144,8 @@ fn worker_in_a_crash_loop_stalls_no_partition_for_100_seconds() {
     }
 
     tell(format_args!("longest stall: {longest:?}"));
-    assert!(longest > Duration::ZERO && longest <= Duration::from_secs(2), "{longest:?}");
+    assert!(longest > Duration::ZERO);
+    assert_elapsed("the longest stall", longest, Duration::from_secs(2));
 }
 
 async fn fail_until(
@@ -175,6 +176,6 @@ fn resume_retries_a_parked_partition() {
 
         is_fixed.store(true, Ordering::Relaxed);
         scene.operate("resume", scope);
-        assert!(wait_until(LONGEST, || scene.described()["partitions"][0]["committed"] == 3));
+        assert!(happens(|| scene.described()["partitions"][0]["committed"] == 3));
     }
 }

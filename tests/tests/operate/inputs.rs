@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::{assert_elapsed, happens};
 
-use crate::operate::scene::{LONGEST, Scene, orders};
+use crate::operate::scene::{Scene, orders};
 
 const RESET: &str = "tenure offsets reset $G -r test";
 
@@ -21,7 +21,7 @@ fn caught_up(name: &'static str) -> Scene {
 }
 
 fn until_caught_up(scene: &Scene) {
-    let is_done = wait_until(LONGEST, || {
+    let is_done = happens(|| {
         let group = scene.described();
         (0..3)
             .map(|index| &group["partitions"][index])
@@ -109,7 +109,7 @@ fn offsets_move_by_file_and_by_shift() {
 
     let unknown = format!("printf 'orders,0,1\\norders,3,1' | {RESET} --from-file -");
     scene.expect(&unknown, 1, &["no partition orders/3"]);
-    assert!(wait_until(LONGEST, || scene.described()["partitions"][0]["end_offset"] == 300));
+    assert!(happens(|| scene.described()["partitions"][0]["end_offset"] == 300));
     let time = format!("echo orders,0,1798223755322 | {RESET} --from-file -");
     scene.expect(&time, 2, &["resembles the time 2026-"]);
     assert_eq!(scene.described()["partitions"][0]["offset_reset"]["to_offset"], 300);
@@ -119,25 +119,31 @@ fn offsets_move_by_file_and_by_shift() {
     let first = scene.json_of(&shift);
     assert_eq!(new_offsets(&first), [290]);
     scene.append(5);
-    assert!(wait_until(LONGEST, || scene.described()["partitions"][0]["committed"] == 305));
+    assert!(happens(|| scene.described()["partitions"][0]["committed"] == 305));
     assert_eq!(scene.json_of(&shift)["partitions"], first["partitions"]);
 }
 
 #[test]
 fn huge_file_is_refused_within_a_cpu_second_under_a_memory_limit() {
-    refuses_huge_file("huge-files", LONGEST);
+    refuses_huge_file("huge-files");
 }
 
 #[test]
 #[ignore = "full tier"]
 fn huge_file_is_refused_within_a_second_of_wall_time() {
-    refuses_huge_file("huge-files-timed", Duration::from_secs(1));
+    assert_elapsed(
+        "the slowest refusal",
+        refuses_huge_file("huge-files-timed"),
+        Duration::from_secs(1),
+    );
 }
 
-fn refuses_huge_file(name: &'static str, limit: Duration) {
+/// Returns the longest time that a command took.
+fn refuses_huge_file(name: &'static str) -> Duration {
     let scene = Scene::new(name, 1);
     scene.expect("dd if=/dev/null of=huge bs=1 seek=3000000000 && tenure certs authority", 0, &[]);
 
+    let mut longest = Duration::ZERO;
     for (command, exit) in [
         ("offsets reset $G -r test --from-file huge", 2),
         ("serve --config huge", 2),
@@ -151,21 +157,18 @@ fn refuses_huge_file(name: &'static str, limit: Duration) {
     ] {
         let cause =
             if command.starts_with("cluster") { "not a Tenure backup" } else { "too large" };
-        // Other tests can delay a single attempt.
-        let is_quick = (0..10).any(|_| {
-            let started = Instant::now();
-            scene.expect(
-                &format!("ulimit -v 1500000; ulimit -t 1; tenure {command}"),
-                exit,
-                &["huge", cause],
-            );
-            started.elapsed() < limit
-        });
-        assert!(is_quick, "{command}");
+        let started = Instant::now();
+        scene.expect(
+            &format!("ulimit -v 1500000; ulimit -t 1; tenure {command}"),
+            exit,
+            &["huge", cause],
+        );
+        longest = longest.max(started.elapsed());
     }
 
     let long_line = "printf '%0900000d' 0 > long.toml; tenure serve --config long.toml";
     assert!(scene.expect(long_line, 2, &["long.toml"]).len() < 5_000);
+    longest
 }
 
 #[test]

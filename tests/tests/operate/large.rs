@@ -9,12 +9,13 @@ use std::time::Instant;
 use futures::{StreamExt as _, stream};
 use tenure_harness::cluster::Cluster;
 use tenure_harness::servers::wait_until;
+use tenure_harness::wait::TIMEOUT;
 use tenure_model::TopicId;
 use tenure_proto::v1;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::operate::scene::{LONGEST, Scene};
+use crate::operate::scene::Scene;
 
 const TOPICS: [&str; 2] = ["orders", "refunds"];
 
@@ -33,7 +34,7 @@ fn check(count: u32) {
     let node = Cluster::start_with(1, "[cluster_settings]\nacquire_deadline_ms = 3600000\n");
     let scene = Scene::on(node.into(), "large", 1);
     scene.runtime.spawn(hold_grants(scene.node.client_address(1), count));
-    let is_granted = wait_until(5 * LONGEST, || {
+    let is_granted = wait_until(3 * TIMEOUT, || {
         let output = scene.shell("tenure members $G -o json").stdout;
         String::from_utf8_lossy(&output).contains(&format!("\"owned\":{count},"))
     });

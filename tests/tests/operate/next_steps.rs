@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::happens;
 use tenure_sdk::consumer::{Backoff, ErrorPolicy, Then};
 
-use crate::operate::scene::{LONGEST, Scene, read_on};
+use crate::operate::scene::{Scene, read_on};
 
 const NAME: &str = "app.kubernetes.io/team";
 const VALUE: &str = "data platform's $(echo expanded); \"$HOME\" *";
@@ -14,7 +14,7 @@ const VALUE: &str = "data platform's $(echo expanded); \"$HOME\" *";
 #[track_caller]
 fn follow(scene: &Scene, subject: &str, verb: &str, prints: &str) {
     let mut command = None;
-    wait_until(LONGEST, || {
+    happens(|| {
         command = scene
             .next_commands(subject)
             .into_iter()
@@ -88,8 +88,8 @@ fn printed_skip_command_skips_exactly_the_bad_record() {
         }
         Ok(())
     });
-    assert!(wait_until(LONGEST, || scene.described()["diagnosis"]["problem"] == "parked"));
+    assert!(happens(|| scene.described()["diagnosis"]["problem"] == "parked"));
 
     follow(&scene, "orders/0", "offsets skip", "2 to 3  1 skipped");
-    assert!(wait_until(LONGEST, || scene.described()["partitions"][0]["committed"] == 5));
+    assert!(happens(|| scene.described()["partitions"][0]["committed"] == 5));
 }

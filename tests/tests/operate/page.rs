@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+
+use tenure_harness::wait::happens;
 
 /// Words of the table that stand for something else in each case.
 const PLACEHOLDERS: [&str; 11] = [
@@ -19,12 +20,6 @@ const PLACEHOLDERS: [&str; 11] = [
     "SINK",
 ];
 
-/// Longest wait for a diagnosis, on a busy machine.
-const LONGEST: Duration = Duration::from_secs(60);
-
-/// Between two questions: each starts a process.
-const PAUSE: Duration = Duration::from_millis(300);
-
 fn rows() -> Vec<Vec<String>> {
     let rows = include_str!("messages.md").lines().filter(|line| line.starts_with("| `"));
     rows.map(|row| {
@@ -40,19 +35,15 @@ pub(crate) fn says(fault: &str, mut ask: impl FnMut() -> Output) {
     let Some([_, cause, next]) = row.as_deref() else {
         panic!("messages.md has no row of three cells for `{fault}`")
     };
-    let started = Instant::now();
-    loop {
+    let mut text = String::new();
+    let is_said = happens(|| {
         let output = ask();
-        let text = [output.stdout, output.stderr].concat();
-        let text = String::from_utf8(text).unwrap();
+        text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         let mut lines = text.lines();
         let found = [lines.next().unwrap_or(""), lines.next().unwrap_or("")];
-        if fits(cause, found[0]) && fits(&format!("next: {next}"), found[1]) {
-            return;
-        }
-        assert!(started.elapsed() < LONGEST, "{cause}\nnext: {next}\n\nis not said:\n{text}");
-        std::thread::sleep(PAUSE);
-    }
+        fits(cause, found[0]) && fits(&format!("next: {next}"), found[1])
+    });
+    assert!(is_said, "{cause}\nnext: {next}\n\nis not said:\n{text}");
 }
 
 /// Whether `text` is `pattern` with something in place of each placeholder.

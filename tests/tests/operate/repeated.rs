@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::happens;
 use tenure_sdk::consumer::{Backoff, ErrorPolicy, Then};
 
-use crate::operate::scene::{LONGEST, Scene};
+use crate::operate::scene::Scene;
 
 /// What a command answers; not the place in the log, which each question has of its own.
 fn answer(scene: &Scene, name: &str, words: &[&str]) -> Value {
@@ -21,7 +21,7 @@ fn answer(scene: &Scene, name: &str, words: &[&str]) -> Value {
 
 fn until_parked(scene: &Scene) {
     let problem = || scene.described()["partitions"][0]["diagnosis"]["problem"].clone();
-    assert!(wait_until(LONGEST, || problem() == "parked"), "{:#}", scene.described());
+    assert!(happens(|| problem() == "parked"), "{:#}", scene.described());
 }
 
 /// What these commands do follows from how the group is, and they change that.

@@ -5,9 +5,9 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tenure_harness::cluster::Cluster;
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::happens;
 
-use crate::operate::scene::{LONGEST, Scene, read_on};
+use crate::operate::scene::{Scene, read_on};
 
 #[test]
 fn drain_counts_its_members_and_waits_until_they_own_nothing() {
@@ -56,7 +56,7 @@ fn watch_and_history_name_the_subject_and_target_of_each_operation() {
     scene.append(5);
     scene.run(scene.consumer("ann").label("version".parse().unwrap(), "1 at 2"), read_on);
     scene.until_runs("ann", 2);
-    assert!(wait_until(LONGEST, || scene.described()["partitions"][0]["committed"] == 5));
+    assert!(happens(|| scene.described()["partitions"][0]["committed"] == 5));
     let start = scene.described()["revision"].to_string();
 
     scene.expect(
@@ -91,7 +91,7 @@ fn watch_and_history_name_the_subject_and_target_of_each_operation() {
         json!(["reset-offsets", "orders/0", "2024-03-01T12:00:00.000Z", false]),
         json!(["reset-offsets", "the last reset", "the previous offsets", false]),
     ];
-    wait_until(LONGEST, || operations(&watch, scene.fault).len() >= expected.len());
+    happens(|| operations(&watch, scene.fault).len() >= expected.len());
     assert_eq!(operations(&watch, scene.fault), expected);
 
     let history = scene.json_of("tenure history $G --limit 2");
@@ -128,7 +128,7 @@ fn why_without_a_group_names_a_down_node_and_a_stopped_group() {
     scene.run(scene.consumer("ann").partitions_max(1), read_on);
     scene.until_runs("ann", 1);
 
-    assert!(wait_until(LONGEST, || scene.json_of("tenure why")["nodes_down"] == json!([follower])));
+    assert!(happens(|| scene.json_of("tenure why")["nodes_down"] == json!([follower])));
     scene.expect(
         "tenure why",
         0,

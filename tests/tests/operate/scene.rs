@@ -2,11 +2,10 @@
 
 use std::process::Output;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
 
 use serde_json::Value;
 use tenure_harness::cluster::Cluster;
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::happens;
 use tenure_model::{LeaseSettings, MemberId, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
@@ -15,8 +14,6 @@ use tenure_sdk::{Consumer, ConsumerBuilder, Limits, Owned, Stopper};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::operate::page;
-
-pub(crate) const LONGEST: Duration = Duration::from_secs(60);
 
 /// Lengths that show faults soon, and outlast a busy machine.
 const LENGTHS: &str = "
@@ -63,6 +60,11 @@ pub(crate) struct Scene {
 impl Scene {
     pub(crate) fn new(fault: &'static str, partition_count: u32) -> Self {
         Self::on(shared_node(), fault, partition_count)
+    }
+
+    /// On a node of its own, for a test that affects the whole cluster.
+    pub(crate) fn alone(fault: &'static str, partition_count: u32) -> Self {
+        Self::on(Arc::new(Cluster::start_with(1, LENGTHS)), fault, partition_count)
     }
 
     pub(crate) fn on(node: Arc<Cluster>, fault: &'static str, partition_count: u32) -> Self {
@@ -126,7 +128,7 @@ impl Scene {
     pub(crate) fn until_runs(&self, member: &str, count: usize) {
         let runs = |info: &&Value| info["member"] == member && info["state"] == "held";
         let mut last = Value::Null;
-        let met = wait_until(LONGEST, || {
+        let met = happens(|| {
             last = self.described();
             let partitions = last["partitions"].as_array().into_iter().flatten();
             partitions.filter(runs).count() == count
@@ -136,7 +138,7 @@ impl Scene {
 
     /// Waits until every partition has an owner that runs it.
     pub(crate) fn until_all_run(&self) {
-        let met = wait_until(LONGEST, || {
+        let met = happens(|| {
             let partitions = self.described()["partitions"].as_array().cloned();
             partitions.is_some_and(|all| all.iter().all(|info| info["state"] == "held"))
         });
@@ -149,7 +151,7 @@ impl Scene {
 
         // The suggested commands must work as printed.
         let mut failing = None;
-        wait_until(LONGEST, || {
+        happens(|| {
             failing = self.failing_next_command(&subject.join(" "));
             failing.is_none()
         });

@@ -9,6 +9,7 @@ use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::servers::{Kafka, Postgres};
 use tenure_harness::tier::Tier;
 use tenure_harness::truth::{Auditor, Subject};
+use tenure_harness::wait::{assert_elapsed, happens};
 use tenure_harness::zombie::payload;
 use tenure_sdk::consumer::Counters;
 use tokio::runtime::{Builder, Runtime};
@@ -19,9 +20,6 @@ pub(crate) const PARTITIONS: u16 = 2;
 
 /// Every partition must run again this soon after a fault has ended.
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
-
-/// Timeout of everything else.
-const WAIT_MAX: Duration = Duration::from_secs(90);
 
 /// Number of rows by policy and partition.
 pub(crate) type Counts = BTreeMap<String, u64>;
@@ -114,12 +112,14 @@ impl Pipeline {
     /// Waits until every partition has more rows than at present.
     pub(crate) fn advances(&self, postgres: &Postgres) {
         let before = self.counts(postgres);
-        self.wait("new rows", WAIT_MAX, || self.is_beyond(postgres, &before));
+        self.wait("new rows", || self.is_beyond(postgres, &before));
     }
 
     /// Asserts that every partition gets beyond `before` in time. Call it when the fault has ended.
     pub(crate) fn recovers_from(&self, postgres: &Postgres, before: &Counts) {
-        self.wait("recovery", RECOVERY_MAX, || self.is_beyond(postgres, before));
+        let started = Instant::now();
+        self.wait("recovery", || self.is_beyond(postgres, before));
+        assert_elapsed("the recovery", started.elapsed(), RECOVERY_MAX);
     }
 
     pub(crate) fn recovers(&self, postgres: &Postgres) {
@@ -137,7 +137,7 @@ impl Pipeline {
     /// Waits until the fault has ended a run of a handler in every group that has counters.
     pub(crate) fn is_hit(&self) {
         let is_hit = |policy| self.total(policy, Counters::sink_outages) > 0;
-        self.wait("an outage in every group", WAIT_MAX, || {
+        self.wait("an outage in every group", || {
             self.counters.iter().all(|(policy, _)| is_hit(*policy))
         });
     }
@@ -150,7 +150,7 @@ impl Pipeline {
     /// Waits until `tenure why` prints `text`, and returns its output.
     pub(crate) fn why_shows(&self, policy: Policy, text: &str) -> String {
         let mut why = String::new();
-        self.wait(text, WAIT_MAX, || {
+        self.wait(text, || {
             why = self.why(policy);
             why.contains(text)
         });
@@ -168,7 +168,7 @@ impl Pipeline {
 
     pub(crate) fn has_exactly(&self, postgres: &Postgres, offsets: &[u64]) {
         let count = offsets.len() as u64;
-        self.wait("all rows", WAIT_MAX, || self.all_counts(postgres, |_, found| found >= count));
+        self.wait("all rows", || self.all_counts(postgres, |_, found| found >= count));
 
         let mut expected = Vec::new();
         for partition in 0..u32::from(PARTITIONS) {
@@ -185,17 +185,8 @@ impl Pipeline {
         }
     }
 
-    /// Polls slowly, because each poll starts a process.
-    fn wait(&self, what: &str, timeout: Duration, mut condition: impl FnMut() -> bool) {
-        let started = Instant::now();
-        while !condition() {
-            assert!(
-                started.elapsed() < timeout,
-                "waited {timeout:?} for {what}:\n{}{:?}",
-                Policy::ALL.map(|policy| self.why(policy)).concat(),
-                self.counters
-            );
-            std::thread::sleep(Duration::from_millis(400));
-        }
+    fn wait(&self, what: &str, condition: impl FnMut() -> bool) {
+        let why = || Policy::ALL.map(|policy| self.why(policy)).concat();
+        assert!(happens(condition), "timed out waiting for {what}:\n{}{:?}", why(), self.counters);
     }
 }

@@ -5,21 +5,24 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::{free_port, wait_until};
+use tenure_harness::servers::free_port;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, happens};
 
-use super::{LONGEST, said};
-
-/// Less than the 10 s after which a command gives up, on a busy machine.
+/// How soon a command reports a wrong address.
 const AT_ONCE: Duration = Duration::from_secs(6);
 
 fn check(address: &str, exit: i32, says: &[&str]) {
     let started = Instant::now();
-    let output =
-        Command::new(tenure_bin()).args(["groups", "--coordinators", address]).output().unwrap();
-    let text = said(&output);
-    assert_eq!(output.status.code(), Some(exit), "{address}: {text}");
+    let mut command = Command::new(tenure_bin());
+    // A command that waited for its own timeout would outlast the test's.
+    command.args(["groups", "--coordinators", address, "--timeout-ms", "10m"]);
+    let mut process = Process::spawn("groups", &mut command);
+
+    let code = process.wait(TIMEOUT).and_then(|status| status.code());
+    let text = process.lines().join("\n");
+    assert_eq!(code, Some(exit), "{address}: {text}");
     assert!(says.iter().all(|part| text.contains(part)), "{address} lacks one of {says:?}: {text}");
-    assert!(started.elapsed() < AT_ONCE, "{address}: after {:?}", started.elapsed());
+    assert_elapsed(address, started.elapsed(), AT_ONCE);
 }
 
 #[test]
@@ -46,7 +49,7 @@ fn wrong_address_is_told_from_a_node_that_is_not_there_or_waits_for_others() {
     std::fs::write(&file, settings).unwrap();
     let _node =
         Process::spawn("node", Command::new(tenure_bin()).args(["serve", "--config"]).arg(&file));
-    assert!(wait_until(LONGEST, || TcpStream::connect(("127.0.0.1", client)).is_ok()));
+    assert!(happens(|| TcpStream::connect(("127.0.0.1", client)).is_ok()));
     check(&format!("127.0.0.1:{client}"), 1, &["node 1 waits for nodes 2 and 3"]);
     let clients = format!("this is the raft port: clients go to 127.0.0.1:{client}");
     check(&format!("127.0.0.1:{raft}"), 1, &[&clients]);

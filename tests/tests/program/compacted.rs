@@ -1,7 +1,6 @@
 //! A partition whose last records were compacted away: it ends past the last record that is there.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use rdkafka::admin::{
     AdminClient, AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication,
@@ -11,7 +10,8 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use serde_json::Value;
-use tenure_harness::servers::{Kafka, require, unique_name, wait_until};
+use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::wait::{TIMEOUT, happens, until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::consumer::Counters;
@@ -20,10 +20,7 @@ use tenure_sdk::sink::BoxError;
 use tenure_sdk::{Consumer, Owned, Stopper};
 use tokio::runtime::Runtime;
 
-use super::{Dev, LONGEST, read_on, until};
-
-/// A broker looks for something to compact every 15 s by default, and takes tombstones away in its second pass.
-const COMPACTED_WITHIN: Duration = Duration::from_secs(90);
+use super::{Dev, read_on};
 
 /// Keys and values before the tail; no value: a tombstone.
 const RECORDS: [(&str, Option<&str>); 5] =
@@ -37,7 +34,7 @@ fn create(kafka: &Kafka, topic: &str) {
     let admin: AdminClient<DefaultClientContext> = kafka.client_config().create().unwrap();
     let (name, value) = SEGMENTS;
     let new = NewTopic::new(topic, 1, TopicReplication::Fixed(1)).set(name, value);
-    let options = AdminOptions::new().operation_timeout(Some(LONGEST));
+    let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
     let runtime = Runtime::new().unwrap();
     runtime.block_on(admin.create_topics([&new], &options)).unwrap()[0].as_ref().unwrap();
     assert_eq!(kafka.end_offset(topic, 0), 0, "the topic is there");
@@ -66,7 +63,7 @@ fn write_records(kafka: &Kafka, topic: &str) {
         let mut record = BaseRecord::to(topic).partition(0).key(key).timestamp(at_ms);
         record.payload = value;
         producer.send(record).map_err(|(error, _)| error).unwrap();
-        producer.flush(LONGEST).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     }
 }
 
@@ -79,7 +76,7 @@ fn offsets(kafka: &Kafka, topic: &str) -> Vec<i64> {
     list.add_partition_offset(topic, 0, Offset::Beginning).unwrap();
     consumer.assign(&list).unwrap();
     let mut found = Vec::new();
-    while let Some(Ok(message)) = consumer.poll(LONGEST) {
+    while let Some(Ok(message)) = consumer.poll(TIMEOUT) {
         found.push(message.offset());
     }
     found
@@ -90,14 +87,14 @@ fn offsets(kafka: &Kafka, topic: &str) -> Vec<i64> {
 fn wait_for_the_cleaner(kafka: &Kafka, topic: &str) {
     let producer: BaseProducer =
         kafka.client_config().set("transactional.id", topic).create().unwrap();
-    producer.init_transactions(LONGEST).unwrap();
-    let is_compacted = wait_until(COMPACTED_WITHIN, || {
+    producer.init_transactions(TIMEOUT).unwrap();
+    // A broker compacts every 15 s by default, and removes tombstones in its second pass.
+    let is_compacted = happens(|| {
         producer.begin_transaction().unwrap();
         let record = BaseRecord::to(topic).partition(0).key("d").payload("aborted");
         producer.send(record).map_err(|(error, _)| error).unwrap();
-        producer.flush(LONGEST).unwrap();
-        producer.abort_transaction(LONGEST).unwrap();
-        std::thread::sleep(Duration::from_millis(500));
+        producer.flush(TIMEOUT).unwrap();
+        producer.abort_transaction(TIMEOUT).unwrap();
         offsets(kafka, topic) == [0]
     });
     assert!(is_compacted, "records at {:?} are there still", offsets(kafka, topic));
@@ -165,7 +162,7 @@ impl<'m> Member<'m> {
 
     /// Stops it and tells how many records it was given.
     pub(super) fn stop(self) -> u64 {
-        self.stopper.stop(LONGEST);
+        self.stopper.stop(TIMEOUT);
         assert!(self.runtime.block_on(self.run).unwrap());
         self.counters.records_delivered()
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tenure_harness::wait::{TIMEOUT, eventually, until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, TopicName};
 use tenure_sdk::consumer::{ConsumerBuilder, ConsumerError, Readiness, Stopped};
@@ -14,7 +15,7 @@ use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::{Dev, LONGEST, said, until};
+use super::{Dev, said};
 
 /// A group that has the name of its topic.
 pub(super) struct Copier {
@@ -83,7 +84,7 @@ impl Copier {
     pub(super) fn stop<const N: usize>(&self, instances: [Instance; N]) {
         let is_hung = self.hang.is_enabled.load(Ordering::SeqCst);
         for instance in &instances {
-            instance.stopper.stop(if is_hung { Duration::from_secs(2) } else { LONGEST });
+            instance.stopper.stop(if is_hung { Duration::from_secs(2) } else { TIMEOUT });
         }
         for instance in instances {
             self.runtime.block_on(instance.run).unwrap().unwrap();
@@ -100,15 +101,7 @@ impl Copier {
 
     /// Waits until `tenure why` prints `text`, and returns its output.
     pub(super) fn wait_for_why(&self, text: &str) -> String {
-        let deadline = std::time::Instant::now() + LONGEST;
-        loop {
-            let why = said(&self.dev.run(&["why", &self.topic]));
-            if why.contains(text) {
-                return why;
-            }
-            assert!(std::time::Instant::now() < deadline, "no {text:?} in: {why}");
-            std::thread::sleep(Duration::from_millis(250));
-        }
+        eventually(|| said(&self.dev.run(&["why", &self.topic])), |why| why.contains(text))
     }
 }
 

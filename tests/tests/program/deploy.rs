@@ -11,8 +11,9 @@ use std::process::{Command, Stdio};
 
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::servers::{Missing, free_port, require};
+use tenure_harness::wait::until;
 
-use super::{Dev, said, until};
+use super::{Dev, said};
 
 fn read(file: &str) -> String {
     std::fs::read_to_string(Path::new("../deploy").join(file)).unwrap()

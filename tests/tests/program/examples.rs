@@ -6,8 +6,9 @@ use std::process::Command;
 use rusqlite::Connection;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::servers::{Kafka, require};
+use tenure_harness::wait::{TIMEOUT, until};
 
-use super::{Dev, LONGEST, said, until};
+use super::{Dev, said};
 
 const PARTITIONS: u16 = 3;
 const RECORDS: i64 = 300;
@@ -38,7 +39,7 @@ fn run_two(example: &str, done: impl Fn(&Dev, &str, &Path) -> bool) {
         process.terminate();
     }
     for process in &mut processes {
-        let status = process.wait(LONGEST);
+        let status = process.wait(TIMEOUT);
         assert!(status.is_some_and(|status| status.success()), "{}", process.tail());
     }
     assert!(done(&dev, &topic, folder.path()), "the end of the processes changed something");

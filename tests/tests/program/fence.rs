@@ -11,6 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use tenure_harness::servers::{MariaDb, Postgres, require};
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_model::{GroupId, LeaseSettings, MemberId, NextOffset, Takeover, TopicName};
 use tenure_sdk::consumer::AcquireStep;
 use tenure_sdk::grant::Grant;
@@ -24,7 +25,7 @@ use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 use tokio::runtime::Runtime;
 
-use super::{Dev, said, until};
+use super::{Dev, said};
 
 const PARTITIONS: u32 = 4;
 
@@ -340,7 +341,7 @@ fn fence_keeps_sleepers_out_of_mariadb_until_it_is_lifted() {
 fn scene_of_a_file(folder: &tempfile::TempDir) -> Scene<SqliteSink> {
     let path = folder.path().join("data.db");
     let bills = rusqlite::Connection::open(&path).unwrap();
-    bills.busy_timeout(Duration::from_secs(10)).unwrap();
+    bills.busy_timeout(TIMEOUT).unwrap();
     bills.execute_batch("CREATE TABLE bill (id INTEGER)").unwrap();
     let connect: Connect<SqliteSink> = |address| {
         async move {
@@ -385,7 +386,7 @@ fn sink_that_cannot_be_reached_is_named_and_without_a_fence_the_sleeper_gets_in(
 
     // A writer that stands still keeps the lock of the whole file.
     let frozen = rusqlite::Connection::open(folder.path().join("data.db")).unwrap();
-    frozen.busy_timeout(Duration::from_secs(10)).unwrap();
+    frozen.busy_timeout(TIMEOUT).unwrap();
     frozen.execute_batch("BEGIN IMMEDIATE").unwrap();
     let fence = |more: &str| dev.run(&[&["fence", "billing", more], &REASON[..]].concat());
     let left = fence("--wait=15s");

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::{Offset, TopicPartitionList};
 use tenure_harness::process::tenure_bin;
-use tenure_harness::servers::{Kafka, Postgres, free_port, require, unique_name, wait_until};
+use tenure_harness::servers::{Kafka, Postgres, free_port, require, unique_name};
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_kafka::{KafkaMirror, KafkaSettings, KafkaSource, MIRROR_METADATA};
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::Consumer;
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 
-use super::{Dev, LONGEST, read_on, said};
+use super::{Dev, read_on, said};
 
 /// A client of a consumer group that joins nothing unless it is told to.
 fn client(kafka: &Kafka, group: &str) -> BaseConsumer {
@@ -30,7 +31,7 @@ pub(super) fn commit(kafka: &Kafka, group: &str, topic: &str, offsets: &[(i32, i
     }
     // The group coordinator of a new broker may still be loading.
     let client = client(kafka, group);
-    assert!(wait_until(LONGEST, || client.commit(&list, CommitMode::Sync).is_ok()));
+    assert!(happens(|| client.commit(&list, CommitMode::Sync).is_ok()));
 }
 
 /// Offset and metadata of each partition that has one.
@@ -38,7 +39,7 @@ pub(super) fn committed(kafka: &Kafka, group: &str, topic: &str) -> BTreeMap<i32
     let mut list = TopicPartitionList::new();
     list.add_partition_range(topic, 0, 2);
     // A group that is new has no coordinator for a moment.
-    let Ok(found) = client(kafka, group).committed_offsets(list, LONGEST) else {
+    let Ok(found) = client(kafka, group).committed_offsets(list, TIMEOUT) else {
         return BTreeMap::new();
     };
     let lines = found.elements();
@@ -92,7 +93,7 @@ impl Busy {
     fn start(kafka: &Kafka, group: &str, topic: &str) -> Self {
         let member = client(kafka, group);
         member.subscribe(&[topic]).unwrap();
-        let joined = wait_until(LONGEST, || {
+        let joined = happens(|| {
             drop(member.poll(std::time::Duration::from_millis(50)));
             member.assignment().is_ok_and(|assigned| assigned.count() > 0)
         });
@@ -318,7 +319,7 @@ fn committed_offsets_are_copied_to_kafka_with_their_epoch() {
         Arc::new(KafkaSource::new(settings).unwrap()),
         vec![dev.address.clone()],
     )
-    .lease(LeaseSettings::for_ttl(3_000))
+    .lease(LeaseSettings::for_ttl(10_000))
     .mirror(Arc::new(mirror))
     .build()
     .unwrap();
@@ -327,7 +328,7 @@ fn committed_offsets_are_copied_to_kafka_with_their_epoch() {
     let ends = |committed: &BTreeMap<i32, (i64, String)>| {
         committed.values().map(|(offset, _)| *offset).collect::<Vec<_>>()
     };
-    let copied = wait_until(LONGEST, || ends(&committed(kafka, &copies, &topic)) == [3, 1]);
+    let copied = happens(|| ends(&committed(kafka, &copies, &topic)) == [3, 1]);
     let found = committed(kafka, &copies, &topic);
     assert!(copied, "{found:?}");
     let lags = || {
@@ -335,18 +336,17 @@ fn committed_offsets_are_copied_to_kafka_with_their_epoch() {
         let lines = listed["partitions"].as_array().unwrap().iter();
         lines.map(|line| line["lag"].as_u64()).collect::<Vec<_>>()
     };
-    assert!(wait_until(LONGEST, || lags() == [Some(0), Some(0)]), "{:?}", lags());
+    assert!(happens(|| lags() == [Some(0), Some(0)]), "{:?}", lags());
     for (_, metadata) in found.values() {
         let epoch = metadata.strip_prefix(MIRROR_METADATA).unwrap_or_else(|| panic!("{found:?}"));
         assert!(epoch.parse::<u64>().unwrap() > 0);
     }
     // What was committed last is copied before the consumer has ended.
     kafka.produce(&topic, 1, &["e"]);
-    let delivered = wait_until(LONGEST, || {
-        dev.json(&["partitions", "mirrored"]).to_string().contains("\"committed\":2")
-    });
+    let delivered =
+        happens(|| dev.json(&["partitions", "mirrored"]).to_string().contains("\"committed\":2"));
     assert!(delivered);
-    stopper.stop(LONGEST);
+    stopper.stop(TIMEOUT);
     assert!(runtime.block_on(run).unwrap().unwrap().clean);
     assert_eq!(ends(&committed(kafka, &copies, &topic)), [3, 2]);
 }

@@ -1,9 +1,10 @@
 //! What operators want to stay true: made, shown and lifted by commands.
 
+use tenure_harness::wait::until;
 use tenure_model::TopicName;
 use tenure_sdk::testing::MemorySource;
 
-use super::{Dev, member, owned, owner, said, until};
+use super::{Dev, member, owned, owner, said};
 
 #[test]
 fn operators_pause_cordon_cap_freeze_and_pin_and_hear_what_yields() {

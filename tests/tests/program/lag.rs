@@ -6,12 +6,13 @@ use std::sync::Arc;
 use serde_json::Value;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::servers::{Kafka, require};
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::Consumer;
 use tokio::runtime::Runtime;
 
-use super::{Dev, LONGEST, read_on, said, until};
+use super::{Dev, read_on, said};
 
 #[test]
 fn lag_without_members_is_told_and_grows_old_instead_of_vanishing() {
@@ -35,7 +36,7 @@ fn lag_without_members_is_told_and_grows_old_instead_of_vanishing() {
         [0, 1].map(|index| listed["partitions"][index]["committed"].as_u64())
     };
     until("everything read", || committed() == [Some(3), Some(1)]);
-    stopper.stop(LONGEST);
+    stopper.stop(TIMEOUT);
     assert!(runtime.block_on(run).unwrap().unwrap().clean);
     kafka.produce(&topic, 0, &["e", "f"]);
 
@@ -55,7 +56,7 @@ fn lag_without_members_is_told_and_grows_old_instead_of_vanishing() {
     assert_eq!((&partition(1)["lag"], &partition(1)["lag_waiting_ms"]), (&0.into(), &0.into()));
 
     reporter.terminate();
-    assert!(reporter.wait(LONGEST).unwrap().success(), "{}", reporter.tail());
+    assert!(reporter.wait(TIMEOUT).unwrap().success(), "{}", reporter.tail());
     let before = waiting_ms();
     until("an old report", || group()["lag_age_ms"].as_u64().unwrap() > 2_000);
     assert_eq!(group()["lag"], 2);

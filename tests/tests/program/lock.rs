@@ -5,15 +5,13 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, eventually};
 
-use super::{Dev, LONGEST, said};
-
-const TTL_MS: &str = "1500";
+use super::{Dev, said};
 
 fn lock(dev: &Dev, options: &[&str], command: &[&str]) -> Command {
     let mut lock = Command::new(tenure_bin());
-    lock.args(["lock", "nightly", "--ttl-ms", TTL_MS, "--coordinators", &dev.address])
+    lock.args(["lock", "nightly", "--coordinators", &dev.address])
         .args(options)
         .arg("--")
         .args(command)
@@ -46,17 +44,17 @@ fn second_command_waits_for_the_first_and_gives_up_in_time() {
     let end = folder.path().join("end");
     let script = format!("echo begun; while [ ! -e {} ]; do sleep 0.05; done", end.display());
     let first = Process::spawn("first", &mut lock(&dev, &[], &["sh", "-c", &script]));
-    first.wait_for_line(|line| line == "begun", LONGEST).unwrap();
+    first.wait_for_line(|line| line == "begun", TIMEOUT).unwrap();
     let late = lock(&dev, &["--wait-ms", "800"], &["echo", "second"]).output().unwrap();
     assert_eq!(late.status.code(), Some(75), "{}", said(&late));
     assert!(late.stdout.is_empty(), "it must not have begun: {}", said(&late));
     let second = Process::spawn("second", &mut lock(&dev, &[], &["echo", "second"]));
-    assert!(!wait_until(Duration::from_millis(600), || second
-        .lines()
-        .iter()
-        .any(|l| l == "second")));
+    let members = || dev.json(&["groups"])["groups"][0]["members"].as_u64();
+    eventually(members, |count| *count >= Some(2));
+    std::thread::sleep(Duration::from_millis(600));
+    assert!(!second.lines().iter().any(|line| line == "second"));
     std::fs::write(&end, "").unwrap();
-    second.wait_for_line(|line| line == "second", LONGEST).unwrap();
+    second.wait_for_line(|line| line == "second", TIMEOUT).unwrap();
 }
 
 #[test]
@@ -77,20 +75,16 @@ fn command_is_stopped_before_the_lock_of_a_coordinator_that_is_gone_may_be_anoth
     // It does not mind SIGTERM, and so does the child that it leaves behind.
     let script =
         "trap '' TERM; (while :; do sleep 0.05; done) & echo begun; while :; do sleep 0.05; done";
-    let mut run = Process::spawn("stubborn", &mut lock(&dev, &[], &["sh", "-c", script]));
-    run.wait_for_line(|line| line == "begun", LONGEST).unwrap();
+    let mut run =
+        Process::spawn("stubborn", &mut lock(&dev, &["--ttl-ms", "1500"], &["sh", "-c", script]));
+    run.wait_for_line(|line| line == "begun", TIMEOUT).unwrap();
     let paused = Instant::now();
     dev.node.pause();
-    let line = run.wait_for_line(|line| line.contains("the command was stopped"), LONGEST).unwrap();
+    run.wait_for_line(|line| line.contains("the command was stopped"), TIMEOUT).unwrap();
     // The lease: the ttl, counted from the last heartbeat that was answered, less the drift.
-    let within = Duration::from_millis(1500);
-    assert!(
-        paused.elapsed() < within,
-        "stopped {:?} after the coordinator: {line}",
-        paused.elapsed()
-    );
+    assert_elapsed("stopping the command", paused.elapsed(), Duration::from_millis(1500));
     dev.node.resume();
-    assert_eq!(run.wait(LONGEST).and_then(|status| status.code()), Some(79), "{}", run.tail());
+    assert_eq!(run.wait(TIMEOUT).and_then(|status| status.code()), Some(79), "{}", run.tail());
 }
 
 #[test]
@@ -98,8 +92,8 @@ fn signal_to_the_lock_reaches_the_command() {
     let dev = Dev::start();
     let script = "trap 'echo told; exit 3' TERM; echo begun; while :; do sleep 0.05; done";
     let mut run = Process::spawn("polite", &mut lock(&dev, &[], &["sh", "-c", script]));
-    run.wait_for_line(|line| line == "begun", LONGEST).unwrap();
+    run.wait_for_line(|line| line == "begun", TIMEOUT).unwrap();
     run.terminate();
-    run.wait_for_line(|line| line == "told", LONGEST).unwrap();
-    assert_eq!(run.wait(LONGEST).and_then(|status| status.code()), Some(3));
+    run.wait_for_line(|line| line == "told", TIMEOUT).unwrap();
+    assert_eq!(run.wait(TIMEOUT).and_then(|status| status.code()), Some(3));
 }

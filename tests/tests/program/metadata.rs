@@ -1,16 +1,16 @@
 //! Metadata of committed offsets, as `describe` and `partitions` show it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::Value;
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_model::limits::METADATA_BYTES_MAX;
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Owned};
 
-use super::{Dev, said, until};
+use super::{Dev, said};
 
 /// What the owner of each partition puts beside its offset, by the partition's index.
 fn metadata(index: u32) -> Vec<u8> {
@@ -45,7 +45,7 @@ fn metadata_is_shown_with_the_offset_and_cannot_play_tricks_on_a_terminal() {
         Arc::new(source.reader()),
         vec![dev.address.clone()],
     )
-    .lease(LeaseSettings::for_ttl(3_000))
+    .lease(LeaseSettings::for_ttl(10_000))
     .build()
     .unwrap();
     let stopper = consumer.stopper();
@@ -57,7 +57,7 @@ fn metadata_is_shown_with_the_offset_and_cannot_play_tricks_on_a_terminal() {
     }
     until("a group", || dev.run(&["partitions", "billing"]).status.success());
     until("offsets", || (0..5).all(|index| partition(index)["committed"] == 1));
-    stopper.stop(Duration::from_secs(10));
+    stopper.stop(TIMEOUT);
     assert!(runtime.block_on(run).unwrap().unwrap().clean);
 
     until("the plan without a member", || partition(0)["target_member"] == "");

@@ -9,12 +9,13 @@ use rdkafka::Message;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tenure_harness::figures::tell;
-use tenure_harness::servers::{Kafka, require, wait_until};
+use tenure_harness::servers::{Kafka, require};
+use tenure_harness::wait::{TIMEOUT, happens, until};
 use tenure_kafka::{KafkaGroup, KafkaMirror, KafkaPredecessor};
 
 use super::copier::{Copier, Instance};
 use super::import::{commit, committed};
-use super::{Dev, LONGEST, said, until};
+use super::{Dev, said};
 
 const SETTLING_PERIOD: Duration = Duration::from_secs(2);
 
@@ -72,7 +73,7 @@ impl Migration {
                 count += 1;
                 std::thread::sleep(Duration::from_millis(40));
             }
-            producer.flush(LONGEST).unwrap();
+            producer.flush(TIMEOUT).unwrap();
             count
         })
     }
@@ -187,7 +188,7 @@ fn round_trip(handlers_hang: bool) {
     migration.wait_for_progress();
 
     let expected: Vec<u32> = (0..load.stop()).collect();
-    wait_until(LONGEST, || migration.all_values() == expected);
+    happens(|| migration.all_values() == expected);
     tenure.stop([successor]);
     assert_eq!(migration.all_values(), expected);
     tell(format_args!(

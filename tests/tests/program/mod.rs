@@ -4,17 +4,15 @@
 
 use std::process::{Command, Output};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_model::{GroupId, LeaseSettings, MemberId, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Limits, Owned, Stopper};
-
-const LONGEST: Duration = Duration::from_secs(30);
 
 mod causes;
 mod compacted;
@@ -50,11 +48,27 @@ struct Dev {
 
 impl Dev {
     fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// A node that keeps the connection of a client that a saturated machine does not let run.
+    /// By default, it closes one whose greeting, or whose response to a ping, takes 5 s.
+    fn start_patient() -> Self {
+        let settings = tempfile::NamedTempFile::new().unwrap();
+        let limit_ms = TIMEOUT.as_millis();
+        let text = format!(
+            "start = \"bootstrap\"\n[limits]\ngreeting_ms = {limit_ms}\nsilence_ms = {limit_ms}\n"
+        );
+        std::fs::write(&settings, text).unwrap();
+        Self::start_with(&["--config", settings.path().to_str().unwrap()])
+    }
+
+    fn start_with(arguments: &[&str]) -> Self {
         let mut command = Command::new(tenure_bin());
         command.args(["serve", "--dev", "--listen", "127.0.0.1:0", "--raft-listen", "127.0.0.1:0"]);
-        let node = Process::spawn("node", &mut command);
+        let node = Process::spawn("node", command.args(arguments));
         let line =
-            node.wait_for_line(|line| line.contains("serving clients at "), LONGEST).unwrap();
+            node.wait_for_line(|line| line.contains("serving clients at "), TIMEOUT).unwrap();
         let address = line.rsplit(' ').next().unwrap().to_owned();
         Self { node, address }
     }
@@ -134,14 +148,6 @@ fn group_member(
     stopper
 }
 
-fn until(what: &str, mut met: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !met() {
-        assert!(started.elapsed() < LONGEST, "no {what} within {LONGEST:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 fn owner(dev: &Dev, index: u64) -> String {
     let partitions = dev.json(&["partitions", "billing"]);
     let found = partitions["partitions"].as_array().unwrap().iter().find(|p| p["index"] == index);
@@ -200,7 +206,7 @@ fn groups_are_looked_at_and_operated_from_the_command_line() {
     dev.json(&["rebalance", "billing", "--reason", "spread again"]);
     until("shares again", || owned("ann") == 2 && owned("bob") == 2);
 
-    bob.stop(Duration::from_secs(5));
+    bob.stop(TIMEOUT);
     until("member that left", || dev.json(&["groups"])["groups"][0]["members"] == 1);
     let table = said(&dev.run(&["partitions", "billing"]));
     assert!(table.starts_with("PARTITION") && table.contains("orders/3"), "{table}");
@@ -237,9 +243,9 @@ fn changes_are_followed_and_read_back_from_the_command_line() {
     let source = MemorySource::new();
     source.create_topic(&TopicName::new("orders").unwrap(), 1);
     let ann = member(&runtime, &dev, "ann", &source);
-    watch.wait_for_line(|line| line.contains("\"acquired\""), LONGEST).unwrap();
-    ann.stop(Duration::from_secs(5));
-    watch.wait_for_line(|line| line.contains("\"member-left\""), LONGEST).unwrap();
+    watch.wait_for_line(|line| line.contains("\"acquired\""), TIMEOUT).unwrap();
+    ann.stop(TIMEOUT);
+    watch.wait_for_line(|line| line.contains("\"member-left\""), TIMEOUT).unwrap();
 
     let lines = watch.lines();
     let changes: Vec<Value> = lines

@@ -5,9 +5,10 @@ use std::time::UNIX_EPOCH;
 
 use tenure_harness::cluster::Cluster;
 use tenure_harness::servers::require;
+use tenure_harness::wait::until;
 
+use super::Dev;
 use super::deploy::{probe, promtool};
-use super::{Dev, until};
 
 /// The value of a series, such as `tenure_group_members{group="billing"}`.
 pub(super) fn metric(address: &str, series: &str) -> Option<f64> {

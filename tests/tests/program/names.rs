@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use tenure_harness::cluster::block_on;
 use tenure_harness::figures::tell;
 use tenure_harness::process::{resident_mib, tenure_bin};
-use tenure_harness::tier::{Tier, has_time};
+use tenure_harness::tier::Tier;
 use tenure_proto::v1;
 use tenure_proto::v1::leases_client::LeasesClient;
 
@@ -66,9 +66,6 @@ fn left_behind(dev: &Dev) -> (f64, u64, String) {
 
 #[test]
 fn lock_names_that_are_over_leave_nothing_behind() {
-    if !has_time() {
-        return;
-    }
     // A debug build checks the group's invariants after each command, and needs over an hour for a million names.
     let is_release = tenure_bin().ends_with("release/tenure");
     let count = match Tier::current() {
@@ -76,7 +73,7 @@ fn lock_names_that_are_over_leave_nothing_behind() {
         Tier::Full => 100_000,
         Tier::Fast | Tier::Ci => 20_000,
     };
-    let dev = Dev::start();
+    let dev = Dev::start_patient();
     block_on(use_up(&dev.address, 0..HISTORY_FULL));
     let (memory, bytes, groups) = left_behind(&dev);
     block_on(use_up(&dev.address, HISTORY_FULL..count));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::servers::{Kafka, Postgres, require, unique_name};
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, LeaseSettings, TopicName};
 use tenure_sdk::consumer::{Backoff, ErrorPolicy, Stopped, Then};
@@ -17,7 +18,7 @@ use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::{Dev, LONGEST, said, until};
+use super::{Dev, said};
 
 const GROUP: &str = "billing";
 
@@ -59,7 +60,7 @@ impl Member {
     }
 
     pub(super) fn stop(self, runtime: &Runtime) {
-        self.stopper.stop(LONGEST);
+        self.stopper.stop(TIMEOUT);
         assert!(runtime.block_on(self.run).unwrap().clean);
     }
 }

@@ -6,7 +6,8 @@ use std::net::TcpListener;
 use tenure_model::TopicName;
 use tenure_sdk::testing::MemorySource;
 
-use super::{Dev, LONGEST, leased_member, owner, until};
+use super::{Dev, leased_member, owner};
+use tenure_harness::wait::{TIMEOUT, until};
 use ui::Ui;
 
 mod access;
@@ -36,7 +37,7 @@ struct Rig {
 fn rig(members: &[&str], share: usize) -> Option<Rig> {
     let browser = Ui::start()?;
     let count = members.len() * share;
-    let dev = Dev::start();
+    let dev = Dev::start_patient();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let source = MemorySource::new();
     source.create_topic(&TopicName::new("orders").unwrap(), u32::try_from(count).unwrap());
@@ -149,7 +150,7 @@ fn another_site_can_link_to_the_page_but_cannot_call_a_node() {
         }
     });
     browser.open(&format!("http://{other}/"));
-    browser.until("document.body?.innerText === 'other'", LONGEST);
+    browser.until("document.body?.innerText === 'other'", TIMEOUT);
     let call = |options: &str| {
         let path = format!("http://{}/api/Ownership/ListGroups", dev.address);
         let script = format!(
@@ -163,7 +164,7 @@ fn another_site_can_link_to_the_page_but_cannot_call_a_node() {
     assert_eq!(call("mode: 'no-cors'"), "opaque 0");
     let is_refused = |line: &str| line.contains("a call of another site was refused");
     for _ in 0..2 {
-        dev.node.wait_for_line(is_refused, LONGEST).unwrap();
+        dev.node.wait_for_line(is_refused, TIMEOUT).unwrap();
     }
 
     browser.value(&format!("location.href = 'http://{}/#billing'", dev.address));

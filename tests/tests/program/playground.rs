@@ -3,15 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use rustix::process::Signal;
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::{TIMEOUT, until};
 
-use super::{said, until};
-
-/// Seven processes start on a machine that may be busy.
-const LONGEST: Duration = Duration::from_secs(90);
+use super::said;
 
 /// Both want the usual port, and take another one if it is in use; none should take it from the other meanwhile.
 pub(super) static PORT: Mutex<()> = Mutex::new(());
@@ -31,7 +28,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
     let mut command = Command::new(tenure_bin());
     command.arg("playground").current_dir(folder.path()).env("TMPDIR", temporary.path());
     let mut playground = Process::spawn("playground", &mut command);
-    playground.wait_for_line(|line| line.starts_with("Events are printed below"), LONGEST).unwrap();
+    playground.wait_for_line(|line| line.starts_with("Events are printed below"), TIMEOUT).unwrap();
 
     let lines = playground.lines();
     let suggested: Vec<&str> = lines
@@ -50,7 +47,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
         let text = run(line);
         if line.starts_with("kill -TSTP") {
             let is_refusal = |line: &str| line.contains("SQLite refused a write of w1");
-            playground.wait_for_line(is_refusal, LONGEST).unwrap();
+            playground.wait_for_line(is_refusal, TIMEOUT).unwrap();
         }
         if line.contains(" why ") && !text.contains("is drained: it gets no partitions") {
             until("cause", || run(line).contains("is drained: it gets no partitions"));
@@ -62,7 +59,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
 
     assert!(processes_of(temporary.path()) >= 6);
     playground.signal(Signal::INT);
-    let status = playground.wait(LONGEST).unwrap();
+    let status = playground.wait(TIMEOUT).unwrap();
     assert!(status.success(), "{status}: {}", playground.tail());
     assert_eq!(processes_of(temporary.path()), 0);
     for folder in [&folder, &temporary] {
@@ -77,7 +74,7 @@ fn processes_of_a_playground_end_with_it_however_it_ends() {
     let mut command = Command::new(tenure_bin());
     command.arg("playground").env("TMPDIR", temporary.path());
     let mut playground = Process::spawn("playground", &mut command);
-    playground.wait_for_line(|line| line.contains("is raft leader"), LONGEST).unwrap();
+    playground.wait_for_line(|line| line.contains("is raft leader"), TIMEOUT).unwrap();
     assert!(processes_of(temporary.path()) >= 6);
     playground.kill();
     until("end of all processes", || processes_of(temporary.path()) == 0);

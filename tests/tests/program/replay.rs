@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 use tenure_harness::servers::{Postgres, require};
+use tenure_harness::wait::until;
 use tenure_model::{GroupId, LeaseSettings, MemberId, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
@@ -14,7 +15,7 @@ use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tokio::runtime::Runtime;
 
 use super::offsets::{Member, bill, resets};
-use super::{Dev, said, until};
+use super::{Dev, said};
 
 const GROUP: &str = "billing";
 

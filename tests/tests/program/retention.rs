@@ -7,6 +7,7 @@ use rdkafka::client::DefaultClientContext;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Offset, TopicPartitionList};
 use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_model::{NextOffset, RequestId};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
@@ -14,7 +15,7 @@ use tenure_sdk::{Limits, Owned};
 use tokio::runtime::Runtime;
 
 use super::compacted::{Member, take_two};
-use super::{Dev, LONGEST, read_on, until};
+use super::{Dev, read_on};
 
 const GROUP: &str = "late";
 /// Records before it are gone.
@@ -31,7 +32,7 @@ fn write(kafka: &Kafka, topic: &str) {
         let record = BaseRecord::to(topic).partition(0).key("k").payload(&value);
         producer.send(record).map_err(|(error, _)| error).unwrap();
     }
-    producer.flush(LONGEST).unwrap();
+    producer.flush(TIMEOUT).unwrap();
 }
 
 fn delete_before(kafka: &Kafka, topic: &str, first: u64) {

@@ -1,5 +1,7 @@
 //! Topics that are read together, from the command line.
 
+use std::time::Duration;
+
 use super::*;
 
 #[test]

@@ -3,17 +3,13 @@
 use std::ops::Range;
 
 use tenure_harness::servers::kafka::KafkaCluster;
-use tenure_harness::servers::{announce_skip, require};
-use tenure_harness::tier::Tier;
+use tenure_harness::servers::require;
+use tenure_harness::wait::until;
 
 use super::copier::Copier;
-use super::until;
 
 #[test]
 fn unclean_election_skips_no_new_record_of_a_running_or_a_stopped_consumer() {
-    if Tier::current() != Tier::Full {
-        return announce_skip("three brokers run in the full tier only");
-    }
     let Some(mut cluster) = require(KafkaCluster::start()) else { return };
     let topic = cluster.new_replicated_topic();
     let produce = |cluster: &KafkaCluster, values: Range<u32>| {

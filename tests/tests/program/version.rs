@@ -2,7 +2,9 @@
 
 use std::process::Command;
 
-use super::{Dev, said, until};
+use tenure_harness::wait::until;
+
+use super::{Dev, said};
 
 /// The commit that the build was given, or else that of the checkout. `None` outside a Git repository.
 fn commit() -> Option<String> {

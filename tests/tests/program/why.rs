@@ -1,9 +1,10 @@
 //! Why something does not run, and partitions by the names that people know.
 
+use tenure_harness::wait::until;
 use tenure_model::TopicName;
 use tenure_sdk::testing::MemorySource;
 
-use super::{Dev, member, owner, said, until};
+use super::{Dev, member, owner, said};
 
 #[test]
 fn cause_and_next_step_are_said_of_group_partition_and_member() {

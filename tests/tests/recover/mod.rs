@@ -16,6 +16,7 @@ use tenure_coordinator::{NodeSettings, recovery};
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::figures::tell;
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::{TIMEOUT, assert_elapsed};
 
 use self::service::Service;
 
@@ -23,7 +24,6 @@ use self::service::Service;
 const TTL: Duration = Duration::from_millis(2_000);
 /// What a busy machine may add.
 const SLACK: Duration = Duration::from_secs(5);
-const LONGEST: Duration = Duration::from_secs(30);
 
 /// Exit code of a node that meets a later incarnation of its cluster.
 const OUTDATED: Option<i32> = Some(7);
@@ -69,7 +69,7 @@ fn epoch_of_lock(cluster: &Cluster) -> u64 {
 const HELD: &str = "echo epoch $TENURE_EPOCH; while kill -0 $PPID; do sleep 0.05; done";
 
 fn epoch_in(process: &Process) -> u64 {
-    let line = process.wait_for_line(|line| line.starts_with("epoch "), LONGEST).unwrap();
+    let line = process.wait_for_line(|line| line.starts_with("epoch "), TIMEOUT).unwrap();
     line.trim_start_matches("epoch ").parse().unwrap()
 }
 
@@ -92,7 +92,7 @@ impl Bystanders {
         watch.args(["watch", "--output", "json", "--timeout-ms", "30000", "--coordinators"]);
         watch.arg(cluster.addresses().join(","));
         let watcher = Process::spawn("watcher", &mut watch);
-        watcher.wait_for_line(|line| line.contains("progress"), LONGEST).unwrap();
+        watcher.wait_for_line(|line| line.contains("progress"), TIMEOUT).unwrap();
         Self { service, holder, waiter, watcher, lock_epoch }
     }
 
@@ -108,10 +108,10 @@ impl Bystanders {
         self.service.wait_until_all_run_again();
         let waited = led.elapsed();
         tell(format_args!("work goes on {waited:?} after the first raft leader"));
-        assert!(waited <= 2 * TTL + SLACK, "{waited:?}");
+        assert_elapsed("the recovery", waited, 2 * TTL + SLACK);
         self.service.assert_no_epoch_twice_and_no_row_lost();
         self.service.assert_former_owner_is_refused();
-        self.watcher.wait_for_line(|line| line.contains("COMPACTED"), LONGEST).unwrap();
+        self.watcher.wait_for_line(|line| line.contains("COMPACTED"), TIMEOUT).unwrap();
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tenure_harness::cluster::{Cluster, block_on};
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_model::{LeaseSettings, Partition, TopicName};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FencedSink as _, SinkError};
@@ -14,7 +14,7 @@ use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Limits, Owned, Stopper};
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 
-use super::{LONGEST, TTL};
+use super::TTL;
 
 const PARTITIONS: u32 = 4;
 const RECORDS: u32 = 40;
@@ -96,7 +96,7 @@ impl Service {
         }
         self.appended += RECORDS;
         let all = || self.row_count() == self.appended;
-        assert!(wait_until(LONGEST, all), "{} of {} rows", self.row_count(), self.appended);
+        assert!(happens(all), "{} of {} rows", self.row_count(), self.appended);
     }
 
     fn row_count(&self) -> u32 {
@@ -108,10 +108,10 @@ impl Service {
 
     /// One member leaves, and another comes: grants that an earlier backup does not know.
     pub(crate) fn move_partitions(&mut self) {
-        self.stoppers.remove(0).stop(Duration::from_secs(5));
+        self.stoppers.remove(0).stop(TIMEOUT);
         self.add_member();
         let before = self.grants.lock().unwrap().len();
-        assert!(wait_until(LONGEST, || self.grants.lock().unwrap().len() > before + 1));
+        assert!(happens(|| self.grants.lock().unwrap().len() > before + 1));
         self.work();
     }
 
@@ -127,7 +127,7 @@ impl Service {
                 grants[self.known..].iter().map(|grant| grant.partition).collect();
             again.len() == PARTITIONS as usize
         };
-        assert!(wait_until(LONGEST, all), "{:?}", self.epochs());
+        assert!(happens(all), "{:?}", self.epochs());
         self.work();
     }
 

@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::TIMEOUT;
 
-use super::rig::{PATIENCE, certs, client};
+use super::rig::{certs, client};
 
 const SETTINGS: &str = r#"
 cluster = "test"
@@ -34,7 +35,7 @@ fn audit_line_has_the_action_subject_and_target() {
         Command::new(tenure_bin()).args(["serve", "--config", "node.toml"]).current_dir(path),
     );
     let serving =
-        node.wait_for_line(|line| line.starts_with("serving clients at"), PATIENCE).unwrap();
+        node.wait_for_line(|line| line.starts_with("serving clients at"), TIMEOUT).unwrap();
     let address = serving.rsplit(' ').next().unwrap();
 
     for (command, logged) in [
@@ -55,10 +56,7 @@ fn audit_line_has_the_action_subject_and_target() {
         let output =
             Command::new(tenure_bin()).args(line.split(' ')).current_dir(path).output().unwrap();
         assert!(output.status.success(), "{command}: {output:?}");
-        node.wait_for_line(
-            |line| line.contains("tenure::audit") && line.contains(logged),
-            PATIENCE,
-        )
-        .unwrap();
+        node.wait_for_line(|line| line.contains("tenure::audit") && line.contains(logged), TIMEOUT)
+            .unwrap();
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rustls::crypto::ring;
 use tenure_coordinator::{Node, NodeSettings};
+use tenure_harness::wait::{TIMEOUT, eventually_async};
 use tenure_identity::{Channel, Connector, read_authorities, read_key_pair};
 use tenure_proto::raft::Packet;
 use tenure_proto::raft::raft_client::RaftClient;
@@ -16,7 +17,7 @@ use tokio::time::timeout;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use super::rig::{PATIENCE, Rig, call, client};
+use super::rig::{Rig, call, client};
 
 const STATUS: &str = "/tenure.v1.Cluster/Status";
 
@@ -34,7 +35,7 @@ pub(crate) async fn ask_as_node(
     };
     let (cluster, body) = (cluster.to_owned(), vec![].into());
     let packet = Packet { format: 1, cluster, from, to: 1, body, ..Packet::default() };
-    let asked = timeout(PATIENCE, async { RaftClient::new(channel).identify(packet).await });
+    let asked = timeout(TIMEOUT, async { RaftClient::new(channel).identify(packet).await });
     asked.await.unwrap().map(|_answer| ())
 }
 
@@ -80,10 +81,11 @@ async fn certificates_of_others_open_nothing() {
     std::fs::remove_file(rig.file("authority.key")).unwrap();
     rig.certs(&["authority", "--cluster", "other", "--renew"]);
     rig.certs(&["client", "billing"]);
-    tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;
-    let foreign = rig.connect(Some(rig.certificate("billing"))).await.unwrap();
-    let error = call(&foreign, STATUS, vec![]).await.unwrap_err();
-    assert!(error.message.contains("tenure://other/client/billing"), "{error:?}");
+    let refusal = async || match rig.connect(Some(rig.certificate("billing"))).await {
+        Ok(foreign) => call(&foreign, STATUS, vec![]).await.unwrap_err().message,
+        Err(error) => error,
+    };
+    eventually_async(refusal, |error| error.contains("tenure://other/client/billing")).await;
     rig.node.stop().await;
 }
 
@@ -105,7 +107,7 @@ async fn refused_by_server(rig: &Rig, name: &str) -> String {
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await?;
         stream.read_to_end(&mut vec![]).await
     };
-    timeout(PATIENCE, spoken).await.unwrap().unwrap_err().to_string()
+    timeout(TIMEOUT, spoken).await.unwrap().unwrap_err().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,10 +116,9 @@ async fn node_is_believed_by_its_host_and_authority_alone() {
     let error = rig.connect(Some(rig.token("ann"))).await.unwrap_err();
     assert!(error.contains("is for another host"), "{error}");
     rig.certs(&["node", "1", "--host", "127.0.0.1"]);
-    tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;
-    rig.connect(Some(rig.token("ann")))
-        .await
-        .expect("the new certificate counts without a restart");
+    // The new certificate counts without a restart.
+    eventually_async(async || rig.connect(Some(rig.token("ann"))).await.err(), Option::is_none)
+        .await;
 
     let other = tempfile::TempDir::new().unwrap();
     let mut certs = std::process::Command::new(tenure_harness::process::tenure_bin());
@@ -144,7 +145,7 @@ async fn revoked_client_loses_its_open_connections() {
     rig.set_access(&bob);
     let (mut of_bob, mut of_ann) = (streams.pop().unwrap(), streams.pop().unwrap());
     let ended = async { while let Ok(Some(_progress)) = of_ann.1.message().await {} };
-    timeout(PATIENCE, ended).await.expect("the watch of a revoked client ends");
+    timeout(TIMEOUT, ended).await.expect("the watch of a revoked client ends");
     let path = format!("/tenure.v1.{}", Rpc::OwnershipListGroups.name().replace('.', "/"));
     let mut error = call(&of_ann.0, &path, vec![]).await.unwrap_err();
     // The first call may still meet the connection that ended.
@@ -152,7 +153,7 @@ async fn revoked_client_loses_its_open_connections() {
         error = call(&of_ann.0, &path, vec![]).await.unwrap_err();
     }
     assert_eq!(error.code, "UNAUTHENTICATED", "{error:?}");
-    timeout(PATIENCE, of_bob.1.message()).await.unwrap().expect("the others go on");
+    timeout(TIMEOUT, of_bob.1.message()).await.unwrap().expect("the others go on");
     rig.node.stop().await;
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::load::{Load, Report, Shape};
+use tenure_harness::wait::until;
 use tenure_identity::fingerprint;
 use tenure_sdk::session::Credentials;
 
@@ -81,16 +82,13 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     cluster.run(3);
     cluster.wait_until_level();
 
-    certs(files.path(), &["authority", "--cluster", "tests", "--renew"]);
-    std::thread::sleep(READ_AGAIN);
-    certify_all(files.path());
-    std::thread::sleep(READ_AGAIN);
+    read_again(&cluster, || certs(files.path(), &["authority", "--cluster", "tests", "--renew"]));
+    read_again(&cluster, || certify_all(files.path()));
     let both = std::fs::read_to_string(file("authority.pem")).unwrap();
     let end = "-----END CERTIFICATE-----\n";
     let (next, last) = both.split_once(end).unwrap();
     assert_eq!(last.matches(end).count(), 1, "the file has both authorities");
-    std::fs::write(file("authority.pem"), format!("{next}{end}")).unwrap();
-    std::thread::sleep(READ_AGAIN);
+    read_again(&cluster, || std::fs::write(file("authority.pem"), format!("{next}{end}")).unwrap());
     // New connections everywhere.
     restart_one_by_one(&mut cluster);
     assert_undisturbed(&load, &before, "another authority");
@@ -102,8 +100,7 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
         let bob =
             format!("name = \"bob\"\nrole = \"member\"\ngroups = [\"*\"]\ntokens = {tokens:?}\n");
         std::fs::write(file("next"), client("ann", "admin", "*") + "[[client]]\n" + &bob).unwrap();
-        std::fs::rename(file("next"), file("access.toml")).unwrap();
-        std::thread::sleep(READ_AGAIN);
+        read_again(&cluster, || std::fs::rename(file("next"), file("access.toml")).unwrap());
     };
     access(&["earlier"]);
     std::fs::write(file("token"), "earlier").unwrap();
@@ -118,4 +115,20 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     assert!(report.complaints.is_empty(), "{:#?}", report.complaints);
     let report = load.finish();
     assert!(report.complaints.is_empty(), "{:#?}", report.complaints);
+}
+
+/// Changes files, and waits until every node has read them.
+fn read_again<T>(cluster: &Cluster, change: impl FnOnce() -> T) {
+    let count = |node| {
+        let lines = cluster.process(node).unwrap().lines();
+        lines.iter().filter(|line| line.contains("were read again")).count()
+    };
+    let before = Vec::from_iter(cluster.running().into_iter().map(|node| (node, count(node))));
+
+    change();
+    // Clients read their files too, and do not log it.
+    std::thread::sleep(READ_AGAIN);
+    until("the nodes to read their files", || {
+        before.iter().all(|(node, seen)| count(*node) > *seen)
+    });
 }

@@ -2,13 +2,11 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::{free_port, wait_until};
+use tenure_harness::servers::free_port;
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_identity::fingerprint;
-
-const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Text of the blocks of `language` in a page.
 fn blocks(page: &str, language: &str) -> Vec<String> {
@@ -68,7 +66,7 @@ fn page_leads_from_nothing_to_a_secured_cluster() {
         nodes.push(Process::spawn(&format!("node-{node}"), &mut serve));
     }
     let mut last = None;
-    let answers = wait_until(PATIENCE, || {
+    let answers = happens(|| {
         let output = run(folder.path(), &local(&commands[1]));
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let is_whole = text.contains("127.0.0.3") && text.contains("raft leader ");
@@ -88,7 +86,7 @@ fn page_leads_from_nothing_to_a_secured_cluster() {
         );
         let mut answer = None;
         // On a busy machine there may be no raft leader for a moment.
-        let is_there = wait_until(PATIENCE, || {
+        let is_there = happens(|| {
             let said = run(folder.path(), &local(&change));
             let said = answer.insert(String::from_utf8_lossy(&said.stdout).into_owned());
             said.contains("UNKNOWN_GROUP")
@@ -102,5 +100,5 @@ fn page_leads_from_nothing_to_a_secured_cluster() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("UNAUTHENTICATED: this port speaks TLS"), "{said}");
     let is_audited = |line: &str| line.contains("tenure::audit") && line.contains("refused");
-    nodes[0].wait_for_line(is_audited, PATIENCE).unwrap();
+    nodes[0].wait_for_line(is_audited, TIMEOUT).unwrap();
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
+use tenure_harness::wait::assert_elapsed;
 use tenure_proto::v1;
 use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_proto::v1::ownership_client::OwnershipClient;
@@ -102,7 +103,7 @@ async fn greedy_client_is_held_up_keeps_its_lease_and_slows_nobody_else() {
     assert!(refused > answered, "{refused} refused, {answered} answered: it was not greedy");
     waits.sort_unstable();
     let usual = waits[waits.len() / 2];
-    assert!(usual < Duration::from_millis(250), "the modest one waits {usual:?}");
+    assert_elapsed("a call within the quota", usual, Duration::from_millis(250));
 
     let ann = rig.connect(Some(rig.token("ann"))).await.unwrap();
     let (of_all, of_modest) = (metrics(&ann).await, metrics(&modest).await);

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
 use tempfile::TempDir;
 use tenure_coordinator::{Node, NodeSettings};
 use tenure_harness::process::tenure_bin;
+use tenure_harness::wait::TIMEOUT;
 use tenure_identity::fingerprint;
 use tenure_proto::v1;
 use tenure_sdk::session::{Channel, CoordinatorClient, Credentials};
@@ -15,9 +15,6 @@ use tokio::time::timeout;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Status};
-
-/// Longest wait for an answer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A node, with the certificates and tokens of its clients.
 pub(crate) struct Rig {
@@ -105,7 +102,7 @@ pub(crate) async fn connect(
     credentials: Option<Credentials>,
 ) -> Result<Channel, String> {
     let client = CoordinatorClient::identified(vec![address.clone()], credentials);
-    client.connect(&address, PATIENCE).await
+    client.connect(&address, TIMEOUT).await
 }
 
 /// Runs `tenure certs` in `folder`.
@@ -129,7 +126,7 @@ pub(crate) async fn call(channel: &Channel, path: &str, body: Vec<u8>) -> Result
         let mut answer = grpc.server_streaming(Request::new(body), path, Bytes).await?.into_inner();
         answer.message().await.map(|_any| ())
     };
-    let answer = timeout(PATIENCE, asked).await.unwrap();
+    let answer = timeout(TIMEOUT, asked).await.unwrap();
     answer.map_err(|status| tenure_proto::error_of_status(&status))
 }
 

@@ -16,7 +16,7 @@ use http::{Request, Response};
 use tempfile::TempDir;
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::process::tenure_bin;
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::happens;
 use tenure_model::{GroupId, LeaseSettings, MemberId, TopicName};
 use tenure_proto::v1::SigningKeysRequest;
 use tenure_proto::v1::ownership_client::OwnershipClient;
@@ -30,9 +30,6 @@ use tenure_token::{KeyRing, PublicKey};
 
 /// Life of a token here. Nothing lets an owner write for longer than with one token but the next one.
 const TOKEN_TTL: Duration = Duration::from_secs(6);
-
-/// Longest wait for something that takes a few seconds.
-const WAIT: Duration = Duration::from_secs(60);
 
 /// Epochs that wrote to each resource.
 type Epochs = BTreeMap<String, BTreeSet<u64>>;
@@ -61,7 +58,7 @@ impl Service {
     fn writes_after(&self, length: Duration) {
         std::thread::sleep(length);
         let before = self.admitted.load(Ordering::Relaxed);
-        let goes_on = wait_until(WAIT, || self.admitted.load(Ordering::Relaxed) > before + 10);
+        let goes_on = happens(|| self.admitted.load(Ordering::Relaxed) > before + 10);
         assert!(goes_on, "nothing is written any more: {:?}", self.refused.lock().unwrap());
     }
 }
@@ -118,7 +115,7 @@ fn signing_keys(file: &Path, step: &[&str]) -> Vec<PublicKey> {
 fn wait_for_keys(runtime: &tokio::runtime::Runtime, cluster: &Cluster, keys: &[PublicKey]) {
     for address in cluster.addresses() {
         let mut found = Vec::new();
-        let is_there = wait_until(WAIT, || {
+        let is_there = happens(|| {
             found = runtime.block_on(async {
                 let mut client =
                     OwnershipClient::connect(format!("http://{address}")).await.unwrap();
@@ -203,7 +200,7 @@ fn owner_writes_on_beyond_the_life_of_its_token_and_while_signing_keys_are_repla
     // The control: without the next key, what it signs is refused.
     ring.replace(first);
     let is_refused = || !service.refused.lock().unwrap().is_empty();
-    assert!(wait_until(WAIT, is_refused), "a key that nobody believes any more still counts");
+    assert!(happens(is_refused), "a key that nobody believes any more still counts");
     stopper.stop(Duration::from_secs(1));
     // It may have given up by itself.
     drop(runtime.block_on(run));

@@ -1,24 +1,16 @@
 //! The Kafka source delivers intact records of one log.
 
-use std::time::Duration;
-
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tenure_harness::servers::kafka::KafkaProxy;
 use tenure_harness::servers::{Kafka, require};
+use tenure_harness::wait::{TIMEOUT, eventually_async};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{NextOffset, Partition, PartitionIndex, TopicId, TopicName};
 use tenure_sdk::source::{Fetched, ReadAhead, RecordSource, RecordStream};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-
 async fn topic_id(source: &KafkaSource, topic: &TopicName) -> TopicId {
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    loop {
-        match source.topics(std::slice::from_ref(topic)).await {
-            Ok(found) => return found[0].topic_id,
-            Err(error) => assert!(std::time::Instant::now() < deadline, "{error}"),
-        }
-    }
+    let find = async || source.topics(std::slice::from_ref(topic)).await;
+    eventually_async(find, Result::is_ok).await.unwrap()[0].topic_id
 }
 
 async fn open(bootstrap: &str, topic: &str) -> (KafkaSource, Partition, RecordStream) {

@@ -19,12 +19,12 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Message, Offset, TopicPartitionList};
 use tenure_harness::process::Process;
 use tenure_harness::proxy::{Direction, Proxy};
-use tenure_harness::servers::{Kafka, Postgres, require, wait_until};
+use tenure_harness::servers::{Kafka, Postgres, require};
+use tenure_harness::wait::{TIMEOUT, happens};
 
 mod log_identity;
 mod source;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// Long enough for a loopback answer to arrive if it was not held.
 const QUIET: Duration = Duration::from_millis(200);
 
@@ -291,6 +291,6 @@ fn nothing_outlives_a_killed_test_process() {
         // Its new parent may be slow to collect it.
         let stat = || std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let is_gone = || stat().is_empty() || stat().contains(") Z ");
-        assert!(wait_until(TIMEOUT, is_gone), "process {pid} outlives the test: {}", stat());
+        assert!(happens(is_gone), "process {pid} outlives the test: {}", stat());
     }
 }

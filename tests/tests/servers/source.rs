@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use rdkafka::ClientConfig;
@@ -10,6 +10,7 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::wait::{TIMEOUT, eventually_async, until_some};
 use tenure_kafka::producer::{NewRecord, Producer};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{
@@ -23,8 +24,6 @@ use tenure_sdk::source::{
 use tenure_sdk::testing::{MemoryCoordinator, RuntimeClock};
 use tenure_sdk::{Consumer, Owned};
 use tokio::sync::OnceCell;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Broker {
     bootstrap: String,
@@ -46,12 +45,10 @@ impl Broker {
 
     async fn create(&self, partitions: i32) {
         let topic = NewTopic::new(self.topic.as_str(), partitions, TopicReplication::Fixed(1));
-        let limit = Instant::now() + PATIENCE;
+        let create =
+            async || self.admin.create_topics([&topic], &AdminOptions::new()).await.unwrap();
         // A deletion that is under way refuses the name for a moment.
-        while self.admin.create_topics([&topic], &AdminOptions::new()).await.unwrap()[0].is_err() {
-            assert!(Instant::now() < limit, "topic is not created");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        eventually_async(create, |created| created[0].is_ok()).await;
     }
 
     async fn delete(&self) {
@@ -66,17 +63,13 @@ impl Broker {
 
     /// Waits until the topic is there (in another life than `before`).
     async fn id(&self, before: Option<TopicId>) -> TopicId {
-        let limit = Instant::now() + PATIENCE;
-        loop {
-            assert!(Instant::now() < limit, "topic is not seen");
-            match self.source.topics(std::slice::from_ref(&self.topic)).await.as_deref() {
-                Ok([info]) if Some(info.topic_id) != before => return info.topic_id,
-                Ok(_) | Err(SourceError::Transient(_)) => {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
+        let find =
+            async || match self.source.topics(std::slice::from_ref(&self.topic)).await.as_deref() {
+                Ok([info]) if Some(info.topic_id) != before => Some(info.topic_id),
+                Ok(_) | Err(SourceError::Transient(_)) => None,
                 Err(error) => panic!("{error}"),
-            }
-        }
+            };
+        until_some("the topic", find).await
     }
 
     async fn produce(&self, count: u64) {
@@ -102,12 +95,8 @@ impl Broker {
 
     /// Waits until the source says that the partition ends there.
     async fn ends_at(&self, topic_id: TopicId, wanted: u64) {
-        let started = Instant::now();
-        let end = || self.source.end_offset(partition(topic_id)).map(NextOffset::get);
-        while end() != Some(wanted) {
-            assert!(started.elapsed() < PATIENCE, "the end is {:?}, not {wanted}", end());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let end = async || self.source.end_offset(partition(topic_id)).map(NextOffset::get);
+        eventually_async(end, |end| *end == Some(wanted)).await;
     }
 
     async fn open(&self, topic_id: TopicId, from: u64) -> RecordStream {
@@ -139,14 +128,14 @@ impl Transactions {
     }
 
     async fn begin(&self, value: &str) {
-        let init = self.call(|producer| producer.init_transactions(PATIENCE).unwrap());
+        let init = self.call(|producer| producer.init_transactions(TIMEOUT).unwrap());
         self.is_initialised.get_or_init(|| init).await;
         let (topic, value) = (self.topic.clone(), value.to_owned());
         self.call(move |producer| {
             producer.begin_transaction().unwrap();
             let record = BaseRecord::<(), str>::to(topic.as_str()).partition(0).payload(&value);
             producer.send(record).map_err(|(error, _)| error).unwrap();
-            producer.flush(PATIENCE).unwrap();
+            producer.flush(TIMEOUT).unwrap();
         })
         .await;
     }
@@ -154,8 +143,8 @@ impl Transactions {
     async fn end(&self, commit: bool) {
         self.call(move |producer| {
             let ended = match commit {
-                true => producer.commit_transaction(PATIENCE),
-                false => producer.abort_transaction(PATIENCE),
+                true => producer.commit_transaction(TIMEOUT),
+                false => producer.abort_transaction(TIMEOUT),
             };
             ended.unwrap();
         })
@@ -168,7 +157,7 @@ fn partition(topic_id: TopicId) -> Partition {
 }
 
 async fn item(stream: &mut RecordStream) -> Fetched {
-    let item = tokio::time::timeout(PATIENCE, stream.recv()).await.expect("an item in time");
+    let item = tokio::time::timeout(TIMEOUT, stream.recv()).await.expect("an item in time");
     item.expect("the stream goes on")
 }
 
@@ -360,19 +349,16 @@ async fn committed_offset_reaches_the_end_past_markers_and_aborted_records() {
     coordinator.logged("ann joined").await;
     coordinator.grant(&broker.topic, partition(id), &ann);
     let reaches = async |wanted: u64| {
-        let started = Instant::now();
-        let now = || (coordinator.committed(partition(id)).map(NextOffset::get), *lag.borrow());
-        while now() != (Some(wanted), Some(0)) {
-            assert!(started.elapsed() < PATIENCE, "committed and lag are {:?}", now());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let now =
+            async || (coordinator.committed(partition(id)).map(NextOffset::get), *lag.borrow());
+        eventually_async(now, |now| *now == (Some(wanted), Some(0))).await;
     };
     reaches(4).await;
     transactions.write(&[("lost", false)]).await;
     reaches(6).await;
     transactions.write(&[("c", true), ("lost", false)]).await;
     reaches(10).await;
-    stopper.stop(PATIENCE);
+    stopper.stop(TIMEOUT);
     assert!(run.await.unwrap().unwrap().clean);
     broker.delete().await;
 }
@@ -450,7 +436,7 @@ async fn partitions_started_and_opened_together_are_each_at_their_own_offset_and
             }
         }
     }
-    source.shutdown(PATIENCE).await;
+    source.shutdown(TIMEOUT).await;
     broker.delete().await;
 }
 
@@ -480,6 +466,6 @@ async fn offset_out_of_range_is_said_and_watermarks_are_the_start() {
         matches!(&ended, Fetched::Failed(SourceError::OutOfRange { wanted, .. }) if wanted.get() == 500),
         "{ended:?}"
     );
-    broker.source.shutdown(PATIENCE).await;
+    broker.source.shutdown(TIMEOUT).await;
     broker.delete().await;
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method, Request, Response};
 use tenure_harness::proxy::{Direction, Proxy};
+use tenure_harness::wait::eventually_async;
 use tenure_model::Epoch;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 use tenure_sink_http::headers::{
@@ -127,7 +128,7 @@ async fn lost_answer_is_found_out_by_the_write_itself() {
     let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
     let proxy = Proxy::to_port(service.port());
     let settings =
-        HttpSettings { request_timeout: Duration::from_millis(500), ..HttpSettings::default() };
+        HttpSettings { request_timeout: Duration::from_secs(3), ..HttpSettings::default() };
     let sink = sink_at(proxy.port(), settings);
     let (mut writer, _) = owner(&sink, &grant("ann", 1)).await;
     proxy.hold_answers_after(b"POST /orders");
@@ -142,7 +143,7 @@ async fn lost_answer_is_found_out_by_the_write_itself() {
 async fn write_that_was_closed_off_cannot_land_later() {
     let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
     let settings =
-        HttpSettings { request_timeout: Duration::from_millis(500), ..HttpSettings::default() };
+        HttpSettings { request_timeout: Duration::from_secs(2), ..HttpSettings::default() };
     let (mut writer, _) = owner(&service.sink(settings), &grant("ann", 1)).await;
     let (stop, mut stopped) = service.stops.open();
     let request = order(&format!("{STOP_BEFORE}\n0 1 1"), Some(stop));
@@ -153,9 +154,8 @@ async fn write_that_was_closed_off_cannot_land_later() {
     drop(stopped);
     writer.write(order("0 1 1", None), at(1)).await.unwrap();
     // Its connection went back only once it was through.
-    while service.server.sql(&service.database, OPEN_TRANSACTIONS) != "0" {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let open = async || service.server.sql(&service.database, OPEN_TRANSACTIONS);
+    eventually_async(open, |count| count == "0").await;
     assert_eq!(service.orders(), ["0|1"]);
     assert_eq!(writer.resolve().await.unwrap(), Resolved::Applied(at(1)));
 }
@@ -168,20 +168,8 @@ async fn write_that_cannot_be_looked_up_is_unknown_until_resolved() {
     let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
     let proxy = Proxy::to_port(service.port());
     let settings =
-        HttpSettings { request_timeout: Duration::from_millis(100), ..HttpSettings::default() };
-    let sink = sink_at(proxy.port(), settings.clone());
-    let calm = HttpSettings { request_timeout: Duration::from_secs(5), ..settings };
-    let (writer, _) = owner(&sink_at(proxy.port(), calm), &grant("ann", 1)).await;
-    writer.retire().await.unwrap();
-    // The short timeout also applies to this set-up, so each step is repeated.
-    let mut writer = loop {
-        match sink.register(&grant("ann", 1)).await {
-            Err(SinkError::Transient { .. } | SinkError::Unknown(_)) => {}
-            registered => break registered.unwrap().writer,
-        }
-    };
-    let verified = tenure_sdk::sink::Verified::without_coordinator(true);
-    while writer.resume(&verified).await.is_err() {}
+        HttpSettings { request_timeout: Duration::from_secs(3), ..HttpSettings::default() };
+    let (mut writer, _) = owner(&sink_at(proxy.port(), settings), &grant("ann", 1)).await;
     proxy.hold(Direction::ToServer);
     let answer = writer.write(order("0 1 1", None), at(1)).await;
     assert!(matches!(answer, Err(SinkError::Unknown(_))), "{answer:?}");

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use rdkafka::producer::BaseRecord;
 use tenure_harness::servers::kafka::KafkaProxy;
-use tenure_harness::servers::{Kafka, announce_skip, require, wait_until};
-use tenure_harness::tier::Tier;
+use tenure_harness::servers::{Kafka, require};
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_sink_kafka::{KafkaSink, KafkaTx, Step};
 
-use super::scene::{PATIENCE, Scene, acquire, numbers, offset, owner, write};
+use super::scene::{Scene, acquire, numbers, offset, owner, write};
 
 fn proxied(name: &str) -> Option<(Scene, KafkaProxy)> {
     let scene = Scene::new(name)?;
@@ -27,12 +27,12 @@ async fn append(scene: &Scene, tx: &mut KafkaTx<'_>, payload: &str, end: i64) {
     let mut config = Kafka::shared().unwrap().client_config();
     let client: BaseConsumer = config.set("isolation.level", "read_uncommitted").create().unwrap();
     let has_arrived =
-        || client.fetch_watermarks(&scene.topic, 0, PATIENCE).is_ok_and(|(_, high)| high >= end);
-    assert!(wait_until(PATIENCE, has_arrived));
+        || client.fetch_watermarks(&scene.topic, 0, TIMEOUT).is_ok_and(|(_, high)| high >= end);
+    assert!(happens(has_arrived));
 }
 
 fn assert_committed(scene: &Scene, count: u64) {
-    wait_until(PATIENCE, || scene.committed().len() as u64 >= count);
+    happens(|| scene.committed().len() as u64 >= count);
     assert_eq!(scene.committed(), numbers(0..count));
 }
 
@@ -61,7 +61,7 @@ async fn late_abort_does_not_abort_the_next_transaction() {
 
     let mut tx = writer.begin().await.unwrap();
     append(&scene, &mut tx, "0", 3).await;
-    assert!(wait_until(PATIENCE, || proxy.has_delayed()));
+    assert!(happens(|| proxy.has_delayed()));
     proxy.deliver_delayed();
     tx.commit(offset(1)).await.unwrap();
 
@@ -98,7 +98,7 @@ async fn idle_writer_commits_again_without_disturbing_an_empty_transaction() {
 
     let mut tx = writer.begin().await.unwrap();
     proxy.delay_next(KafkaProxy::TXN_OFFSET_COMMIT);
-    assert!(wait_until(PATIENCE, || proxy.has_delayed()), "the idle writer commits nothing");
+    assert!(happens(|| proxy.has_delayed()), "the idle writer commits nothing");
 
     append(&scene, &mut tx, "0", 1).await;
     tx.commit(offset(1)).await.unwrap();
@@ -106,10 +106,9 @@ async fn idle_writer_commits_again_without_disturbing_an_empty_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "full tier"]
 async fn idle_writer_keeps_its_offset_beyond_the_retention() {
-    if Tier::current() != Tier::Full {
-        return announce_skip("the shortest offset retention is a minute; run the full tier");
-    }
+    // The shortest offset retention is a minute.
     let expiry = "offsets.retention.minutes=1\noffsets.retention.check.interval.ms=1000\n\
         transactional.id.expiration.ms=60000\ntransaction.remove.expired.transaction.cleanup.interval.ms=1000\n";
     let Some(kafka) = require(Kafka::start_with(expiry)) else { return };

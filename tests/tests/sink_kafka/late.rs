@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 use rdkafka::producer::BaseRecord;
 use tenure_harness::figures::tell;
 use tenure_harness::tier;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, until_some};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter, Step};
 
-use crate::sink_kafka::scene::{
-    PATIENCE, Scene, acquire, numbers, offset, owner, write, write_surely,
-};
+use crate::sink_kafka::scene::{Scene, acquire, numbers, offset, owner, write, write_surely};
 
 /// Registers `sleeper` with a sink that sleeps before it initialises, after it looked, until `owned` has the partition;
 /// answers what the sleeper's registration came to.
@@ -73,7 +72,7 @@ async fn sleeper_that_initialises_after_the_new_owner_gets_no_record_in() {
         "{rounds} sleepers, slowest recovery of the true owner {} ms",
         slowest.as_millis()
     ));
-    assert!(slowest < Duration::from_secs(2), "the true owner took {slowest:?} to recover");
+    assert_elapsed("the recovery of the true owner", slowest, Duration::from_secs(2));
     assert_eq!(scene.read().await, numbers(0..written));
 }
 
@@ -154,19 +153,17 @@ async fn old_owner_that_is_shut_out_again_and_again_ends_with_the_new_registrati
     });
     tokio::time::sleep(Duration::from_millis(300)).await;
     let started = Instant::now();
-    let (mut new, resumed) = loop {
-        match acquire(&scene.sink(), &owner(2)).await {
-            Ok(acquired) => break acquired,
-            Err(SinkError::Transient { .. }) if started.elapsed() < PATIENCE => {}
-            Err(error) => panic!("{error}"),
-        }
+    let register = async || match acquire(&scene.sink(), &owner(2)).await {
+        Err(SinkError::Transient { .. }) => None,
+        result => Some(result.unwrap()),
     };
+    let (mut new, resumed) = until_some("the registration", register).await;
     tell(format_args!(
         "registered after {} ms against a writer that goes on",
         started.elapsed().as_millis()
     ));
     write_surely(&scene, &mut new, resumed, resumed + 1).await;
-    let (landed, error) = tokio::time::timeout(PATIENCE, fighting).await.unwrap().unwrap();
+    let (landed, error) = tokio::time::timeout(TIMEOUT, fighting).await.unwrap().unwrap();
     stop.store(true, Ordering::SeqCst);
     assert!(matches!(error, Some(SinkError::Fenced { .. })), "{error:?}");
     assert!(landed <= resumed, "{landed} writes were answered, the new owner resumes at {resumed}");

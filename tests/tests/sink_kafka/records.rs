@@ -1,11 +1,12 @@
 //! Which partition a record goes to, and which errors count against it.
 
 use rdkafka::producer::BaseRecord;
-use tenure_harness::servers::{Kafka, wait_until};
+use tenure_harness::servers::Kafka;
+use tenure_harness::wait::happens;
 use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sink_kafka::{KafkaSink, KafkaWriter};
 
-use super::scene::{PATIENCE, Scene, acquire, offset, owner};
+use super::scene::{Scene, acquire, offset, owner};
 
 /// Writes `record` behind a valid one.
 async fn write(
@@ -68,6 +69,6 @@ async fn java_partitioner_uses_the_hash_of_the_java_client() {
     for (key, hash) in [("21", -973_932_308), ("foobar", -790_332_482), ("abc", 479_470_107)] {
         write(&scene, &mut writer, BaseRecord::to(&output).key(key)).await.unwrap();
         let partition = u16::try_from((hash & i32::MAX) % 7).unwrap();
-        assert!(wait_until(PATIENCE, || kafka.end_offset(&output, partition) > 0), "{key}");
+        assert!(happens(|| kafka.end_offset(&output, partition) > 0), "{key}");
     }
 }

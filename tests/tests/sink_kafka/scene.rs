@@ -7,13 +7,12 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use tenure_harness::servers::kafka::wait_for_markers;
 use tenure_harness::servers::{Kafka, require};
+use tenure_harness::wait::TIMEOUT;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError, Verified};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
-
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A topic for records and the way to a sink; the offsets are kept under the same topic.
 #[derive(Clone)]
@@ -63,7 +62,7 @@ impl Scene {
             .unwrap();
         reader.assign(&from).unwrap();
         let mut found = Vec::new();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             assert!(Instant::now() < deadline, "the reader reached no end of the partition");
             match reader.poll(Duration::from_millis(100)) {
@@ -89,7 +88,7 @@ impl Scene {
             .set("transactional.id", self.sink().transactional_id(grant))
             .create()
             .unwrap();
-        producer.init_transactions(PATIENCE).unwrap();
+        producer.init_transactions(TIMEOUT).unwrap();
         producer
     }
 }

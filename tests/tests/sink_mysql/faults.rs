@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::figures::tell;
 use tenure_harness::proxy::{Direction, Proxy};
+use tenure_harness::wait::{assert_elapsed, until_some};
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 use tenure_sink_mysql::{Flavour, MysqlSettings, MysqlSink, MysqlWriter, sqlx};
 
@@ -17,7 +18,7 @@ async fn lost_answer_to_commit_is_found_out_by_the_commit_itself() {
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings =
-        MysqlSettings { statement_timeout: Duration::from_secs(1), ..Default::default() };
+        MysqlSettings { statement_timeout: Duration::from_secs(3), ..Default::default() };
     let sink = database.sink_through(proxy.port(), settings).await;
     let (mut writer, _) = owner(&sink, &grant("ann", 1)).await;
     proxy.hold_answers_after(COMMIT);
@@ -33,7 +34,7 @@ async fn connection_that_breaks_before_commit_arrives_wrote_nothing() {
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings =
-        MysqlSettings { statement_timeout: Duration::from_secs(1), ..Default::default() };
+        MysqlSettings { statement_timeout: Duration::from_secs(3), ..Default::default() };
     let sink = database.sink_through(proxy.port(), settings).await;
     let (mut writer, _) = owner(&sink, &grant("ann", 1)).await;
     let mut tx = writer.begin().await.unwrap();
@@ -51,8 +52,8 @@ async fn commit_that_cannot_be_looked_up_is_unknown_until_resolved() {
     let Some(database) = Database::new() else { return };
     let proxy = Proxy::to_port(database.server.port());
     let settings = MysqlSettings {
-        statement_timeout: Duration::from_secs(1),
-        connect_timeout: Duration::from_secs(1),
+        statement_timeout: Duration::from_secs(3),
+        connect_timeout: Duration::from_secs(3),
         ..Default::default()
     };
     let sink = database.sink_through(proxy.port(), settings).await;
@@ -62,9 +63,7 @@ async fn commit_that_cannot_be_looked_up_is_unknown_until_resolved() {
     proxy.hold_answers_after(COMMIT);
     let commit = tx.commit(at(1));
     let blind = async {
-        while !proxy.answer_kept(Duration::ZERO) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until_some("the commit", async || proxy.answer_kept(Duration::ZERO).then_some(())).await;
         proxy.hold(Direction::ToClient);
     };
     let (answer, ()) = tokio::join!(commit, blind);
@@ -86,8 +85,8 @@ async fn paused_holder_is_bounded(flavour: Flavour) {
     let sink = database.sink(settings).await;
     let (mut old, _) = owner(&sink, &grant("ann", 1)).await;
     let mut paused = old.begin().await.unwrap();
-    paused.execute(insert(0, 1)).await.unwrap();
     let started = Instant::now();
+    paused.execute(insert(0, 1)).await.unwrap();
     sink.register(&grant("bob", 2)).await.unwrap();
     let waited = started.elapsed();
     tell(format_args!(
@@ -95,7 +94,7 @@ async fn paused_holder_is_bounded(flavour: Flavour) {
         waited.as_millis()
     ));
     assert!(waited > Duration::from_millis(500), "nothing was held: {waited:?}");
-    assert!(waited < Duration::from_millis(2_500), "waited {waited:?}");
+    assert_elapsed("the registration", waited, Duration::from_millis(2_500));
     let refused = paused.commit(at(1)).await.unwrap_err();
     assert!(matches!(refused, SinkError::Transient { .. }), "{refused}");
     assert!(matches!(write(&mut old, 0).await, Err(SinkError::Fenced { .. })));

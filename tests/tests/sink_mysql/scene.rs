@@ -43,9 +43,10 @@ impl Database {
     }
 
     pub(crate) async fn sink_through(&self, port: u16, settings: MysqlSettings) -> MysqlSink {
-        let sink = MysqlSink::connect(self.options(port), settings).await.unwrap();
-        sink.migrate().await.unwrap();
-        sink
+        let connect = |settings| MysqlSink::connect(self.options(port), settings);
+        // The short timeouts of a test do not apply to its set-up.
+        connect(MysqlSettings::default()).await.unwrap().migrate().await.unwrap();
+        connect(settings).await.unwrap()
     }
 
     pub(crate) fn sql(&self, statements: &str) -> String {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tenure_harness::figures::tell;
 use tenure_harness::servers::{S3Mock, require};
 use tenure_harness::tier;
+use tenure_harness::wait::TIMEOUT;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{
@@ -21,9 +22,6 @@ use tenure_sink_object_store::{
 };
 
 use crate::sink_object_store::s3::{Faults, Puts, S3Server, client_of};
-
-/// Longest request of the tests' clients.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 type Connect = Box<dyn Fn() -> (Arc<dyn ObjectStore>, Swing) + Send + Sync>;
 
@@ -46,7 +44,7 @@ impl Bucket {
     pub(crate) fn s3(server: Arc<S3Server>, settings: ObjectStoreSettings) -> Self {
         Self {
             faults: Arc::clone(&server.faults),
-            connect: Box::new(move || (server.client(PATIENCE), Swing::Update)),
+            connect: Box::new(move || (server.client(TIMEOUT), Swing::Update)),
             settings,
         }
     }
@@ -155,11 +153,8 @@ async fn local_folder_conforms() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_conforms() {
-    if !tier::has_time() {
-        return;
-    }
     let server = Arc::new(S3Server::start(Puts::Atomic).await);
-    prove_conditional_put(&server.client(PATIENCE), Swing::Update, "probe", ROUNDS).await.unwrap();
+    prove_conditional_put(&server.client(TIMEOUT), Swing::Update, "probe", ROUNDS).await.unwrap();
     // A write is half a dozen requests, so an owner needs longer to get to one.
     let handover_interval_max = Duration::from_millis(150);
     let options = Options { handover_interval_max, ..options() };
@@ -173,21 +168,21 @@ const ROUNDS: u32 = 50;
 async fn s3_server_of_the_tests_has_exactly_one_winner_of_eight() {
     let server = S3Server::start(Puts::Atomic).await;
     let rounds = u32::try_from(tier::Tier::current().repetitions(400)).unwrap();
-    prove_conditional_put(&server.client(PATIENCE), Swing::Update, "probe", rounds).await.unwrap();
+    prove_conditional_put(&server.client(TIMEOUT), Swing::Update, "probe", rounds).await.unwrap();
     tell(format_args!("{rounds} rounds of 8 creations and 8 updates, one winner each"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3s_fs_which_compares_and_writes_in_two_steps_is_caught() {
     let server = S3Server::start(Puts::TwoSteps).await;
-    assert_is_no_fence("s3s-fs", server.client(PATIENCE)).await;
+    assert_is_no_fence("s3s-fs", server.client(TIMEOUT)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_mock_which_compares_and_writes_in_two_steps_is_caught() {
     let started = tokio::task::spawn_blocking(S3Mock::start).await.unwrap();
     let Some(server) = require(started) else { return };
-    assert_is_no_fence("S3Mock", client_of(server.port(), S3Mock::BUCKET, PATIENCE)).await;
+    assert_is_no_fence("S3Mock", client_of(server.port(), S3Mock::BUCKET, TIMEOUT)).await;
 }
 
 async fn assert_is_no_fence(server: &str, store: Arc<dyn ObjectStore>) {

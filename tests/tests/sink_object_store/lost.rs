@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tenure_harness::wait::TIMEOUT;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::sink::conformance::{Pauses, Row, Rows, grant};
 use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified};
 use tenure_sink_object_store::object_store::ObjectStore;
 use tenure_sink_object_store::{ObjectStoreSettings, ObjectStoreSink, ObjectStoreWriter, Swing};
 
-use crate::sink_object_store::kit::{PATIENCE, read_rows, write_rows};
+use crate::sink_object_store::kit::{read_rows, write_rows};
 use crate::sink_object_store::s3::{Puts, S3Server};
 
 struct Scene {
@@ -54,7 +55,7 @@ fn offset(value: u64) -> NextOffset {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_repetition_of_a_put_that_landed_counts_as_landed() {
-    let mut scene = Scene::new(PATIENCE).await;
+    let mut scene = Scene::new(TIMEOUT).await;
     for first in 0..5 {
         scene.server.faults.answers_lost.store(1, Ordering::SeqCst);
         scene.write(first).await.unwrap();

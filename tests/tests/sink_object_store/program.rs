@@ -6,12 +6,12 @@ use std::sync::Arc;
 use serde_json::Value;
 use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::{S3Mock, require};
+use tenure_harness::wait::TIMEOUT;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::sink::conformance::grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Verified};
 use tenure_sink_object_store::{ObjectStoreSettings, ObjectStoreSink, Swing};
 
-use crate::sink_object_store::kit::PATIENCE;
 use crate::sink_object_store::s3::{BUCKET, Puts, S3Server, file_count};
 
 /// Runs `tenure sink`, with the S3 server on `port` in its environment.
@@ -93,7 +93,7 @@ async fn server_that_is_not_there_and_bucket_that_is_missing_fail_with_the_next_
 async fn files_are_those_that_were_published_and_no_others() {
     let server = S3Server::start(Puts::Atomic).await;
     let settings = ObjectStoreSettings { files_max: 4, ..ObjectStoreSettings::default() };
-    let store = server.client(PATIENCE);
+    let store = server.client(TIMEOUT);
     let sink_of_service =
         ObjectStoreSink::new(Arc::clone(&store), Swing::Update, settings).unwrap();
     let owned = grant("ann", 0, Epoch::FIRST);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use tenure_harness::proxy::{Direction, Proxy};
-use tenure_harness::servers::{Redis, require, wait_until};
+use tenure_harness::servers::{Redis, require};
+use tenure_harness::wait::happens;
 use tenure_model::Epoch;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 use tenure_sink_redis::{Command, RedisSettings};
@@ -50,7 +51,7 @@ async fn replica_promoted_while_behind_loses_the_fence_and_the_writes() {
     let (mut old, _) = owner(&sink, &grant("ann", 1)).await;
     write(&mut old, 0).await.unwrap();
     let has_all = || bills(&pair.replica) == vec![0];
-    assert!(wait_until(Duration::from_secs(10), has_all), "the replica does not follow");
+    assert!(happens(has_all), "the replica does not follow");
     pair.fall_behind();
     let bob = grant("bob", 2);
     let (mut new, _) = owner(&sink, &bob).await;

@@ -1,8 +1,7 @@
 //! Owners of one partition on a server of the test's own.
 
-use std::time::{Duration, Instant};
-
 use tenure_harness::servers::Redis;
+use tenure_harness::wait::until_some;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance;
@@ -49,15 +48,11 @@ pub(crate) async fn owner(sink: &RedisSink, grant: &Grant) -> (RedisWriter, Next
 }
 
 pub(crate) async fn patiently<T>(mut attempt: impl AsyncFnMut() -> Result<T, SinkError>) -> T {
-    let started = Instant::now();
-    loop {
-        match attempt().await {
-            Err(error @ (SinkError::Unknown(_) | SinkError::Transient { .. })) => {
-                assert!(started.elapsed() < Duration::from_secs(30), "{error}");
-            }
-            result => return result.unwrap(),
-        }
-    }
+    let answer = async || match attempt().await {
+        Err(SinkError::Unknown(_) | SinkError::Transient { .. }) => None,
+        result => Some(result.unwrap()),
+    };
+    until_some("a definite response", answer).await
 }
 
 pub(crate) async fn write(writer: &mut RedisWriter, id: u64) -> Result<(), SinkError> {

@@ -12,13 +12,14 @@ use tenure_core::command::{
     Release, ReleasePartitions, ReleaseReason, TopicReport,
 };
 use tenure_core::{Applied, Command, Event};
+use tenure_harness::wait::{TIMEOUT, until_some};
 use tenure_model::{
     ClusterTime, Epoch, GroupEpoch, GroupId, GroupSettings, Index, MemberId, Partition,
     PartitionIndex, Timestamp, TopicId, TopicName,
 };
 use tenure_proto::{convert, v1};
 
-use crate::watch::rig::{PATIENCE, Rig, until};
+use crate::watch::rig::Rig;
 
 /// Partitions of each group: their first grants are one revision that is told in parts. So many that the state machine
 /// does not check all of them after each command, as it does in a debug build for smaller groups.
@@ -403,10 +404,10 @@ impl Driver {
     /// Proposes one entry at whoever leads, and takes note of what it came to.
     pub(crate) async fn entry(&mut self, rig: &Rig, commands: Vec<Command>) -> Index {
         let payload = codec::encode_batch(ClusterTime(1), Timestamp(1), &commands);
-        let (index, outcomes) = until("a raft leader that takes an entry", || async {
+        let (index, outcomes) = until_some("a raft leader that takes an entry", || async {
             let node = rig.node(rig.leader().await);
             let proposed =
-                tokio::time::timeout(PATIENCE, node.raft().propose(payload.clone(), None));
+                tokio::time::timeout(TIMEOUT, node.raft().propose(payload.clone(), None));
             match proposed.await.unwrap() {
                 Ok(done) => Some(done),
                 Err(ProposeError::NotLeader { .. } | ProposeError::NoLeader) => None,

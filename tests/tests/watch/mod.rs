@@ -16,10 +16,11 @@ use std::time::Duration;
 use changes::{Driver, Truth};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use rig::{PATIENCE, Rig, client, until, watching};
+use rig::{Rig, client, watching};
 use tenure_core::Command;
 use tenure_harness::figures::tell;
 use tenure_harness::tier::{Tier, seed};
+use tenure_harness::wait::{TIMEOUT, until_some};
 use tenure_model::Index;
 use tenure_proto::v1::history_request::At;
 use tenure_proto::v1::watch_response::Message;
@@ -59,7 +60,7 @@ async fn watchers_that_change_nodes_every_200_ms_see_each_change_exactly_once_an
     driver.idle_entries(&rig, ENTRIES_KEPT + 200).await;
     rig.write_snapshots().await;
     let beyond = |purged: Option<Index>| purged.is_some_and(|purged| purged > last_seen);
-    until("the logs to be purged beyond the node that is away", || async {
+    until_some("the logs to be purged beyond the node that is away", || async {
         rig.running().all(|node| beyond(node.raft().status().purged)).then_some(())
     })
     .await;
@@ -160,7 +161,7 @@ async fn watcher_that_comes_too_late_is_told_so_and_goes_on_from_a_list() {
     let ended = error_of_status(&stream.message().await.unwrap_err());
     assert_eq!(ended.code, "COMPACTED");
 
-    let listed = until("a list that is new enough", || async {
+    let listed = until_some("a list that is new enough", || async {
         let mut client = client.clone();
         let listed = client.list_groups(v1::ListGroupsRequest {}).await.ok()?.into_inner();
         (listed.revision >= compacted.list_from).then_some(listed)
@@ -198,7 +199,7 @@ async fn watcher_that_does_not_read_is_cut_and_resumes_without_a_gap() {
             tokio::time::sleep(Duration::from_secs(13)).await;
         }
         let ended = loop {
-            match tokio::time::timeout(PATIENCE, stream.message()).await.unwrap() {
+            match tokio::time::timeout(TIMEOUT, stream.message()).await.unwrap() {
                 Ok(Some(response)) => match response.message.unwrap() {
                     Message::Revision(part) => {
                         for change in &part.changes {

@@ -1,24 +1,20 @@
 //! Three nodes in this process, each with its own folder.
 
-use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use tempfile::TempDir;
 use tenure_coordinator::raft::{NodeAddresses, NodeId};
 use tenure_coordinator::settings::{Peer, StartMode};
 use tenure_coordinator::{Node, NodeSettings};
 use tenure_harness::servers::free_port;
+use tenure_harness::wait::{TIMEOUT, until_some};
 use tenure_proto::v1;
 use tenure_proto::v1::ownership_client::OwnershipClient;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
-
-/// No condition of these tests takes longer on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Longer than any of these tests: nothing falls due by itself.
 const NEVER_MS: u64 = 3_600_000;
@@ -39,7 +35,7 @@ impl Rig {
         let settings = settings(folder.path());
         let starts = settings.iter().map(|settings| Node::start(settings.clone()));
         // The first that fails says why; the others would wait for it.
-        let started = timeout(PATIENCE, futures::future::try_join_all(starts)).await.unwrap();
+        let started = timeout(TIMEOUT, futures::future::try_join_all(starts)).await.unwrap();
         let nodes = started.unwrap().into_iter().map(Some).collect();
         let rig = Self { settings, nodes, addresses: Arc::default(), _folder: folder };
         rig.note_addresses();
@@ -65,7 +61,7 @@ impl Rig {
 
     /// Position of the raft leader.
     pub(crate) async fn leader(&self) -> usize {
-        until("a raft leader", || async {
+        until_some("a raft leader", || async {
             self.nodes.iter().position(|node| {
                 node.as_ref().is_some_and(|node| node.raft().leadership().borrow().is_me)
             })
@@ -80,7 +76,7 @@ impl Rig {
 
     /// The raft leader hands over to another node.
     pub(crate) async fn hand_over(&self, from: usize) {
-        self.node(from).raft().transfer_leadership(None, PATIENCE).await.unwrap();
+        self.node(from).raft().transfer_leadership(None, TIMEOUT).await.unwrap();
         assert_ne!(self.leader().await, from);
     }
 
@@ -91,7 +87,7 @@ impl Rig {
     }
 
     pub(crate) async fn restart(&mut self, at: usize) {
-        let started = timeout(PATIENCE, Node::start(self.settings[at].clone())).await.unwrap();
+        let started = timeout(TIMEOUT, Node::start(self.settings[at].clone())).await.unwrap();
         self.nodes[at] = Some(started.unwrap());
         self.note_addresses();
     }
@@ -106,7 +102,7 @@ impl Rig {
     pub(crate) async fn rejoin(&mut self, at: usize) {
         let old = NodeId(self.settings[at].node);
         let leader = self.leader().await;
-        self.node(leader).raft().remove(old, PATIENCE).await.unwrap();
+        self.node(leader).raft().remove(old, TIMEOUT).await.unwrap();
         let settings = &mut self.settings[at];
         settings.node = 100 + old.0;
         settings.start = StartMode::Join;
@@ -122,8 +118,8 @@ impl Rig {
         );
         self.restart(at).await;
         let leader = self.node(self.leader().await).raft();
-        leader.add_learner(new, addresses, PATIENCE).await.unwrap();
-        leader.promote(new, PATIENCE).await.unwrap();
+        leader.add_learner(new, addresses, TIMEOUT).await.unwrap();
+        leader.promote(new, TIMEOUT).await.unwrap();
     }
 
     pub(crate) async fn write_snapshots(&self) {
@@ -134,7 +130,7 @@ impl Rig {
 
     /// Waits until all nodes have the same state.
     pub(crate) async fn until_level(&self) {
-        until("all nodes to be level", || async {
+        until_some("all nodes to be level", || async {
             let states: Vec<_> = self
                 .running()
                 .map(|node| node.raft().with_machine(|machine| machine.state().clone()))
@@ -184,24 +180,11 @@ fn settings(folder: &Path) -> Vec<NodeSettings> {
         .collect()
 }
 
-/// Waits until `look` finds something.
-pub(crate) async fn until<T, F: Future<Output = Option<T>>>(
-    what: &str,
-    mut look: impl FnMut() -> F,
-) -> T {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(Instant::now() < end, "not in time: {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
-}
-
 pub(crate) async fn client(address: SocketAddr) -> OwnershipClient<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-    OwnershipClient::new(until("a connection", || async { endpoint.connect().await.ok() }).await)
+    OwnershipClient::new(
+        until_some("a connection", || async { endpoint.connect().await.ok() }).await,
+    )
 }
 
 /// Begins a watch; on a machine that is full an election may come between.
@@ -213,5 +196,5 @@ pub(crate) async fn watching(
         let (mut client, request) = (client.clone(), request.clone());
         async move { client.watch(request).await.ok() }
     };
-    until("a watch", begin).await.into_inner()
+    until_some("a watch", begin).await.into_inner()
 }

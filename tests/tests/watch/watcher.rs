@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use tenure_harness::wait::TIMEOUT;
 use tenure_proto::v1;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::v1::watch_response::Message;
@@ -14,7 +15,7 @@ use tonic::Streaming;
 use tonic::transport::Endpoint;
 
 use crate::watch::changes::Told;
-use crate::watch::rig::{Addresses, PATIENCE};
+use crate::watch::rig::Addresses;
 
 /// How long a watcher stays at one node; half of the times it leaves sooner, maybe in the middle of a revision.
 pub(crate) const BRIEFLY: Duration = Duration::from_millis(200);
@@ -80,7 +81,7 @@ impl Watcher {
 
     pub(crate) async fn finish(self, last: u64) -> Seen {
         self.last.send_replace(Some(last));
-        timeout(PATIENCE, self.task).await.expect("the last revision is seen").unwrap()
+        timeout(TIMEOUT, self.task).await.expect("the last revision is seen").unwrap()
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
-use super::{LONGEST, Told, connect};
+use tenure_harness::wait::{eventually, until};
+
+use super::{Told, connect};
 
 const TTL_MS: &str = "400";
 
@@ -30,11 +31,11 @@ fn ask(port: &str, words: &[&str]) -> String {
 }
 
 fn take(port: &str, name: &str) {
-    let started = Instant::now();
-    while ask(port, &["SET", "lock", name, "NX", "PX", TTL_MS]) != "+OK" {
-        assert!(started.elapsed() < LONGEST, "the lock is never free");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    until("a free lock", || ask(port, &["SET", "lock", name, "NX", "PX", TTL_MS]) == "+OK");
+}
+
+fn until_set(port: &str, key: &str, value: &str) {
+    eventually(|| ask(port, &["GET", key]), |found| found == value);
 }
 
 /// ann takes the lock first and oversleeps it; bob takes it meanwhile. Answers how many locks the release took away.
@@ -43,23 +44,13 @@ pub(crate) fn efficiency(told: &Told) -> u64 {
     if told.is_first() {
         take(port, "ann");
         ask(port, &["SET", "begun", "1"]);
-        let started = Instant::now();
-        while ask(port, &["GET", "lock"]) != "bob" {
-            assert!(started.elapsed() < LONGEST, "bob never takes the lock");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until_set(port, "lock", "bob");
     } else {
-        while ask(port, &["GET", "begun"]) != "1" {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until_set(port, "begun", "1");
         take(port, "bob");
         // Long enough for ann to have released what it took for its own.
-        ask(port, &["PEXPIRE", "lock", "60000"]);
-        let started = Instant::now();
-        while ask(port, &["GET", "ann-released"]) != "1" {
-            assert!(started.elapsed() < LONGEST, "ann never releases");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        ask(port, &["PEXPIRE", "lock", "600000"]);
+        until_set(port, "ann-released", "1");
     }
     let released = ask(port, &["EVAL", RELEASE, "1", "lock", &told.name]);
     ask(port, &["SET", &format!("{}-released", told.name), "1"]);
@@ -72,9 +63,7 @@ pub(crate) async fn redlock(told: &Told) -> u64 {
     let client = connect(&told.at[0]).await;
     let port = &told.at[1];
     if !told.is_first() {
-        while ask(port, &["GET", "epoch"]) != "1" {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until_set(port, "epoch", "1");
     }
     take(port, &told.name);
     // A number that rises with every holder: what the lock itself does not give.
@@ -82,9 +71,7 @@ pub(crate) async fn redlock(told: &Told) -> u64 {
     println!("{} holds the lock", told.name);
     if told.is_first() {
         // The pause: stopped from outside, and awake again only once the next holder is through.
-        while ask(port, &["GET", "bob-wrote"]) != "1" {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until_set(port, "bob-wrote", "1");
     }
     let unfenced = "UPDATE doc SET body = $1 WHERE id = 'unfenced'";
     client.execute(unfenced, &[&told.name]).await.unwrap();

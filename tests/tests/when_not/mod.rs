@@ -10,13 +10,11 @@ mod rows;
 
 use std::env;
 use std::process::Command;
-use std::time::Duration;
 
 use tenure_harness::process::Process;
-use tenure_harness::servers::{Kafka, Postgres, Redis, require, wait_until};
+use tenure_harness::servers::{Kafka, Postgres, Redis, require};
+use tenure_harness::wait::{TIMEOUT, happens};
 use tokio_postgres::{Client, NoTls};
-
-const LONGEST: Duration = Duration::from_secs(60);
 
 /// What a worker is told.
 struct Told {
@@ -54,7 +52,7 @@ fn pair(row: &str, at: &[&str]) -> [Process; 2] {
 /// Waits until both have ended well; answers the number that each said last.
 fn counts(mut workers: [Process; 2]) -> [u64; 2] {
     for worker in &mut workers {
-        let status = worker.wait(LONGEST);
+        let status = worker.wait(TIMEOUT);
         assert!(status.is_some_and(|status| status.success()), "{}", worker.tail());
     }
     workers.map(|worker| {
@@ -178,13 +176,13 @@ fn paused_holder_of_a_lock_is_not_refused_unless_the_resource_compares_an_epoch(
     let Some((server, database, url)) = postgres(schema) else { return };
     let workers = pair("redlock", &[&url, &redis.port().to_string()]);
     let [ann, bob] = &workers;
-    ann.wait_for_line(|line| line.contains("holds the lock"), LONGEST).unwrap();
+    ann.wait_for_line(|line| line.contains("holds the lock"), TIMEOUT).unwrap();
     ann.pause();
-    bob.wait_for_line(|line| line.contains("has written"), LONGEST).unwrap();
+    bob.wait_for_line(|line| line.contains("has written"), TIMEOUT).unwrap();
     ann.resume();
-    ann.wait_for_line(|line| line.contains("has written"), LONGEST).unwrap();
+    ann.wait_for_line(|line| line.contains("has written"), TIMEOUT).unwrap();
     let body = |id: &str| server.sql(&database, &format!("SELECT body FROM doc WHERE id = '{id}'"));
-    assert!(wait_until(LONGEST, || body("unfenced").trim() == "ann"), "the stale write is in");
+    assert!(happens(|| body("unfenced").trim() == "ann"), "the stale write is in");
     assert_eq!(body("fenced").trim(), "bob", "the epoch kept it out");
     assert_eq!(counts(workers), [0, 1], "rows that the fenced write of each changed");
 }

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::message::Message as _;
+use tenure_harness::wait::{TIMEOUT, eventually_async};
 
-use super::{LONGEST, Told, connect};
+use super::{Told, connect};
 
 /// Takes items until there are none: the condition is in the write.
 pub(crate) async fn conditional(told: &Told) -> u64 {
@@ -80,11 +81,12 @@ pub(crate) async fn queue(told: &Told) -> u64 {
                  RETURNING id, claim";
     let (mut done, started) = (0, Instant::now());
     let begun = "SELECT count(*) FROM job WHERE claim > 0";
-    while !told.is_first() && client.query_one(begun, &[]).await.unwrap().get::<_, i64>(0) == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
+    if !told.is_first() {
+        let claims = async || client.query_one(begun, &[]).await.unwrap().get::<_, i64>(0);
+        eventually_async(claims, |count| *count > 0).await;
     }
     loop {
-        assert!(started.elapsed() < LONGEST, "jobs are left");
+        assert!(started.elapsed() < TIMEOUT, "jobs are left");
         let Some(row) = client.query_opt(claim, &[]).await.unwrap() else {
             let left = client.query_one("SELECT count(*) FROM job WHERE done_by IS NULL", &[]);
             if left.await.unwrap().get::<_, i64>(0) == 0 {
@@ -121,7 +123,7 @@ pub(crate) async fn group(told: &Told) -> u64 {
         "INSERT INTO seen VALUES ($1, 1) ON CONFLICT (key) DO UPDATE SET times = seen.times + 1";
     let (mut read, started) = (0, Instant::now());
     loop {
-        assert!(started.elapsed() < LONGEST, "records are left");
+        assert!(started.elapsed() < TIMEOUT, "records are left");
         match consumer.poll(Duration::from_millis(100)) {
             Some(Ok(message)) => {
                 let key = String::from_utf8(message.payload().unwrap().to_vec()).unwrap();

@@ -14,6 +14,7 @@ use tenure_harness::process::Process;
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::{Kafka, Postgres, unique_name, wait_until};
 use tenure_harness::truth::Subject;
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_harness::zombie::{Line, OFFSET_TABLE, OffsetHome, Point, What};
 use tenure_sink_postgres::sql;
 
@@ -27,16 +28,11 @@ const TTL_MS: u64 = 2000;
 
 const RATE: Rate = Rate { pause: Duration::from_millis(50), records: 1 };
 
-/// Longest wait for any one thing to happen, on a busy machine.
-const STEP_MAX: Duration = Duration::from_secs(60);
-
-const CALL_MAX: Duration = Duration::from_secs(5);
-
 /// Pause between two looks at the coordinator's offsets.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(25);
 
-/// How long the end may take, and what is still to be copied before it.
-const END_MAX: Duration = Duration::from_secs(30);
+/// How long a run without checks waits for records that it may have lost.
+const LOST_AFTER: Duration = Duration::from_secs(30);
 
 struct Place<'a> {
     point: Point,
@@ -88,7 +84,7 @@ pub(crate) fn run(
     let database = Database::connect(&url);
     let is_all_kept =
         || database.number("SELECT count(DISTINCT part) FROM effects") == Some(PARTITIONS.into());
-    if !wait_until(STEP_MAX, is_all_kept) {
+    if !happens(is_all_kept) {
         return Err(format!("the keeper does not copy:\n{}\n{}", keeper.tail(), cluster.output()));
     }
     let mut command = worker("sleeper", &postgres.url_of(&name, proxy.port()));
@@ -180,7 +176,7 @@ impl Place<'_> {
         // With its end: BEGIN names the isolation READ COMMITTED.
         self.proxy.hold_answers_after(b"COMMIT\0");
         self.sleeper.resume();
-        if !self.proxy.answer_kept(STEP_MAX) {
+        if !self.proxy.answer_kept(TIMEOUT) {
             return Err("no answer to COMMIT".to_owned());
         }
         self.sleeper.pause();
@@ -207,11 +203,7 @@ impl Place<'_> {
     }
 
     fn wait(&self, what: &str, condition: impl FnMut() -> bool) -> Result<(), String> {
-        if wait_until(STEP_MAX, condition) {
-            Ok(())
-        } else {
-            Err(format!("waited {STEP_MAX:?} for {what}"))
-        }
+        happens(condition).then_some(()).ok_or_else(|| format!("timed out waiting for {what}"))
     }
 
     /// Whether another owner has written, and its offset is past what the sleeper has in hand.
@@ -237,7 +229,7 @@ impl Place<'_> {
     /// The coordinator's offsets; none while there is no answer.
     fn fetch(&self) -> BTreeMap<u32, u64> {
         let group = self.group.parse().unwrap();
-        let offsets = block_on(self.cluster.client().fetch(&group, &[], CALL_MAX));
+        let offsets = block_on(self.cluster.client().fetch(&group, &[], TIMEOUT));
         let committed = offsets.unwrap_or_default().into_iter();
         committed
             .filter_map(|found| Some((found.partition.index.get(), found.next_offset?.get())))
@@ -255,7 +247,7 @@ impl Place<'_> {
             let watch = scope.spawn(|| {
                 let (mut highest, mut moved_back) = (BTreeMap::new(), 0);
                 while !ending.load(Ordering::SeqCst) {
-                    let offsets = block_on(client.fetch(&group, &[], CALL_MAX));
+                    let offsets = block_on(client.fetch(&group, &[], TIMEOUT));
                     for found in offsets.unwrap_or_default() {
                         let seen = highest.insert(found.partition, found.next_offset);
                         moved_back += i64::from(seen.is_some_and(|seen| seen > found.next_offset));
@@ -276,7 +268,7 @@ impl Place<'_> {
         let wanted = i64::from(PARTITIONS) * i64::try_from(records).unwrap();
         let effects = "SELECT count(DISTINCT (part, at_offset)) FROM effects";
         // What is lost does not come; the audit counts it.
-        let copied = wait_until(END_MAX, || {
+        let copied = wait_until(if checks == Checks::On { TIMEOUT } else { LOST_AFTER }, || {
             self.database.number(effects) == Some(wanted)
                 && (0..PARTITIONS).all(|index| self.offset(index.into()) >= Some(records))
         });
@@ -292,7 +284,7 @@ impl Place<'_> {
         self.sleeper.terminate();
         self.keeper.terminate();
         for process in [&mut self.sleeper, &mut self.keeper] {
-            let status = process.wait(END_MAX);
+            let status = process.wait(if checks == Checks::On { TIMEOUT } else { LOST_AFTER });
             let is_clean = status.is_some_and(|status| status.success());
             if checks == Checks::On && !is_clean {
                 return Err(format!("a worker ended with {status:?}:\n{}", process.tail()));

@@ -21,10 +21,8 @@ use tenure_core::level::{GATE_REMOVED, NEWEST};
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Shape};
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::{TIMEOUT, eventually_async, happens};
 use tenure_model::FeatureLevel;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// States compared about ten times a second.
 const RAFT: &str = "[raft]
@@ -71,7 +69,7 @@ impl Mixed {
 
     fn leader(&self) -> u64 {
         let mut leader = 0;
-        let found = wait_until(PATIENCE, || {
+        let found = happens(|| {
             leader = self.cluster.status().map_or(0, |status| status.leader);
             leader != 0
         });
@@ -86,7 +84,7 @@ impl Mixed {
     /// Waits until the raft leader was compared so many times more, which all others were with it.
     fn compare(&self, count: usize) {
         let mut seen = std::collections::BTreeSet::new();
-        let compared = wait_until(PATIENCE, || {
+        let compared = happens(|| {
             seen.extend(self.cluster.status().ok().map(|status| status.digest_agreed));
             seen.len() > count
         });
@@ -117,7 +115,7 @@ fn keeps_metadata(cluster: &Cluster, load: &Load) -> bool {
     let mut offsets = 0;
     let mut without = 0;
     for _ in 0..20 {
-        let fetched = block_on(cluster.client().fetch(load.group(), &[], Duration::from_secs(10)));
+        let fetched = block_on(cluster.client().fetch(load.group(), &[], TIMEOUT));
         for offset in fetched.unwrap() {
             offsets += 1;
             without += usize::from(offset.metadata.is_empty());
@@ -146,7 +144,7 @@ fn nodes_upgraded_one_by_one_under_load_have_equal_states_and_change_the_rule_wh
         nodes.assert_all_run();
         tell(format_args!("node {node} upgraded, raft leader {}", nodes.leader()));
     }
-    assert!(wait_until(PATIENCE, || nodes.level() == FeatureLevel(4)), "all nodes know it");
+    assert!(happens(|| nodes.level() == FeatureLevel(4)), "all nodes know it");
     // Three commits, and each partition has had one with metadata under the new rule.
     load.wait_for_more(30);
     assert!(keeps_metadata(&nodes.cluster, &load));
@@ -181,7 +179,7 @@ fn changed_rule_without_its_gate_makes_the_states_differ_and_the_one_node_that_d
         Err(refused) => refused.to_string(),
         Ok(()) => {
             let stopped = nodes.new[&leader].stopped();
-            let stopped = block_on(async { tokio::time::timeout(PATIENCE, stopped).await });
+            let stopped = block_on(async { tokio::time::timeout(TIMEOUT, stopped).await });
             let StopReason::Failed(reason) = stopped.expect("it stops") else {
                 panic!("it failed")
             };
@@ -209,12 +207,8 @@ fn cluster_founded_by_new_nodes_is_at_their_level_at_once() {
     };
     block_on(async {
         let node = Node::start(settings).await.unwrap();
-        let raised = async {
-            while node.raft().with_machine(|machine| machine.state().level) < NEWEST {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, raised).await.unwrap();
+        let level = async || node.raft().with_machine(|machine| machine.state().level);
+        eventually_async(level, |level| *level >= NEWEST).await;
         node.stop().await;
     });
 }

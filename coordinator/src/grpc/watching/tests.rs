@@ -4,6 +4,7 @@ use tenure_core::State;
 use tenure_core::history::{Change, ChangeKind, Moment};
 use tenure_model::Timestamp;
 use tenure_proto::error_of_status;
+use tenure_wait::until_some;
 use tokio_stream::StreamExt as _;
 
 use super::*;
@@ -142,13 +143,7 @@ async fn watcher_that_does_not_read_is_cut_and_told_so_after_what_was_queued() {
     for revision in 10..100 {
         rig.expire(revision);
     }
-    tokio::time::timeout(LONG, async {
-        while !rig.stream.as_ref().is_closed() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    })
-    .await
-    .unwrap();
+    until_some("the cut", async || rig.stream.as_ref().is_closed().then_some(())).await;
     assert_eq!(rig.next().await, "progress 9");
     let mut seen = 0;
     let last = loop {

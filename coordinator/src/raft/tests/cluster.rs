@@ -1,5 +1,7 @@
 //! What a cluster promises while nodes come and go.
 
+use tenure_wait::{TIMEOUT, eventually_async};
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,8 +106,9 @@ async fn a_raft_leader_without_a_quorum_neither_acknowledges_nor_reads() {
     // On a slow machine the lease runs out meanwhile.
     assert!(matches!(read, Err(LinearizeError::TimedOut | LinearizeError::NoLeader)), "{read:?}");
     assert_eq!(state(node), [bytes("before")]);
-    // The leader's lease has run out by now: nothing is even appended.
-    assert_eq!(node.propose(bytes("later"), None).await, Err(ProposeError::NoLeader));
+    // Once the leader's lease has run out, nothing is even appended.
+    let propose = async || node.propose(bytes("later"), None).await;
+    eventually_async(propose, |outcome| *outcome == Err(ProposeError::NoLeader)).await.unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -118,9 +121,9 @@ async fn a_follower_names_the_raft_leader_and_does_nothing() {
     let address = Some(format!("client-of-{}", leader + 1));
     let refused = follower.propose(bytes("no"), None).await;
     assert_eq!(refused, Err(ProposeError::NotLeader { leader: address.clone() }));
-    let refused = follower.linearize(PATIENCE).await;
+    let refused = follower.linearize(TIMEOUT).await;
     assert_eq!(refused, Err(LinearizeError::NotLeader { leader: address }));
-    let read = cluster.node(leader).linearize(PATIENCE).await.unwrap();
+    let read = cluster.node(leader).linearize(TIMEOUT).await.unwrap();
     assert!(*cluster.node(leader).applied().borrow() >= read);
     assert_eq!(state(cluster.node(leader)).len(), 1);
 }
@@ -140,30 +143,21 @@ async fn a_proposal_for_another_term_is_refused() {
 async fn leadership_moves_on_request_and_both_sides_hear_of_it() {
     let cluster = Cluster::of(3).await;
     cluster.write("before").await;
-    let mut attempts = 0;
-    let (old, new) = loop {
-        attempts += 1;
-        let old = cluster.leader().await;
-        let term = cluster.node(old).leadership().borrow().term;
-        let target = NodeId(((old + 1) % 3) as u64 + 1);
-        let moved = cluster.node(old).transfer_leadership(Some(target), PATIENCE).await;
-        let new = cluster.leader().await;
-        let now = cluster.node(new).leadership().borrow().clone();
-        // On a busy machine there may be an election that nobody asked for.
-        if now.term > Term(term.0 + 1) && attempts < 5 {
-            continue;
-        }
-        assert_eq!(moved, Ok(target));
-        assert!(!leads(cluster.node(old)));
-        assert_eq!(NodeId(new as u64 + 1), target);
-        assert!(now.term > term, "{now:?}");
-        break (old, new);
-    };
+    let old = cluster.leader().await;
+    let term = cluster.node(old).leadership().borrow().term;
+    let target = NodeId(((old + 1) % 3) as u64 + 1);
+    let moved = cluster.node(old).transfer_leadership(Some(target), TIMEOUT).await;
+    let new = cluster.leader().await;
+    let now = cluster.node(new).leadership().borrow().clone();
+    assert_eq!(moved, Ok(target));
+    assert!(!leads(cluster.node(old)));
+    assert_eq!(NodeId(new as u64 + 1), target);
+    assert!(now.term > term, "{now:?}");
     // Being the leader means that the first entry of the term is applied.
     let status = cluster.node(new).status();
     assert_eq!(status.applied, status.last_log);
     assert_eq!(
-        cluster.node(old).transfer_leadership(None, PATIENCE).await,
+        cluster.node(old).transfer_leadership(None, TIMEOUT).await,
         Err(TransferError::NotLeader)
     );
     cluster.write("after").await;
@@ -180,7 +174,7 @@ async fn leadership_is_not_handed_over_while_a_change_could_take_the_target_its_
     assert_eq!(asked, Err(TransferError::Busy));
     leader.propose(bytes("goes on"), None).await.expect("nobody was asked to take over");
     drop(turn);
-    let moved = leader.transfer_leadership(None, PATIENCE).await.unwrap();
+    let moved = leader.transfer_leadership(None, TIMEOUT).await.unwrap();
     assert_ne!(moved, NodeId(old as u64 + 1));
 }
 
@@ -191,7 +185,7 @@ async fn a_machine_that_cannot_go_on_stops_the_node_with_its_words() {
         let node = cluster.node(cluster.leader().await);
         let outcome = node.propose(bytes(payload), None).await;
         assert!(matches!(outcome, Err(ProposeError::Unknown)), "{outcome:?}");
-        let reason = timeout(PATIENCE, node.stopped()).await.unwrap();
+        let reason = timeout(TIMEOUT, node.stopped()).await.unwrap();
         let StopReason::Failed(text) = &reason else { panic!("{reason:?}") };
         assert!(text.contains(words), "{text}");
         assert_eq!(node.propose(bytes("more"), None).await, Err(ProposeError::Stopped));
@@ -230,7 +224,7 @@ async fn a_log_that_has_grown_is_replaced_by_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_largest_payload_gets_through_and_a_larger_one_is_refused() {
-    let plan = Plan::new(3).await.tune(|tuning| tuning.propose_timeout = PATIENCE);
+    let plan = Plan::new(3).await.tune(|tuning| tuning.propose_timeout = TIMEOUT);
     let cluster = plan.start().await;
     let node = cluster.node(cluster.leader().await);
     // Takes longer than a heartbeat on its way, and must not delay one.
@@ -316,7 +310,7 @@ async fn a_change_of_voters_that_was_cut_off_half_way_is_completed() {
     };
     wait("the change to be completed", done).await;
     // What is left of the removal is done by a repetition.
-    cluster.node(leader).remove(gone, PATIENCE).await.unwrap();
+    cluster.node(leader).remove(gone, TIMEOUT).await.unwrap();
     assert_eq!(cluster.node(leader).status().nodes.len(), 2);
     cluster.kill(gone.0 as usize - 1).await;
     cluster.write("after").await;

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use openraft::storage::RaftLogReader as _;
+use tenure_wait::TIMEOUT;
 
 use super::*;
 
@@ -127,7 +128,7 @@ async fn after_one_failed_write_nothing_is_acknowledged_any_more() {
     failure.check::<()>("append entries", Err(full)).unwrap_err();
     let outcome = node.propose(bytes("after"), None).await;
     assert_eq!(outcome, Err(ProposeError::Unknown));
-    let reason = timeout(PATIENCE, node.stopped()).await.unwrap();
+    let reason = timeout(TIMEOUT, node.stopped()).await.unwrap();
     let StopReason::Failed(text) = reason else { panic!("{reason:?}") };
     assert!(text.starts_with("append entries: "), "{text}");
     assert_eq!(state(node), [bytes("before")]);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use openraft::ChangeMembers;
+use tenure_wait::{TIMEOUT, eventually_async};
 
 use super::*;
 
@@ -25,16 +26,12 @@ async fn calm(nodes: u64) -> Cluster {
 
 /// Takes a voter's vote and leaves it as a learner: no call of an operator does only this.
 async fn demote(leader: &RaftNode<Toy>, node: NodeId) {
-    let until = Instant::now() + PATIENCE;
-    loop {
+    let change = async || {
         let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
-        match Box::pin(leader.0.library.change_membership(change, true)).await {
-            Ok(_) => break,
-            // No quorum has answered yet, or the change before is not through.
-            Err(error) => assert!(Instant::now() < until, "{error}"),
-        }
-        sleep(Duration::from_millis(20)).await;
-    }
+        Box::pin(leader.0.library.change_membership(change, true)).await.map(drop)
+    };
+    // It fails while no quorum has responded, or the previous change is unfinished.
+    eventually_async(change, Result::is_ok).await.unwrap();
     wait("the vote to be gone", || (!voters(leader).contains(&node.0)).then_some(())).await;
 }
 
@@ -58,7 +55,7 @@ async fn voter_that_is_demoted_and_promoted_again_and_again_keeps_what_it_has_m0
     for cycle in 0..cycles() {
         demote(node, changing).await;
         cluster.write(&format!("demoted {cycle}")).await;
-        node.promote(changing, PATIENCE).await.unwrap();
+        node.promote(changing, TIMEOUT).await.unwrap();
         cluster.write(&format!("promoted {cycle}")).await;
         written += 2;
         assert_eq!(voters(node), [1, 2, 3], "cycle {cycle}");
@@ -83,7 +80,7 @@ async fn learner_that_a_change_is_not_about_goes_on_learning_m04() {
     assert_eq!(voters(node), [me], "all others learn");
     let [first, second, bystander] = others[..] else { panic!("four nodes") };
     for promoted in [first, second] {
-        node.promote(NodeId(promoted), PATIENCE).await.unwrap();
+        node.promote(NodeId(promoted), TIMEOUT).await.unwrap();
     }
     for text in texts(100) {
         cluster.write(&text).await;
@@ -95,7 +92,7 @@ async fn learner_that_a_change_is_not_about_goes_on_learning_m04() {
     assert_eq!(matched(node, NodeId(bystander)), matched(node, NodeId(first)));
 
     // A voter that goes takes nobody along.
-    node.remove(NodeId(second), PATIENCE).await.unwrap();
+    node.remove(NodeId(second), TIMEOUT).await.unwrap();
     let mut expected = vec![me, first];
     expected.sort_unstable();
     assert_eq!(voters(node), expected);

@@ -14,12 +14,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use tempfile::TempDir;
+use tenure_wait::until_some;
 use tokio::net::TcpListener;
 
 use super::*;
-
-/// Limit of every wait; a test that reaches it has failed.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Keeps all payloads in order. `fatal` stops the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,9 +58,10 @@ impl Machine for Toy {
 fn tuning() -> RaftTuning {
     RaftTuning {
         heartbeat_interval: Duration::from_millis(50),
-        election_timeout_min: Duration::from_millis(200),
-        election_timeout_max: Duration::from_millis(400),
-        propose_timeout: Duration::from_secs(2),
+        // Long enough that a busy machine causes no election.
+        election_timeout_min: Duration::from_secs(1),
+        election_timeout_max: Duration::from_secs(2),
+        propose_timeout: Duration::from_secs(10),
         entries_kept: 0,
         ..RaftTuning::default()
     }
@@ -151,14 +150,8 @@ impl Cluster {
 
     /// Proposes on whichever node leads until one of them acknowledges.
     async fn write(&self, text: &str) {
-        let until = Instant::now() + PATIENCE;
-        loop {
-            assert!(Instant::now() < until, "{text} was never acknowledged");
-            let node = self.node(self.leader().await);
-            if node.propose(bytes(text), None).await.is_ok() {
-                return;
-            }
-        }
+        let propose = async || self.node(self.leader().await).propose(bytes(text), None).await.ok();
+        until_some(text, propose).await;
     }
 
     /// Waits until all running nodes have applied the same `count` entries.
@@ -203,14 +196,7 @@ fn texts(count: usize) -> Vec<String> {
 }
 
 async fn wait<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = condition() {
-            return found;
-        }
-        assert!(Instant::now() < until, "waited too long for {what}");
-        sleep(Duration::from_millis(5)).await;
-    }
+    until_some(what, async || condition()).await
 }
 
 fn copy_folder(from: &Path, to: &Path) {

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use tenure_wait::TIMEOUT;
+
 use super::*;
 
 const RESERVE: u64 = 8_000;
@@ -45,7 +47,7 @@ async fn leader_without_space_refuses_writes_answers_reads_and_makes_its_snapsho
     let node = cluster.node(0);
     set(&cluster, &disks[0], 0, RESERVE / 8 - 1, Room::Full).await;
     assert_eq!(node.propose(bytes("full"), None).await, Err(ProposeError::DiskFull));
-    node.linearize(PATIENCE).await.unwrap();
+    node.linearize(TIMEOUT).await.unwrap();
     node.write_snapshot().await;
     sleep(Duration::from_millis(100)).await;
     assert_eq!(node.status().snapshot, None, "there was no space for it");

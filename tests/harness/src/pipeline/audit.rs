@@ -53,7 +53,6 @@ impl Pipeline {
         assert!(!expected.is_empty(), "the topics are empty");
 
         let read = || {
-            std::thread::sleep(Duration::from_millis(100));
             let stored = self.stored();
             (missing(&expected, &stored), wrong(&expected, &stored))
         };

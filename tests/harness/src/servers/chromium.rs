@@ -13,10 +13,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{Missing, refuse_in_fast_tier, wait_until};
+use super::{Missing, wait_until};
+use crate::wait::TIMEOUT;
 
 const PART: &str = "Chromium";
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Chromium reads commands from descriptor 3 and writes answers to 4. It ends when nobody holds the other end of them any
 /// more, so that none is left behind by a killed test.
@@ -58,7 +58,6 @@ impl Chromium {
     ///
     /// When it is there and does not start.
     pub fn start() -> Result<Self, Missing> {
-        refuse_in_fast_tier(PART)?;
         let program = find().ok_or_else(|| {
             Missing::new(PART, "none in PATH; apt-get install chromium, or run tests/run as root")
         })?;
@@ -119,7 +118,7 @@ impl Chromium {
         let pipe = commands.as_mut().expect("the pipe is there until drop");
         pipe.write_all(format!("{command}\0").as_bytes()).expect("Chromium reads commands");
         loop {
-            let message = self.messages.recv_timeout(ANSWER_TIMEOUT);
+            let message = self.messages.recv_timeout(TIMEOUT);
             let mut message = message.unwrap_or_else(|error| panic!("{method}: {error}"));
             if message["method"] == "Network.requestWillBeSent" {
                 let address = message["params"]["request"]["url"].as_str().unwrap_or_default();

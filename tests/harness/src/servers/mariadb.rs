@@ -4,17 +4,13 @@ use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::time::Duration;
 use std::{env, fs};
 
 use super::guarded::{Guarded, User};
-use super::{
-    Certificates, Missing, PASSWORD, SERVICE, free_port, refuse_in_fast_tier, unique_name,
-    wait_until,
-};
+use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, unique_name};
+use crate::wait::happens;
 
 const PART: &str = "MariaDB";
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Another process may take the port between the look and the start.
 const START_ATTEMPTS: usize = 3;
 
@@ -66,7 +62,6 @@ impl MariaDb {
     }
 
     fn start_with(has_tls: bool) -> Result<Self, Missing> {
-        refuse_in_fast_tier(PART)?;
         let programs = Programs::find().ok_or_else(|| {
             Missing::new(
                 PART,
@@ -127,6 +122,8 @@ impl MariaDb {
     pub(crate) fn try_sql(&self, database: &str, statements: &str) -> Result<String, String> {
         let output = Command::new(&self.programs.client)
             .args(["--no-defaults", "--batch", "--skip-column-names", "--user=root"])
+            // Otherwise the client takes its character set from the locale.
+            .arg("--default-character-set=utf8mb4")
             .args(["--host=127.0.0.1", "--protocol=tcp", &format!("--port={}", self.port)])
             .arg(format!("--execute={statements}"))
             .arg(database)
@@ -171,7 +168,7 @@ impl MariaDb {
         }
         let server = Guarded::spawn(folder, user, "KILL", &command);
         let is_ready = || server.log().contains("ready for connections");
-        wait_until(START_TIMEOUT, || is_ready() || !server.is_running());
+        happens(|| is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
             Ok(Self { server, programs: programs.clone(), port })
         } else {

@@ -2,15 +2,14 @@
 
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use std::{env, fs};
 
 use super::guarded::{Guarded, User};
 use super::postgres::SCRAM_SECRET;
-use super::{Certificates, Missing, SERVICE, free_port, refuse_in_fast_tier, wait_until};
+use super::{Certificates, Missing, SERVICE, free_port};
+use crate::wait::happens;
 
 const PART: &str = "PgBouncer";
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// PgBouncer in transaction mode on a loopback port. It requires TLS and SCRAM, and admits [`SERVICE`].
 ///
@@ -28,7 +27,6 @@ impl PgBouncer {
     ///
     /// [`Missing`] where no `pgbouncer` is found or in the fast tier.
     pub fn start(server_port: u16) -> Result<Self, Missing> {
-        refuse_in_fast_tier(PART)?;
         let program = find_program().ok_or_else(|| {
             Missing::new(
                 PART,
@@ -49,7 +47,7 @@ impl PgBouncer {
         let command = [program.to_string_lossy().into_owned(), "pgbouncer.ini".into()];
         let server = Guarded::spawn(directory, user, "KILL", &command);
         let is_ready = || server.log().contains("process up");
-        wait_until(START_TIMEOUT, || is_ready() || !server.is_running());
+        happens(|| is_ready() || !server.is_running());
         assert!(is_ready(), "PgBouncer did not start:\n{}", server.log_tail());
         Ok(Self { server, port })
     }

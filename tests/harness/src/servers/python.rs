@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 pub use self::package::Package;
-use super::{Missing, refuse_in_fast_tier};
+use super::Missing;
 
 const PART: &str = "psycopg";
 
@@ -16,7 +16,6 @@ const PART: &str = "psycopg";
 ///
 /// [`Missing`] where neither has it, or in the fast tier.
 pub fn with_psycopg() -> Result<PathBuf, Missing> {
-    refuse_in_fast_tier(PART)?;
     let has_it = |python: &&str| {
         let mut command = Command::new(python);
         command.args(["-c", "import psycopg"]).stderr(Stdio::null());

@@ -4,13 +4,12 @@ use std::env;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use super::guarded::{Guarded, User};
-use super::{Certificates, Missing, free_port, refuse_in_fast_tier, wait_until};
+use super::{Certificates, Missing, free_port};
+use crate::wait::happens;
 
 const PART: &str = "Redis";
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Another process may take the port between the look and the start.
 const START_ATTEMPTS: usize = 3;
 
@@ -63,12 +62,11 @@ impl Redis {
     pub fn start_replica(port: u16) -> Result<Self, Missing> {
         let replica = Self::start_with(&["--replicaof", "127.0.0.1", &port.to_string()])?;
         let linked = || replica.call(&["INFO", "replication"]).contains("master_link_status:up");
-        assert!(wait_until(START_TIMEOUT, linked), "the replica does not catch up");
+        assert!(happens(linked), "the replica does not catch up");
         Ok(replica)
     }
 
     fn start_with(more: &[&str]) -> Result<Self, Missing> {
-        refuse_in_fast_tier(PART)?;
         let (server, client) = find("redis-server").zip(find("redis-cli")).ok_or_else(|| {
             Missing::new(
                 PART,
@@ -147,7 +145,7 @@ impl Redis {
             fixed.iter().chain(more).map(|argument| (*argument).to_owned()).collect();
         let server = Guarded::spawn(folder, user, "KILL", &command);
         let is_ready = || server.log().contains("Ready to accept connections");
-        wait_until(START_TIMEOUT, || is_ready() || !server.is_running());
+        happens(|| is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
             let port = port.parse().expect("it was a number");
             Ok(Self { server, client: client.to_owned(), port })

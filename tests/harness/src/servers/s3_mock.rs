@@ -1,17 +1,15 @@
 //! Adobe's S3Mock: an S3 API that compares and writes in two steps, for tests that must find that out.
 
 use std::path::Path;
-use std::time::Duration;
 
 use super::guarded::Guarded;
 use super::kafka::{find_java, listens};
-use super::{Missing, downloads, free_port, refuse_in_fast_tier, wait_until};
+use super::{Missing, downloads, free_port};
+use crate::wait::happens;
 
 const PART: &str = "S3Mock";
 /// Below the downloads; the version that `tests/run` fetches.
 const JAR: &str = "s3mock-5.0.0/s3mock-5.0.0-exec.jar";
-/// A first start on a busy machine.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Another process may take the port between the look and the start.
 const START_ATTEMPTS: usize = 3;
 
@@ -45,7 +43,6 @@ impl S3Mock {
     ///
     /// When it is there and does not start.
     pub fn start() -> Result<Self, Missing> {
-        refuse_in_fast_tier(PART)?;
         let jar = downloads().map(|folder| folder.join(JAR)).filter(|jar| jar.is_file());
         let jar = jar.ok_or_else(|| {
             Missing::new(PART, format!("no {JAR} among the downloads; let tests/run fetch it"))
@@ -90,7 +87,7 @@ impl S3Mock {
             format!("--com.adobe.testing.s3mock.store.initialBuckets={}", Self::BUCKET),
         ];
         let server = Guarded::spawn(folder, None, "KILL", &command);
-        wait_until(START_TIMEOUT, || listens(port) || !server.is_running());
+        happens(|| listens(port) || !server.is_running());
         if server.is_running() && listens(port) {
             Ok(Self { _server: server, port })
         } else {

@@ -3,18 +3,16 @@
 use std::ops::Range;
 use std::process::Command;
 use std::sync::LazyLock;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 use tenure_harness::process::Process;
 use tenure_harness::servers::{Kafka, Missing, Postgres, require};
+use tenure_harness::wait::{TIMEOUT, eventually, happens};
 use tenure_sink_postgres::sql;
 
 use crate::example::Example;
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 const PARTITION_COUNT: u16 = 2;
 
 /// With KIP-848, the broker sets the session timeout.
@@ -81,10 +79,8 @@ impl Group {
 
     #[track_caller]
     pub(crate) fn wait_for(&self, member: &Process, query: &str, expected: &str) {
-        eventually(|| match self.sql(query) {
-            found if found == expected => Ok(()),
-            found => Err(format!("{query}: {found}, expected {expected}\n{}", member.tail())),
-        });
+        let is_found = happens(|| self.sql(query) == expected);
+        assert!(is_found, "{query}: {}, expected {expected}\n{}", self.sql(query), member.tail());
     }
 
     #[track_caller]
@@ -95,10 +91,13 @@ impl Group {
 
     #[track_caller]
     pub(crate) fn wait_for_kafka_offsets(&self, offset: i64) {
-        eventually(|| match self.observer.committed_offsets(self.offsets(0), TIMEOUT) {
-            Ok(found) if found.to_topic_map() == self.offsets(offset).to_topic_map() => Ok(()),
-            other => Err(format!("{other:?}, expected {offset}")),
-        });
+        let read = || {
+            self.observer
+                .committed_offsets(self.offsets(0), TIMEOUT)
+                .ok()
+                .map(|found| found.to_topic_map())
+        };
+        eventually(read, |found| *found == Some(self.offsets(offset).to_topic_map()));
     }
 
     /// Waits until the group is empty, and sets its offsets.
@@ -114,14 +113,5 @@ impl Group {
             list.add_partition_offset(&self.name, index.into(), Offset::Offset(offset)).unwrap();
         }
         list
-    }
-}
-
-#[track_caller]
-fn eventually<E: std::fmt::Display>(check: impl Fn() -> Result<(), E>) {
-    let deadline = Instant::now() + TIMEOUT;
-    while let Err(problem) = check() {
-        assert!(Instant::now() < deadline, "{problem}");
-        sleep(Duration::from_millis(300));
     }
 }

@@ -1,9 +1,10 @@
 //! The faults that both examples go through.
 
 use tenure_harness::process::Process;
+use tenure_harness::wait::TIMEOUT;
 use tenure_model::TopicId;
 
-use crate::group::{Group, TIMEOUT};
+use crate::group::Group;
 
 const COUNTS: &str = "SELECT count(*), count(DISTINCT payload) FROM received";
 const HOLD: &str = "WHILE EXISTS (SELECT FROM hold) LOOP PERFORM pg_sleep(0.1); END LOOP;";

@@ -15,7 +15,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tempfile::TempDir;
 use tenure_harness::process::{beside_this, tenure_bin};
 use tenure_harness::servers::{Missing, require};
-use tenure_harness::tier::Tier;
 
 use crate::servers::Servers;
 
@@ -183,10 +182,6 @@ fn conda_python(version: &str) -> Result<TempDir, Missing> {
 }
 
 fn has_python() -> Result<(), Missing> {
-    if Tier::current() == Tier::Fast {
-        return Err(Missing::new("Python", "the fast tier installs nothing"));
-    }
-
     let check = "import ensurepip, sys; assert sys.version_info >= (3, 11)";
     match Command::new(PYTHON).args(["-c", check]).output() {
         Ok(output) if output.status.success() => Ok(()),

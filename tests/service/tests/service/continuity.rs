@@ -149,11 +149,7 @@ fn metric(worker: &Worker, name: &str) -> f64 {
 
 #[track_caller]
 fn metric_reaches(worker: &Worker, name: &str, holds: impl Fn(f64) -> bool) {
-    let read = || {
-        std::thread::sleep(Duration::from_millis(150));
-        metric(worker, name)
-    };
-    eventually(read, |value| holds(*value));
+    eventually(|| metric(worker, name), |value| holds(*value));
 }
 
 #[track_caller]

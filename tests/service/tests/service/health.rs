@@ -11,6 +11,7 @@ use rdkafka::ClientConfig;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
+use tenure_harness::apart;
 use tenure_harness::pipeline::{Database, Outcome, Pipeline, Script, Stage, Worker};
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Kafka, kafka, require};
@@ -42,14 +43,15 @@ const CASES: [Case; 8] = [
 
 #[test]
 fn each_incident_alerts_and_why_names_its_cause() {
-    run(&CASES, false);
+    apart::run("health::each_incident_alerts_and_why_names_its_cause", || run(&CASES, false));
 }
 
 #[test]
 #[ignore = "full tier"]
 fn each_incident_of_a_python_service_alerts_and_why_names_its_cause() {
     if require(Package::shared()).is_some() {
-        run(&CASES, true);
+        let entry = "health::each_incident_of_a_python_service_alerts_and_why_names_its_cause";
+        apart::run(entry, || run(&CASES, true));
     }
 }
 
@@ -146,7 +148,6 @@ impl Incident {
     }
 
     fn summary(&self) -> Value {
-        thread::sleep(Duration::from_millis(300));
         let described =
             serde_json::from_slice::<Value>(&self.pipeline.tenure("describe @ -o json").stdout);
         described.unwrap_or_default()["group"].clone()

@@ -61,11 +61,7 @@ impl Billing {
 
     #[track_caller]
     fn until_shown(&self, holds: impl Fn(&Value) -> bool) -> Value {
-        let read = || {
-            std::thread::sleep(Duration::from_millis(200));
-            self.json("offsets show @")["offsets"][0].clone()
-        };
-        eventually(read, holds)
+        eventually(|| self.json("offsets show @")["offsets"][0].clone(), holds)
     }
 
     #[track_caller]

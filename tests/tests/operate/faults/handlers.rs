@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
+use tenure_harness::wait::happens;
 use tenure_sdk::consumer::{AcquireStep, Backoff, ErrorPolicy, Then};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
@@ -60,7 +61,7 @@ fn partition_not_released() {
     scene.until_runs("ann", 1);
     scene.member("bob");
     let joined = || scene.described()["members"].as_array().is_some_and(|all| all.len() == 2);
-    assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, joined));
+    assert!(happens(joined));
     scene.operate("move", &["orders/0", "--to", "bob"]);
     scene.says(&["orders/0"]);
 }
@@ -89,7 +90,7 @@ fn preparation_slow() {
     );
     drop(scene.runtime.spawn(run));
     let joined = || scene.described()["members"].as_array().is_some_and(|all| all.len() == 2);
-    assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, joined));
+    assert!(happens(joined));
     scene.operate("move", &["orders/0", "--to", "bob"]);
     scene.says(&["orders/0"]);
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use tenure_harness::cluster::Cluster;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::proxy::Proxy;
-use tenure_harness::servers::wait_until;
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_model::{LoadSettings, TopicName};
 use tenure_sdk::testing::MemorySink;
 use tenure_sdk::{Consumer, Limits};
 
-use crate::operate::scene::{LONGEST, Scene, lease, orders, read_on};
+use crate::operate::scene::{Scene, lease, orders, read_on};
 
 /// A member that is a process of its own: it owns `name` once it has said so.
 fn lock(scene: &Scene, name: &str, ttl_ms: u32) -> Process {
@@ -25,7 +25,7 @@ fn lock(scene: &Scene, name: &str, ttl_ms: u32) -> Process {
 }
 
 fn until_owned(lock: &Process) {
-    lock.wait_for_line(|line| line == "owned", LONGEST).unwrap();
+    lock.wait_for_line(|line| line == "owned", TIMEOUT).unwrap();
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn owners_lost() {
         let next = lock(&scene, "nightly", 5_000);
         // It waits for the name, as the members of a group do.
         let waits = || scene.described()["members"].as_array().is_some_and(|all| all.len() == 2);
-        assert!(wait_until(LONGEST, waits));
+        assert!(happens(waits));
         drop(std::mem::replace(&mut owner, next));
     }
     scene.says(&["nightly/0"]);
@@ -95,7 +95,7 @@ fn service_down() {
     let scene = Scene::new("service-down", 2);
     let ann = scene.member("ann");
     scene.until_runs("ann", 2);
-    ann.stop(Duration::from_secs(5));
+    ann.stop(TIMEOUT);
     scene.says(&["orders/0"]);
 }
 
@@ -104,7 +104,7 @@ fn topic_left() {
     let scene = Scene::new("topic-left", 2);
     let ann = scene.member("ann");
     scene.until_runs("ann", 2);
-    ann.stop(Duration::from_secs(5));
+    ann.stop(TIMEOUT);
     let invoices = TopicName::new("invoices").unwrap();
     scene.source.create_topic(&invoices, 1);
     let (group, source) = (scene.fault.parse().unwrap(), Arc::new(scene.source.reader()));
@@ -139,7 +139,7 @@ fn member_away() {
         scene.consumer("ann").instance_id(instance).returning_within(Duration::from_secs(600));
     let ann = scene.run(static_member, read_on);
     scene.until_runs("ann", 2);
-    ann.stop(Duration::from_secs(5));
+    ann.stop(TIMEOUT);
     scene.says(&["orders/0"]);
 }
 

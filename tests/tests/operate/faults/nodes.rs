@@ -6,9 +6,10 @@ use std::sync::Arc;
 use tempfile::TempDir;
 use tenure_harness::cluster::Cluster;
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::TIMEOUT;
 
 use crate::operate::page::says;
-use crate::operate::scene::{LONGEST, Scene};
+use crate::operate::scene::Scene;
 
 /// A group with one member on a node of its own, which is then changed.
 fn on_own_node(fault: &'static str, change: impl FnOnce(&mut Cluster)) -> Scene {
@@ -107,7 +108,7 @@ fn certificate_expired() {
         "node",
         Command::new(tenure_bin()).args(["serve", "--config", &file("node.toml")]),
     );
-    let line = node.wait_for_line(|line| line.contains("serving clients at "), LONGEST).unwrap();
+    let line = node.wait_for_line(|line| line.contains("serving clients at "), TIMEOUT).unwrap();
     let address = line.rsplit(' ').next().unwrap();
     let why = || -> Output {
         let mut why = Command::new(tenure_bin());

@@ -1,10 +1,8 @@
 //! What operators wanted, and have forgotten.
 
-use std::time::Duration;
+use tenure_harness::wait::{TIMEOUT, happens};
 
-use tenure_harness::servers::wait_until;
-
-use crate::operate::scene::{LONGEST, Scene, read_on};
+use crate::operate::scene::{Scene, read_on};
 
 #[test]
 fn pause_forgotten() {
@@ -32,7 +30,7 @@ fn cordon_forgotten() {
     let ann = scene.run(labelled("ann"), read_on);
     scene.until_runs("ann", 2);
     scene.operate("cordon", &["--label", "rack=r1"]);
-    ann.stop(Duration::from_secs(5));
+    ann.stop(TIMEOUT);
     scene.run(labelled("bob"), read_on);
     scene.says(&["orders/0"]);
 }
@@ -68,9 +66,9 @@ fn reset_waits() {
     let scene = Scene::new("reset-waits", 2);
     let ann = scene.member("ann");
     scene.until_runs("ann", 2);
-    ann.stop(Duration::from_secs(5));
+    ann.stop(TIMEOUT);
     let is_empty = || scene.described()["members"].as_array().is_some_and(Vec::is_empty);
-    assert!(wait_until(LONGEST, is_empty));
+    assert!(happens(is_empty));
     let reset = ["offsets", "reset", scene.fault, "--to", "earliest", "--reason", "mended"];
     scene.tenure(&reset);
     scene.says(&["orders/0"]);

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tenure_harness::apart;
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::{Kafka, Postgres, require, unique_name};
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_kafka::mock::MockKafka;
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{NextOffset, TopicName};
@@ -27,7 +29,8 @@ async fn write(owned: Owned<SqliteSink>) -> Result<(), BoxError> {
 
 /// A group that keeps its offsets in SQLite, with a file that is changed by `sql` once it works.
 fn changed_sink(fault: &'static str, sql: &'static str) -> (Scene, TempDir) {
-    let scene = Scene::new(fault, 1);
+    // The cluster reports the highest epoch that any sink has seen.
+    let scene = Scene::alone(fault, 1);
     scene.append(1);
     let folder = TempDir::new().unwrap();
     let sink = scene.runtime.block_on(async {
@@ -88,6 +91,10 @@ fn clock_wrong() {
 
 #[test]
 fn broker_down() {
+    apart::run("operate::faults::stores::broker_down", lose_mock_broker);
+}
+
+fn lose_mock_broker() {
     let scene = Scene::new("broker-down", 1);
     let kafka = MockKafka::start(1).unwrap();
     kafka.create_topic("orders", 1).unwrap();
@@ -131,10 +138,10 @@ fn records_gone() {
     scene.append(3);
     let ann = scene.member("ann");
     let has_read = || scene.described()["partitions"][0]["committed"] == 3;
-    assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, has_read));
-    ann.stop(Duration::from_secs(5));
+    assert!(happens(has_read));
+    ann.stop(TIMEOUT);
     let has_left = || scene.described()["members"].as_array().is_some_and(Vec::is_empty);
-    assert!(tenure_harness::servers::wait_until(crate::operate::scene::LONGEST, has_left));
+    assert!(happens(has_left));
     scene.append(3);
     scene.source.delete_before(&orders(), NextOffset::new(5).unwrap());
     scene.member("bob");

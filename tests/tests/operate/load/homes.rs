@@ -10,6 +10,7 @@ use rdkafka::producer::BaseRecord;
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use tenure_harness::figures::tell;
 use tenure_harness::servers::{Kafka, Postgres};
+use tenure_harness::wait::TIMEOUT;
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::TopicName;
 use tenure_sdk::consumer::{Backoff, Batch, ErrorPolicy, Then};
@@ -21,7 +22,7 @@ use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tokio::runtime::Runtime;
 
 use super::records::Record;
-use crate::operate::scene::{LONGEST, lease};
+use crate::operate::scene::lease;
 
 const LIMITS: Limits = Limits { records: 50, bytes: usize::MAX, wait: Duration::from_millis(20) };
 
@@ -52,7 +53,7 @@ pub(super) struct Group {
 impl Group {
     /// Ends its members, as a service ends that is told to.
     pub(super) fn stop(&self) {
-        self.members.iter().for_each(|member| member.stop(Duration::from_secs(10)));
+        self.members.iter().for_each(|member| member.stop(TIMEOUT));
     }
 }
 
@@ -201,7 +202,7 @@ fn committed(kafka: &Kafka, topic: &str) -> Vec<Record> {
     reader.assign(&from).unwrap();
     let mut found = Vec::new();
     loop {
-        match reader.poll(LONGEST).expect("the partition has an end") {
+        match reader.poll(TIMEOUT).expect("the partition has an end") {
             Ok(message) => {
                 let text = String::from_utf8(message.payload().unwrap().to_vec()).unwrap();
                 let (index, at) = text.split_once(' ').unwrap();

@@ -17,13 +17,14 @@ use tenure_harness::figures::tell;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::servers::{Kafka, Postgres, require, unique_name, wait_until};
 use tenure_harness::tier::Tier;
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_proto::v1;
 use tokio::runtime::Runtime;
 
 use self::homes::{AT_COORDINATOR, Group, IS_MENDED, Service};
 use self::records::{Moved, wrong};
 use crate::operate::commands::all_commands;
-use crate::operate::scene::{LONGEST, Scene};
+use crate::operate::scene::Scene;
 
 const PARTITIONS: u16 = 3;
 const RATE: Rate = Rate { pause: Duration::from_millis(100), records: 3 };
@@ -95,7 +96,7 @@ impl Request {
         let mut last = String::new();
         let mut answer = Value::Null;
         // Each try may take as long as it says below.
-        let is_done = wait_until(3 * LONGEST, || {
+        let is_done = wait_until(2 * TIMEOUT, || {
             let mut command = Command::new(tenure_bin());
             command.args(&self.words).args(["--request-id", id, "--reason", &self.id]);
             command.args(["--output", "json", "--timeout-ms", "60000", "--coordinators", nodes]);
@@ -164,7 +165,7 @@ fn times_applied(nodes: &str, reasons: &[String]) -> Vec<usize> {
     watch.args(["watch", "--from", "1", "--output", "json", "--coordinators", nodes]);
     let watch = Process::spawn("watch", &mut watch);
     let mut times = Vec::new();
-    let are_told = wait_until(LONGEST, || {
+    let are_told = happens(|| {
         let changes: Vec<Value> =
             watch.lines().iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
         let of = |reason: &String| {
@@ -184,7 +185,7 @@ fn until_stopped_at_bad_record(cluster: &Cluster, group: &str) {
     let mut told = v1::DescribeGroupResponse::default();
     let is_stopped =
         |info: &v1::PartitionInfo| info.diagnosis.as_ref().is_some_and(|it| it.problem == "parked");
-    let runs = wait_until(2 * LONGEST, || {
+    let runs = happens(|| {
         told = cluster.describe(group).unwrap_or_default();
         told.members.len() == 2
             && told.partitions.iter().all(|info| info.acquired)
@@ -204,7 +205,7 @@ fn other(cluster: &Cluster, group: &str) -> &'static str {
 fn until_left(cluster: &Cluster, group: &str, members: usize) {
     let mut told = v1::DescribeGroupResponse::default();
     let is_idle = |member: &v1::MemberInfo| member.member != "ann" || member.owned == 0;
-    let has_left = wait_until(LONGEST, || {
+    let has_left = happens(|| {
         told = cluster.describe(group).unwrap_or_default();
         told.summary.is_some() && told.members.len() <= members && told.members.iter().all(is_idle)
     });
@@ -220,7 +221,7 @@ fn check_records(
 ) {
     let moved = moved.lock().unwrap();
     let look = || wrong((PARTITIONS.into(), count), &moved, &(group.effects)());
-    if wait_until(LONGEST, || look().is_empty()) {
+    if happens(|| look().is_empty()) {
         return;
     }
     let (name, all) = (group.name, look());

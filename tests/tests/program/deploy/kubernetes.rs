@@ -6,8 +6,9 @@ use std::process::Command;
 use tempfile::TempDir;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::servers::free_port;
+use tenure_harness::wait::until;
 
-use super::{probe, probe_as, read, until};
+use super::{probe, probe_as, read};
 
 /// Stands in for the kubelet and for cluster DNS.
 struct Namespace {

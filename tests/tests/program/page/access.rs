@@ -8,12 +8,13 @@ use std::time::UNIX_EPOCH;
 use serde_json::json;
 use tenure_coordinator::{Node, NodeSettings};
 use tenure_harness::process::tenure_bin;
+use tenure_harness::wait::until;
 use tenure_identity::{Credentials, fingerprint};
 use tenure_sdk::Consumer;
 use tenure_sdk::testing::MemorySource;
 
 use super::super::monitoring::value_in;
-use super::super::{read_on, said, until};
+use super::super::{read_on, said};
 use super::ui::Ui;
 
 /// Name, role and groups. The name is also the token.

@@ -1,7 +1,9 @@
 //! Each action and its undo, checked with the CLI.
 
+use tenure_harness::wait::until;
+
 use super::super::monitoring::metric;
-use super::super::{owned, owner, until};
+use super::super::{owned, owner};
 use super::{Rig, rig};
 
 #[test]

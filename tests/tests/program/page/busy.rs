@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use tenure_harness::cluster::block_on;
 use tenure_harness::figures::tell;
 use tenure_harness::servers::Chromium;
-use tenure_harness::tier::{Tier, has_time};
+use tenure_harness::tier::Tier;
+use tenure_harness::wait::assert_elapsed;
 use tenure_model::TopicName;
 use tenure_sdk::testing::MemorySource;
 
@@ -37,9 +38,6 @@ fn heap_bytes(browser: &Chromium) -> f64 {
 #[test]
 #[ignore = "full tier"]
 fn page_of_600_partitions_shows_a_change_within_a_second_and_does_not_grow_with_events() {
-    if !has_time() {
-        return;
-    }
     let Some(browser) = Ui::start() else { return };
     let dev = Dev::start();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -67,11 +65,9 @@ fn page_of_600_partitions_shows_a_change_within_a_second_and_does_not_grow_with_
     let times = (0..3).flat_map(|_| [change("pause", "paused"), change("resume", "billing-")]);
     // Other tests use the processors too: the quickest says what the page does.
     let quickest = times.min().unwrap();
-    let is_full = Tier::current() == Tier::Full;
-    let longest = if is_full { SHOWN_WITHIN } else { SHOWN_WITHIN * 3 };
-    assert!(quickest <= longest, "shown after {quickest:?}");
+    assert_elapsed("showing a change", quickest, SHOWN_WITHIN);
 
-    let length = Duration::from_secs(if is_full { 60 } else { 5 });
+    let length = Duration::from_secs(if Tier::current() == Tier::Full { 60 } else { 5 });
     let mut used = 0;
     let mut use_more = || {
         block_on(use_up(&dev.address, used..used + LOCKS));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_harness::wait::until;
 use tenure_model::{LeaseSettings, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
@@ -10,7 +11,7 @@ use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Limits, Owned};
 
 use super::super::monitoring::metric;
-use super::super::{group_member, said, until};
+use super::super::{group_member, said};
 use super::{Rig, TTL_MS, rig};
 
 const STEP: Duration = Duration::from_millis(250);

@@ -2,8 +2,9 @@
 
 use tenure_harness::cluster::Cluster;
 use tenure_harness::figures::tell;
+use tenure_harness::wait::TIMEOUT;
 
-use super::ui::{TIMEOUT, Ui};
+use super::ui::Ui;
 use crate::operate::large::hold_grants;
 
 #[test]
@@ -28,7 +29,7 @@ fn check(count: u32) {
     let total = format!("{},000", count / 1_000);
     browser.until(
         &format!("document.querySelector('#members')?.textContent.includes('{total}')"),
-        3 * TIMEOUT,
+        2 * TIMEOUT,
     );
     browser.has(16, ".lane .grant");
 

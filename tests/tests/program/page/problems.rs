@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_harness::servers::wait_until;
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_model::{LeaseSettings, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::{Consumer, HandlerError, Limits, Owned};
 
 use super::super::monitoring::metric;
-use super::super::{said, until};
-use super::ui::TIMEOUT;
+use super::super::said;
 use super::{Rig, TTL_MS, rig};
 
 /// Reads `parcels` and `returns`. It handles 20 records per second and partition, and fails at the value `bad`.
@@ -57,7 +57,7 @@ fn lagging_one_of_1200_partitions_is_on_the_first_screen() {
     }
 
     // A page that follows 1,200 grants would only slow them down.
-    assert!(wait_until(3 * TIMEOUT, || {
+    assert!(wait_until(2 * TIMEOUT, || {
         std::thread::sleep(Duration::from_secs(1));
         metric(&dev.address, r#"tenure_group_problem{group="shipping",problem="lagging"}"#)
             .is_some()

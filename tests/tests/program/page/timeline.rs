@@ -5,11 +5,11 @@ use std::sync::PoisonError;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::wait::{TIMEOUT, until};
 
 use super::super::monitoring::metric;
 use super::super::playground::PORT;
-use super::super::until;
-use super::ui::{TIMEOUT, Ui};
+use super::ui::Ui;
 
 const COUNTERS: [&str; 5] = [
     r#"tenure_group_fenced_sink_writes_total{group="copiers"}"#,

@@ -2,13 +2,11 @@
 
 use std::ops::Deref;
 use std::path::Path;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use tenure_harness::servers::{Chromium, require};
-
-pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
+use tenure_harness::wait::TIMEOUT;
 
 pub(super) struct Ui(Chromium);
 

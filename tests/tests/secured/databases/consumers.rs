@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use tenure_harness::cluster::Cluster;
 use tenure_harness::figures::tell;
 use tenure_harness::proxy::Proxy;
-use tenure_harness::servers::{PASSWORD, PgBouncer, Postgres, SERVICE, require, wait_until};
+use tenure_harness::servers::{PASSWORD, PgBouncer, Postgres, SERVICE, require};
+use tenure_harness::wait::{assert_elapsed, eventually, happens};
 use tenure_sdk::consumer::Readiness;
 use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::testing::MemorySource;
@@ -16,7 +17,7 @@ use tenure_sink_postgres_sqlx::{SqlxSink, classify, sqlx};
 use tokio::runtime::Runtime;
 
 use super::postgres::{new_database, shared};
-use super::{TIMEOUT, assert_named, printed};
+use super::{assert_named, printed};
 
 const INSERT: &str = "INSERT INTO bill SELECT $1, unnest($2::bigint[])";
 const PARTITIONS: u32 = 4;
@@ -79,11 +80,9 @@ impl Deployment {
 
     #[track_caller]
     fn assert_why_names(&self, group: &str, words: &str) {
-        let is_named = || {
-            std::thread::sleep(Duration::from_millis(200));
-            self.why(group).contains(words)
-        };
-        assert!(wait_until(PROMISED, is_named), "{words}: {}", self.why(group));
+        let started = Instant::now();
+        eventually(|| self.why(group), |why| why.contains(words));
+        assert_elapsed(words, started.elapsed(), PROMISED);
     }
 }
 
@@ -109,13 +108,10 @@ async fn copy_with_sqlx(owned: Owned<SqlxSink>) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Waits until the table has each of the first `records` records of all partitions once.
-fn has_copied(server: &Postgres, database: &str, records: u32, timeout: Duration) -> bool {
-    wait_until(timeout, || {
-        std::thread::sleep(Duration::from_millis(200));
-        let counts = server.sql(database, "SELECT count(*), count(DISTINCT (part, id)) FROM bill");
-        counts == format!("{0}|{0}", records * PARTITIONS)
-    })
+/// Whether the table has each of the first `records` records of all partitions once.
+fn has_copied(server: &Postgres, database: &str, records: u32) -> bool {
+    let counts = server.sql(database, "SELECT count(*), count(DISTINCT (part, id)) FROM bill");
+    counts == format!("{0}|{0}", records * PARTITIONS)
 }
 
 #[test]
@@ -136,21 +132,21 @@ fn partitions_resume_after_the_address_led_to_a_standby_for_ten_seconds() {
     deployment.consume("sqlx", sqlx.unwrap(), copy_with_sqlx);
     deployment.produce();
     for (group, database) in &groups {
-        assert!(has_copied(&primary, database, 1, TIMEOUT), "{}", deployment.why(group));
+        assert!(happens(|| has_copied(&primary, database, 1)), "{}", deployment.why(group));
     }
 
     address.redirect(standby.port());
     address.cut();
     deployment.produce();
     std::thread::sleep(Duration::from_secs(10));
-    assert!(has_copied(&primary, &groups[0].1, 1, Duration::ZERO), "the outage stops the copy");
+    assert!(has_copied(&primary, &groups[0].1, 1), "the outage stops the copy");
     address.redirect(primary.port());
 
     let ended = Instant::now();
     for (group, database) in &groups {
-        let left = PROMISED.saturating_sub(ended.elapsed());
-        assert!(has_copied(&primary, database, 2, left), "{}", deployment.why(group));
+        assert!(happens(|| has_copied(&primary, database, 2)), "{}", deployment.why(group));
     }
+    assert_elapsed("the recovery", ended.elapsed(), PROMISED);
     tell(format_args!("all partitions resumed {:.1?} after the standby", ended.elapsed()));
 
     let at_standby = primary.secured_url("postgres", standby.port());
@@ -179,8 +175,8 @@ fn consumer_is_not_ready_and_why_names_the_fix_until_the_database_is_set_up() {
     assert!(!readiness.is_ready());
 
     server.sql(&database, &format!("GRANT INSERT, UPDATE ON tenure_fence TO {SERVICE}"));
-    assert!(has_copied(server, &database, 1, TIMEOUT), "{}", deployment.why("billing"));
-    assert!(wait_until(TIMEOUT, || readiness.is_ready()));
+    assert!(happens(|| has_copied(server, &database, 1)), "{}", deployment.why("billing"));
+    assert!(happens(|| readiness.is_ready()));
 }
 
 #[test]
@@ -221,7 +217,7 @@ fn fence_changes_nothing_unless_it_reaches_the_database_of_the_group() {
     let deployment = Deployment::start();
     deployment.consume("billing", deployment.connect(&url(&database)), copy);
     deployment.produce();
-    assert!(has_copied(server, &database, 1, TIMEOUT));
+    assert!(happens(|| has_copied(server, &database, 1)));
 
     let fence = |url: &str, flag| {
         deployment.cluster.tenure(&[
@@ -289,5 +285,5 @@ fn batch_is_not_lost_when_the_handler_ignores_a_classified_driver_error() {
     deployment.consume("billing", sink.unwrap(), copy_carelessly);
 
     let rows = || server.sql(&database, "SELECT count(*) FROM bill");
-    assert!(has_copied(server, &database, 2, TIMEOUT), "{} rows", rows());
+    assert!(happens(|| has_copied(server, &database, 2)), "{} rows", rows());
 }

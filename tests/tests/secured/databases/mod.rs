@@ -11,16 +11,12 @@ mod redis;
 
 use std::fmt::Debug;
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::PASSWORD;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError, Verified, conformance};
-
-/// Longest wait for a condition, on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn grant(partition: u32, epoch: u64) -> Grant {
     conformance::grant("owner", partition, Epoch::new(epoch).unwrap())

@@ -4,13 +4,12 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use tenure_harness::proxy::Proxy;
-use tenure_harness::servers::{
-    Certificates, MariaDb, Missing, PASSWORD, SERVICE, require, wait_until,
-};
+use tenure_harness::servers::{Certificates, MariaDb, Missing, PASSWORD, SERVICE, require};
+use tenure_harness::wait::{TIMEOUT, assert_elapsed, happens};
 use tenure_sdk::sink::{FencedSink, SinkError, StoredLeaderEpoch};
 use tenure_sink_mysql::{Flavour, MysqlSettings, MysqlSink, sql, sqlx};
 
-use super::{TIMEOUT, acquire, assert_check_passes, assert_named, at, grant};
+use super::{acquire, assert_check_passes, assert_named, at, grant};
 
 const VERIFIED: &str = "ssl-mode=VERIFY_IDENTITY&ssl-ca=~/ca.pem";
 
@@ -118,7 +117,7 @@ async fn long_statement_of_an_earlier_owner_does_not_delay_the_next() {
     install(server, "blocked");
     let settings = MysqlSettings {
         flavour: Flavour::MySql,
-        statement_timeout: Duration::from_secs(30),
+        statement_timeout: 2 * TIMEOUT,
         ..Default::default()
     };
     let sink = MysqlSink::connect_url(&url(server, server.port(), "blocked", VERIFIED), settings)
@@ -127,18 +126,15 @@ async fn long_statement_of_an_earlier_owner_does_not_delay_the_next() {
     let mut earlier = acquire(&sink, &grant(0, 1)).await;
     let blocked = tokio::spawn(async move {
         let mut tx = earlier.begin().await?;
-        tx.execute(sqlx::query("SELECT SLEEP(25)")).await?;
+        tx.execute(sqlx::query("SELECT SLEEP(150)")).await?;
         tx.commit(at(1)).await
     });
     let sleeping = "SELECT count(*) FROM information_schema.processlist WHERE state = 'User sleep'";
-    assert!(wait_until(TIMEOUT, || server.sql("mysql", sleeping) == "1"));
+    assert!(happens(|| server.sql("mysql", sleeping) == "1"));
 
     let started = Instant::now();
     sink.register(&grant(0, 2)).await.unwrap();
-    assert!(
-        started.elapsed() < Duration::from_secs(6),
-        "declared: 3 s, took {:?}",
-        started.elapsed()
-    );
+    // The sink declares 3 s.
+    assert_elapsed("the registration", started.elapsed(), Duration::from_secs(6));
     blocked.await.unwrap().unwrap_err();
 }

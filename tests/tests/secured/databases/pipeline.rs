@@ -4,7 +4,6 @@ mod service;
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use tempfile::TempDir;
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
@@ -12,14 +11,15 @@ use tenure_harness::effects::{Audit, Database, EFFECTS, HISTORY};
 use tenure_harness::figures::tell;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::servers::kafka::Access;
-use tenure_harness::servers::{PgBouncer, Postgres, SERVICE, SecuredKafka, require, wait_until};
+use tenure_harness::servers::{PgBouncer, Postgres, SERVICE, SecuredKafka, require};
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_harness::zombie::{Answer, Judge, Line, OFFSET_TABLE, What, payload};
 use tenure_sdk::session::Credentials;
 use tokio::runtime::Runtime;
 
 use super::pooler::compete;
 use super::postgres::new_database;
-use super::{TIMEOUT, printed};
+use super::printed;
 
 const PARTITIONS: u16 = 10;
 /// Records of each partition in each of the five phases.
@@ -159,7 +159,7 @@ impl Pipeline {
     fn wait_for_owners(&self, count: i64, worker: &Process) {
         let database = self.connect();
         let owners = || database.number("SELECT count(DISTINCT holder) FROM tenure_fence");
-        assert!(wait_until(TIMEOUT, || owners() >= Some(count)), "{}", worker.tail());
+        assert!(happens(|| owners() >= Some(count)), "{}", worker.tail());
     }
 
     fn produce(&mut self) {
@@ -176,11 +176,8 @@ impl Pipeline {
         let database = self.connect();
         let query =
             format!("SELECT count(*) FROM tenure_fence WHERE next_offset = {}", self.produced);
-        let is_copied = || {
-            std::thread::sleep(Duration::from_millis(100));
-            database.number(&query) == Some(PARTITIONS.into())
-        };
-        assert!(wait_until(TIMEOUT, is_copied), "{}\n{}", worker.tail(), self.pooler.log_tail());
+        let is_copied = || database.number(&query) == Some(PARTITIONS.into());
+        assert!(happens(is_copied), "{}\n{}", worker.tail(), self.pooler.log_tail());
     }
 
     /// Runs `tenure fence --sink`. No consumer is left, so the command registers the epochs itself.

@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 
 use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::{Certificates, Missing, PASSWORD, Postgres, SERVICE, require};
+use tenure_harness::wait::TIMEOUT;
 use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresUrl, sql};
 use tenure_sink_postgres_sqlx::SqlxSink;
 
@@ -137,8 +138,7 @@ async fn password_file_is_read_for_each_connection() {
         "postgres://{SERVICE}@localhost:{port}/postgres?passfile={}",
         file.path().display()
     );
-    let settings =
-        || PostgresSettings { connect_timeout: super::TIMEOUT, ..PostgresSettings::default() };
+    let settings = || PostgresSettings { connect_timeout: TIMEOUT, ..PostgresSettings::default() };
 
     write("expired");
     let pool = url.parse::<PostgresUrl>().unwrap().pool(&settings()).unwrap();

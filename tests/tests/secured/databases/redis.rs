@@ -1,11 +1,12 @@
 //! The Redis sink with TLS and an ACL.
 
 use tenure_harness::proxy::Proxy;
-use tenure_harness::servers::{PASSWORD, Redis, SERVICE, require, wait_until};
+use tenure_harness::servers::{PASSWORD, Redis, SERVICE, require};
+use tenure_harness::wait::happens;
 use tenure_sdk::sink::{FencedSink, SinkError};
 use tenure_sink_redis::{Command, RedisScript, RedisSettings, RedisSink, RedisWriter};
 
-use super::{TIMEOUT, acquire, assert_check_passes, assert_named, at, grant};
+use super::{acquire, assert_check_passes, assert_named, at, grant};
 
 /// The documented rules, and the one command of the handler.
 const RULES: &str =
@@ -72,8 +73,8 @@ async fn connection_to_a_demoted_primary_is_replaced() {
     let mut by_script = acquire(&connect(&url).await.unwrap(), &grant(1, 1)).await;
     let registering = connect(&url).await.unwrap();
 
-    assert!(wait_until(TIMEOUT, || demoted.call(&["FAILOVER"]) == "OK"));
-    assert!(wait_until(TIMEOUT, || demoted.call(&["INFO"]).contains("master_link_status:up")));
+    assert!(happens(|| demoted.call(&["FAILOVER"]) == "OK"));
+    assert!(happens(|| demoted.call(&["INFO"]).contains("master_link_status:up")));
     for _ in 0..2 {
         for result in [
             write(&mut by_commands, false).await,

@@ -6,11 +6,12 @@ use std::time::SystemTime;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::{Access, SecuredKafka, wait_until};
+use tenure_harness::servers::{Access, SecuredKafka};
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_kafka::{KafkaGroup, KafkaSettings};
 use tenure_model::{NextOffset, TopicName};
 
-use super::{Node, TIMEOUT, jwt, password_lines, readable_topic, responsive_broker, text_of};
+use super::{Node, jwt, password_lines, readable_topic, responsive_broker, text_of};
 
 fn file_with(text: &str) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
@@ -24,7 +25,7 @@ fn consumed_topic(kafka: &SecuredKafka, user: &str) -> TopicName {
     let group =
         KafkaGroup::new(&KafkaSettings::new(kafka.admin().bootstrap()), topic.as_str()).unwrap();
     let offsets = [((topic.clone(), 0), NextOffset::new(1).unwrap())].into();
-    assert!(wait_until(TIMEOUT, || group.export(&offsets).is_ok()));
+    assert!(happens(|| group.export(&offsets).is_ok()));
     topic
 }
 
@@ -51,7 +52,7 @@ fn group_commands_work_with_a_java_properties_file_and_cause_no_denials() {
         node.command(&["report-lag", "--interval-ms", "500"]).args(config),
     );
     assert!(
-        wait_until(TIMEOUT, || first_partition(&["partitions", name], &[])["lag"] == 2),
+        happens(|| first_partition(&["partitions", name], &[])["lag"] == 2),
         "{}",
         reporter.tail()
     );

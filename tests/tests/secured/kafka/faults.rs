@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use rdkafka::producer::BaseRecord;
 use tempfile::NamedTempFile;
 use tenure_harness::figures::tell;
-use tenure_harness::servers::{Access, SecuredKafka, wait_until};
+use tenure_harness::servers::{Access, SecuredKafka};
+use tenure_harness::wait::{assert_elapsed, eventually, happens};
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::{GroupId, TopicName};
 use tenure_sdk::consumer::{ConsumerBuilder, Probe};
@@ -18,9 +19,7 @@ use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::{Consumer, Limits, Owned, Stopper};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings};
 
-use super::{
-    Node, TIMEOUT, password_lines, readable_topic, responsive_broker, sasl_settings, text_of,
-};
+use super::{Node, password_lines, readable_topic, responsive_broker, sasl_settings, text_of};
 
 const USER: &str = SecuredKafka::DENIED_USER;
 const NAMED_WITHIN: Duration = Duration::from_secs(15);
@@ -53,6 +52,8 @@ impl<'a> Service<'a> {
         std::thread::spawn(move || {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            // With a single dispatcher, `tracing` disables a call site that another test's thread reaches first.
+            let _second = tracing::Dispatch::new(tracing_subscriber::registry());
             tracing::subscriber::with_default(subscriber, || {
                 runtime.block_on(consumer.run(handler))
             })
@@ -70,23 +71,18 @@ impl<'a> Service<'a> {
 
     #[track_caller]
     fn assert_named(&self, cause: &str) {
-        loop {
-            let elapsed = self.started_at.elapsed();
+        let read = || {
             let log = std::fs::read_to_string(&self.log).unwrap();
             let why = text_of(&self.node.command(&["why", self.group]).output().unwrap());
             assert!(!format!("{log}{why}").contains(SecuredKafka::PASSWORD));
             assert!(!why.contains("offsets skip"), "{why}");
+            (self.started_at.elapsed(), log, why)
+        };
+        let (elapsed, ..) =
+            eventually(read, |(_, log, why)| log.contains(cause) && why.contains(cause));
 
-            assert!(
-                elapsed < NAMED_WITHIN,
-                "{}: no {cause:?} in time in\n{why}\nor in\n{log}",
-                self.group
-            );
-            if log.contains(cause) && why.contains(cause) {
-                return tell(format_args!("{}: named after {elapsed:.1?}", self.group));
-            }
-            std::thread::sleep(Duration::from_millis(500));
-        }
+        assert_elapsed(cause, elapsed, NAMED_WITHIN);
+        tell(format_args!("{}: named after {elapsed:.1?}", self.group));
     }
 }
 
@@ -200,13 +196,12 @@ fn denied_topic_is_named_blocks_no_other_and_is_read_once_allowed() {
         service.assert_named(&format!(
             "topic {denied}: check the name, or add an ACL that allows READ"
         ));
-        assert!(wait_until(TIMEOUT, || records.load(Ordering::SeqCst) == 3), "{group}");
+        assert!(happens(|| records.load(Ordering::SeqCst) == 3), "{group}");
         assert_eq!(service.ready_status(), 503, "{group}");
 
         kafka.allow(USER, Access::ReadTopic(denied.as_str()));
         assert!(
-            wait_until(TIMEOUT, || records.load(Ordering::SeqCst) == 6
-                && service.ready_status() == 200),
+            happens(|| records.load(Ordering::SeqCst) == 6 && service.ready_status() == 200),
             "{group}"
         );
     }
@@ -252,6 +247,5 @@ fn faults_of_the_kafka_sink_are_named() {
     service
         .assert_named(&format!("topic {output}: check the name, or add an ACL that allows WRITE"));
     kafka.allow(USER, Access::WriteTopic(&output));
-    assert!(wait_until(TIMEOUT, || kafka.admin().end_offset(&output, 0) > 0
-        && service.ready_status() == 200));
+    assert!(happens(|| kafka.admin().end_offset(&output, 0) > 0 && service.ready_status() == 200));
 }

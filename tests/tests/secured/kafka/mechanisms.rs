@@ -4,11 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use rdkafka::producer::BaseRecord;
 use tenure_harness::servers::certificates::Certificates;
-use tenure_harness::servers::{Access, SecuredKafka, require, wait_until};
+use tenure_harness::servers::{Access, SecuredKafka, require};
+use tenure_harness::wait::{TIMEOUT, eventually_async, happens};
 use tenure_kafka::{
     KafkaGroup, KafkaMirror, KafkaSettings, KafkaSource, OAuthToken, TokenProvider,
 };
@@ -18,7 +19,7 @@ use tenure_sdk::sink::{FencedSink, FencedWriter, conformance};
 use tenure_sdk::source::{ReadAhead, RecordSource};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings};
 
-use super::{TIMEOUT, jwt, password_lines, readable_topic, sasl_settings};
+use super::{jwt, password_lines, readable_topic, sasl_settings};
 
 /// A source, a sink and a mirror of one user.
 struct Clients {
@@ -97,28 +98,15 @@ impl Clients {
             self.topic.as_str(),
         )
         .unwrap();
-        assert!(wait_until(TIMEOUT, || group
-            .committed(&topics)
-            .unwrap()
-            .into_values()
-            .eq([next_offset])));
+        assert!(happens(|| group.committed(&topics).unwrap().into_values().eq([next_offset])));
     }
 }
 
 /// Retries, because the first TLS handshakes of a busy broker are slow.
 async fn find_partition(source: &KafkaSource, topic: &TopicName) -> Partition {
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    loop {
-        match source.topics(std::slice::from_ref(topic)).await {
-            Ok(found) => {
-                return Partition {
-                    topic_id: found[0].topic_id,
-                    index: PartitionIndex::new(0).unwrap(),
-                };
-            }
-            Err(error) => assert!(std::time::Instant::now() < deadline, "{error}"),
-        }
-    }
+    let find = async || source.topics(std::slice::from_ref(topic)).await;
+    let found = eventually_async(find, Result::is_ok).await.unwrap();
+    Partition { topic_id: found[0].topic_id, index: PartitionIndex::new(0).unwrap() }
 }
 
 fn mutual_tls_properties(kafka: &SecuredKafka, lines: &str) -> String {
@@ -245,10 +233,10 @@ async fn recovers_after(kafka: &'static SecuredKafka, user: &str, file: &Path, r
     assert!(clients.source.topics(std::slice::from_ref(&clients.topic)).await.is_err());
 
     renew();
-    let (grant, started_at) = (conformance::grant("member", 0, Epoch::FIRST), Instant::now());
-    while let Err(error) = clients.sink.check_access(&grant).await {
-        assert!(started_at.elapsed() < TIMEOUT, "{error}");
-    }
+    let grant = conformance::grant("member", 0, Epoch::FIRST);
+    eventually_async(async || clients.sink.check_access(&grant).await, Result::is_ok)
+        .await
+        .unwrap();
     clients.copy_after(Duration::ZERO).await;
 }
 

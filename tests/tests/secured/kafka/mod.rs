@@ -8,16 +8,15 @@ mod mechanisms;
 
 use std::process::{Command, Output};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenure_harness::process::{Process, tenure_bin};
-use tenure_harness::servers::{Access, SecuredKafka, require, wait_until};
+use tenure_harness::servers::{Access, SecuredKafka, require};
+use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_kafka::{KafkaGroup, KafkaSettings};
 use tenure_model::TopicName;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The broker, warmed up, for one test with deadlines at a time. Rejected clients reconnect several times per second, and
 /// their TLS handshakes would delay the others.
@@ -30,7 +29,7 @@ fn responsive_broker() -> Option<(&'static SecuredKafka, MutexGuard<'static, ()>
         kafka.admin().warm_up_transactions();
         kafka.allow(SecuredKafka::USER, Access::ReadGroup("warm-up"));
         let group = KafkaGroup::new(&kafka.settings(), "warm-up").unwrap();
-        assert!(wait_until(TIMEOUT, || group.check_is_empty().is_ok()));
+        assert!(happens(|| group.check_is_empty().is_ok()));
     });
     Some((kafka, TURN.lock().unwrap_or_else(PoisonError::into_inner)))
 }

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_model::{GroupId, MemberId, TopicName};
 use tenure_sdk::consumer::{Backoff, ConsumerBuilder, DeadLetter, Then};
@@ -14,8 +14,8 @@ use tenure_sdk::sink::BoxError;
 use tenure_sdk::testing::{MemoryCoordinator, MemorySource, RuntimeClock};
 use tenure_sdk::{Consumer, ErrorPolicy, Limits, Owned};
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink, SqliteWriter};
+use tenure_wait::{TIMEOUT, eventually_async};
 
-const LONGEST: Duration = Duration::from_secs(20);
 const RECORDS: u64 = 6;
 /// The record that no handler can do.
 const BAD: u64 = 3;
@@ -82,12 +82,9 @@ async fn bills_and_letters(
     let run = tokio::spawn(async move { running.run(&ann, consumer, bill).await });
     coordinator.logged("ann joined").await;
     coordinator.grant(&topic, partition, &member);
-    let started = Instant::now();
-    while ids(sink, "bill").await.last() != Some(&(RECORDS - 1).cast_signed()) {
-        assert!(started.elapsed() < LONGEST, "{}", coordinator.log().join("\n"));
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    stopper.stop(LONGEST);
+    let progress = async || (ids(sink, "bill").await.pop(), coordinator.log());
+    eventually_async(progress, |(last, _)| *last == Some((RECORDS - 1).cast_signed())).await;
+    stopper.stop(TIMEOUT);
     assert!(run.await.unwrap().unwrap().clean);
     (ids(sink, "bill").await, ids(sink, "letter").await)
 }

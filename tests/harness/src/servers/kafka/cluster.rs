@@ -6,8 +6,9 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rustix::process::Signal;
 
-use super::{CALL_TIMEOUT, Kafka, block_on, class_path, new_directory, properties};
-use crate::servers::{Missing, free_port, unique_name, wait_until};
+use super::{Kafka, block_on, class_path, new_directory, properties};
+use crate::servers::{Missing, free_port, unique_name};
+use crate::wait::happens;
 
 const ELECTIONS: &str = "unclean.leader.election.enable=true
 unclean.leader.election.interval.ms=1000
@@ -91,7 +92,7 @@ impl KafkaCluster {
                 && partition.isr().len() == replicas.len()
                 && replicas.iter().all(|id| partition.isr().contains(id))
         };
-        assert!(wait_until(CALL_TIMEOUT, is_in_sync), "the in-sync replicas are not {replicas:?}");
+        assert!(happens(is_in_sync), "the in-sync replicas are not {replicas:?}");
     }
 
     fn admin(&self) -> AdminClient<DefaultClientContext> {

@@ -9,9 +9,10 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenure_kafka::KafkaSettings;
 
-use super::{CALL_TIMEOUT, Kafka, wire};
+use super::{Kafka, wire};
 use crate::servers::certificates::Certificates;
-use crate::servers::{Missing, free_port, wait_until};
+use crate::servers::{Missing, free_port};
+use crate::wait::happens;
 
 /// What an ACL allows.
 #[derive(Clone, Copy, Debug)]
@@ -113,7 +114,7 @@ impl SecuredKafka {
 
         let is_applied =
             || wire::find(&wire::call(address, DESCRIBE_ACLS, &acl), b"User:").is_some();
-        assert!(wait_until(CALL_TIMEOUT, is_applied), "the broker does not apply {access:?}");
+        assert!(happens(is_applied), "the broker does not apply {access:?}");
     }
 
     /// The denials of `user` in the broker's log.

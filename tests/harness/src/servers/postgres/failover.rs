@@ -4,8 +4,9 @@ use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Postgres, START_TIMEOUT};
-use crate::servers::{Missing, wait_until};
+use super::Postgres;
+use crate::servers::Missing;
+use crate::wait::happens;
 
 /// A server whose processes are stopped. Dropping it resumes them.
 #[derive(Debug)]
@@ -23,7 +24,7 @@ impl Postgres {
         self.sql("postgres", "SELECT pg_reload_conf()");
 
         let state = || self.sql("postgres", "SELECT sync_state FROM pg_stat_replication");
-        assert!(wait_until(START_TIMEOUT, || state() == "sync"), "the standby does not stream");
+        assert!(happens(|| state() == "sync"), "the standby does not stream");
         Ok(standby)
     }
 

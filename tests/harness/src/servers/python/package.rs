@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use crate::process::beside_this;
-use crate::servers::{Missing, refuse_in_fast_tier};
+use crate::servers::Missing;
 
 const PART: &str = "Python";
 
@@ -40,8 +40,6 @@ impl Package {
     /// [`Missing`] without Python 3.11 and `venv`, or in the fast tier.
     pub fn shared() -> Result<&'static Self, Missing> {
         static SHARED: OnceLock<Package> = OnceLock::new();
-        refuse_in_fast_tier(PART)?;
-
         let check = "import ensurepip, sys; assert sys.version_info >= (3, 11)";
         let has_python = || {
             Command::new("python3")

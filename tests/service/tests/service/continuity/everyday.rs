@@ -1,5 +1,7 @@
 //! Kills, deployments and a proxy that restarts.
 
+use tenure_harness::wait::assert_elapsed;
+
 use super::Language::{Python, Rust};
 use super::*;
 
@@ -117,7 +119,7 @@ fn whole_group_stops_without_waiting_for_successors() {
     workers.iter().for_each(|worker| worker.process.terminate());
     workers.into_iter().for_each(Worker::stop);
 
-    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
+    assert_elapsed("the shutdown", started.elapsed(), Duration::from_secs(3));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::{Before, Handler};
 use tenure_harness::pipeline::{Pipeline, Script, Worker, eventually};
+use tenure_harness::wait::assert_elapsed;
 
 use super::driver::{Driver, STEPS};
 
@@ -370,6 +371,6 @@ fn timed() -> MutexGuard<'static, ()> {
 fn assert_at_most(delay: Option<Duration>, bound: Duration) {
     if let Some(delay) = delay {
         println!("longest delay: {delay:?}");
-        assert!(delay <= bound, "a record waited {delay:?}, more than {bound:?}");
+        assert_elapsed("the slowest record", delay, bound);
     }
 }

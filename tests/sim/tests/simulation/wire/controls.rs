@@ -6,9 +6,6 @@ use super::process::play_apart;
 use super::scenes::Scene;
 
 fn is_found(scene: Scene, who: &str) {
-    if !tier::has_time() {
-        return;
-    }
     let seed = tier::seed();
     println!("seed {seed} (TENURE_SEED)");
     let played = play_apart(scene, seed);

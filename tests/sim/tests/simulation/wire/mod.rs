@@ -30,9 +30,6 @@ const SEEDS_FULL: usize = 20;
 const SEEDS_PER_STORM: usize = 100;
 
 fn holds(scene: Scene) {
-    if !tier::has_time() {
-        return;
-    }
     let seed = tier::seed();
     let played = play_apart(scene, seed);
     assert!(played.is_good(), "{played}");
@@ -82,9 +79,6 @@ fn member_without_partitions_stays_for_three_ttls_and_takes_over_what_is_freed_l
 
 #[test]
 fn every_storm_is_survived_and_plays_the_same_twice() {
-    if !tier::has_time() {
-        return;
-    }
     let count = tier::seed_count(SEEDS_FULL * SEEDS_PER_STORM).div_ceil(SEEDS_PER_STORM) as u64;
     let first = tier::seed();
     println!("{count} seeds from {first} (TENURE_SEED)");

@@ -5,10 +5,11 @@ use std::future::pending;
 
 use tenure::postgres::Tx;
 use tenure::prelude::*;
-use tenure_harness::servers::{PASSWORD, SecuredKafka, wait_until};
+use tenure_harness::servers::{PASSWORD, SecuredKafka};
+use tenure_harness::wait::{TIMEOUT, happens};
 use tokio::runtime::Runtime;
 
-use super::{PARTITIONS, Pipeline, TIMEOUT, compete};
+use super::{PARTITIONS, Pipeline, compete};
 
 #[derive(serde::Deserialize)]
 struct Order {
@@ -66,7 +67,7 @@ impl Pipeline {
     fn wait_for_letters(&self, count: i64) {
         let database = self.connect();
         let letters = || database.number("SELECT count(*) FROM tenure_dead_letter");
-        assert!(wait_until(TIMEOUT, || letters() == Some(count)), "{:?}", letters());
+        assert!(happens(|| letters() == Some(count)), "{:?}", letters());
     }
 }
 

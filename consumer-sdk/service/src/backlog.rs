@@ -20,6 +20,10 @@ const INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// Counting large tables aims at one part in this many of the time.
 const SHARE: u32 = 50;
 
+/// The same for scans that find what is rare, and the longest pause between them.
+const SCAN_SHARE: u32 = 200;
+const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(600);
+
 /// Never returns. Every process of a group reports the same rows.
 pub(crate) async fn monitor<X: Transaction>(
     worker: &Worker<X>,
@@ -36,6 +40,28 @@ pub(crate) async fn monitor<X: Transaction>(
             reporter.set_deferred(rows.as_ref());
         }
         sleep((started.elapsed() * SHARE).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+    }
+}
+
+/// Runs `scan` again and again, the less often the longer it takes. Never returns.
+pub(crate) async fn repeat_scan<F: Future<Output = anyhow::Result<()>>>(
+    purpose: &str,
+    scan: impl Fn() -> F,
+) {
+    let mut pause = INTERVAL_MIN;
+    loop {
+        sleep(pause).await;
+
+        let started = Instant::now();
+        let pause_max = match scan().await {
+            Ok(()) => SCAN_INTERVAL_MAX,
+            // The partitions report an outage themselves.
+            Err(error) => {
+                tracing::debug!(error = format!("{error:#}"), "cannot {purpose}");
+                INTERVAL_MAX
+            }
+        };
+        pause = (started.elapsed() * SCAN_SHARE).clamp(INTERVAL_MIN, pause_max);
     }
 }
 

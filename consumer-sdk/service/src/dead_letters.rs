@@ -14,6 +14,7 @@ use crate::home::{Claim, Home, Transaction, claim, placeholder};
 use crate::letter_table::{DeadLetter, LetterTable, decode};
 use crate::rejection::{Fate, describe};
 use crate::route::{Entry, Route, Work};
+use crate::router::Unselected;
 use crate::testing;
 use crate::worker::Worker;
 
@@ -49,7 +50,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
     ///
     /// # Errors
     ///
-    /// If there is no such letter, or it fails again. It then remains in the table.
+    /// If there is no such letter, no handler selects it, or it fails again. It then remains in the table.
     pub async fn retry(&self, id: &str) -> Result<()> {
         let handled = self.retry_as(&mut self.claim().await?, id).await?;
         handled.map_err(|error| anyhow!("cannot retry dead letter {id}: {}", describe(&*error)))
@@ -123,6 +124,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
             Ok(entry) => vec![entry],
             Err(error) => match Fate::of(&error, &self.worker.home, &record) {
                 Some(Fate::Skipped) => Vec::new(),
+                Some(Fate::Letter(reason)) if error.is::<Unselected>() => return Err(reason.into()),
                 Some(_) | None => return Err(error),
             },
         };

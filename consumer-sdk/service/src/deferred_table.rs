@@ -18,6 +18,9 @@ pub(crate) const TABLE: &str = "tenure_deferred";
 /// Longer delays are shortened, so that no due time overflows.
 const DELAY_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
+/// How many records become letters in one transaction.
+const MOVED_MAX: usize = 500;
+
 /// A record that waits for a retry.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -149,6 +152,44 @@ impl DeferredTable {
     /// As [`DeferredTable::select_due`], for one record whatever its due time.
     pub(crate) fn select_one(&self, id: &str) -> String {
         format!("{}, attempts {}", self.rows.select(), self.rows.with_ids(&[id.to_owned()]))
+    }
+
+    /// Returns topic and index of each partition with due records, and 1 if one is overdue or a retried letter.
+    pub(crate) fn select_due_partitions(&self) -> String {
+        let (now, group) = (self.now_ms(), &self.rows.group);
+        format!(
+            "SELECT topic, partition_index, max(CASE WHEN attempts = 0 OR due_ms < {now} - {OVERDUE_MS} THEN 1 ELSE 0 END) \
+             FROM {TABLE} WHERE group_name = {group} AND due_ms <= {now} GROUP BY 1, 2 ORDER BY 1, 2"
+        )
+    }
+
+    /// Returns the ID and the offset of some due records of a partition.
+    pub(crate) fn select_due_ids(&self, topic: &TopicName, index: PartitionIndex) -> String {
+        format!(
+            "SELECT id, record_offset FROM {TABLE} WHERE group_name = {} AND topic = '{topic}' \
+             AND partition_index = {index} AND due_ms <= {} LIMIT {MOVED_MAX}",
+            self.rows.group,
+            self.now_ms()
+        )
+    }
+
+    /// Moves records to the dead-letter table. A retry that has read one of them then rolls back.
+    pub(crate) fn make_letters(&self, ids: &[String], reason: &str) -> String {
+        let (rows, delete) = (self.rows.with_ids(ids), self.rows.delete(ids));
+        let copy = format!(
+            "INTO {} ({COLUMNS}) SELECT {}{}",
+            letter_table::TABLE,
+            COLUMNS.trim_end_matches("reason"),
+            self.rows.dialect.text(reason)
+        );
+        match self.rows.dialect {
+            Dialect::Postgres => format!(
+                "WITH moved AS ({delete} RETURNING *) INSERT {copy} FROM moved ON CONFLICT DO NOTHING"
+            ),
+            Dialect::Mysql => format!("REPLACE {copy} {rows} FOR UPDATE; {delete}"),
+            // These may commit separately. If only the first does, the next attempt repeats both.
+            Dialect::Sqlite => format!("REPLACE {copy} {rows}; {delete}"),
+        }
     }
 
     /// Returns the columns that [`backlog`](crate::backlog) reports.

@@ -15,6 +15,7 @@ mod homes;
 mod json;
 mod letter_table;
 mod message;
+mod orphans;
 mod outbox;
 mod permits;
 mod probes;

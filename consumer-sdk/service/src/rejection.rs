@@ -9,6 +9,7 @@ use tenure_sdk::sink::{BoxError, ErrorClass, causes};
 
 use crate::delivery::{Delivery, Origin};
 use crate::home::Home;
+use crate::router::Unselected;
 
 /// Creates the error with which a decoder, a `before` step or a handler declares a record invalid.
 ///
@@ -26,7 +27,8 @@ pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
 /// its key overtake it**. The service handles it again after `delay`. The attempt that reaches
 /// [`Settings::attempts_max`](crate::Settings::attempts_max) makes a dead letter instead.
 ///
-/// Add a reason for operators with `.context("order 7 has not arrived")`.
+/// Add a reason for operators with `.context("order 7 has not arrived")`. With [`Duration::ZERO`], the record is due at
+/// once, so compute the time until a deadline with `deadline.duration_since(now).unwrap_or_default()`.
 #[must_use]
 pub fn retry_after(delay: Duration) -> anyhow::Error {
     decide(Decision::Defer(delay), None)
@@ -62,11 +64,6 @@ pub fn decide(decision: Decision, cause: Option<BoxError>) -> anyhow::Error {
     };
     // Boxing an `anyhow::Error` hides the type of its outermost error, but not of its sources.
     anyhow::Error::new(Decided { decision, cause }).context(name)
-}
-
-/// As [`skip`], without the cost of a backtrace.
-pub(crate) fn skipped() -> BoxError {
-    Box::new(Decided { decision: Decision::Skip, cause: None })
 }
 
 pub(crate) fn is_skip(error: &BoxError) -> bool {
@@ -127,13 +124,22 @@ pub(crate) enum Fate {
     Deferred(Duration, String),
     /// A stored record met an error. It is retried without using up an attempt, and without blocking its partition.
     Failed(String),
+    /// The user's code has ignored it.
     Skipped,
+    /// No handler selects a record from the topic. A row that an earlier pass has stored for it remains.
+    Unselected(Unselected),
 }
 
 impl Fate {
     /// `None` if the partition must wait and retry the record.
     pub(crate) fn of(error: &BoxError, home: &impl Home, record: &Delivery) -> Option<Self> {
-        Self::after(Verdict::of(error, home), error, record)
+        match (error.downcast_ref::<Unselected>(), record.origin) {
+            (None, _) => Self::after(Verdict::of(error, home), error, record),
+            (Some(unselected), Origin::Topic) => Some(Self::Unselected(unselected.clone())),
+            (Some(unselected), Origin::Letter | Origin::Deferred(_)) => {
+                Some(Self::Letter(unselected.reason(record)))
+            }
+        }
     }
 
     /// As [`Fate::of`], if the verdict on `error` is known.

@@ -1,5 +1,7 @@
 //! Selects among the handlers of one topic.
 
+mod unselected;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
@@ -11,9 +13,10 @@ use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::Record;
 use tokio::sync::Semaphore;
 
+pub(crate) use self::unselected::Unselected;
 use crate::delivery::Delivery;
 use crate::json;
-use crate::rejection::{reject, skipped};
+use crate::rejection::reject;
 use crate::route::{Entry, Route, Value};
 
 /// Requires that a part of a record has one of several values.
@@ -48,14 +51,13 @@ impl Condition {
     fn holds(&self, record: &Record) -> Result<bool, String> {
         match self {
             Self::Header(name, values) => {
-                let header = record.headers.iter().rfind(|(found, _)| found == name);
-                let found = header.and_then(|(_, value)| value.as_deref());
+                let found = header(record, name);
                 Ok(values.iter().any(|value| found == Some(value)))
             }
             Self::Field(path, values) => {
                 let Some(payload) = record.value.as_deref() else { return Ok(false) };
                 let document: Box<RawValue> = json::document(payload)?;
-                Ok(field(&document, path).is_some_and(|found| values.contains(&found)))
+                Ok(field(&document, path).is_some_and(|found| values.contains(&text(found))))
             }
         }
     }
@@ -74,12 +76,20 @@ impl Condition {
     }
 }
 
-/// A string without its quotes, or any other value as it is written.
-fn field(mut value: &RawValue, path: &str) -> Option<String> {
+fn header<'r>(record: &'r Record, name: &str) -> Option<&'r [u8]> {
+    record.headers.iter().rfind(|(found, _)| found == name)?.1.as_deref()
+}
+
+fn field<'v>(mut value: &'v RawValue, path: &str) -> Option<&'v RawValue> {
     for name in path.split('.') {
         value = serde_json::from_str::<HashMap<String, &RawValue>>(value.get()).ok()?.get(name)?;
     }
-    Some(serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned()))
+    Some(value)
+}
+
+/// A string without its quotes, or any other value as it is written.
+fn text(value: &RawValue) -> String {
+    serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned())
 }
 
 /// Combines the handlers of a topic. The first one whose conditions hold gets a record.
@@ -99,14 +109,24 @@ pub(crate) fn combine<X: Send + 'static>(
     if routes.len() == 1 && routes[0].conditions().is_empty() {
         return Ok(routes.remove(0));
     }
+
+    let mut conditions = Vec::new();
+    for condition in routes.iter().flat_map(|route| route.conditions()) {
+        condition.clone().add_to(&mut conditions);
+    }
     let branch = |route: Arc<dyn Route<X>>| Branch {
         permits: route.concurrency().map(|count| Semaphore::new(count.min(Semaphore::MAX_PERMITS))),
         route,
     };
-    Ok(Arc::new(Router(routes.into_iter().map(branch).collect())))
+    let branches = routes.into_iter().map(branch).collect();
+    Ok(Arc::new(Router { branches, conditions: conditions.into() }))
 }
 
-struct Router<X>(Vec<Branch<X>>);
+struct Router<X> {
+    branches: Vec<Branch<X>>,
+    /// Those of all branches, merged by header and field.
+    conditions: Arc<[Condition]>,
+}
 
 struct Branch<X> {
     route: Arc<dyn Route<X>>,
@@ -122,7 +142,7 @@ type Selection = Result<Option<usize>, String>;
 
 impl<X: Send + 'static> Router<X> {
     fn select(&self, record: &Record) -> Selection {
-        for (at, branch) in self.0.iter().enumerate() {
+        for (at, branch) in self.branches.iter().enumerate() {
             let mut results = branch.route.conditions().iter().map(|each| each.holds(record));
             if results.find(|holds| *holds != Ok(true)).unwrap_or(Ok(true))? {
                 return Ok(Some(at));
@@ -131,10 +151,14 @@ impl<X: Send + 'static> Router<X> {
         Ok(None)
     }
 
+    fn unselected(&self) -> Unselected {
+        Unselected { conditions: Arc::clone(&self.conditions) }
+    }
+
     /// The entry as its branch knows it.
     fn unwrap(&self, entry: Entry) -> (usize, Entry) {
         let Routed(at, value) = entry.value.downcast_ref().expect("the router decoded the value");
-        let before = entry.before.filter(|_| self.0[*at].permits.is_some());
+        let before = entry.before.filter(|_| self.branches[*at].permits.is_some());
         (*at, Entry { record: entry.record, value: Arc::clone(value), before })
     }
 }
@@ -146,8 +170,8 @@ impl<X: Send + 'static> Route<X> for Router<X> {
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
         Box::pin(async move {
             let selections: Vec<_> = records.iter().map(|record| self.select(record)).collect();
-            let mut decoded = Vec::with_capacity(self.0.len());
-            for (at, branch) in self.0.iter().enumerate() {
+            let mut decoded = Vec::with_capacity(self.branches.len());
+            for (at, branch) in self.branches.iter().enumerate() {
                 let own = records.iter().zip(&selections).filter(|(_, to)| **to == Ok(Some(at)));
                 let own: Vec<_> = own.map(|(record, _)| Arc::clone(record)).collect();
                 decoded.push(branch.route.decode(&own).await.into_iter());
@@ -159,7 +183,7 @@ impl<X: Send + 'static> Route<X> for Router<X> {
                     let result: Result<Value, BoxError> = Iterator::next(&mut decoded[at])?;
                     Some(result.map(|value| Arc::new(Routed(at, value)) as Value))
                 }
-                Ok(None) => Some(Err(skipped())),
+                Ok(None) => Some(Err(self.unselected().into())),
                 Err(cause) => Some(Err(reject(format!("cannot decode JSON: {cause}")).into())),
             };
             selections.into_iter().map_while(merge).collect()
@@ -167,13 +191,13 @@ impl<X: Send + 'static> Route<X> for Router<X> {
     }
 
     fn concurrency(&self) -> Option<usize> {
-        let each = self.0.iter().filter_map(|branch| branch.route.concurrency());
+        let each = self.branches.iter().filter_map(|branch| branch.route.concurrency());
         each.reduce(usize::saturating_add)
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
         let (at, entry) = self.unwrap(entry.clone());
-        let Branch { route, permits } = &self.0[at];
+        let Branch { route, permits } = &self.branches[at];
         Box::pin(async move {
             match OptionFuture::from(permits.as_ref().map(Semaphore::acquire)).await {
                 Some(_permit) => route.before(&entry).await,
@@ -183,7 +207,7 @@ impl<X: Send + 'static> Route<X> for Router<X> {
     }
 
     fn takes_batches(&self) -> bool {
-        matches!(self.0.as_slice(), [only] if only.route.takes_batches())
+        matches!(self.branches.as_slice(), [only] if only.route.takes_batches())
     }
 
     fn handle<'a>(
@@ -201,7 +225,7 @@ impl<X: Send + 'static> Route<X> for Router<X> {
 
         Box::pin(async move {
             for (at, run) in runs {
-                self.0[at].route.handle(transaction, run).await?;
+                self.branches[at].route.handle(transaction, run).await?;
             }
             Ok(())
         })

@@ -1,6 +1,6 @@
 //! Unary calls to the coordinator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
@@ -125,6 +125,16 @@ pub struct CommittedOffset {
     pub epoch: Option<Epoch>,
     /// As committed.
     pub metadata: Vec<u8>,
+}
+
+/// What the members of a group subscribe to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Subscriptions {
+    /// The topics that at least one member reads.
+    pub topics: BTreeSet<String>,
+    /// Whether an operator has fenced the group, so that its members must not write.
+    pub is_fenced: bool,
 }
 
 /// The coordinator's no.
@@ -394,6 +404,36 @@ impl CoordinatorClient {
             .into_iter()
             .map(|offset| wire::committed_offset(offset).map_err(malformed))
             .collect()
+    }
+
+    /// Returns what the members of a group subscribe to.
+    ///
+    /// # Errors
+    ///
+    /// As [`CoordinatorClient::call`].
+    pub async fn subscriptions(
+        &self,
+        group: &GroupId,
+        deadline: Duration,
+    ) -> Result<Subscriptions, CallError> {
+        let request =
+            v1::QueryGroupRequest { group: group.to_string(), overview: true, ..Default::default() };
+        let response = self
+            .call(Repeat::Safe, deadline, |channel| {
+                let request = request.clone();
+                async move {
+                    let mut client = v1::ownership_client::OwnershipClient::new(channel);
+                    client.query_group(request).await.map(tonic::Response::into_inner)
+                }
+            })
+            .await?;
+
+        let v1::DescribeGroupResponse { members, summary, .. } =
+            response.overview.unwrap_or_default();
+        Ok(Subscriptions {
+            topics: members.into_iter().flat_map(|member| member.topics).collect(),
+            is_fenced: summary.is_some_and(|summary| summary.fence.is_some()),
+        })
     }
 
     /// Makes any unary call at the raft leader: `send` gets a connection and answers with the response or the status.

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::backlog;
 use crate::home::{Home, Transaction};
+use crate::orphans::Orphans;
 use crate::outbox::{Driver, Output};
 use crate::worker::Worker;
 
@@ -30,6 +31,7 @@ impl Background {
         worker: &Arc<Worker<X>>,
         outputs: Vec<Output>,
         inspector: Inspector,
+        orphans: Orphans,
     ) -> Result<Self> {
         let (fence, _) = worker.home.fence_sql().unwrap_or_default();
         let drivers = outputs.into_iter().map(|output| Driver::new(&fence, &worker.group, output));
@@ -54,6 +56,9 @@ impl Background {
                 shared.monitor.run(&shared.home, inspector),
             );
         });
+
+        let shared = Arc::clone(worker);
+        polls.spawn(async move { orphans.run(&shared).await });
         Ok(Self { stop, relays, _polls: polls })
     }
 

@@ -21,6 +21,7 @@ use tracing_subscriber::EnvFilter;
 use super::background::Background;
 use super::{Builder, Plan};
 use crate::home::{Home, Transaction};
+use crate::orphans::Orphans;
 use crate::settings::Settings;
 use crate::worker::Worker;
 use crate::{probes, startup};
@@ -90,6 +91,7 @@ impl<X: Transaction> Plan<X> {
         startup::renamed::warn(&home, &*source, &topics, &settings.group).await;
         tracing::info!(group = %settings.group, "startup checks passed");
 
+        let orphans = Orphans::new(Arc::clone(&source), &settings);
         let mut builder = builder(&settings, topics, source)?.hand_over(X::Home::DIALECT.is_some());
         if routes.values().all(|route| route.concurrency().is_none()) {
             builder = builder.continue_by_default(CONTINUE_FOR);
@@ -101,7 +103,7 @@ impl<X: Transaction> Plan<X> {
         let mut worker = Worker::new(home, routes, &settings).publishing(outbox);
         worker.monitor.reporter = consumer.reporter();
         let worker = Arc::new(worker);
-        let background = Background::start(&worker, outputs, consumer.inspector())?;
+        let background = Background::start(&worker, outputs, consumer.inspector(), orphans)?;
         Ok((consumer, worker, background))
     }
 }

@@ -147,6 +147,7 @@ where
     }
 
     async fn run_faults(&mut self, record: &Record) -> Result<(), BoxError> {
+        self.forget_earlier_drill(record).await?;
         let mut stale = self.new_owner().await?;
 
         if self.kill(record).await? {
@@ -205,6 +206,20 @@ where
         }
     }
 
+    /// An earlier drill may have stored another record under the same ID.
+    async fn forget_earlier_drill(&self, record: &Record) -> Result<(), SinkError> {
+        let Worker { home, letters, deferred, dead_letters_in_a_row, .. } = self.worker;
+        let letters = letters.as_ref().filter(|_| *dead_letters_in_a_row > 0);
+        let deferred = deferred.as_ref().filter(|deferred| deferred.is_usable());
+
+        let tables = [letters.map(|table| &table.rows), deferred.map(|each| &each.table.rows)];
+        let ids = [record.idempotency_key()];
+        for delete in Vec::from_iter(tables.iter().flatten().map(|table| table.delete(&ids))) {
+            home.execute(&delete).await?;
+        }
+        Ok(())
+    }
+
     async fn note_stored(&mut self, record: &Record) -> Result<()> {
         let (Worker { home, letters, deferred, .. }, id) = (self.worker, record.idempotency_key());
         if let Some(table) = letters.as_ref().filter(|_| self.worker.dead_letters_in_a_row > 0) {
@@ -242,8 +257,7 @@ where
             grant: &claim.grant,
             writer: &mut claim.writer,
             committed: claim.resume,
-            // An earlier drill may have stored the record.
-            last_letter: Some(record.offset),
+            last_letter: None,
             is_urgent: true,
         })
     }

@@ -29,7 +29,8 @@ impl<X: Transaction> Owner<'_, X> {
         let (Some(letters), Some(deferred)) = (&self.worker.letters, &self.worker.deferred) else {
             return Vec::new();
         };
-        let records = items.iter().map(Item::record);
+        let decided = items.iter().filter(|item| !matches!(item.fate(), Some(Fate::Unselected(_))));
+        let records = decided.map(Item::record);
 
         if items.first().is_some_and(Item::is_stored) {
             let ids: Vec<_> = records.map(|record| record.idempotency_key()).collect();
@@ -53,7 +54,7 @@ impl<X: Transaction> Owner<'_, X> {
         };
 
         let retry = match fate {
-            Fate::Skipped => return Vec::new(),
+            Fate::Skipped | Fate::Unselected(_) => return Vec::new(),
             Fate::Letter(reason) if self.worker.dead_letters_in_a_row > 0 => {
                 return letters.put(record, reason).into();
             }
@@ -102,7 +103,7 @@ impl<X: Transaction> Owner<'_, X> {
                     tracing::debug!(%topic, %partition, %offset, ?delay, reason, "record was deferred");
                     counts[1].1 += 1;
                 }
-                Fate::Skipped => counts[2].1 += 1,
+                Fate::Skipped | Fate::Unselected(_) => counts[2].1 += 1,
             }
         }
 

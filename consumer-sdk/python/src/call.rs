@@ -195,7 +195,9 @@ fn failure((message, decision, code, detail, routine): Described) -> Failure {
     let mut failure = Failure::default();
     failure.message = message;
     failure.decision = decision.map(|(kind, seconds)| match kind.as_str() {
-        "defer" => Decision::Defer(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)),
+        "defer" => {
+            Decision::Defer(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX))
+        }
         "skip" => Decision::Skip,
         _ => Decision::Reject,
     });

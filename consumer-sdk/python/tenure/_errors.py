@@ -19,14 +19,17 @@ class RetryAfter(Exception):
 
     `delay` is a timedelta or a number of seconds. The partition continues, so later records of
     the key overtake this one. At the attempt `attempts_max` it becomes a dead letter instead.
+    With a negative delay, the record is due at once.
     """
 
     def __init__(self, delay: float | timedelta, reason: str = "") -> None:
         super().__init__(delay, reason)
-        self.seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        # NaN satisfies neither comparison.
+        if not isinstance(seconds, int | float) or not (seconds >= 0 or seconds < 0):
+            raise ValueError(f"the delay must be a timedelta or a number of seconds, not {delay!r}")
+        self.seconds = max(seconds, 0)
         self.reason = reason
-        if not isinstance(self.seconds, int | float) or not self.seconds >= 0:
-            raise ValueError(f"the delay must be at least 0 seconds, not {delay!r}")
 
     def __str__(self) -> str:
         return str(self.reason) or f"retry after {self.seconds:g} s"

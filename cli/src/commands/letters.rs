@@ -1,5 +1,6 @@
 //! `tenure letters`: a service's dead letters and deferred records. Needs only its database.
 
+mod matching;
 mod render;
 mod store;
 

@@ -9,6 +9,7 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
 use super::Selection;
+use super::matching::{DIGITS, pattern};
 use crate::client::operator::actor;
 use crate::error::Failure;
 
@@ -196,6 +197,7 @@ impl Store {
         let topic = partition.as_ref().map(|(topic, _)| topic.as_str());
         let index = partition.as_ref().and_then(|(_, index)| index.map(i64::from));
         let [since, until] = [since, until].map(|time| time.map(u64::cast_signed));
+        let matching = matching.as_deref().map(pattern);
         let parameters: [(&(dyn ToSql + Sync), Type); 7] = [
             (&self.group, Type::TEXT),
             (id, Type::TEXT_ARRAY),
@@ -203,7 +205,7 @@ impl Store {
             (&index, Type::INT8),
             (&since, Type::INT8),
             (&until, Type::INT8),
-            (matching, Type::TEXT),
+            (&matching, Type::TEXT),
         ];
         self.client.query_typed(query, &parameters).await.map_err(|error| failed(&error))
     }
@@ -223,7 +225,7 @@ fn condition(selection: &Selection) -> String {
         "group_name = $1 AND (cardinality($2) = 0 OR id = ANY ($2)) \
          AND ($3 IS NULL OR topic = $3) AND ($4 IS NULL OR partition_index = $4) \
          AND ($5 IS NULL OR {time} >= $5) AND ($6 IS NULL OR {time} < $6) \
-         AND ($7 IS NULL OR strpos(lower(reason), lower($7)) > 0)"
+         AND ($7 IS NULL OR {DIGITS} ~ $7)"
     )
 }
 

@@ -18,7 +18,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Reflection serves this set; the code generator does not write it.
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     fs::write(out.join("rpc.rs"), rpcs(&descriptors))?;
-    tonic_prost_build::configure().bytes(".tenure.raft.v1").compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        .bytes(".tenure.raft.v1")
+        // prost omits these for a message with a list of messages.
+        .message_attribute(".tenure.v1.WorkReport", "#[derive(Eq, Hash)]")
+        .compile_fds(descriptors)?;
     Ok(())
 }
 

@@ -16,6 +16,12 @@ const RATE_WINDOW: Duration = Duration::from_secs(60);
 /// Dead letters within this interval are counted together, which bounds the memory.
 const RATE_STEP: Duration = Duration::from_secs(1);
 
+/// The size of each list in a report. Nodes refuse a heartbeat whose report exceeds 4096 bytes, of which the rest takes half.
+const LIST_BYTES_MAX: usize = 950;
+
+/// An upper bound of the bytes that an item of a list needs in addition to its texts.
+const ITEM_BYTES: usize = 56;
+
 /// Collects the figures that go with a consumer's heartbeats. Cheap to clone.
 ///
 /// A figure is repeated until it is replaced. Texts are truncated to 249 bytes.
@@ -44,6 +50,22 @@ pub struct RowQueue {
     pub oldest: Duration,
     /// Why the last attempt failed.
     pub last_error: String,
+}
+
+/// The records of one topic that no handler has selected.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SkippedRecords {
+    /// Their number since the last record that a handler selected.
+    pub in_a_row: u64,
+    /// Whether a handler has recently selected a record.
+    pub has_selected: bool,
+    /// The number of those that seemed meant for a handler and could not be stored; 0 if none is recent.
+    pub near_misses: u64,
+    /// Why the last record was not selected. Everyone who can observe the group can read it.
+    pub last: String,
+    /// The same for the last near miss.
+    pub last_near_miss: String,
 }
 
 /// The batches in progress, at most one per partition.
@@ -112,6 +134,14 @@ impl Reporter {
         self.0.lock().report.deferred = rows.map(RowQueue::to_wire);
     }
 
+    /// Sets the skipped records of each topic. If not all fit into a heartbeat, those with a problem are preferred.
+    pub fn set_skipped(&self, topics: &[(TopicName, SkippedRecords)]) {
+        let mut all: Vec<_> = topics.iter().map(|(topic, each)| each.to_wire(topic)).collect();
+        all.sort_by_key(|each| (each.near_misses == 0, each.has_selected));
+        self.0.lock().report.skipped =
+            fitting(all, |each| each.topic.len() + each.last.len() + each.last_near_miss.len());
+    }
+
     /// Sets the batches in progress; `None` if none is slow.
     pub fn set_slow_batches(&self, batches: Option<SlowBatches>) {
         self.0.lock().report.slow_batches = batches.map(|batches| v1::SlowBatches {
@@ -166,6 +196,30 @@ impl RowQueue {
             last_error: truncate(&self.last_error),
         }
     }
+}
+
+impl SkippedRecords {
+    fn to_wire(&self, topic: &TopicName) -> v1::SkippedRecords {
+        let text = |text: &str, is_needed| if is_needed { truncate(text) } else { String::new() };
+        v1::SkippedRecords {
+            topic: topic.to_string(),
+            in_a_row: self.in_a_row,
+            has_selected: self.has_selected,
+            near_misses: self.near_misses,
+            last: text(&self.last, !self.has_selected),
+            last_near_miss: text(&self.last_near_miss, self.near_misses > 0),
+        }
+    }
+}
+
+/// The leading items that fit into a list of a report.
+fn fitting<T>(items: Vec<T>, text_bytes: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut total = 0;
+    let fits = |item: &T| {
+        total += text_bytes(item) + ITEM_BYTES;
+        total <= LIST_BYTES_MAX
+    };
+    items.into_iter().take_while(fits).collect()
 }
 
 fn truncate(text: &str) -> String {

@@ -34,7 +34,7 @@ pub(crate) fn document(record: &[u8]) -> Result<Box<serde_json::value::RawValue>
 }
 
 /// Removes a byte order mark, or the schema ID of Confluent's JSON Schema serializer.
-fn without_prefix(record: &[u8]) -> Result<&[u8], &'static str> {
+pub(crate) fn without_prefix(record: &[u8]) -> Result<&[u8], &'static str> {
     match record {
         [0xef, 0xbb, 0xbf, json @ ..] => Ok(json),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{' | b'[', 0, ..] | [0, b'{' | b'[', ..] => {

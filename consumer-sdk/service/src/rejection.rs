@@ -128,6 +128,8 @@ pub(crate) enum Fate {
     Skipped,
     /// No handler selects a record from the topic. A row that an earlier pass has stored for it remains.
     Unselected(Unselected),
+    /// A dead letter for an unselected record that seems meant for a handler. It is no part of a streak.
+    NearMiss(String),
 }
 
 impl Fate {

@@ -1,5 +1,6 @@
 //! Selects among the handlers of one topic.
 
+mod near_miss;
 mod unselected;
 
 use std::collections::HashMap;
@@ -13,6 +14,7 @@ use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::Record;
 use tokio::sync::Semaphore;
 
+use self::near_miss::nearly_holds;
 pub(crate) use self::unselected::Unselected;
 use crate::delivery::Delivery;
 use crate::json;
@@ -151,8 +153,10 @@ impl<X: Send + 'static> Router<X> {
         Ok(None)
     }
 
-    fn unselected(&self) -> Unselected {
-        Unselected { conditions: Arc::clone(&self.conditions) }
+    fn unselected(&self, record: &Record) -> Unselected {
+        let mut each = self.branches.iter().map(|branch| branch.route.conditions());
+        let is_near_miss = each.any(|all| all.iter().all(|one| nearly_holds(one, record)));
+        Unselected { conditions: Arc::clone(&self.conditions), is_near_miss }
     }
 
     /// The entry as its branch knows it.
@@ -178,15 +182,15 @@ impl<X: Send + 'static> Route<X> for Router<X> {
             }
 
             // The result ends where a branch has stopped.
-            let merge = |selection| match selection {
+            let merge = |(selection, record): (Selection, &Arc<Delivery>)| match selection {
                 Ok(Some(at)) => {
                     let result: Result<Value, BoxError> = Iterator::next(&mut decoded[at])?;
                     Some(result.map(|value| Arc::new(Routed(at, value)) as Value))
                 }
-                Ok(None) => Some(Err(self.unselected().into())),
+                Ok(None) => Some(Err(self.unselected(record).into())),
                 Err(cause) => Some(Err(reject(format!("cannot decode JSON: {cause}")).into())),
             };
-            selections.into_iter().map_while(merge).collect()
+            selections.into_iter().zip(records).map_while(merge).collect()
         })
     }
 

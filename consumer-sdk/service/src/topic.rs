@@ -94,7 +94,8 @@ impl<T: Send + Sync + 'static, B> Topic<T, B> {
     /// Takes only the records whose header `name` is `value`. Repeat the call to accept several values.
     ///
     /// A topic may then have several handlers. The first one whose conditions all hold gets a record, and a record that
-    /// none takes is skipped without being decoded.
+    /// none takes is skipped without being decoded. If that record seems meant for one, for example because its header has
+    /// the value in quotes, it becomes a dead letter instead.
     #[must_use]
     pub fn when_header(mut self, name: impl Into<String>, value: impl AsRef<[u8]>) -> Self {
         Condition::Header(name.into(), vec![value.as_ref().to_vec()]).add_to(&mut self.conditions);

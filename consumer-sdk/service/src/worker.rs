@@ -5,6 +5,7 @@ mod due;
 mod locks;
 mod monitor;
 mod replays;
+mod skips;
 mod watchdog;
 mod work;
 
@@ -282,13 +283,24 @@ impl<X: Transaction> Owner<'_, X> {
                 items.push(match decoded {
                     Ok(value) => Item::Accepted(Entry { record, value, before: None }),
                     Err(error) => match Fate::of(&error, &self.worker.home, &record) {
-                        Some(fate) => Item::Settled { record, fate },
+                        Some(fate) => Item::Settled { fate: self.keeping(fate, &record), record },
                         None => return (items, Some(decoder_pause(&record, &error))),
                     },
                 });
             }
         }
         (items, None)
+    }
+
+    /// Makes a letter of a near miss, if one can be stored.
+    fn keeping(&self, fate: Fate, record: &Record) -> Fate {
+        if let Fate::Unselected(unselected) = &fate
+            && unselected.is_near_miss
+            && self.worker.dead_letters_in_a_row > 0
+        {
+            return Fate::NearMiss(unselected.reason(record));
+        }
+        fate
     }
 }
 

@@ -28,6 +28,7 @@ mod members;
 mod owned;
 mod problem;
 mod progress;
+mod skips;
 mod verdict;
 mod work;
 

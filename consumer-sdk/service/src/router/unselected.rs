@@ -18,6 +18,8 @@ const VALUE_CHARS_MAX: usize = 80;
 pub(crate) struct Unselected {
     /// One for each header and field that a handler of the topic examines.
     pub(super) conditions: Arc<[Condition]>,
+    /// Whether the record's shape suggests that it was meant for one of the handlers.
+    pub(crate) is_near_miss: bool,
 }
 
 impl Unselected {
@@ -48,7 +50,8 @@ impl Unselected {
 
 impl fmt::Display for Unselected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no handler selects the record")
+        let doubt = if self.is_near_miss { ", although it seems meant for one" } else { "" };
+        write!(f, "no handler selects the record{doubt}")
     }
 }
 

@@ -13,6 +13,7 @@ use tenure_sdk::source::Record;
 use tokio::time::{Instant, sleep};
 
 use super::locks;
+use super::skips::Skips;
 use crate::gauge::Gauge;
 use crate::home::Home;
 
@@ -26,6 +27,7 @@ const LOCK_REMEMBERED: Duration = Duration::from_secs(15);
 
 pub(crate) struct Monitor {
     pub(crate) reporter: Reporter,
+    pub(super) skips: Skips,
     reports_reasons: bool,
     batches: Mutex<HashMap<(Partition, Epoch), Batch>>,
     /// When the database last reported that no lock blocks this process.
@@ -49,7 +51,7 @@ pub(super) struct Step<'a> {
 impl Monitor {
     pub(super) fn new(reports_reasons: bool) -> Self {
         let (reporter, batches, unblocked_at) = Default::default();
-        Self { reporter, reports_reasons, batches, unblocked_at }
+        Self { reporter, skips: Skips::new(reports_reasons), reports_reasons, batches, unblocked_at }
     }
 
     /// Notes that a partition prepares records, or with `attempts` that it writes them.
@@ -83,6 +85,7 @@ impl Monitor {
         loop {
             sleep(INTERVAL).await;
             self.reporter.set_slow_batches(self.slow_batches());
+            self.reporter.set_skipped(&self.skips.report());
         }
     }
 

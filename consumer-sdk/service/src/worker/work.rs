@@ -55,14 +55,14 @@ impl<X: Transaction> Owner<'_, X> {
 
         let retry = match fate {
             Fate::Skipped | Fate::Unselected(_) => return Vec::new(),
-            Fate::Letter(reason) if self.worker.dead_letters_in_a_row > 0 => {
+            Fate::Letter(reason) | Fate::NearMiss(reason) if self.worker.dead_letters_in_a_row > 0 => {
                 return letters.put(record, reason).into();
             }
             Fate::Deferred(delay, reason) => {
                 Retry { delay: *delay, reason, attempts: record.attempt(), has_failed: false }
             }
             // Without dead letters, a record from the topic has stopped its partition instead.
-            Fate::Letter(reason) | Fate::Failed(reason) => {
+            Fate::Letter(reason) | Fate::NearMiss(reason) | Fate::Failed(reason) => {
                 let attempts = record.origin.earlier_attempts();
                 Retry { delay: FAILURE_DELAY, reason, attempts, has_failed: true }
             }
@@ -73,6 +73,7 @@ impl<X: Transaction> Owner<'_, X> {
     /// Reports what a transaction has committed, and runs its callbacks.
     pub(super) async fn after_commit(&mut self, items: &[Item]) {
         self.worker.outbox.wake();
+        self.worker.monitor.skips.note(&self.grant.topic, items);
 
         let mut counts = [
             ("tenure_consumer_dead_letters_total", 0),
@@ -90,12 +91,12 @@ impl<X: Transaction> Owner<'_, X> {
 
             let (topic, partition, offset) = (&record.topic, record.partition.index, record.offset);
             match fate {
-                Fate::Letter(reason) if self.worker.dead_letters_in_a_row > 0 => {
+                Fate::Letter(reason) | Fate::NearMiss(reason) if self.worker.dead_letters_in_a_row > 0 => {
                     tracing::warn!(%topic, %partition, %offset, reason, "record became a dead letter");
                     self.worker.monitor.dead_letter(record, reason);
                     counts[0].1 += 1;
                 }
-                Fate::Letter(error) | Fate::Failed(error) => {
+                Fate::Letter(error) | Fate::NearMiss(error) | Fate::Failed(error) => {
                     debug_assert_ne!(record.origin, Origin::Topic);
                     tracing::warn!(%topic, %partition, %offset, error, "a deferred record failed, and is retried");
                 }

@@ -208,6 +208,10 @@ impl Scene {
         self.held.end_offset = Some(12);
     }
 
+    fn skips(&mut self, records: v1::SkippedRecords) {
+        self.work().skipped = vec![v1::SkippedRecords { topic: "orders".to_owned(), ..records }];
+    }
+
     fn work(&mut self) -> &mut v1::WorkReport {
         Arc::make_mut(self.status.work.get_or_insert_default())
     }
@@ -347,6 +351,16 @@ const CASES: &[Case] = &[
         |scene| scene.work().deferred = Some(v1::RowQueue { overdue: 2, ..Default::default() }),
         Problem::DeferredStuck,
         "2 are overdue",
+    ),
+    (
+        |scene| scene.skips(v1::SkippedRecords { near_misses: 2, ..Default::default() }),
+        Problem::NearMisses,
+        "records of orders that seemed meant for a handler were skipped, 2 in all",
+    ),
+    (
+        |scene| scene.skips(v1::SkippedRecords { in_a_row: 5, ..Default::default() }),
+        Problem::AllSkipped,
+        "no handler has selected any of the last 5 records of orders",
     ),
     (
         |scene| {

@@ -36,6 +36,7 @@ impl Known<'_> {
         }
         all.extend(group.members.iter().filter_map(|(name, member)| self.of_member(name, member)));
         all.extend([self.of_refused_join(), self.of_moves(), self.of_work()].into_iter().flatten());
+        all.extend(self.of_skips());
         all.into_iter().min()
     }
 

@@ -1,0 +1,189 @@
+//! Recognizes a record that fails a condition only because of how its producer writes a header or a field.
+//!
+//! A mistake here makes a dead letter and never calls a handler, so the rules are generous.
+
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+use tenure_sdk::source::Record;
+
+use super::{Condition, header};
+use crate::json;
+
+/// How many strings, arrays and objects around a value are opened.
+const WRAPPERS_MAX: u8 = 4;
+
+/// Precedes the name of a CloudEvents attribute that is a header.
+const CLOUD_EVENTS: &str = "ce_";
+
+/// Whether `condition` holds, or would if the record were written differently.
+pub(super) fn nearly_holds(condition: &Condition, record: &Record) -> bool {
+    match condition {
+        Condition::Header(name, values) => {
+            let wanted: Vec<_> = values.iter().map(Vec::as_slice).collect();
+            let attribute = name.strip_prefix(CLOUD_EVENTS).filter(|_| is_structured(record));
+            in_headers(record, name, &wanted)
+                || attribute.is_some_and(|attribute| in_value(record, attribute, &wanted))
+        }
+        Condition::Field(path, values) => {
+            let wanted: Vec<_> = values.iter().map(String::as_bytes).collect();
+            let is_attribute = || in_headers(record, &format!("{CLOUD_EVENTS}{path}"), &wanted);
+            record.value.is_some() && (in_value(record, path, &wanted) || is_attribute())
+        }
+    }
+}
+
+/// Whether the record is a CloudEvent whose attributes are in its value.
+fn is_structured(record: &Record) -> bool {
+    header(record, "content-type").is_some_and(|kind| kind.starts_with(b"application/cloudevents"))
+}
+
+fn in_headers(record: &Record, name: &str, wanted: &[&[u8]]) -> bool {
+    let named = record.headers.iter().filter(|(found, _)| is_same_name(found, name));
+    named.filter_map(|(_, value)| value.as_deref()).any(|found| resembles_any(found, wanted))
+}
+
+fn in_value(record: &Record, path: &str, wanted: &[&[u8]]) -> bool {
+    let value = record.value.as_deref().and_then(|value| json::without_prefix(value).ok());
+    value.is_some_and(|json| in_json(json, path, wanted, WRAPPERS_MAX))
+}
+
+/// Follows `path`, also into arrays, into strings that hold JSON, and into Connect's envelope.
+fn in_json(json: &[u8], path: &str, wanted: &[&[u8]], wrappers: u8) -> bool {
+    let inside = |json: &[u8]| wrappers > 0 && in_json(json, path, wanted, wrappers - 1);
+
+    match Json::parse(json) {
+        Json::Object(members) => members.iter().any(|(name, value)| {
+            let is_payload = name == "payload" && members.iter().any(|(name, _)| name == "schema");
+            let is_found = after_name(path, name).is_some_and(|rest| match rest {
+                "" => resembles_any(value.get().as_bytes(), wanted),
+                rest => in_json(value.get().as_bytes(), rest, wanted, wrappers),
+            });
+            is_found || (is_payload && inside(value.get().as_bytes()))
+        }),
+        Json::Array(items) => items.iter().any(|item| inside(item.get().as_bytes())),
+        Json::String(text) => {
+            inside(text.as_bytes()) || STANDARD.decode(&text).is_ok_and(|bytes| inside(&bytes))
+        }
+        Json::Other => false,
+    }
+}
+
+/// The rest of `path` after the member `name`, which may contain dots itself.
+fn after_name<'p>(path: &'p str, name: &str) -> Option<&'p str> {
+    let mut ends = path.match_indices('.').map(|(at, _)| at).chain([path.len()]);
+    let end = ends.find(|end| is_same_name(&path[..*end], name))?;
+    Some(path.get(end + 1..).unwrap_or_default())
+}
+
+fn is_same_name(one: &str, other: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = u8> {
+        name.bytes().filter(|byte| !b"-_".contains(byte)).map(|byte| byte.to_ascii_lowercase())
+    }
+    letters(one).eq(letters(other))
+}
+
+fn resembles_any(found: &[u8], wanted: &[&[u8]]) -> bool {
+    let text = as_text(found);
+    let resembles_text = |wanted: &str| {
+        is_binary_integer(found, wanted) || resembles(&text, wanted.trim_matches('"'), WRAPPERS_MAX)
+    };
+    wanted.iter().any(|wanted| found == *wanted || str::from_utf8(wanted).is_ok_and(resembles_text))
+}
+
+/// Removes the framing of a string in AMQP, in Java's serialization, and in UTF-16.
+fn as_text(bytes: &[u8]) -> String {
+    let unframed = match bytes {
+        [0xa1 | 0xa3, _, text @ ..]
+        | [0xac, 0xed, 0, 5, b't', _, _, text @ ..]
+        | [0xff, 0xfe, text @ ..]
+        | [0xfe, 0xff, text @ ..] => text,
+        _ => bytes,
+    };
+    String::from_utf8_lossy(unframed).replace(['\0', '\u{feff}'], "")
+}
+
+fn is_binary_integer(found: &[u8], wanted: &str) -> bool {
+    let is_same = |number: i64| {
+        let bytes = number.to_le_bytes().into_iter().take(found.len());
+        bytes.clone().eq(found.iter().copied()) || bytes.rev().eq(found.iter().copied())
+    };
+    [4, 8].contains(&found.len()) && wanted.parse().is_ok_and(is_same)
+}
+
+/// Looks for `wanted` inside of quotes, arrays, objects and lists.
+fn resembles(found: &str, wanted: &str, wrappers: u8) -> bool {
+    let inside = |found: &str| wrappers > 0 && resembles(found, wanted, wrappers - 1);
+
+    is_same_value(found, wanted)
+        || match Json::parse(found.as_bytes()) {
+            Json::Object(members) => members.iter().any(|(_, value)| inside(value.get())),
+            Json::Array(items) => items.iter().any(|item| inside(item.get())),
+            Json::String(text) => inside(&text),
+            Json::Other => found.split([';', ',']).any(|part| is_same_value(part, wanted)),
+        }
+}
+
+fn is_same_value(found: &str, wanted: &str) -> bool {
+    let (found, wanted) = (found.trim(), wanted.trim());
+    found.eq_ignore_ascii_case(wanted)
+        || is_same_number(found, wanted)
+        || is_qualified(found, wanted)
+}
+
+fn is_same_number(one: &str, other: &str) -> bool {
+    if let (Ok(one), Ok(other)) = (one.parse::<i128>(), other.parse::<i128>()) {
+        return one == other;
+    }
+    let both = one.parse::<f64>().ok().zip(other.parse::<f64>().ok());
+    both.is_some_and(|(one, other)| one.total_cmp(&other).is_eq())
+}
+
+/// Only the name of a class counts, because `user.created` is another type than `created`.
+fn is_qualified(found: &str, class: &str) -> bool {
+    class.starts_with(char::is_uppercase)
+        && found.strip_suffix(class).is_some_and(|scope| scope.ends_with(['.', ':', '$', '+']))
+}
+
+/// The outermost level of a JSON text.
+enum Json<'a> {
+    /// Includes repeated names.
+    Object(Vec<(String, &'a RawValue)>),
+    Array(Vec<&'a RawValue>),
+    String(String),
+    /// Another value, or no JSON at all.
+    Other,
+}
+
+impl<'a> Json<'a> {
+    fn parse(text: &'a [u8]) -> Self {
+        let parsed = match text.trim_ascii_start().first() {
+            Some(b'{') => serde_json::Deserializer::from_slice(text).deserialize_map(Members),
+            Some(b'[') => serde_json::from_slice(text).map(Self::Array),
+            Some(b'"') => serde_json::from_slice(text).map(Self::String),
+            _ => Ok(Self::Other),
+        };
+        parsed.unwrap_or(Self::Other)
+    }
+}
+
+struct Members;
+
+impl<'de> Visitor<'de> for Members {
+    type Value = Json<'de>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json<'de>, A::Error> {
+        let mut members = Vec::new();
+        while let Some(member) = map.next_entry()? {
+            members.push(member);
+        }
+        Ok(Json::Object(members))
+    }
+}

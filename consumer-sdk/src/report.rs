@@ -52,6 +52,24 @@ pub struct RowQueue {
     pub last_error: String,
 }
 
+/// Rows that a service has stored in its database.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredRows {
+    /// Their group.
+    pub group: String,
+    /// Their topic; empty for all topics of another group.
+    pub topic: String,
+    /// The number of deferred records.
+    pub deferred: u64,
+    /// The number of dead letters.
+    pub dead_letters: u64,
+    /// The number of outbox rows. Those of a topic are not combined with its records.
+    pub outbox: u64,
+    /// The number of deferred and outbox rows that should be finished by now.
+    pub overdue: u64,
+}
+
 /// The records of one topic that no handler has selected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -134,6 +152,13 @@ impl Reporter {
         self.0.lock().report.deferred = rows.map(RowQueue::to_wire);
     }
 
+    /// Sets the rows that this member does not serve. If not all fit into a heartbeat, overdue ones are preferred.
+    pub fn set_unserved(&self, rows: &[StoredRows]) {
+        let mut all: Vec<_> = rows.iter().map(StoredRows::to_wire).collect();
+        all.sort_by_key(|rows| (rows.overdue == 0, rows.topic.is_empty(), rows.deferred == 0));
+        self.0.lock().report.unserved = fitting(all, |rows| rows.group.len() + rows.topic.len());
+    }
+
     /// Sets the skipped records of each topic. If not all fit into a heartbeat, those with a problem are preferred.
     pub fn set_skipped(&self, topics: &[(TopicName, SkippedRecords)]) {
         let mut all: Vec<_> = topics.iter().map(|(topic, each)| each.to_wire(topic)).collect();
@@ -194,6 +219,19 @@ impl RowQueue {
             overdue: self.overdue,
             oldest_ms: millis(self.oldest),
             last_error: truncate(&self.last_error),
+        }
+    }
+}
+
+impl StoredRows {
+    fn to_wire(&self) -> v1::StoredRows {
+        v1::StoredRows {
+            group: truncate(&self.group),
+            topic: truncate(&self.topic),
+            deferred: self.deferred,
+            dead_letters: self.dead_letters,
+            outbox: self.outbox,
+            overdue: self.overdue,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tenure_model::{ErrorCode, GroupId, TopicName};
 use tenure_proto::v1;
 
 use crate::client::operator::{OperatorArgs, context};
@@ -9,6 +10,9 @@ use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 use crate::render::tables::home;
 use crate::render::{complain, line};
+use crate::sinks::stored::{DatabaseArgs, Stored};
+
+const ROWS: &str = "deferred records, dead letters and outbox rows, which stay in the database";
 
 /// Delete an unused group or topic and its offsets.
 #[derive(Debug, Subcommand)]
@@ -26,6 +30,8 @@ pub(crate) struct DeleteGroupArgs {
     /// Name of the group.
     pub(crate) group: String,
     #[command(flatten)]
+    rows: RowsArgs,
+    #[command(flatten)]
     pub(crate) operator: OperatorArgs,
 }
 
@@ -36,7 +42,18 @@ pub(crate) struct DeleteTopicArgs {
     /// Name of the topic, or of the lock or schedule.
     pub(crate) topic: String,
     #[command(flatten)]
+    rows: RowsArgs,
+    #[command(flatten)]
     pub(crate) operator: OperatorArgs,
+}
+
+#[derive(Debug, Args)]
+struct RowsArgs {
+    #[command(flatten)]
+    database: DatabaseArgs,
+    /// Proceed although the database holds deferred records, dead letters or outbox rows. They stay there.
+    #[arg(long)]
+    leave_rows: bool,
 }
 
 pub(crate) async fn run(command: &DeleteCommand) -> Result<(), Failure> {
@@ -47,7 +64,7 @@ pub(crate) async fn run(command: &DeleteCommand) -> Result<(), Failure> {
                 context: Some(context(&args.operator)),
                 group: args.group.clone(),
             };
-            let warning = former_owners(&cluster, &args.group, None).await;
+            let warning = check(&cluster, &args.rows, &args.group, None).await?;
             let response = cluster.change(Operator::delete_group, request).await?;
             warning.into_iter().for_each(complain);
             report(&cluster, &args.operator, &format!("group {}", args.group), &response);
@@ -59,7 +76,7 @@ pub(crate) async fn run(command: &DeleteCommand) -> Result<(), Failure> {
                 group: args.group.clone(),
                 topic: args.topic.clone(),
             };
-            let warning = former_owners(&cluster, &args.group, Some(&args.topic)).await;
+            let warning = check(&cluster, &args.rows, &args.group, Some(&args.topic)).await?;
             let response = cluster.change(Operator::delete_topic, request).await?;
             warning.into_iter().for_each(complain);
             let what = format!("topic {} of group {}", args.topic, args.group);
@@ -69,9 +86,47 @@ pub(crate) async fn run(command: &DeleteCommand) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A warning if a member that is cut off may outlive the deletion. The deletion itself reports any error.
-async fn former_owners(cluster: &Cluster, group: &str, topic: Option<&str>) -> Option<String> {
-    let partitions = cluster.describe(group).await.ok()?.partitions;
+/// Fails if stored rows would be left behind, and returns a warning for after the deletion.
+async fn check(
+    cluster: &Cluster,
+    args: &RowsArgs,
+    name: &str,
+    topic: Option<&str>,
+) -> Result<Option<String>, Failure> {
+    let group = match cluster.describe(name).await {
+        Ok(group) => group,
+        // The deletion reports any error itself, or repeats the response to an earlier request.
+        Err(failure) if failure.has_code(ErrorCode::UnknownGroup) => return Ok(None),
+        Err(_) => return Ok(Some(format!("note: not checked: {ROWS}"))),
+    };
+
+    // A group or topic that is in use keeps its position.
+    let reads = |topics: &[String]| topic.is_none_or(|topic| topics.iter().any(|own| own == topic));
+    if !group.members.iter().any(|member| reads(&member.topics)) {
+        check_rows(args, &GroupId::new(name).map_err(Failure::usage)?, &group, topic).await?;
+    }
+    Ok(former_owners(&group.partitions, topic))
+}
+
+async fn check_rows(
+    args: &RowsArgs,
+    id: &GroupId,
+    group: &v1::DescribeGroupResponse,
+    topic: Option<&str>,
+) -> Result<(), Failure> {
+    let Some(database) = args.database.open(id, group, ROWS).await? else { return Ok(()) };
+    // The deletion refuses an invalid name.
+    let Ok(topic) = topic.map(TopicName::new).transpose() else { return Ok(()) };
+
+    let mut stored = Stored::count(&database, id, topic.as_slice()).await?;
+    if topic.is_some() {
+        stored.outbox = 0;
+    }
+    stored.require_none(id, args.leave_rows, "or repeat with --leave-rows")
+}
+
+/// A warning if a member that is cut off may outlive the deletion.
+fn former_owners(partitions: &[v1::PartitionInfo], topic: Option<&str>) -> Option<String> {
     let deleted = partitions.iter().filter(|info| topic.is_none_or(|topic| info.topic == topic));
     let count = deleted.filter(|info| info.former_owner_may_write && !info.replaced).count();
 

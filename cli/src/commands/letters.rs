@@ -12,13 +12,11 @@ use tenure_model::{GroupId, TopicName};
 
 use self::store::{Change, Store};
 use crate::error::Failure;
-use crate::input::address::{Address, Ways};
+use crate::input::address::Address;
 use crate::input::time::unix_ms;
 use crate::render::{Output, count, line, structured};
 use crate::sinks::SinkUrl;
-
-const URL: Ways =
-    Ways { argument: "--database", file: "--database-file", variable: "DATABASE_URL" };
+use crate::sinks::stored::DATABASE;
 
 /// List, retry or discard the dead letters of a service on PostgreSQL.
 #[derive(Debug, Subcommand)]
@@ -205,7 +203,7 @@ async fn change(args: &ChangeArgs, change: Change) -> Result<(), Failure> {
 }
 
 async fn open(target: &TargetArgs) -> Result<Store, Failure> {
-    let url = URL.find(target.database.as_ref(), target.database_file.as_deref())?;
+    let url = DATABASE.find(target.database.as_ref(), target.database_file.as_deref())?;
     let url = url.ok_or_else(|| {
         Failure::usage(
             "name the service's database with --database, --database-file or DATABASE_URL",

@@ -29,6 +29,7 @@ use crate::render::refresh::repeat;
 use crate::render::reset::reset_state;
 use crate::render::tables::{lag_cells, partition_name, reset_json, stands_still};
 use crate::render::{Table, line, optional, or_dash, shown, when};
+use crate::sinks::stored::{may_have_rows, note_unchecked};
 
 /// Show and change the offsets of a group.
 #[derive(Debug, Subcommand)]
@@ -224,6 +225,11 @@ async fn reset(args: &ResetArgs) -> Result<(), Failure> {
         Some(kafka) => find_in_kafka(args, kafka, &before, &targets).await?,
         None => HashMap::new(),
     };
+    if may_have_rows(&before) {
+        let advice = "if the group is a service, those before the new offset remain, and `tenure letters` lists them";
+        note_unchecked("deferred records and dead letters", advice);
+    }
+
     let shift = if let Some(Place::Shift(shift)) = target.place() { Some(shift) } else { None };
     Reset { cluster: &cluster, operator, group, names: &names, targets, shift }
         .run(&before, &resolved)

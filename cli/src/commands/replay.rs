@@ -1,5 +1,7 @@
 //! `tenure replay`: finds the records that certain members have handled, and has them handled again.
 
+mod retried;
+
 use std::collections::HashMap;
 
 use clap::Args;
@@ -19,12 +21,15 @@ use crate::input::label::label;
 use crate::input::time::unix_ms;
 use crate::render::tables::partition_name;
 use crate::render::{Table, complain, line, optional, or_dash, shown, some_of, time, when};
+use crate::sinks::stored::DatabaseArgs;
 
 /// Reprocess the records handled by selected members, such as a bad release.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each partition returns to the first such record. Later records that other members handled are reprocessed too; \
 --dry-run counts them. `tenure offsets undo` reverts a replay.
+
+The deferred records and retried letters that a service has handled are found only with its database.
 
 Exit codes: 0 done; 1 refused, or no records match; 3 no response, or some offsets have not moved yet; 8 the \
 history of the listed partitions is too short to find all records.
@@ -39,6 +44,8 @@ pub(crate) struct ReplayArgs {
     /// Only partitions of this topic. Default: all of the group.
     #[arg(long)]
     pub(crate) topic: Option<String>,
+    #[command(flatten)]
+    database: DatabaseArgs,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
 }
@@ -74,7 +81,11 @@ pub(crate) async fn run(args: &ReplayArgs) -> Result<(), Failure> {
     };
     // The last part of a request is not full: where it is there, all was asked for.
     let is_whole = !places.len().is_multiple_of(REQUEST_PARTITIONS_MAX);
-    let found = if is_whole { Vec::new() } else { find(&cluster, args).await? };
+    let mut found = Vec::new();
+    if !is_whole {
+        found = find(&cluster, args).await?;
+        retried::add_to(&mut found, &cluster, args, &group).await?;
+    }
     if found.is_empty() && places.is_empty() {
         let message = format!(
             "{} handled no records, or all of them are reprocessed or pending already\n\

@@ -13,7 +13,7 @@ use crate::render::history::{grant_json, grants_table};
 use crate::render::metadata::Metadata;
 use crate::render::tables::{
     diagnosis_json, member_json, members_table, partition_facts, partitions_json, partitions_table,
-    summary_json, urgency,
+    stored_rows_json, stored_rows_table, summary_json, urgency,
 };
 use crate::render::{count, line, shown};
 
@@ -53,6 +53,8 @@ struct Evidence {
     members: Vec<v1::MemberInfo>,
     /// Of one partition alone.
     grants: Option<Vec<v1::GrantRecord>>,
+    /// Of the group alone. A more severe problem must not hide them.
+    unserved_rows: Vec<v1::StoredRows>,
     /// Why it is where it is.
     why: String,
     /// What to do if the subject has no problem itself.
@@ -71,6 +73,7 @@ pub(crate) async fn run(args: &WhyArgs) -> Result<(), Failure> {
     let json = json!({
         "diagnosis": diagnosis_json(found.diagnosis.as_ref()),
         "why": found.why,
+        "unserved_rows": stored_rows_json(&found.unserved_rows),
         "members": found.members.iter().map(member_json).collect::<Vec<_>>(),
         "grants": found.grants.iter().flatten().map(grant_json).collect::<Vec<_>>(),
     });
@@ -107,6 +110,10 @@ impl Evidence {
         if !self.members.is_empty() {
             line("");
             members_table(&self.members, wide);
+        }
+        if !self.unserved_rows.is_empty() {
+            line("\ndeferred records, dead letters and outbox rows that no process serves:");
+            stored_rows_table(&self.unserved_rows);
         }
         if let Some(grants) = &self.grants {
             line("");
@@ -188,7 +195,7 @@ const fn is_reported(info: &v1::PartitionInfo) -> bool {
 /// The partitions and members that have a problem.
 async fn of_group(cluster: &Cluster, group: &str) -> Result<Evidence, Failure> {
     let query = v1::QueryGroupRequest { only_problems: true, ..whole(group) };
-    let v1::DescribeGroupResponse { diagnosis, mut partitions, mut members, .. } =
+    let v1::DescribeGroupResponse { diagnosis, mut partitions, mut members, summary, .. } =
         cluster.query(query).await?;
 
     let is_known = are_reported(&partitions);
@@ -200,6 +207,7 @@ async fn of_group(cluster: &Cluster, group: &str) -> Result<Evidence, Failure> {
         partitions,
         members,
         grants: None,
+        unserved_rows: summary.unwrap_or_default().unserved_rows,
         why: String::new(),
         next: None,
     })
@@ -232,6 +240,7 @@ async fn of_member(cluster: &Cluster, group: &str, name: &str) -> Result<Evidenc
         partitions,
         members: vec![member.clone()],
         grants: None,
+        unserved_rows: Vec::new(),
         why: String::new(),
         next: None,
     })
@@ -265,6 +274,7 @@ async fn of_partition(cluster: &Cluster, group: &str, name: &str) -> Result<Evid
         partitions: vec![info],
         members,
         grants,
+        unserved_rows: Vec::new(),
         why,
         next,
     })

@@ -104,6 +104,30 @@ fn dead_letters_cell(letters: Option<&v1::DeadLetters>) -> String {
     }
 }
 
+pub(crate) fn stored_rows_json(all: &[v1::StoredRows]) -> Value {
+    let each = all.iter().map(|rows| {
+        json!({
+            "group": rows.group,
+            "topic": (!rows.topic.is_empty()).then_some(&rows.topic),
+            "deferred": rows.deferred,
+            "dead_letters": rows.dead_letters,
+            "outbox": rows.outbox,
+            "overdue": rows.overdue,
+        })
+    });
+    each.collect()
+}
+
+pub(crate) fn stored_rows_table(all: &[v1::StoredRows]) {
+    let mut table = Table::new(&["GROUP", "TOPIC", "DEFERRED", "LETTERS", "OUTBOX", "OVERDUE"]);
+    for rows in all {
+        let counts = [rows.deferred, rows.dead_letters, rows.outbox, rows.overdue];
+        let names = [rows.group.clone(), or_dash(&rows.topic)];
+        table.row(names.into_iter().chain(counts.map(|count| count.to_string())).collect());
+    }
+    table.print();
+}
+
 fn rows_json(rows: &v1::RowQueue) -> Value {
     json!({
         "pending": rows.pending,
@@ -205,6 +229,7 @@ pub(crate) fn summary_json(group: &v1::GroupSummary) -> Value {
         "dead_letters": group.dead_letters.as_ref().map(dead_letters_json),
         "outbox": group.outbox.as_ref().map(rows_json),
         "deferred": group.deferred.as_ref().map(rows_json),
+        "unserved_rows": stored_rows_json(&group.unserved_rows),
         "paused": group.paused,
         "fence": group.fence.as_ref().map(|fence| json!({
             "actor": fence.actor,

@@ -44,6 +44,13 @@ impl SinkUrl {
         Ok(database)
     }
 
+    /// Connects without requiring the privilege to write.
+    pub(super) async fn open_to_read(self, table: &str) -> Result<Database, Failure> {
+        self.check_table(table)?;
+        let name = self.kind().to_owned();
+        Box::pin(self.connect(name, table.to_owned())).await
+    }
+
     async fn connect(self, name: String, table: String) -> Result<Database, Failure> {
         let unsupported = || {
             Failure::usage("this command connects to PostgreSQL, MySQL, SQLite and Redis only")

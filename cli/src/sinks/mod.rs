@@ -6,12 +6,14 @@ mod kafka;
 #[cfg(feature = "sink-mysql")]
 mod mysql;
 mod postgres;
+mod query;
 #[cfg(feature = "sink-redis")]
 mod redis;
 mod report;
 mod sqlite;
 #[cfg(feature = "sink-object-store")]
 pub(crate) mod store;
+pub(crate) mod stored;
 mod trial;
 mod url;
 

@@ -8,6 +8,7 @@ TABLES = frozenset(
         "tenure_fence_leader_epoch",
         "tenure_dead_letter",
         "tenure_deferred",
+        "tenure_retried",
         "tenure_outbox",
         "tenure_outbox_topic",
     }

@@ -15,7 +15,6 @@ use crate::letter_table::{DeadLetter, LetterTable, decode};
 use crate::rejection::{Fate, describe};
 use crate::route::{Entry, Route, Work};
 use crate::router::Unselected;
-use crate::testing;
 use crate::worker::Worker;
 
 /// The dead letters of a service. Needs only the database, and works while the service runs elsewhere.
@@ -109,8 +108,8 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
         let Record { partition, topic, offset, .. } = self.get(id).await?.record;
         let resource = Resource::of_partition(&self.worker.group, partition);
         let fence = self.worker.home.read(&Grant { resource, ..placeholder() }).await?;
-        let is_from_drill = partition.topic_id == testing::topic_id(topic.as_str());
-        if fence.and_then(|fence| fence.next_offset) <= Some(offset) && !is_from_drill {
+        // A letter has no fence if it is from a drill, or from a previous topic ID and another group name.
+        if fence.is_some_and(|fence| fence.next_offset <= Some(offset)) {
             return Err("the group's offset is before it, so the service will read it again".into());
         }
 

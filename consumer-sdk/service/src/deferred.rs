@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::deferred_table::{DeferredTable, TABLE};
 use crate::home::Home;
-use crate::letter_table::Dialect;
 
 /// The shortest and the longest pause between two polls of the table.
 const POLL_MIN: Duration = Duration::from_millis(50);
@@ -75,12 +74,7 @@ impl Deferred {
             return Ok(());
         }
 
-        let script = match self.table.rows.dialect {
-            Dialect::Postgres => "what `tenure sink sql postgres --deferred` prints".to_owned(),
-            Dialect::Mysql | Dialect::Sqlite => {
-                self.table.create().split_whitespace().collect::<Vec<_>>().join(" ")
-            }
-        };
+        let script = self.table.rows.dialect.setup_advice(&self.table.create());
         Err(SinkError::Misconfigured(format!(
             "a record was deferred, but the role can neither use nor create the table {TABLE}, on which it needs \
              SELECT, INSERT and DELETE: have an administrator run {script}"

@@ -79,16 +79,7 @@ impl DeferredTable {
 
     /// Returns a row if the table exists and this role may use it. Never fails for the lack of either.
     pub(crate) fn select_usable(&self) -> String {
-        match self.rows.dialect {
-            Dialect::Postgres => format!(
-                "SELECT 1 FROM unnest(ARRAY['SELECT', 'INSERT', 'DELETE']) AS privilege \
-                 HAVING bool_and(has_table_privilege(to_regclass('{TABLE}'), privilege))"
-            ),
-            Dialect::Mysql => format!(
-                "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '{TABLE}'"
-            ),
-            Dialect::Sqlite => format!("SELECT 1 FROM sqlite_master WHERE name = '{TABLE}'"),
-        }
+        self.rows.dialect.select_usable(TABLE, &["SELECT", "INSERT", "DELETE"])
     }
 
     /// Stores a record. After an offset reset it replaces the earlier one.
@@ -204,12 +195,6 @@ impl DeferredTable {
     }
 
     const fn now_ms(&self) -> &'static str {
-        match self.rows.dialect {
-            Dialect::Postgres => "(extract(epoch FROM now()) * 1000)::bigint",
-            Dialect::Mysql => {
-                "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)"
-            }
-            Dialect::Sqlite => "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)",
-        }
+        self.rows.dialect.now_ms()
     }
 }

@@ -66,6 +66,37 @@ impl Dialect {
         }
     }
 
+    /// Returns a row if the table exists and this role may use it. Never fails for the lack of either.
+    pub(crate) fn select_usable(self, table: &str, privileges: &[&str]) -> String {
+        match self {
+            Self::Postgres => format!(
+                "SELECT 1 FROM unnest(ARRAY['{}']) AS privilege \
+                 HAVING bool_and(has_table_privilege(to_regclass('{table}'), privilege))",
+                privileges.join("', '")
+            ),
+            Self::Mysql => format!(
+                "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '{table}'"
+            ),
+            Self::Sqlite => format!("SELECT 1 FROM sqlite_master WHERE name = '{table}'"),
+        }
+    }
+
+    /// What an administrator runs to create a table for deferred records, on one line.
+    pub(crate) fn setup_advice(self, script: &str) -> String {
+        match self {
+            Self::Postgres => "what `tenure sink sql postgres --deferred` prints".to_owned(),
+            Self::Mysql | Self::Sqlite => script.split_whitespace().collect::<Vec<_>>().join(" "),
+        }
+    }
+
+    pub(crate) const fn now_ms(self) -> &'static str {
+        match self {
+            Self::Postgres => "(extract(epoch FROM now()) * 1000)::bigint",
+            Self::Mysql => "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)",
+            Self::Sqlite => "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)",
+        }
+    }
+
     fn hex(self, column: &str) -> String {
         match self {
             Self::Postgres => format!("encode({column}, 'hex')"),

@@ -20,6 +20,7 @@ mod outbox;
 mod permits;
 mod probes;
 mod rejection;
+mod retried;
 mod route;
 mod router;
 mod service;
@@ -31,6 +32,7 @@ pub mod testing;
 mod topic;
 #[cfg(feature = "opentelemetry")]
 mod trace;
+mod unserved;
 mod worker;
 
 pub use anyhow::{Error, Result};

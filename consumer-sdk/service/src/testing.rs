@@ -160,7 +160,7 @@ impl std::fmt::Debug for Drill {
 }
 
 /// The ID of a topic in a drill.
-pub(crate) fn topic_id(topic: &str) -> TopicId {
+fn topic_id(topic: &str) -> TopicId {
     TopicId::of_text(&format!("drill/{topic}"))
 }
 

@@ -36,6 +36,7 @@ use crate::letter_table::{Dialect, LetterTable};
 use crate::outbox::Outbox;
 use crate::permits::Permits;
 use crate::rejection::{self, Fate};
+use crate::retried::Retried;
 use crate::route::{Entry, Item, Route, Work};
 use crate::settings::Settings;
 
@@ -53,6 +54,7 @@ pub(crate) struct Worker<X: Transaction> {
     pub(crate) group: GroupId,
     pub(crate) letters: Option<LetterTable>,
     pub(crate) deferred: Option<Deferred>,
+    retried: Option<Retried>,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) monitor: Monitor,
     pub(crate) attempts_max: u32,
@@ -101,6 +103,7 @@ impl<X: Transaction> Worker<X> {
             letters: dialect.map(|dialect| LetterTable::new(dialect, &settings.group)),
             deferred: dialect
                 .map(|dialect| Deferred::new(DeferredTable::new(dialect, &settings.group))),
+            retried: dialect.map(|dialect| Retried::new(dialect, &settings.group)),
             outbox: Arc::new(Outbox::new(&settings.group, Vec::new())),
             // Without a database nothing counts the attempts.
             attempts_max: dialect.map_or(u32::MAX, |_| settings.attempts_max),
@@ -129,6 +132,10 @@ impl<X: Transaction> Worker<X> {
     ) -> Work<X> {
         let (route, outbox) = (Arc::clone(route), Arc::clone(&self.outbox));
         Work { route, entries, statements, is_urgent, attempts: Arc::default(), outbox }
+    }
+
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicName> {
+        self.topics.keys()
     }
 
     pub(crate) fn topic(&self, name: &TopicName) -> anyhow::Result<&Subscription<X>> {

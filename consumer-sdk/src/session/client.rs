@@ -416,8 +416,11 @@ impl CoordinatorClient {
         group: &GroupId,
         deadline: Duration,
     ) -> Result<Subscriptions, CallError> {
-        let request =
-            v1::QueryGroupRequest { group: group.to_string(), overview: true, ..Default::default() };
+        let request = v1::QueryGroupRequest {
+            group: group.to_string(),
+            overview: true,
+            ..Default::default()
+        };
         let response = self
             .call(Repeat::Safe, deadline, |channel| {
                 let request = request.clone();

@@ -19,7 +19,8 @@ mod wire;
 
 pub(crate) use client::Verdict;
 pub use client::{
-    CallError, CommittedOffset, CoordinatorClient, OffsetCommit, Refused, Repeat, Subscriptions, VerifyOk,
+    CallError, CommittedOffset, CoordinatorClient, OffsetCommit, Refused, Repeat, Subscriptions,
+    VerifyOk,
 };
 pub(crate) use config::Extensions;
 pub use config::SessionConfig;

@@ -70,6 +70,7 @@ fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1
         dead_letters: known.dead_letters(),
         outbox: known.outbox(),
         deferred: known.deferred(),
+        unserved_rows: known.unserved_rows(),
     }
 }
 

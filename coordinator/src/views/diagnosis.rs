@@ -29,6 +29,7 @@ mod owned;
 mod problem;
 mod progress;
 mod skips;
+mod unserved;
 mod verdict;
 mod work;
 

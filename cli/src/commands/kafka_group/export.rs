@@ -11,11 +11,15 @@ use crate::client::kafka::KafkaArgs;
 use crate::client::{Cluster, QueryArgs};
 use crate::error::Failure;
 use crate::render::{Table, line, optional};
+use crate::sinks::stored::{Stored, move_records, note_unchecked};
 
 /// Export the committed offsets of a group to a Kafka consumer group.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 With --apply, the command fences all previous owners at the home before it reads the offsets.
+
+Deferred records, dead letters and outbox rows are before these offsets, so the command refuses while the home holds \
+any.
 
 Examples:
   tenure export-kafka-group billing --kafka broker-1:9092 --home-file database.url --apply")]
@@ -35,6 +39,12 @@ pub(crate) struct ExportArgs {
     /// Move the Kafka group back where it is ahead, instead of refusing.
     #[arg(long)]
     rewind: bool,
+    /// For a rename, give the deferred records and dead letters to this Tenure group. It must have no members.
+    #[arg(long, value_name = "GROUP")]
+    move_rows_to: Option<GroupId>,
+    /// Export although the home holds deferred records, dead letters or outbox rows. They stay there.
+    #[arg(long)]
+    leave_rows: bool,
     /// Write the offsets instead of only checking both groups.
     #[arg(long)]
     apply: bool,
@@ -54,6 +64,12 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<(), Failure> {
         )
         .next("`tenure groups` lists the groups"));
     };
+    if let Some(successor) = &args.move_rows_to {
+        if *successor == group {
+            return Err(Failure::usage("--move-rows-to needs the new name of the group"));
+        }
+        describe_idle_group(&args.query, successor).await?;
+    }
     let known: Vec<&String> = existing.topics.iter().map(|info| &info.topic).collect();
     if let Some(unknown) = args.topics.iter().find(|topic| !known.contains(topic)) {
         return Err(Failure::failed(format!("group {group} does not read topic {unknown}"))
@@ -80,7 +96,8 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<(), Failure> {
     };
     member.settings()?;
     if !args.apply {
-        show(args, &kafka, &Offsets::new());
+        let stored = check_rows(args, &member).await?;
+        show(args, &kafka, &Offsets::new(), stored);
         return Ok(());
     }
 
@@ -94,12 +111,43 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<(), Failure> {
         kafka.check_is_not_ahead_of(&offsets).map_err(|failure| failure.next(step))?;
     }
 
+    // Earlier owners are fenced now, so they can store no further record.
+    let stored = check_rows(args, &member).await?;
+    if let (Some(successor), Home::Database(database)) = (&args.move_rows_to, &member.home) {
+        let moved = move_records(database, &group, &topic_names(&args.topics)?, successor).await;
+        moved.map_err(|failure| {
+            Failure::unknown(format_args!("cannot move all rows: {}", failure.message))
+                .next("fix this and repeat the export")
+        })?;
+    }
+
     write(&kafka, offsets.clone()).await.map_err(|failure| {
         Failure::unknown(failure.message)
             .next("repeat the export before starting the Kafka group's consumers")
     })?;
-    show(args, &kafka, &offsets);
+    show(args, &kafka, &offsets, stored);
     Ok(())
+}
+
+/// Fails if the export would leave stored rows behind. `None` if the home has no tables, or they cannot be read.
+async fn check_rows(args: &ExportArgs, member: &Member<'_>) -> Result<Option<Stored>, Failure> {
+    let Home::Database(database) = &member.home else { return Ok(None) };
+    let stored = match Stored::count(database, &member.group, &topic_names(&args.topics)?).await {
+        Ok(stored) => stored,
+        Err(failure) if args.leave_rows => {
+            note_unchecked("deferred records, dead letters and outbox rows", &failure.message);
+            return Ok(None);
+        }
+        Err(failure) => return Err(failure.next("fix this, or repeat with --leave-rows")),
+    };
+
+    // Kafka knows an outbox by the name of its group, so its rows never move.
+    let (left, alternative) = match args.move_rows_to {
+        Some(_) => (Stored { outbox: stored.outbox, ..Stored::default() }, "or add --leave-rows"),
+        None => (stored, "for a rename, --move-rows-to moves the records; --leave-rows leaves all"),
+    };
+    left.require_none(&member.group, args.leave_rows, alternative)?;
+    Ok(Some(stored))
 }
 
 /// Commits the offsets and reads them back: a commit reports success if any one partition is accepted.
@@ -116,7 +164,7 @@ async fn write(kafka: &KafkaSide, offsets: Offsets) -> Result<(), Failure> {
     }
 }
 
-fn show(args: &ExportArgs, kafka: &KafkaSide, exported: &Offsets) {
+fn show(args: &ExportArgs, kafka: &KafkaSide, exported: &Offsets, stored: Option<Stored>) {
     let mut table = Table::new(&["TOPIC", "PARTITION", "PREVIOUS", "EXPORTED"]);
     let mut rows = Vec::new();
     for key in kafka.partitions() {
@@ -135,8 +183,14 @@ fn show(args: &ExportArgs, kafka: &KafkaSide, exported: &Offsets) {
         ]);
     }
 
-    Cluster::new(&args.query).print(json!({ "applied": args.apply, "partitions": rows }), || {
+    let json = json!({ "applied": args.apply, "partitions": rows, "stored_rows": stored.map(Stored::json) });
+    Cluster::new(&args.query).print(json, || {
         table.print();
+        let records = Stored { outbox: 0, ..stored.unwrap_or_default() };
+        if let Some(successor) = args.move_rows_to.as_ref().filter(|_| !records.is_empty()) {
+            let verb = if args.apply { "moved" } else { "would move" };
+            line(format_args!("{verb} to {successor}: {records}"));
+        }
         if !args.apply {
             line(format_args!("nothing was changed: repeat it with --apply"));
         }

@@ -12,9 +12,7 @@ use super::Selection;
 use super::matching::{DIGITS, pattern};
 use crate::client::operator::actor;
 use crate::error::Failure;
-
-const LETTERS: &str = "tenure_dead_letter";
-const DEFERRED: &str = "tenure_deferred";
+use crate::sinks::stored::{DEFERRED, LETTERS};
 
 const COLUMNS: &str = "group_name, id, topic, partition_index, record_offset, timestamp_ms, \
     record_key, record_value, headers, reason";
@@ -180,8 +178,8 @@ impl Store {
             return rows(selection);
         }
         format!(
-            "{} AND record_offset < (SELECT next_offset FROM {} \
-             WHERE resource = group_name || '/' || regexp_replace(id, '/[0-9]+$', ''))",
+            "{} AND NOT EXISTS (SELECT FROM {} WHERE coalesce(next_offset, 0) <= record_offset \
+             AND resource = group_name || '/' || regexp_replace(id, '/[0-9]+$', ''))",
             rows(selection),
             sql::identifier(&self.fence)
         )

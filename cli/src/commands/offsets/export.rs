@@ -17,8 +17,11 @@ use crate::input::address::{Address, Ways};
 use crate::render::tables::name_of;
 use crate::render::{complain, some_of};
 use crate::sinks::SinkUrl;
+use crate::sinks::stored::{Stored, note_unchecked};
 
 const SINK: Ways = Ways { argument: "--sink", file: "--sink-file", variable: "TENURE_EXPORT_SINK" };
+
+const ROWS: &str = "deferred records, dead letters and outbox rows, which an export omits";
 
 /// Fence rows that are read at the same time.
 const READS_MAX: usize = 4;
@@ -52,8 +55,11 @@ pub(super) async fn run(args: &ExportArgs) -> Result<(), Failure> {
 
     let settings = group.summary.and_then(|summary| summary.settings).unwrap_or_default();
     let mut partitions = group.partitions;
+    let mut stored = None;
     if let Some(address) = &address {
-        read_sink(args, address, &settings, &mut partitions).await?;
+        stored = read_sink(args, address, &settings, &mut partitions).await?;
+    } else if settings.home() == v1::Home::Sink {
+        note_unchecked(ROWS, "if the group is a service, pass its database with --sink-file");
     }
 
     let reads_home = address.is_some() || settings.home() == v1::Home::Coordinator;
@@ -66,19 +72,19 @@ pub(super) async fn run(args: &ExportArgs) -> Result<(), Failure> {
     let rows = offsets
         .clone()
         .map(|(topic, index, offset)| json!({ "topic": topic, "index": index, "offset": offset }));
-    let head = json!({ "revision": group.revision, "exact": is_exact });
+    let head = json!({ "revision": group.revision, "exact": is_exact, "stored_rows": stored.map(Stored::json) });
     let mut written = Ok(());
     cluster.print_rows(head, "offsets", rows, || written = write_csv(offsets));
     written.map_err(|error| Failure::failed(format!("the export is incomplete: {error}")))
 }
 
-/// Replaces the reported offsets with those in the sink.
+/// Replaces the reported offsets with those in the sink, and warns of its stored rows.
 async fn read_sink(
     args: &ExportArgs,
     address: &Address,
     settings: &v1::GroupSettings,
     partitions: &mut [v1::PartitionInfo],
-) -> Result<(), Failure> {
+) -> Result<Option<Stored>, Failure> {
     let group = GroupId::new(&args.group).map_err(Failure::usage)?;
     let url = home_url(&group, address, settings)?;
     let database = SinkUrl::parse(url)?.open(None, Some(&args.table), &args.group).await?;
@@ -96,7 +102,16 @@ async fn read_sink(
         return Err(Failure::failed(format!("{} has no offset of {group}", args.table))
             .next("check the URL and --table"));
     }
-    Ok(())
+
+    let stored = Stored::count(&database, &group, &[]).await;
+    match &stored {
+        Ok(stored) if stored.is_empty() => {}
+        Ok(stored) => complain(format_args!(
+            "warning: the export omits rows of {group} that are before its offsets: {stored}"
+        )),
+        Err(failure) => note_unchecked(ROWS, &failure.message),
+    }
+    Ok(stored.ok())
 }
 
 /// The URL in `address`, unless the group's settings show that it cannot be the home.

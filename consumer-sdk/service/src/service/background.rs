@@ -10,11 +10,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::backlog;
 use crate::home::{Home, Transaction};
 use crate::orphans::Orphans;
 use crate::outbox::{Driver, Output};
 use crate::worker::Worker;
+use crate::{backlog, unserved};
 
 /// How long a shutdown waits for the relays. What they leave is sent after a takeover.
 const HANDOVER_MAX: Duration = Duration::from_secs(5);
@@ -58,7 +58,9 @@ impl Background {
         });
 
         let shared = Arc::clone(worker);
-        polls.spawn(async move { orphans.run(&shared).await });
+        polls.spawn(async move {
+            tokio::join!(orphans.run(&shared), unserved::monitor(&shared));
+        });
         Ok(Self { stop, relays, _polls: polls })
     }
 

@@ -90,7 +90,11 @@ impl<X: Transaction> Owner<'_, X> {
     async fn prepare_deferrals(&mut self, items: &[Item]) -> Result<usize, BoxError> {
         let first = items.iter().enumerate().find_map(|(at, item)| match item.fate()? {
             Fate::Deferred(delay, reason) => Some((at, *delay, reason)),
-            Fate::Letter(_) | Fate::Failed(_) | Fate::Skipped | Fate::Unselected(_) | Fate::NearMiss(_) => None,
+            Fate::Letter(_)
+            | Fate::Failed(_)
+            | Fate::Skipped
+            | Fate::Unselected(_)
+            | Fate::NearMiss(_) => None,
         });
 
         match (first, &self.worker.deferred) {
@@ -199,7 +203,13 @@ fn is_rejected(item: &Item) -> Option<bool> {
         _ if item.is_stored() => None,
         None => Some(false),
         Some(Fate::Letter(_)) => Some(true),
-        Some(Fate::Deferred(..) | Fate::Failed(_) | Fate::Skipped | Fate::Unselected(_) | Fate::NearMiss(_)) => None,
+        Some(
+            Fate::Deferred(..)
+            | Fate::Failed(_)
+            | Fate::Skipped
+            | Fate::Unselected(_)
+            | Fate::NearMiss(_),
+        ) => None,
     }
 }
 

@@ -23,6 +23,10 @@ impl<X: Transaction> Owner<'_, X> {
         let records = rows.iter().map(DeferredRecord::decode).collect::<Result<Vec<_>, _>>()?;
         drop(rows);
 
+        if let Some(retried) = worker.retried.as_ref().filter(|_| !records.is_empty()) {
+            retried.prepare(&worker.home).await?;
+        }
+
         let is_full = records.len() >= limits.records;
         self.process_stored(records, ending).await?;
         deferred.note_change();

@@ -51,7 +51,13 @@ pub(super) struct Step<'a> {
 impl Monitor {
     pub(super) fn new(reports_reasons: bool) -> Self {
         let (reporter, batches, unblocked_at) = Default::default();
-        Self { reporter, skips: Skips::new(reports_reasons), reports_reasons, batches, unblocked_at }
+        Self {
+            reporter,
+            skips: Skips::new(reports_reasons),
+            reports_reasons,
+            batches,
+            unblocked_at,
+        }
     }
 
     /// Notes that a partition prepares records, or with `attempts` that it writes them.

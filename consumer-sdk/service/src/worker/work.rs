@@ -21,7 +21,19 @@ impl<X: Transaction> Owner<'_, X> {
                 Item::Settled { record, fate } => statements.extend(self.store(record, fate)),
             }
         }
+        statements.extend(self.note_retried(items));
         self.worker.work(&self.topic.route, entries, statements, self.is_urgent)
+    }
+
+    /// Notes the stored records that the user's code ends, unless they are of a previous topic ID, which no replay reads.
+    fn note_retried(&self, items: &[Item]) -> Vec<String> {
+        let Some(retried) = &self.worker.retried else { return Vec::new() };
+        let ended = items
+            .iter()
+            .filter(|item| item.is_stored() && matches!(item.fate(), None | Some(Fate::Skipped)))
+            .map(Item::record)
+            .filter(|record| record.partition == self.grant.partition);
+        retried.note(self.grant, &Vec::from_iter(ended.map(|record| record.offset)))
     }
 
     /// Removes the rows that the records come from, or that an earlier pass over them has left.
@@ -55,7 +67,9 @@ impl<X: Transaction> Owner<'_, X> {
 
         let retry = match fate {
             Fate::Skipped | Fate::Unselected(_) => return Vec::new(),
-            Fate::Letter(reason) | Fate::NearMiss(reason) if self.worker.dead_letters_in_a_row > 0 => {
+            Fate::Letter(reason) | Fate::NearMiss(reason)
+                if self.worker.dead_letters_in_a_row > 0 =>
+            {
                 return letters.put(record, reason).into();
             }
             Fate::Deferred(delay, reason) => {
@@ -91,7 +105,9 @@ impl<X: Transaction> Owner<'_, X> {
 
             let (topic, partition, offset) = (&record.topic, record.partition.index, record.offset);
             match fate {
-                Fate::Letter(reason) | Fate::NearMiss(reason) if self.worker.dead_letters_in_a_row > 0 => {
+                Fate::Letter(reason) | Fate::NearMiss(reason)
+                    if self.worker.dead_letters_in_a_row > 0 =>
+                {
                     tracing::warn!(%topic, %partition, %offset, reason, "record became a dead letter");
                     self.worker.monitor.dead_letter(record, reason);
                     counts[0].1 += 1;

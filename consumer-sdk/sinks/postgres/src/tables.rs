@@ -3,8 +3,12 @@
 /// Creates `tenure_dead_letter`.
 pub const DEAD_LETTERS: &str = include_str!("tables/dead_letters.sql");
 
-/// Creates `tenure_deferred`, for records that are retried later.
-pub const DEFERRED: &str = include_str!("tables/deferred.sql");
+/// Creates `tenure_deferred`, for records that are retried later, and includes [`RETRIED`].
+pub const DEFERRED: &str =
+    concat!(include_str!("tables/deferred.sql"), "\n", include_str!("tables/retried.sql"));
+
+/// Creates `tenure_retried`, in which a service notes the deferred records that it has handled.
+pub const RETRIED: &str = include_str!("tables/retried.sql");
 
 /// Creates `tenure_outbox` and the functions that publish into it.
 pub const OUTBOX: &str = include_str!("tables/outbox.sql");

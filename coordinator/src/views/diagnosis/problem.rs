@@ -56,6 +56,7 @@ problems! {
     NearMisses = "near-misses",
     OutboxStuck = "outbox-stuck",
     DeferredStuck = "deferred-stuck",
+    RowsUnserved = "rows-unserved",
     ErrorReported = "error-reported",
     MovesUsedUp = "moves-used-up",
     Lagging = "lagging",
@@ -75,6 +76,7 @@ problems! {
     PartitionsFrozen = "partitions-frozen",
     AllSkipped = "all-skipped",
     Backlog = "backlog",
+    RowsLeft = "rows-left",
     MemberIdle = "member-idle",
     TopicReplaced = "topic-replaced",
 }

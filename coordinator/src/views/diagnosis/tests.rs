@@ -208,6 +208,10 @@ impl Scene {
         self.held.end_offset = Some(12);
     }
 
+    fn leave(&mut self, rows: v1::StoredRows) {
+        self.work().unserved = vec![v1::StoredRows { group: "retired".to_owned(), ..rows }];
+    }
+
     fn skips(&mut self, records: v1::SkippedRecords) {
         self.work().skipped = vec![v1::SkippedRecords { topic: "orders".to_owned(), ..records }];
     }
@@ -351,6 +355,16 @@ const CASES: &[Case] = &[
         |scene| scene.work().deferred = Some(v1::RowQueue { overdue: 2, ..Default::default() }),
         Problem::DeferredStuck,
         "2 are overdue",
+    ),
+    (
+        |scene| scene.leave(v1::StoredRows { outbox: 2, overdue: 1, ..Default::default() }),
+        Problem::RowsUnserved,
+        "no process serves: group retired: 2 outbox rows",
+    ),
+    (
+        |scene| scene.leave(v1::StoredRows { deferred: 1, dead_letters: 3, ..Default::default() }),
+        Problem::RowsLeft,
+        "group retired: 1 deferred record, 3 dead letters",
     ),
     (
         |scene| scene.skips(v1::SkippedRecords { near_misses: 2, ..Default::default() }),

@@ -181,6 +181,21 @@ impl RecordTable {
         format!("DELETE {}", self.with_ids(ids))
     }
 
+    /// Deletes the rows of `records`. After a log truncation, a row with the same ID can hold another record, which stays.
+    pub(crate) fn delete_same(&self, records: &[&Record]) -> String {
+        let delete = self.delete(&Vec::from_iter(records.iter().map(|one| one.idempotency_key())));
+        let times = records.iter().map(|record| Some(record.timestamp_ms?.to_string()));
+        match times.collect::<Option<Vec<_>>>() {
+            Some(times) => {
+                format!(
+                    "{delete} AND (timestamp_ms IS NULL OR timestamp_ms IN ({}))",
+                    times.join(", ")
+                )
+            }
+            None => delete,
+        }
+    }
+
     /// Fails unless each ID has a row, so that no retry handles a record that another has handled or discarded.
     pub(crate) fn delete_exactly(&self, ids: &[String]) -> Vec<String> {
         let (rows, count, delete) = (self.with_ids(ids), ids.len(), self.delete(ids));

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tenure_sdk::source::Record;
+
 use super::Owner;
 use crate::deferred_table::Retry;
 use crate::delivery::{Delivery, Origin};
@@ -50,14 +52,14 @@ impl<X: Transaction> Owner<'_, X> {
         }
 
         let replayed = records.take_while(|record| Some(record.offset) <= self.last_letter);
-        let ids: Vec<_> = replayed.map(|record| record.idempotency_key()).collect();
+        let replayed: Vec<&Record> = replayed.map(|record| &***record).collect();
         // In this order, a letter that an operator is moving is found in one of the tables.
         let tables = [
             (&letters.rows, self.worker.dead_letters_in_a_row > 0),
             (&deferred.table.rows, deferred.is_usable()),
         ];
-        let tables = tables.into_iter().filter(|(_, is_used)| *is_used && !ids.is_empty());
-        tables.map(|(table, _)| table.delete(&ids)).collect()
+        let tables = tables.into_iter().filter(|(_, is_used)| *is_used && !replayed.is_empty());
+        tables.map(|(table, _)| table.delete_same(&replayed)).collect()
     }
 
     fn store(&self, record: &Delivery, fate: &Fate) -> Vec<String> {

@@ -218,7 +218,38 @@ def test_async_callback_runs_without_a_database_and_its_message_has_the_grant():
     assert order.epoch > 0
 
 
-@pytest.mark.parametrize("delay", [-1, float("nan"), "5s", None])
+@pytest.mark.parametrize("delay", [float("nan"), "5s", None])
 def test_invalid_delay_is_refused(delay):
-    with pytest.raises(ValueError, match="at least 0 seconds"):
+    with pytest.raises(ValueError, match="a number of seconds"):
         RetryAfter(delay)
+
+
+@pytest.mark.parametrize("delay", [-5, timedelta(seconds=-5), float("-inf")])
+def test_record_whose_delay_has_passed_is_due_at_once(delay):
+    service = Service("billing")
+
+    @service.on("orders")
+    def bill(order: Message[int], tx: sqlite3.Connection):
+        raise RetryAfter(delay)
+
+    is_due = "SELECT due_ms / 1000 <= strftime('%s') + 1 FROM tenure_deferred"
+    Drill().send("orders", 1).expect_deferred(1).expect(is_due, "1").run(service)
+
+
+def test_letter_that_no_handler_selects_survives_its_retry(tmp_path):
+    url = f"sqlite:{tmp_path}/billing.db"
+
+    def release(kind):
+        service = Service("billing", database_url=url)
+
+        @service.on("orders", when_header={"type": kind})
+        def bill(order: Message[int], tx: sqlite3.Connection):
+            raise Reject("invalid")
+
+        return service
+
+    Drill(url).send("orders", 1, headers={"type": b"order"}).run(release("order"))
+    service = release("order.v2")
+    [error] = service.retry_dead_letters().failed.values()
+    assert 'header "type" is "order"' in error
+    assert len(service.dead_letters()) == 1

@@ -1,4 +1,6 @@
 //! A service that stores amounts. It hangs at the amount in `HANG_AT`, and exits at the one in `EXIT_AT`.
+//!
+//! With `KIND`, it selects only the records whose field `kind` has that value.
 
 use tenure::postgres::Tx;
 use tenure::prelude::*;
@@ -20,5 +22,9 @@ async fn store(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
 async fn main() -> Result<()> {
     let name = std::env::var("TOPIC")?;
     let group = std::env::var("GROUP").unwrap_or_else(|_| name.clone());
-    Service::from_env(&group)?.on(Topic::json(name), store).run().await
+    let topic = match std::env::var("KIND") {
+        Ok(kind) => Topic::json(name).when_field("kind", kind),
+        Err(_) => Topic::json(name),
+    };
+    Service::from_env(&group)?.on(topic, store).run().await
 }

@@ -1,6 +1,8 @@
 //! Records that are retried later, and the commands for operators.
 
 mod letters;
+mod position;
+mod unselected;
 
 use std::process::Command;
 use std::sync::Arc;

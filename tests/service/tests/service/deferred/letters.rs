@@ -7,13 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::Value;
 use tenure::postgres::Tx;
 use tenure::prelude::*;
+use tenure::testing::Drill;
+use tenure_harness::pipeline::{Database, Pipeline};
 use tenure_harness::process::tenure_bin;
 use tokio::sync::Semaphore;
 
 use super::{DEFERRED, bill_later};
 use crate::world::{BILLS, RUNTIME, World, bill, eventually, start};
 
-const LETTERS: &str = "SELECT record_offset FROM tenure_dead_letter ORDER BY partition_index, 1";
+pub(super) const LETTERS: &str =
+    "SELECT record_offset FROM tenure_dead_letter ORDER BY partition_index, 1";
 
 /// Runs `tenure letters VERB GROUP ARGUMENTS`, and returns the exit code and all output.
 fn run(world: &World, verb: &str, arguments: &[&str]) -> (i32, String) {
@@ -27,20 +30,20 @@ fn run(world: &World, verb: &str, arguments: &[&str]) -> (i32, String) {
 }
 
 #[track_caller]
-fn letters(world: &World, verb: &str, arguments: &[&str]) -> String {
+pub(super) fn letters(world: &World, verb: &str, arguments: &[&str]) -> String {
     let (code, text) = run(world, verb, arguments);
     assert_eq!(code, 0, "{text}");
     text
 }
 
-fn listed(world: &World, arguments: &[&str]) -> Vec<Value> {
+pub(super) fn listed(world: &World, arguments: &[&str]) -> Vec<Value> {
     let list: Value =
         serde_json::from_str(&letters(world, "list", &[arguments, &["-o", "json"]].concat()))
             .unwrap();
     list["letters"].as_array().unwrap().clone()
 }
 
-async fn accept(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+pub(super) async fn accept(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
     tx.execute("INSERT INTO bills VALUES ($1)", &[cents.value()]).await?;
     Ok(())
 }
@@ -168,5 +171,36 @@ fn retried_letter_is_handled_once_whether_a_reset_comes_before_or_after() {
         world.db.reaches(BILLS, "-1 2");
         assert_eq!([world.db.sql(LETTERS), world.db.sql(DEFERRED)], ["", ""]);
         running.stop();
+    }
+}
+
+#[test]
+fn matching_ignores_case_whatever_the_locale_and_encoding_of_the_database() {
+    async fn refuse(reason: Message<String>, _: &mut Tx) -> Result<()> {
+        Err(reject(reason.value().clone()))
+    }
+
+    for encoding in ["UTF8", "LATIN1", "SQL_ASCII"] {
+        let options = format!("TEMPLATE template0 LOCALE 'C' ENCODING '{encoding}'");
+        let Some(pipeline) = Database::postgres(&options).and_then(|db| Pipeline::new(db, 1))
+        else {
+            return;
+        };
+        let world = World::of(pipeline);
+        let drill = Drill::new(&world.db.url)
+            .send("orders", "", r#""Überweisung (5 €) fehlt""#)
+            .send("orders", "", r#""ΛΆΘΟΣ in der Straße""#);
+        RUNTIME.block_on(drill.run(world.service(&[]).on("orders", refuse))).unwrap();
+
+        for (text, count) in [
+            ("überweisung", 1),
+            ("(5 €) FEHLT", 1),
+            ("λάθος", 1),
+            ("STRAßE", 1),
+            ("uberweisung", 0),
+            (".*", 0),
+        ] {
+            assert_eq!(listed(&world, &["--matching", text]).len(), count, "{encoding}: {text}");
+        }
     }
 }

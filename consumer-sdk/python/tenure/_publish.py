@@ -14,19 +14,18 @@ Headers = Mapping[str, str | bytes | None] | Iterable[tuple[str, str | bytes | N
 
 
 def statement(group: str, topic: str, key: Key, value: object, headers: Headers | None) -> str:
-    if isinstance(key, int | UUID):
-        key = str(key)
-
-    given = headers.items() if isinstance(headers, Mapping) else headers or ()
-    pairs = [(name, _bytes(f"header {name}", each)) for name, each in given]
-    return publish_sql(group, topic, _bytes("the key", key), encode(value), pairs)
+    pairs = _pairs(headers)
+    given = {name.lower() for name, _ in pairs}
+    if "traceparent" not in given:
+        pairs += _pairs(each for each in _trace_reader()().items() if each[0] not in given)
+    return publish_sql(group, topic, _key(key), encode(value), pairs)
 
 
 def encode(value: object) -> bytes | None:
     """Bytes stay unchanged, `None` is a tombstone, and the rest becomes JSON."""
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
-    return None if value is None else _json_encoder()(value, by_alias=True)
+    return None if value is None else _json_encoder()(value)
 
 
 def run(tx: Any, sql: str) -> None:
@@ -62,17 +61,42 @@ def _steps(tx: Any, sql: str) -> Iterator[object]:
         raise TypeError(f"pass a database connection or session first, not {type(tx).__name__}")
 
 
+def _key(key: Key) -> bytes | None:
+    if isinstance(key, int) and not isinstance(key, bool):
+        # `str` of an enum would be its name.
+        return b"%d" % key
+    return _bytes("the key", str(key) if isinstance(key, UUID) else key)
+
+
+def _pairs(headers: Headers | None) -> list[tuple[str, bytes | None]]:
+    given: list[Any] = list(headers.items() if isinstance(headers, Mapping) else headers or ())
+    if any(isinstance(pair, str) or not isinstance(pair[0], str) for pair in given):
+        raise TypeError("headers must be a mapping from str, or pairs of a name and a value")
+    return [(name, _bytes(f"header {name}", each)) for name, each in given]
+
+
 def _bytes(subject: str, value: object) -> bytes | None:
     if isinstance(value, str):
         return value.encode()
-    if not isinstance(value, bytes | None):
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value)
+    if value is not None:
         raise TypeError(f"{subject} must be str or bytes, not {type(value).__name__}")
-    return value
+    return None
 
 
 @cache
-def _json_encoder() -> Callable[..., bytes]:
+def _json_encoder() -> Callable[[object], bytes]:
     # Slow to import.
-    from pydantic import TypeAdapter
+    from ._encoder import encode_json
 
-    return TypeAdapter[Any](Any).dump_json
+    return encode_json
+
+
+@cache
+def _trace_reader() -> Callable[[], dict[str, str]]:
+    try:
+        from ._tracing import current_headers
+    except ImportError:
+        return dict
+    return current_headers

@@ -208,8 +208,9 @@ class Service:
     ) -> None:
         """Publishes a record if `tx` commits: a handler's transaction, or any other connection.
 
-        A value of bytes is sent unchanged, `None` as a tombstone, and the rest as JSON. A record
-        that is too large raises the driver's error, and aborts the transaction.
+        A value of bytes is sent unchanged, `None` as a tombstone, and the rest as JSON. One that
+        JSON would change raises `ValueError`. A record that the topic cannot take raises the
+        driver's error, and aborts the transaction.
         """
         _publish.run(tx, self._publish_sql(topic, key, value, headers))
 

@@ -18,6 +18,13 @@ def span(invocation: Invocation) -> AbstractContextManager[object]:
     return _Span(invocation)
 
 
+def current_headers() -> dict[str, str]:
+    """What the application's propagators write for the current context."""
+    headers: dict[str, str] = {}
+    propagate.inject(headers)
+    return headers
+
+
 class _Span(AbstractContextManager[None]):
     def __init__(self, invocation: Invocation) -> None:
         producers = [_producer_context(message) for message in invocation.messages]

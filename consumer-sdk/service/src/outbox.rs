@@ -3,6 +3,7 @@
 #[cfg(feature = "postgres")]
 pub(crate) mod buffer;
 mod driver;
+mod encode;
 mod kafka;
 pub(crate) mod publish;
 pub(crate) mod record;

@@ -1,4 +1,4 @@
-//! Continues a producer's trace.
+//! Continues a producer's trace, and passes it on to published records.
 
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId};
@@ -15,6 +15,21 @@ pub(crate) fn continue_trace(span: &Span, traceparent: &str, tracestate: Option<
         // Fails only if no OpenTelemetry layer records the span.
         drop(span.set_parent(Context::new().with_remote_span_context(producer)));
     }
+}
+
+/// The W3C headers of the current span, if it is part of a trace.
+pub(crate) fn current_headers() -> Vec<(&'static str, String)> {
+    let contexts = [Span::current().context(), Context::current()];
+    let spans = contexts.map(|context| context.span().span_context().clone());
+    let Some(span) = spans.into_iter().find(SpanContext::is_valid) else { return Vec::new() };
+
+    let (trace, parent, flags) = (span.trace_id(), span.span_id(), span.trace_flags().to_u8());
+    let mut headers = vec![
+        ("traceparent", format!("00-{trace}-{parent}-{flags:02x}")),
+        ("tracestate", span.trace_state().header()),
+    ];
+    headers.retain(|(_, value)| !value.is_empty());
+    headers
 }
 
 fn parse(traceparent: &str) -> Option<(TraceId, SpanId, TraceFlags)> {

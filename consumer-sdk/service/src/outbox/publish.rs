@@ -11,13 +11,14 @@ use super::record::OutputRecord;
 /// Publishes records together with a handler's rows and offset. Implemented by the PostgreSQL transactions.
 ///
 /// Readers with `isolation.level=read_committed` see each record once. The topic must be declared with
-/// [`Service::publishes`](crate::Service::publishes).
+/// [`Service::publishes`](crate::Service::publishes). With the feature `opentelemetry`, a record continues the current
+/// trace.
 pub trait Publish: Send {
     /// Publishes `value` as JSON.
     ///
     /// # Errors
     ///
-    /// As [`Publish::publish_record`].
+    /// As [`OutputRecord::json`] and [`Publish::publish_record`].
     fn publish(
         &mut self,
         topic: &str,
@@ -32,7 +33,7 @@ pub trait Publish: Send {
     ///
     /// # Errors
     ///
-    /// [`SinkError::Rejected`] if the record is too large for its topic, [`SinkError::Misconfigured`] if the topic is not
+    /// [`SinkError::Rejected`] if the record is too large or has no key for a compacted topic, [`SinkError::Misconfigured`] if the topic is not
     /// declared, or the database's error. The handler must return it, or pass it to [`reject`](crate::reject).
     fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>>;
 }
@@ -47,7 +48,8 @@ fn header_arrays(record: &OutputRecord) -> (Vec<&str>, Vec<Option<&[u8]>>) {
 
 #[cfg(feature = "postgres")]
 impl Publish for crate::postgres::Tx {
-    fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
+    fn publish_record(&mut self, mut record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
+        record.headers.extend(record.trace_headers());
         Box::pin(async move {
             let outbox = Outbox::current(&record.topic)?;
             let Some(record) = self.buffer.push(&self.pipeline, &outbox, record).await? else {
@@ -63,7 +65,8 @@ impl Publish for crate::postgres::Tx {
 
 #[cfg(feature = "postgres-sqlx")]
 impl Publish for crate::postgres_sqlx::Tx {
-    fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
+    fn publish_record(&mut self, mut record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
+        record.headers.extend(record.trace_headers());
         Box::pin(async move {
             let outbox = Outbox::current(&record.topic)?;
             let (group, (names, values)) = (outbox.group.as_str(), header_arrays(&record));

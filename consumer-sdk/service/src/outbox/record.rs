@@ -3,6 +3,7 @@
 use serde::Serialize;
 use tenure_sdk::sink::SinkError;
 
+use super::encode::encode;
 use crate::letter_table::Dialect;
 
 /// A record for an output topic.
@@ -36,13 +37,13 @@ impl OutputRecord {
         Self { value: Some(value.into()), ..self }
     }
 
-    /// Sets the value to the JSON of `value`.
+    /// Sets the value to the JSON of `value`. A float that is not finite becomes `"NaN"`, `"Infinity"` or `"-Infinity"`.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Rejected`] if it cannot be serialized.
+    /// [`SinkError::Rejected`] if it cannot be serialized, or if a reader would get another value.
     pub fn json(self, value: &(impl Serialize + ?Sized)) -> Result<Self, SinkError> {
-        let json = serde_json::to_vec(value).map_err(|error| SinkError::Rejected(error.into()))?;
+        let json = encode(value).map_err(|error| SinkError::Rejected(error.into()))?;
         Ok(self.value(json))
     }
 
@@ -55,13 +56,16 @@ impl OutputRecord {
     /// A PostgreSQL statement without parameters that publishes this record through the service `group`.
     ///
     /// Code outside of a handler runs it in its own transaction, with any driver. The statement contains the data in
-    /// hexadecimal, so no content can escape it.
+    /// hexadecimal, so no content can escape it. It continues the trace that is current now.
     #[must_use]
     pub fn to_sql(&self, group: &str) -> String {
-        let sql = Dialect::Postgres;
-        let names: Vec<_> = self.headers.iter().map(|(name, _)| sql.text(name)).collect();
-        let values: Vec<_> =
-            self.headers.iter().map(|(_, value)| sql.bytes(value.as_deref())).collect();
+        let (sql, trace) = (Dialect::Postgres, self.trace_headers());
+        let headers = || self.headers.iter().chain(&trace);
+        // Unlike `Dialect::text`, this fails for a character that the database cannot store.
+        let text =
+            |name: &str| format!("convert_from({}, 'UTF8')", sql.bytes(Some(name.as_bytes())));
+        let names: Vec<_> = headers().map(|(name, _)| text(name)).collect();
+        let values: Vec<_> = headers().map(|(_, value)| sql.bytes(value.as_deref())).collect();
 
         format!(
             "SELECT tenure_publish({}, {}, {}, {}, ARRAY[{}]::text[], ARRAY[{}]::bytea[])",
@@ -72,5 +76,18 @@ impl OutputRecord {
             names.join(", "),
             values.join(", ")
         )
+    }
+
+    /// The headers that continue the current trace, unless this record names its own.
+    pub(super) fn trace_headers(&self) -> Vec<(String, Option<Vec<u8>>)> {
+        #[cfg(feature = "opentelemetry")]
+        let mut headers = crate::trace::current_headers();
+        #[cfg(not(feature = "opentelemetry"))]
+        let mut headers = Vec::<(&str, String)>::new();
+
+        let has =
+            |name: &str| self.headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name));
+        headers.retain(|(name, _)| !has("traceparent") && !has(name));
+        headers.into_iter().map(|(name, value)| (name.to_owned(), Some(value.into()))).collect()
     }
 }

@@ -47,6 +47,11 @@ fn handlers_publish_defer_skip_and_call_back() {
 }
 
 #[test]
+fn handlers_publish_the_same_value_or_fail() {
+    pytest(packaged(), "test_encoding.py");
+}
+
+#[test]
 fn queued_writes_keep_their_order_and_their_errors() {
     pytest(packaged(), "test_queue.py");
 }

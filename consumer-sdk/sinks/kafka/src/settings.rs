@@ -75,6 +75,10 @@ const REFUSED: [&str; 13] = [
 /// librdkafka refuses a value of these that is above the transaction timeout. Java's defaults are.
 const WITHIN_TRANSACTION: [&str; 2] = ["message.timeout.ms", "socket.timeout.ms"];
 
+/// librdkafka checks these against each other and against the session timeout, although the reader fetches no records.
+const NOT_FOR_READER: [&str; 4] =
+    ["message.max.bytes", "fetch.max.bytes", "receive.message.max.bytes", "max.poll.interval.ms"];
+
 fn is_reserved(key: &str) -> bool {
     REFUSED.contains(&connect::canonical(key))
 }
@@ -180,6 +184,9 @@ impl KafkaSinkSettings {
     /// back while a transaction that moves the offset is open.
     pub(crate) fn reader(&self, id: &str) -> ClientConfig {
         let mut config = self.base();
+        for key in NOT_FOR_READER {
+            config.remove(key);
+        }
         config.set("group.id", id);
         config.set("isolation.level", "read_committed");
         config.set("enable.auto.commit", "false");
@@ -210,6 +217,21 @@ mod tests {
                     max.request.size=1048576\nsocket.timeout.ms=60000\ntopic.acks=1\nmax.in.flight=100";
         let settings = KafkaSinkSettings::from(&KafkaSettings::from_properties(file).unwrap());
         settings.producer("id").create::<rdkafka::producer::BaseProducer>().unwrap();
+    }
+
+    #[test]
+    fn limits_of_the_producer_and_of_the_source_make_a_valid_reader() {
+        for properties in [
+            "max.request.size=4000000\nfetch.max.bytes=1048576",
+            "message.max.bytes=4000000\nreceive.message.max.bytes=2000000",
+            "message.max.bytes=100000\nfetch.max.bytes=100000",
+            "session.timeout.ms=3000\nmax.poll.interval.ms=5000",
+        ] {
+            let file = format!("bootstrap.servers=127.0.0.1:1\n{properties}");
+            let settings = KafkaSinkSettings::from(&KafkaSettings::from_properties(&file).unwrap());
+            let reader = settings.reader("id").create::<rdkafka::consumer::BaseConsumer>();
+            assert_eq!(reader.err(), None, "{properties}");
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tenure_sdk::sink::SinkError;
 use tenure_sink_postgres::statements::INSPECT;
 use tenure_sink_postgres::{
-    PostgresSettings, PostgresSink, PostgresUrl, PostgresWriter, classify, sql,
+    PostgresSettings, PostgresSink, PostgresUrl, PostgresWriter, classify, exposure, sql,
 };
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
@@ -45,6 +45,7 @@ pub(super) async fn check(report: &mut Report, url: &PostgresUrl, table: &str) {
         }
     }
     functions(report, &client, table).await;
+    other_roles(report, &client, table).await;
     report.leader_epochs(
         holds(&client, &sql::Fence::new(table).has_leader_epochs(), &[]).await,
         table,
@@ -152,6 +153,22 @@ async fn functions(report: &mut Report, client: &Client, table: &str) {
             }
         }
         Err(error) => report.fail(CHECK, words(&error), next),
+    }
+}
+
+/// Names the roles that can write Tenure's tables without a deliberate grant.
+async fn other_roles(report: &mut Report, client: &Client, table: &str) {
+    const CHECK: &str = "other roles";
+    let lists = |row: Row| Ok::<(String, String), _>((row.try_get(0)?, row.try_get(1)?));
+
+    let found = ask(client, &exposure::query(table), &[]).await;
+    match found.and_then(|row| row.map(lists).transpose()) {
+        Ok(None) => report.ok(CHECK, "none can write by default"),
+        Ok(Some((roles, tables))) => {
+            let next = exposure::next_step(&roles, &tables);
+            report.warn(CHECK, format!("{roles} can write Tenure's tables"), next);
+        }
+        Err(error) => report.skip(CHECK, words(&error)),
     }
 }
 

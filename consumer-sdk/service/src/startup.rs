@@ -1,5 +1,6 @@
 //! Checks the source, the database and the coordinator before a service joins its group.
 
+pub(crate) mod exposure;
 mod missing;
 pub(crate) mod outbox;
 pub(crate) mod renamed;

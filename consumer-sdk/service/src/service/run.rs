@@ -88,6 +88,7 @@ impl<X: Transaction> Plan<X> {
         )?;
         let outbox = outbox.with_limits(&outputs);
         startup::outbox::install(&home, &outbox, &settings).await?;
+        startup::exposure::warn(&home).await;
         startup::renamed::warn(&home, &*source, &topics, &settings.group).await;
         tracing::info!(group = %settings.group, "startup checks passed");
 

@@ -34,6 +34,8 @@ mod combiner;
 mod driver;
 #[cfg(feature = "driver")]
 mod error;
+#[doc(hidden)]
+pub mod exposure;
 #[cfg(feature = "driver")]
 mod pool;
 #[cfg(feature = "driver")]

@@ -13,7 +13,10 @@ use std::time::Duration;
 use tenure_model::{Epoch, NextOffset};
 
 /// Creates the fence table and its functions. May run any number of times.
-pub const MIGRATE: &str = include_str!("fence.sql");
+pub const MIGRATE: &str = concat!(include_str!("fence.sql"), "\n", include_str!("fence_path.sql"));
+
+/// The end of [`MIGRATE`]. It changes no call, so it has no version of its own.
+const BIND_TO_SCHEMA: &str = include_str!("fence_path.sql");
 
 /// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` answers.
 pub const VERSION: u32 = 3;
@@ -108,7 +111,11 @@ END {tag};"
 /// [`MIGRATE`] for the fence table `table`.
 #[must_use]
 pub fn schema(table: &str) -> String {
-    let mut parts = MIGRATE.split("tenure_fence");
+    for_table(MIGRATE, table)
+}
+
+fn for_table(script: &str, table: &str) -> String {
+    let mut parts = script.split("tenure_fence");
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let is_prefix = part.starts_with(['_', '/']);
@@ -162,11 +169,12 @@ impl Fence {
     #[must_use]
     pub fn migrate(&self) -> String {
         let table = &self.table;
-        let text = schema(table);
+        let (text, bind) = (schema(table), for_table(BIND_TO_SCHEMA, table));
         format!(
             "SET TRANSACTION READ WRITE; DO $migrate$ BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended('{table}_version', 0));
     IF to_regprocedure('{table}_version()') IS NOT NULL THEN
+        IF {table}_version() = {VERSION} THEN EXECUTE $text${bind}$text$; END IF;
         IF {table}_version() >= {VERSION} THEN RETURN; END IF;
     END IF;
     EXECUTE $text${text}$text$;

@@ -5,11 +5,14 @@ pub(crate) mod buffer;
 mod driver;
 mod encode;
 mod kafka;
+mod limits;
+mod pace;
 pub(crate) mod publish;
 pub(crate) mod record;
 mod relay;
 #[cfg(test)]
 mod simulation;
+mod standby;
 pub(crate) mod table;
 
 use std::collections::BTreeMap;
@@ -24,6 +27,7 @@ use tokio::sync::Notify;
 
 pub(crate) use self::driver::Driver;
 pub(crate) use self::kafka::Output;
+use self::limits::Limits;
 
 tokio::task_local! {
     /// The outbox of the handler that the current task runs.
@@ -36,8 +40,8 @@ pub(crate) struct Outbox {
     group: GroupId,
     /// Each topic with the signal that wakes its relay.
     topics: BTreeMap<TopicName, Notify>,
-    /// The size of each topic's largest record, if Kafka has been queried.
-    limits: BTreeMap<String, u32>,
+    /// What each topic took at startup, if Kafka has been queried.
+    limits: BTreeMap<String, Limits>,
     inserts_at_once: AtomicBool,
 }
 
@@ -59,11 +63,11 @@ impl Outbox {
     }
 
     pub(crate) fn with_limits(self, outputs: &[Output]) -> Self {
-        let limits = outputs.iter().map(|output| (output.topic.to_string(), output.bytes_max));
+        let limits = outputs.iter().map(|output| (output.topic.to_string(), output.limits));
         Self { limits: limits.collect(), ..self }
     }
 
-    pub(crate) fn bytes_max(&self, topic: &str) -> Option<u32> {
+    pub(crate) fn limits(&self, topic: &str) -> Option<Limits> {
         self.limits.get(topic).copied()
     }
 

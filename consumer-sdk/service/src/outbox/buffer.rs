@@ -11,6 +11,7 @@ use tenure_sink_postgres::PgTransaction;
 use tenure_sink_postgres::queued::Pipeline;
 
 use super::Outbox;
+use super::limits::Limits;
 use super::record::OutputRecord;
 
 /// A larger buffer is inserted before the commit.
@@ -43,14 +44,16 @@ impl Buffer {
         outbox: &Arc<Outbox>,
         record: OutputRecord,
     ) -> Result<Option<OutputRecord>, SinkError> {
-        // The database decides on a large record, and on a name that its encoding may lack.
+        // The database decides on a record that the topic may refuse, and on a name that its encoding may lack.
         let size_bytes = size_bytes(&record);
-        let is_valid =
-            outbox.bytes_max(&record.topic).is_some_and(|max| size_bytes <= max as usize)
-                && record
-                    .headers
-                    .iter()
-                    .all(|(name, _)| name.bytes().all(|byte| (1..128).contains(&byte)));
+        let fits = |limits: Limits| {
+            size_bytes <= limits.bytes_max as usize && (record.key.is_some() || !limits.needs_key)
+        };
+        let is_valid = outbox.limits(&record.topic).is_some_and(fits)
+            && record
+                .headers
+                .iter()
+                .all(|(name, _)| name.bytes().all(|byte| (1..128).contains(&byte)));
         if !is_valid || (self.outbox.is_none() && outbox.inserts_at_once.load(Ordering::Relaxed)) {
             return Ok(Some(record));
         }

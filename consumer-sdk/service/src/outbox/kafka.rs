@@ -11,61 +11,71 @@ use tenure_sink_kafka::rdkafka::message::Header;
 use tenure_sink_kafka::rdkafka::producer::BaseRecord;
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
 
+use super::limits::Limits;
 use super::record::OutputRecord;
-use super::table::RECORD_BYTES_DEFAULT;
 use crate::home::placeholder;
 use crate::settings::Settings;
 
 const DESCRIBE_MAX: Duration = Duration::from_secs(10);
 
+/// The database has already refused a stale relay, so a takeover need not wait for the stamp.
+const PEEK_MAX: Duration = Duration::from_millis(100);
+
 /// An output topic that has passed the startup checks.
 pub(crate) struct Output {
     pub(crate) topic: TopicName,
-    /// The topic's `max.message.bytes`.
-    pub(crate) bytes_max: u32,
-    pub(super) sink: KafkaSink,
+    /// As of startup.
+    pub(crate) limits: Limits,
+    settings: KafkaSinkSettings,
 }
 
 impl Output {
     /// Checks the ACLs of the transactional ID and of the group that stores the last batch.
-    pub(crate) async fn open(settings: &Settings, topic: &TopicName) -> Result<Self, SinkError> {
-        let mut sink = KafkaSinkSettings::from(&settings.kafka);
-        sink.prefix = format!("tenure/{}", settings.group);
-        sink.anchor = Some(topic.to_string());
-        let bytes_max = bytes_max(&sink, topic).await?.unwrap_or(RECORD_BYTES_DEFAULT);
-
-        let is_set = |name| sink.extra.keys().any(|key| connect::canonical(key) == name);
-        if !is_set("partitioner") {
-            sink = sink.with_java_partitioner();
+    pub(crate) async fn open(service: &Settings, topic: &TopicName) -> Result<Self, SinkError> {
+        let mut settings = KafkaSinkSettings::from(&service.kafka);
+        settings.prefix = format!("tenure/{}", service.group);
+        settings.anchor = Some(topic.to_string());
+        if !settings.extra.keys().any(|key| connect::canonical(key) == "partitioner") {
+            settings = settings.with_java_partitioner();
         }
-        // The brokers apply the limit to a whole batch, and so does the client.
-        sink.extra.retain(|key, _| connect::canonical(key) != "message.max.bytes");
-        sink.extra.insert("message.max.bytes".into(), bytes_max.max(1000).to_string());
 
-        let sink = KafkaSink::new(sink)?;
-        sink.check_access(&placeholder()).await?;
-        Ok(Self { topic: topic.clone(), bytes_max, sink })
+        let mut output = Self { topic: topic.clone(), limits: Limits::UNKNOWN, settings };
+        output.limits = output.describe().await?.unwrap_or(Limits::UNKNOWN);
+        output.sink(output.limits, None)?.check_access(&placeholder()).await?;
+        Ok(output)
     }
-}
 
-/// `None` without `DESCRIBE_CONFIGS` on the topic.
-async fn bytes_max(sink: &KafkaSinkSettings, topic: &TopicName) -> Result<Option<u32>, SinkError> {
-    const CLIENT_MAX: u32 = 1_000_000_000;
-    let (config, tokens) =
-        (connect::config(&sink.bootstrap, &[], &sink.extra), Tokens::from_properties(&sink.extra));
-    let admin = tokio::task::spawn_blocking(move || connect::admin(&config, &tokens));
-    let admin = admin.await.map_err(SinkError::transient)?.map_err(SinkError::transient)?;
+    /// The sink for the outbox with this name.
+    pub(super) fn sink(&self, limits: Limits, name: Option<&str>) -> Result<KafkaSink, SinkError> {
+        let mut settings = self.settings.clone();
+        if let Some(name) = name {
+            settings.prefix = format!("{}/{name}", settings.prefix);
+        }
 
-    let options = AdminOptions::new().request_timeout(Some(DESCRIBE_MAX));
-    let resources = [ResourceSpecifier::Topic(topic.as_str())];
-    let described = admin.describe_configs(&resources, &options).await;
-    // Closing the client blocks.
-    tokio::task::spawn_blocking(move || drop(admin));
+        // The brokers apply the limit to a whole batch, and so does the client.
+        settings.extra.retain(|key, _| connect::canonical(key) != "message.max.bytes");
+        settings.extra.insert("message.max.bytes".into(), limits.bytes_max.max(1000).to_string());
+        Ok(KafkaSink::new(settings)?.peek_timeout(PEEK_MAX))
+    }
 
-    let found = described.map_err(SinkError::transient)?.pop().and_then(Result::ok);
-    let limit =
-        found.and_then(|found| found.get("max.message.bytes")?.value.as_ref()?.parse().ok());
-    Ok(limit.map(|limit: u32| limit.min(CLIENT_MAX)))
+    /// The current limits; `None` without `DESCRIBE_CONFIGS` on the topic.
+    pub(super) async fn describe(&self) -> Result<Option<Limits>, SinkError> {
+        let KafkaSinkSettings { bootstrap, extra, .. } = &self.settings;
+        let (config, tokens) =
+            (connect::config(bootstrap, &[], extra), Tokens::from_properties(extra));
+        let admin = tokio::task::spawn_blocking(move || connect::admin(&config, &tokens));
+        let admin = admin.await.map_err(SinkError::transient)?.map_err(SinkError::transient)?;
+
+        let options = AdminOptions::new().request_timeout(Some(DESCRIBE_MAX));
+        let resources = [ResourceSpecifier::Topic(self.topic.as_str())];
+        let described = admin.describe_configs(&resources, &options).await;
+        // Closing the client blocks.
+        tokio::task::spawn_blocking(move || drop(admin));
+
+        let found = described.map_err(SinkError::transient)?.pop().and_then(Result::ok);
+        let setting = |name| found.as_ref()?.get(name)?.value.as_deref();
+        Ok(Limits::parse(setting("max.message.bytes"), setting("cleanup.policy")))
+    }
 }
 
 /// Registers `grant`, and returns its writer and the last batch.

@@ -8,8 +8,11 @@ use tenure_sdk::model::{Epoch, GroupId, NextOffset, TopicName};
 use tenure_sdk::sink::rows::{Columns, Rows};
 use tenure_sink_postgres::sql::Fence;
 
+use super::limits::Limits;
+use super::pace::BATCH_RECORDS;
 use super::record::OutputRecord;
-use super::relay::{Batch, Claim, RELEASED};
+use super::relay::{Batch, Claim, Selection};
+use super::standby::RELEASED;
 use crate::backlog::OVERDUE_MS;
 use crate::letter_table::Dialect;
 
@@ -24,9 +27,6 @@ pub(crate) const CHECK_ACCESS: &str = "\
 /// A batch ends with the row that reaches this size.
 pub(super) const BATCH_BYTES: usize = 8 * 1024 * 1024;
 
-/// The largest record of a topic whose limit is unknown.
-pub(crate) const RECORD_BYTES_DEFAULT: u32 = 1_000_000;
-
 /// How long a new relay waits for the open transaction of a suspended one.
 const PATIENCE: Duration = Duration::from_millis(500);
 
@@ -40,6 +40,9 @@ const DURABLE: &str = "SELECT set_config('synchronous_commit', 'on', true) \
 
 /// The bound on claimed IDs rises in steps of this size, so that it is rarely written.
 const HEADROOM: u32 = 100_000;
+
+/// The size of a row's key and value.
+const SIZE: &str = "coalesce(length(record_key), 0) + coalesce(length(record_value), 0)";
 
 /// Distinguishes a record from the rows of the other statements.
 const RECORD: &str = "record";
@@ -63,64 +66,106 @@ impl OutboxTable {
         Ok(Self { topic: topic.clone(), resource, fence: Fence::new(fence_table), group, ours })
     }
 
-    /// Allows publishing. Without `bytes_max`, an earlier limit stays.
-    pub(crate) fn declare(&self, bytes_max: Option<u32>) -> String {
-        let (Self { group, topic, .. }, bytes) = (self, bytes_max.unwrap_or(RECORD_BYTES_DEFAULT));
-        let conflict = match bytes_max {
-            Some(_) => format!("UPDATE SET bytes_max = {bytes} WHERE t.bytes_max <> {bytes}"),
-            None => "NOTHING".to_owned(),
-        };
+    /// Allows publishing. Without `limits`, earlier ones stay.
+    pub(crate) fn declare(&self, limits: Option<Limits>) -> String {
+        let Self { group, topic, ours, .. } = self;
+        let Limits { bytes_max, needs_key, .. } = limits.unwrap_or(Limits::UNKNOWN);
+        let insert = format!(
+            "INSERT INTO tenure_outbox_topic AS t VALUES ({group}, '{topic}', {bytes_max}) ON CONFLICT (group_name, topic) DO"
+        );
+        if limits.is_none() {
+            return format!("{insert} NOTHING");
+        }
+
+        // The table of release 0.1.3 lacks the second column.
         format!(
-            "INSERT INTO tenure_outbox_topic AS t VALUES ({group}, '{topic}', {bytes}) \
-             ON CONFLICT (group_name, topic) DO {conflict}"
+            "{insert} UPDATE SET bytes_max = {bytes_max} WHERE t.bytes_max <> {bytes_max}; \
+             DO $$ BEGIN UPDATE tenure_outbox_topic SET needs_key = {needs_key} WHERE {ours} AND needs_key <> {needs_key}; \
+             EXCEPTION WHEN undefined_column THEN NULL; END $$"
         )
     }
 
-    /// Returns whether a row is ready, and then the fence if there is one.
-    pub(super) fn inspect(&self) -> String {
-        let fence = self.fence.read(self.resource.as_str());
-        format!("{PLAN}; SELECT (SELECT id {} LIMIT 1) IS NOT NULL; {fence}", self.ready())
+    /// Returns whether a row is ready, whether one is refused, and the holder's heartbeats; then the fence if there is one.
+    pub(super) fn inspect(&self, fence_table: &str) -> String {
+        let (Self { resource, ours, .. }, heartbeat) = (self, self.heartbeat_resource());
+        format!(
+            "{PLAN}; SELECT (SELECT id {} LIMIT 1) IS NOT NULL, \
+             EXISTS (SELECT FROM tenure_outbox WHERE {ours} AND error IS NOT NULL), \
+             (SELECT sequence FROM {fence_table} WHERE resource = '{heartbeat}' \
+                 AND holder = (SELECT holder FROM {fence_table} WHERE resource = '{resource}')); {}",
+            self.ready(),
+            self.fence.read(resource.as_str())
+        )
     }
 
-    /// Returns the fence.
+    /// Returns the fence, and then the name of the outbox.
     pub(super) fn take(&self, epoch: Epoch, holder: &str) -> String {
-        self.fence.register(self.resource.as_str(), Some(epoch), holder, PATIENCE)
+        // The lock orders this with `tenure_outbox_rename`. The table of release 0.1.3 lacks the column.
+        format!(
+            "{}; SELECT (SELECT to_jsonb(t) ->> 'outbox_name' FROM tenure_outbox_topic t WHERE {} FOR SHARE)",
+            self.fence.register(self.resource.as_str(), Some(epoch), holder, PATIENCE),
+            self.ours
+        )
+    }
+
+    /// Counts a heartbeat, if `holder` still has the fence. It has its own row, because a slow claim locks the fence.
+    pub(super) fn heartbeat(&self, holder: &str, fence_table: &str) -> String {
+        let (resource, heartbeat) = (&self.resource, self.heartbeat_resource());
+        format!(
+            "SET LOCAL synchronous_commit = off; SET LOCAL lock_timeout = '1s'; \
+             SET LOCAL idle_in_transaction_session_timeout = '3s'; \
+             INSERT INTO {fence_table} AS f (resource, epoch, holder) \
+             SELECT '{heartbeat}', epoch, holder FROM {fence_table} WHERE resource = '{resource}' AND holder = {} \
+             ON CONFLICT (resource) DO UPDATE SET epoch = excluded.epoch, holder = excluded.holder, sequence = f.sequence + 1",
+            Dialect::Postgres.text(holder)
+        )
     }
 
     /// `fence_table` is an identifier. The result is for [`OutboxTable::decode`].
-    pub(super) fn claim(&self, claim: &Claim, fence_table: &str) -> Result<String> {
-        let (Claim { epoch, sent, refused, batch, limit }, ours) = (claim, &self.ours);
+    pub(super) fn claim(&self, claim: &Claim, limits: Limits, fence_table: &str) -> Result<String> {
+        let (Claim { epoch, sent, refused, clears_errors, batch, selection }, ours) =
+            (claim, &self.ours);
         let mut statements = vec![
             PLAN.to_owned(),
             DURABLE.to_owned(),
             self.fence.begin(self.resource.as_str(), Some(Epoch::new(*epoch)?)),
             format!("DELETE FROM tenure_outbox WHERE {}", self.rows_of(*sent)),
         ];
-        if let Some((batch, error)) = refused {
-            let (error, rows) = (Dialect::Postgres.text(error), self.rows_of(*batch));
-            statements.push(format!("UPDATE tenure_outbox SET error = {error} WHERE {rows}"));
+        if *clears_errors {
+            statements.push(self.clear_errors(limits));
+        }
+        if let Some((batch, rows)) = refused {
+            statements.extend(rows.iter().map(|(error, ids)| self.set_error(*batch, ids, error)));
         }
 
-        statements.push(if *limit == 0 {
-            let resource = &self.resource;
-            format!("UPDATE {fence_table} SET holder = '{RELEASED}' WHERE resource = '{resource}'")
-        } else {
-            let size = "coalesce(length(record_key), 0) + coalesce(length(record_value), 0)";
-            // The planner may compare a list of IDs with each row of the backlog, but it looks up a range in the index.
-            let range = format!(
-                "id BETWEEN (SELECT min(id) FROM first) AND (SELECT max(id) FROM summed WHERE earlier < {BATCH_BYTES})"
-            );
-            let is_ready = self.is_ready();
-            format!(
-                "WITH first AS (SELECT id, {size} AS size {} LIMIT {limit}), \
-                 summed AS (SELECT id, sum(size) OVER (ORDER BY id) - size AS earlier FROM first), \
-                 claimed AS (UPDATE tenure_outbox o SET batch = {batch} WHERE {is_ready} AND {range} RETURNING *), \
-                 bounded AS (UPDATE tenure_outbox_topic SET claimed_id_max = (SELECT max(id) FROM claimed) + {HEADROOM} \
-                     WHERE {ours} AND coalesce(claimed_id_max, 0) < (SELECT max(id) FROM claimed)) \
-                 {} FROM claimed ORDER BY id",
-                self.ready(),
-                select()
-            )
+        statements.push(match *selection {
+            Selection::Ready { limit } => {
+                // The planner may compare a list of IDs with each row of the backlog, but it looks up a range in the index.
+                let range = format!(
+                    "id BETWEEN (SELECT min(id) FROM first) AND (SELECT max(id) FROM summed WHERE earlier < {BATCH_BYTES})"
+                );
+                let tables = format!(
+                    "first AS (SELECT id, {SIZE} AS size {} LIMIT {limit}), \
+                     summed AS (SELECT id, sum(size) OVER (ORDER BY id) - size AS earlier FROM first)",
+                    self.ready()
+                );
+                self.number_rows(*batch, &tables, &format!("{} AND {range}", self.is_ready()))
+            }
+            Selection::Refused { after_id } => {
+                let heads = format!(
+                    "SELECT id FROM tenure_outbox o WHERE {} AND NOT EXISTS (\
+                     SELECT FROM tenure_outbox WHERE {ours} AND id < o.id AND record_key = o.record_key OFFSET 0)",
+                    self.may_be_taken(limits)
+                );
+                let tables = format!(
+                    "next AS (SELECT coalesce(({heads} AND id > {after_id} ORDER BY id LIMIT 1), ({heads} ORDER BY id LIMIT 1)) AS id)"
+                );
+                self.number_rows(*batch, &tables, &format!("{ours} AND id = (SELECT id FROM next)"))
+            }
+            Selection::Release => {
+                let resource = &self.resource;
+                format!("UPDATE {fence_table} SET holder = '{RELEASED}' WHERE resource = '{resource}'")
+            }
         });
         statements.push(self.fence.end(Some(NextOffset::new(*batch)?)));
         Ok(statements.join("; "))
@@ -155,15 +200,62 @@ impl OutboxTable {
     }
 
     /// Whether the row `o` is neither refused nor held back by a refused row of its key.
+    ///
+    /// The server hashes the refused keys once, which spares the other keys a search through all refused rows.
     fn is_ready(&self) -> String {
         let ours = &self.ours;
+        let refused = format!("FROM tenure_outbox WHERE {ours} AND error IS NOT NULL");
         format!(
             "{ours} AND error IS NULL AND (\
-                 NOT EXISTS (SELECT FROM tenure_outbox WHERE {ours} AND error IS NOT NULL) OR NOT EXISTS (\
-                 SELECT FROM tenure_outbox WHERE {ours} AND error IS NOT NULL AND id < o.id AND record_key = o.record_key \
-                 OFFSET 0\
-             ))"
+                 NOT EXISTS (SELECT {refused}) OR record_key IS NULL \
+                 OR record_key NOT IN (SELECT record_key {refused} AND record_key IS NOT NULL) \
+                 OR NOT EXISTS (SELECT {refused} AND id < o.id AND record_key = o.record_key OFFSET 0)\
+             )"
         )
+    }
+
+    /// Whether a row is refused although it is within `limits`.
+    fn may_be_taken(&self, limits: Limits) -> String {
+        let (Limits { bytes_max, needs_key, .. }, ours) = (limits, &self.ours);
+        format!(
+            "{ours} AND error IS NOT NULL AND {SIZE} <= {bytes_max} AND (record_key IS NOT NULL OR NOT {needs_key})"
+        )
+    }
+
+    /// Gives `batch` to the rows that meet `condition`, which may refer to `tables`, and returns them.
+    fn number_rows(&self, batch: u64, tables: &str, condition: &str) -> String {
+        format!(
+            "WITH {tables}, claimed AS (UPDATE tenure_outbox o SET batch = {batch} WHERE {condition} RETURNING *), \
+             bounded AS (UPDATE tenure_outbox_topic SET claimed_id_max = (SELECT max(id) FROM claimed) + {HEADROOM} \
+                 WHERE {} AND coalesce(claimed_id_max, 0) < (SELECT max(id) FROM claimed)) \
+             {} FROM claimed ORDER BY id",
+            self.ours,
+            select()
+        )
+    }
+
+    /// `ids` are in order. After a failover, they may belong to other rows, which are not in `batch`.
+    fn set_error(&self, batch: u64, ids: &[i64], error: &str) -> String {
+        let (first, last) = (ids.first().unwrap_or(&0), ids.last().unwrap_or(&0));
+        format!(
+            "UPDATE tenure_outbox SET error = {} WHERE {} AND batch = {batch} AND id BETWEEN {first} AND {last} \
+             AND id = ANY (ARRAY{ids:?}::bigint[])",
+            Dialect::Postgres.text(error),
+            self.ours
+        )
+    }
+
+    /// Makes up to one batch of refused rows ready again.
+    fn clear_errors(&self, limits: Limits) -> String {
+        let rows = self.may_be_taken(limits);
+        format!(
+            "UPDATE tenure_outbox SET error = NULL WHERE {rows} AND id <= (\
+             SELECT max(id) FROM (SELECT id FROM tenure_outbox WHERE {rows} ORDER BY id LIMIT {BATCH_RECORDS}) AS oldest)"
+        )
+    }
+
+    fn heartbeat_resource(&self) -> String {
+        self.resource.as_str().replacen("outbox/", "outbox-heartbeat/", 1)
     }
 
     /// `batch` has no index, so a bound on the ID spares a scan of the whole backlog.

@@ -11,6 +11,7 @@ use crate::home::Home;
 use crate::letter_table::Dialect;
 use crate::outbox::table::{CHECK_ACCESS, OutboxTable};
 use crate::outbox::{Outbox, Output};
+use crate::rejection::describe;
 use crate::settings::Settings;
 
 /// Refuses a home that has no outbox.
@@ -55,14 +56,42 @@ pub(crate) async fn install(
     for topic in outbox.topics() {
         statements.push(
             OutboxTable::new(&fence, &settings.group, topic)?
-                .declare(outbox.bytes_max(topic.as_str())),
+                .declare(outbox.limits(topic.as_str())),
         );
     }
     if statements.len() > 1 {
         let script = statements.join("; ");
+        upgrade(database).await;
         retry("the database", settings, || declare(database, &script)).await?;
     }
     Ok(())
+}
+
+/// Adds what the outbox of release 0.1.3 lacks, if the role may. The service works without it.
+async fn upgrade(database: &impl Home) {
+    // Returns the schema, unless its functions are bound to it. A process of 0.1.3 may have replaced them.
+    const OUTDATED: &str = "\
+        SELECT relnamespace::regnamespace FROM pg_class WHERE oid = to_regclass('tenure_outbox') AND NOT EXISTS (\
+            SELECT FROM pg_proc, pg_attribute WHERE pronamespace = relnamespace AND proname = 'tenure_publish' \
+            AND format('search_path=%s, pg_temp', relnamespace::regnamespace) = ANY (proconfig) \
+            AND attrelid = to_regclass('tenure_outbox_topic') AND attname = 'outbox_name')";
+
+    // The declaration reports an outage.
+    let rows = database.query(OUTDATED).await.unwrap_or_default();
+    let Some(schema) = rows.into_iter().flatten().flatten().next() else { return };
+
+    // Publishers wait while the new columns wait for their lock.
+    let script = format!(
+        "SET LOCAL lock_timeout = '2s'; SET LOCAL search_path = {schema}; {}",
+        tables::OUTBOX_UPGRADE
+    );
+    if let Err(error) = database.execute(&script).await {
+        tracing::info!(
+            cause = describe(&error).split("; ").next(),
+            "the outbox keeps the functions of an earlier release; to upgrade them, have an administrator run the \
+             output of `tenure sink sql postgres --outbox`"
+        );
+    }
 }
 
 async fn declare(database: &impl Home, script: &str) -> Result<(), Problem> {

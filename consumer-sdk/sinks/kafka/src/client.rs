@@ -28,7 +28,7 @@ use crate::settings::KafkaSinkSettings;
 use crate::stamp;
 
 /// Longest look before an initialisation; without an answer it goes on.
-const PEEK_MAX: Duration = Duration::from_secs(1);
+pub(crate) const PEEK_MAX: Duration = Duration::from_secs(1);
 /// Longest wait for the abort of a transaction that is given up.
 const ABORT_MAX: Duration = Duration::from_secs(5);
 /// Timeout of an access check; below that of the consumer, which would hide the cause.
@@ -51,6 +51,7 @@ pub(crate) type Hook = Arc<dyn Fn(Step, &Grant) + Send + Sync>;
 pub(crate) struct Shared {
     pub(crate) tokens: Tokens,
     pub(crate) keep_alive_interval: Duration,
+    pub(crate) peek_timeout: Duration,
     pub(crate) settings: KafkaSinkSettings,
     pub(crate) hook: Option<Hook>,
 }
@@ -123,8 +124,13 @@ impl Session {
         let group = reader.group_metadata().ok_or_else(|| {
             SinkError::Misconfigured("librdkafka gives no metadata of the private group".into())
         })?;
-        let peeked =
-            committed(&reader, &id, &topic, partition, PEEK_MAX.min(settings.call_timeout));
+        let peeked = committed(
+            &reader,
+            &id,
+            &topic,
+            partition,
+            shared.peek_timeout.min(settings.call_timeout),
+        );
         match peeked {
             Ok(Some(row)) if is_newer(&row) => return Ok(Opened::Newer(row)),
             Err(error @ SinkError::Misconfigured(_)) => return Err(error),

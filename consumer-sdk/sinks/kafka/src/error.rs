@@ -1,5 +1,7 @@
 //! What an error of the Kafka client means.
 
+use std::fmt;
+
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use tenure_kafka::connect::{Context, missing_acl};
 use tenure_sdk::sink::SinkError;
@@ -35,6 +37,22 @@ const MISCONFIGURED: [RDKafkaErrorCode; 18] = [
     RDKafkaErrorCode::UnknownMemberId,
     RDKafkaErrorCode::IllegalGeneration,
 ];
+
+/// The cause of a [`SinkError::Rejected`]. Not part of the public API.
+#[derive(Debug)]
+pub struct Refusal {
+    /// Kafka's error.
+    pub code: RDKafkaErrorCode,
+    text: String,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for Refusal {}
 
 /// Reads an error of a step that certainly changed nothing, or that the next initialisation undoes.
 pub(crate) fn classify(error: KafkaError) -> SinkError {
@@ -93,7 +111,7 @@ pub(crate) fn classify_record(code: RDKafkaErrorCode, topic: &str) -> SinkError 
 
 fn classify_code(code: RDKafkaErrorCode, text: String) -> SinkError {
     if REJECTED.contains(&code) {
-        SinkError::Rejected(text.into())
+        SinkError::Rejected(Box::new(Refusal { code, text }))
     } else if MISCONFIGURED.contains(&code) {
         SinkError::Misconfigured(text)
     } else {

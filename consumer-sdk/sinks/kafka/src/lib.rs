@@ -41,6 +41,8 @@ mod state;
 mod writer;
 
 pub use client::Step;
+#[doc(hidden)]
+pub use error::Refusal;
 pub use rdkafka;
 pub use settings::KafkaSinkSettings;
 pub use sink::KafkaSink;

@@ -13,7 +13,7 @@ use tenure_sdk::sink::{
     Standing, Takeover,
 };
 
-use crate::client::{Opened, Session, Shared, Step, check_access, id_of};
+use crate::client::{Opened, PEEK_MAX, Session, Shared, Step, check_access, id_of};
 use crate::events::check_librdkafka;
 use crate::settings::KafkaSinkSettings;
 use crate::writer::KafkaWriter;
@@ -47,8 +47,13 @@ impl KafkaSink {
         check_librdkafka();
 
         let tokens = Tokens::from_properties(&settings.extra);
-        let shared =
-            Shared { tokens, keep_alive_interval: KEEP_ALIVE_INTERVAL, settings, hook: None };
+        let shared = Shared {
+            tokens,
+            keep_alive_interval: KEEP_ALIVE_INTERVAL,
+            peek_timeout: PEEK_MAX,
+            settings,
+            hook: None,
+        };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -72,6 +77,15 @@ impl KafkaSink {
     #[must_use]
     pub fn keep_alive_interval(mut self, interval: Duration) -> Self {
         Arc::make_mut(&mut self.shared).keep_alive_interval = interval.max(Duration::from_secs(1));
+        self
+    }
+
+    /// Sets how long a registration waits for the stamp before it initialises a producer. The open transaction of a
+    /// dead owner hides the stamp for all of this time. Not part of the public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn peek_timeout(mut self, timeout: Duration) -> Self {
+        Arc::make_mut(&mut self.shared).peek_timeout = timeout;
         self
     }
 

@@ -11,4 +11,9 @@ pub const DEFERRED: &str =
 pub const RETRIED: &str = include_str!("tables/retried.sql");
 
 /// Creates `tenure_outbox` and the functions that publish into it.
-pub const OUTBOX: &str = include_str!("tables/outbox.sql");
+pub const OUTBOX: &str =
+    concat!(include_str!("tables/outbox.sql"), "\n", include_str!("tables/outbox_functions.sql"));
+
+/// The part of [`OUTBOX`] that has changed since release 0.1.3. It does not lock `tenure_outbox`.
+#[doc(hidden)]
+pub const OUTBOX_UPGRADE: &str = include_str!("tables/outbox_functions.sql");

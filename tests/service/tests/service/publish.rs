@@ -1,8 +1,12 @@
 //! Publishing through the outbox.
 
 mod chain;
+mod encoding;
 mod faults;
 mod output;
+mod privileges;
+mod progress;
+mod sharing;
 
 use std::sync::Arc;
 
@@ -11,10 +15,32 @@ use tenure::postgres_sqlx::sqlx;
 use tenure::prelude::*;
 use tenure::testing::Drill;
 use tenure::{NoTx, postgres_sqlx, sqlite};
+use tenure_harness::pipeline;
 use tenure_harness::servers::unique_name;
+use tenure_sink_postgres::tables;
 
 use self::output::Output;
 use crate::world::{BILLS, Database, RUNTIME, SCHEMA, World, bill, start};
+
+const EPOCH: &str = "SELECT epoch FROM tenure_fence WHERE resource LIKE 'outbox/%'";
+
+/// The tables and functions of release 0.1.3.
+const OUTBOX_0_1_3: &str = include_str!("publish/outbox-0.1.3.sql");
+
+/// Lets the group `billing` publish to `invoices`, without a service.
+fn install_outbox(db: &pipeline::Database) {
+    db.sql(tables::OUTBOX);
+    db.sql("INSERT INTO tenure_outbox_topic VALUES ('billing', 'invoices', 1000)");
+}
+
+/// The SQLSTATE with which `statements` fail.
+fn failure(db: &pipeline::Database, statements: &str) -> String {
+    db.sql(&format!(
+        "CREATE OR REPLACE FUNCTION failure(statements text) RETURNS text LANGUAGE plpgsql AS \
+         $$ BEGIN EXECUTE statements; RETURN 'none'; EXCEPTION WHEN OTHERS THEN RETURN SQLSTATE; END $$; \
+         SELECT failure($statements${statements}$statements$)"
+    ))
+}
 
 /// Publishes an amount, and then stores or rejects it.
 async fn forward(cents: Message<i64>, tx: &mut Tx, topic: Arc<str>) -> Result<()> {
@@ -195,10 +221,11 @@ fn record_that_kafka_refuses_holds_back_only_its_key_until_an_operator_acts() {
     output.has(&world, "0");
 
     // As if the topic's limit had been lowered after the start.
-    world.db.sql("UPDATE tenure_outbox_topic SET bytes_max = 9000");
+    let raise = "UPDATE tenure_outbox_topic SET bytes_max = 9000";
     let large = "x".repeat(2000);
     let records = [("a", "a1"), ("a", &large), ("b", "b1"), ("a", "a3"), ("b", "b2")];
-    world.db.sql(&records.map(|(key, value)| publish_sql(&world, &output, key, value)).join(";"));
+    let records = records.map(|(key, value)| publish_sql(&world, &output, key, value));
+    world.db.sql(&format!("{raise}; {}", records.join(";")));
 
     world.db.reaches(
         "SELECT length(record_value), error IS NOT NULL FROM tenure_outbox ORDER BY id",

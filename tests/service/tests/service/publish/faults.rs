@@ -8,12 +8,10 @@ use tenure_harness::servers::{Access, Postgres, SecuredKafka, require};
 
 use super::chain::{ORDERS, RUST, order, program};
 use super::output::Output;
-use super::{forwarding, publish_sql};
+use super::{EPOCH, forwarding, publish_sql};
 use crate::world::{BILLS, Database, SCHEMA, TIMEOUT, World, eventually, start};
 
-const EPOCH: &str = "SELECT epoch FROM tenure_fence WHERE resource LIKE 'outbox/%'";
-
-/// Spares the 10 s until a takeover.
+/// Spares the wait for a takeover.
 const RELEASE: &str = "UPDATE tenure_fence SET holder = 'released' WHERE resource LIKE 'outbox/%'";
 
 const WAITING: &str = "SELECT DISTINCT objid FROM pg_locks JOIN pg_database ON database = oid \
@@ -235,7 +233,6 @@ fn documented_acls_suffice_and_a_missing_one_blames_no_row() {
 }
 
 #[test]
-#[ignore = "full tier"]
 fn nothing_is_sent_before_a_synchronous_standby_has_it_even_if_the_service_commits_locally() {
     let (Some(world), Some(primary)) = (World::new(1), require(Postgres::start())) else { return };
     let (output, proxy) = (Output::new(world.kafka, 1, &[]), Proxy::to_port(primary.port()));
@@ -270,7 +267,6 @@ fn nothing_is_sent_before_a_synchronous_standby_has_it_even_if_the_service_commi
 }
 
 #[test]
-#[ignore = "full tier"]
 fn expired_stamp_repeats_at_most_the_last_batch() {
     let Some(world) = World::new(1) else { return };
     let output = Output::new(world.kafka, 1, &[]);
@@ -296,7 +292,6 @@ fn expired_stamp_repeats_at_most_the_last_batch() {
 }
 
 #[test]
-#[ignore = "full tier"]
 fn deleted_topic_blames_no_row_and_does_not_stop_another_topic() {
     let Some(world) = World::new(1) else { return };
     let [output, deleted] = [(); 2].map(|()| Output::new(world.kafka, 1, &[]));
@@ -316,7 +311,6 @@ fn deleted_topic_blames_no_row_and_does_not_stop_another_topic() {
 }
 
 #[test]
-#[ignore = "full tier"]
 fn failover_to_a_lagging_replica_repeats_records_and_loses_no_surviving_row() {
     let (Some(world), Some(primary)) = (World::new(1), require(Postgres::start())) else { return };
     let (output, proxy) = (Output::new(world.kafka, 1, &[]), Proxy::to_port(primary.port()));

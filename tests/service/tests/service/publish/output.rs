@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{
+    AdminClient, AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication,
+};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Headers};
@@ -31,6 +33,16 @@ impl Output {
         eventually(create, |results| results[0].is_ok());
         assert_eq!(kafka.end_offset(&output.topic, partition_count - 1), 0);
         output
+    }
+
+    /// Replaces the settings of the topic.
+    pub(super) fn configure(&self, settings: &[(&str, &str)]) {
+        let mut change = AlterConfig::new(ResourceSpecifier::Topic(&self.topic));
+        change.entries.extend(settings.iter().copied());
+
+        let admin: AdminClient<_> = self.client.create().unwrap();
+        let changed = kafka::block_on(admin.alter_configs([&change], &AdminOptions::new()));
+        changed.unwrap().remove(0).unwrap();
     }
 
     /// Waits until the outbox is empty, and requires exactly these values, separated by spaces.

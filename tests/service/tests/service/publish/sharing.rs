@@ -1,0 +1,71 @@
+//! Two databases whose services have one group name and one output topic.
+
+use rdkafka::TopicPartitionList;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use tenure_harness::pipeline::Worker;
+
+use super::chain::{ORDERS, RUST, program};
+use super::output::Output;
+use super::{EPOCH, failure, publish_sql};
+use crate::world::{TIMEOUT, World};
+
+const REPORT: &str = "another database's outbox";
+
+/// The metadata of the offset that `group` has committed.
+fn stamp(world: &World, output: &Output, group: &str) -> String {
+    let client: BaseConsumer = world.kafka.client_config().set("group.id", group).create().unwrap();
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition(&output.topic, 0);
+    client.committed_offsets(partitions, TIMEOUT).unwrap().elements()[0].metadata().to_owned()
+}
+
+#[test]
+fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them() {
+    let (Some(eu), Some(us)) = (World::new(1), World::new(1)) else { return };
+    let (output, group) = (Output::new(eu.kafka, 1, &[]), &eu.name);
+    // The members of one group on two databases stand in for two clusters. They get no record.
+    let start_link = |world: &World| -> Worker {
+        let variables = [("LINK", "1"), ("OUTPUT", &output.topic), ("DATABASE_URL", &world.db.url)];
+        eu.start_worker(program(RUST), &variables)
+    };
+    let publish = |world: &World, value: &str| {
+        world.db.sql(&publish_sql(&eu, &output, "key", value));
+        world.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+    };
+    for world in [&eu, &us] {
+        world.db.sql(ORDERS);
+    }
+
+    let first = start_link(&eu);
+    let relaying = first.prints("this process relays");
+    publish(&eu, "1");
+    let second = start_link(&us);
+    publish(&us, "2");
+    publish(&eu, "3");
+    assert!(first.prints(REPORT).contains("tenure_outbox_rename"));
+
+    let unnamed = format!("tenure/{group}/outbox/{group}/{}", output.topic);
+    assert!(relaying.contains(&unnamed), "{relaying}");
+    let rename =
+        |name| format!("SELECT tenure_outbox_rename('{group}', '{}', '{name}')", output.topic);
+    assert_eq!(failure(&us.db, &rename("us")), "55006");
+    second.stop();
+    let with_a_row = format!("{}; {}", publish_sql(&eu, &output, "key", "0"), rename("us"));
+    assert_eq!(failure(&us.db, &with_a_row), "55000");
+    assert_eq!(failure(&us.db, &rename("../us")), "22023");
+    us.db.sql(&rename("us"));
+
+    let second = start_link(&us);
+    publish(&us, "4");
+    publish(&eu, "5");
+    publish(&us, "6");
+    output.has(&us, "1 2 3 4 5 6");
+
+    let named = format!("tenure/{group}/us/outbox/{group}/{}", output.topic);
+    for (world, group) in [(&eu, unnamed), (&us, named)] {
+        let stamp = stamp(world, &output, &group);
+        assert!(stamp.starts_with(&format!("tenure1;{};", world.db.sql(EPOCH))), "{stamp}");
+    }
+    let log = second.process.lines().join("\n");
+    assert!(!log.contains(REPORT) && !log.contains("may repeat"), "{log}");
+}

@@ -4,7 +4,8 @@ mod reader;
 mod worker;
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use tenure_harness::cluster::Cluster;
@@ -18,7 +19,7 @@ use super::{BenchError, Bound, Measured, Options, Scenario, median, nodes, perce
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "publish",
-    about: "a Service that publishes each order: rate and latency at the reader, also with a large backlog of rows",
+    about: "a Service that publishes each order: rate and latency at the reader, also with a large backlog of rows and across a kill",
     run,
 };
 
@@ -28,6 +29,7 @@ const RECORDS: u32 = 200_000;
 const WAITING_ROWS: u32 = 1_000_000;
 const STEADY_RECORDS_PER_S: u32 = 200;
 const STEADY_DURATION: Duration = Duration::from_secs(10);
+const KILLS: u32 = 5;
 const VALUE_BYTES: usize = 200;
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
@@ -90,6 +92,11 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     let latencies = bench.latencies_ms(options.length(STEADY_DURATION))?;
     measured.bounded("latency_p50_ms", median(&latencies), Bound::AtMost(100.0));
     measured.metric("latency_p99_ms", percentile(&latencies, 99));
+
+    let kills = if options.is_small { 1 } else { KILLS };
+    let gaps = (0..kills).map(|_| bench.relay_kill_gap_ms()).collect::<Result<Vec<_>, _>>()?;
+    measured.setup("relay_kills", kills);
+    measured.bounded("relay_kill_gap_ms", percentile(&gaps, 100), Bound::AtMost(3000.0));
     Ok(measured)
 }
 
@@ -178,6 +185,39 @@ impl Bench {
             Ok((arrivals.get(&id).ok_or("an order is missing")? - committed) * 1000.0)
         };
         worker.commit_times()?.into_iter().map(latency).collect()
+    }
+
+    /// The longest time without a record at the reader, when the relay's process is killed beside a second one.
+    fn relay_kill_gap_ms(&self) -> Result<f64, BenchError> {
+        let job = self.job(&self.kafka.new_topic("orders", PARTITIONS), true);
+        let mut reader = Reader::new(&self.kafka, job.output.as_deref().unwrap_or_default())?;
+        let mut relay = Worker::start(self, &job)?;
+        self.produce(&job.input, 1, Duration::ZERO)?;
+        reader.read(1, |_| ())?;
+
+        let standby = Worker::start(self, &job)?;
+        standby.wait_for_owners(2)?;
+        let (is_done, mut arrivals) = (AtomicBool::new(false), Vec::new());
+        std::thread::scope(|scope| {
+            let producing = scope.spawn(|| {
+                let interval = Duration::from_secs(1) / STEADY_RECORDS_PER_S;
+                while !is_done.load(Ordering::Relaxed) {
+                    self.produce(&job.input, PARTITIONS.into(), interval)?;
+                }
+                Ok::<_, BenchError>(())
+            });
+
+            // The second count is more than the relay can have sent before the kill.
+            let read = reader.read(STEADY_RECORDS_PER_S, |_| ()).and_then(|count| {
+                relay.process.kill();
+                arrivals.push(UNIX_EPOCH.elapsed()?.as_secs_f64());
+                reader.read(count + 4 * STEADY_RECORDS_PER_S, |(_, at)| arrivals.push(at))
+            });
+            is_done.store(true, Ordering::Relaxed);
+            producing.join().map_err(|_| "the producer panicked")?.and(read)
+        })?;
+
+        Ok(arrivals.windows(2).map(|pair| (pair[1] - pair[0]) * 1000.0).fold(0.0, f64::max))
     }
 
     fn job(&self, input: &str, publishes: bool) -> Job {

@@ -69,18 +69,30 @@ impl Worker {
 
     /// Waits until at least `count` orders are committed, and returns their number.
     pub(super) fn wait_for(&self, count: u32) -> Result<u32, BenchError> {
+        let offsets = "SELECT coalesce(sum(next_offset), 0)::bigint FROM tenure_fence";
+        self.wait_until(offsets, count, "orders")
+    }
+
+    /// Waits until `count` processes own partitions.
+    pub(super) fn wait_for_owners(&self, count: u32) -> Result<u32, BenchError> {
+        let owners =
+            "SELECT count(DISTINCT holder) FROM tenure_fence WHERE resource NOT LIKE 'outbox%'";
+        self.wait_until(owners, count, "owners")
+    }
+
+    fn wait_until(&self, query: &str, count: u32, subject: &str) -> Result<u32, BenchError> {
         let started = Instant::now();
         while started.elapsed() < WAIT_MAX {
             // The table is missing until the service has started.
-            let offsets = "SELECT coalesce(sum(next_offset), 0)::bigint FROM tenure_fence";
-            let committed = block_on(self.database.query_one(offsets, &[]))
-                .map_or(0, |row| row.get::<_, i64>(0));
-            if committed >= count.into() {
-                return Ok(committed.try_into()?);
+            let found =
+                block_on(self.database.query_one(query, &[])).map_or(0, |row| row.get::<_, i64>(0));
+            if found >= count.into() {
+                return Ok(found.try_into()?);
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        Err(format!("fewer than {count} orders in {WAIT_MAX:?}:\n{}", self.process.tail()).into())
+        Err(format!("fewer than {count} {subject} in {WAIT_MAX:?}:\n{}", self.process.tail())
+            .into())
     }
 
     /// Each order's ID with the Unix time of its commit.

@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests are outside test functions")]
 
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use serde_json::Value;
+use tenure_wait::assert_elapsed;
 
 const TENURE: &str = env!("CARGO_BIN_EXE_tenure");
 
@@ -31,7 +33,8 @@ fn demo_loses_nothing_and_every_stale_owner_is_refused() {
     }
     assert!(json["stored_without_coordinators"].as_u64().unwrap() > 0, "{told}");
     assert!(json["unowned_ms"]["p50"].as_f64().unwrap() > 0.0, "{told}");
-    assert!(json["seconds"].as_f64().unwrap() < 90.0, "{told}");
+    let took = Duration::from_secs_f64(json["seconds"].as_f64().unwrap());
+    assert_elapsed("the demo", took, Duration::from_secs(90));
     assert_eq!(json["produced"], json["copied"]);
 }
 

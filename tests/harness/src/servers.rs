@@ -35,8 +35,6 @@ pub use postgres::Postgres;
 pub use redis::Redis;
 pub use s3_mock::S3Mock;
 
-use crate::tier::Tier;
-
 /// The unprivileged user of the secured databases.
 pub const SERVICE: &str = "service";
 
@@ -81,14 +79,6 @@ pub fn require<T>(part: Result<T, Missing>) -> Option<T> {
 fn parts_are_required() -> bool {
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|set| set == value);
     is("TENURE_REQUIRE_PARTS", "1") || is("CI", "true")
-}
-
-/// Refuses real parts in the fast tier, whether the machine has them or not.
-fn refuse_in_fast_tier(part: &'static str) -> Result<(), Missing> {
-    match Tier::current() {
-        Tier::Fast => Err(Missing::new(part, "the fast tier starts no servers")),
-        Tier::Ci | Tier::Full => Ok(()),
-    }
 }
 
 /// Announces the calling test as skipped, as [`require`] does.

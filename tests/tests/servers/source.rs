@@ -9,7 +9,7 @@ use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
-use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::servers::{Kafka, announce_skip, require, unique_name};
 use tenure_harness::wait::{TIMEOUT, eventually_async, until_some};
 use tenure_kafka::producer::{NewRecord, Producer};
 use tenure_kafka::{KafkaSettings, KafkaSource};
@@ -215,8 +215,8 @@ async fn topic_that_is_created_again_has_another_id_and_its_old_stream_ends() {
 async fn topic_is_found_with_the_racks_of_its_replicas() {
     let Some(broker) = Broker::named("racks") else { return };
     // Somebody else's broker has another rack, or none.
-    if tokio::task::block_in_place(Kafka::shared).is_ok_and(|kafka| kafka.pid().is_none()) {
-        return;
+    if std::env::var_os("KAFKA_BOOTSTRAP").is_some() {
+        return announce_skip("the rack of the broker at KAFKA_BOOTSTRAP is unknown");
     }
     broker.create(3).await;
     broker.id(None).await;

@@ -31,7 +31,8 @@ pub use self::proxy::KafkaProxy;
 pub use self::secured::{Access, SecuredKafka};
 pub use self::transactions::wait_for_markers;
 use super::guarded::Guarded;
-use super::{Missing, downloads, free_port, unique_name, wait_until};
+use super::{Missing, downloads, free_port, unique_name};
+use crate::wait::{TIMEOUT, happens};
 
 const PART: &str = "Kafka";
 /// Folder of the jars below the downloads; the version that `tests/run` fetches.
@@ -40,11 +41,8 @@ const JARS: &str = "kafka-4.3.1";
 pub const VERSION: &str = "Apache Kafka 4.3.1";
 /// Any valid id; it keeps clusters apart that share a disk, and these share none.
 const CLUSTER_ID: &str = "VGVudXJlVGVzdENsdXN0ZQ";
-/// A first start on a busy machine.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Another process may take a port between the look and the start.
 const START_ATTEMPTS: usize = 3;
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Errors, and one line per request that the ACLs deny.
 const LOGGING: &str = "appender.out.type=Console
 appender.out.name=out
@@ -151,7 +149,7 @@ impl Kafka {
         let server = self.server.as_mut().expect("this test runs the broker");
         server.restart();
         let is_listening = || std::net::TcpStream::connect(&self.bootstrap).is_ok();
-        wait_until(START_TIMEOUT, || is_listening() || !server.is_running());
+        happens(|| is_listening() || !server.is_running());
         assert!(answers(&self.bootstrap), "Kafka did not come back: {}", server.log_tail());
     }
 
@@ -205,7 +203,7 @@ impl Kafka {
         let admin: AdminClient<DefaultClientContext> =
             self.client_config().create().expect("an admin client is made");
         let new = NewTopic::new(topic, partition_count.into(), TopicReplication::Fixed(1));
-        let options = AdminOptions::new().operation_timeout(Some(CALL_TIMEOUT));
+        let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
         let is_created = || {
             let results = block_on(admin.create_topics([&new], &options)).expect("Kafka answers");
             results.into_iter().all(|result| match result {
@@ -215,9 +213,9 @@ impl Kafka {
                 Err((topic, code)) => panic!("topic {topic} is refused: {code}"),
             })
         };
-        assert!(wait_until(CALL_TIMEOUT, is_created), "no broker takes topic {topic}");
+        assert!(happens(is_created), "no broker takes topic {topic}");
         let is_led = || {
-            let metadata = admin.inner().fetch_metadata(Some(topic), CALL_TIMEOUT);
+            let metadata = admin.inner().fetch_metadata(Some(topic), TIMEOUT);
             metadata.is_ok_and(|metadata| {
                 metadata.topics().iter().any(|found| {
                     found.partitions().len() == usize::from(partition_count)
@@ -225,7 +223,7 @@ impl Kafka {
                 })
             })
         };
-        assert!(wait_until(CALL_TIMEOUT, is_led), "topic {topic} got no leaders");
+        assert!(happens(is_led), "topic {topic} got no leaders");
     }
 
     /// Creates a topic under a name that no other test uses and returns the name.
@@ -244,7 +242,7 @@ impl Kafka {
     pub fn delete_topic(&self, topic: &str) {
         let admin: AdminClient<DefaultClientContext> =
             self.client_config().create().expect("an admin client is made");
-        let options = AdminOptions::new().operation_timeout(Some(CALL_TIMEOUT));
+        let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
         let results = block_on(admin.delete_topics(&[topic], &options)).expect("Kafka answers");
         results.into_iter().for_each(|result| {
             result.unwrap_or_else(|(topic, code)| panic!("topic {topic} stays: {code}"));
@@ -265,7 +263,7 @@ impl Kafka {
             let record = BaseRecord::<(), [u8]>::to(topic).partition(partition.into());
             send(&producer, record.payload(payload.as_ref()));
         }
-        producer.flush(CALL_TIMEOUT).expect("Kafka takes all records");
+        producer.flush(TIMEOUT).expect("Kafka takes all records");
         let added = self.end_offset(topic, partition) - before;
         let wanted = i64::try_from(payloads.len()).expect("a test's records can be counted");
         assert!(added >= wanted, "Kafka took {added} of {wanted} records");
@@ -281,8 +279,8 @@ impl Kafka {
         let consumer: BaseConsumer = self.client_config().create().expect("a consumer is made");
         // A broker that has just started, or a topic, may have no leader yet.
         let mut watermarks = Err(KafkaError::Canceled);
-        wait_until(CALL_TIMEOUT, || {
-            watermarks = consumer.fetch_watermarks(topic, partition.into(), CALL_TIMEOUT);
+        happens(|| {
+            watermarks = consumer.fetch_watermarks(topic, partition.into(), TIMEOUT);
             watermarks.is_ok()
         });
         watermarks.expect("Kafka answers").1
@@ -301,10 +299,10 @@ impl Kafka {
             .set("transactional.id", &topic)
             .create()
             .expect("a producer is made");
-        producer.init_transactions(CALL_TIMEOUT).expect("Kafka knows transactions");
+        producer.init_transactions(TIMEOUT).expect("Kafka knows transactions");
         producer.begin_transaction().expect("a transaction begins");
         send(&producer, BaseRecord::<(), [u8]>::to(&topic).payload(b"warm"));
-        producer.commit_transaction(CALL_TIMEOUT).expect("a transaction is committed");
+        producer.commit_transaction(TIMEOUT).expect("a transaction is committed");
     }
 
     fn launch(
@@ -335,7 +333,7 @@ impl Kafka {
         .map(str::to_owned);
         // SIGKILL: the data goes away, so a clean stop of seconds is for nothing.
         let server = Guarded::spawn(folder, None, "KILL", &command);
-        wait_until(START_TIMEOUT, || listens(port) || !server.is_running());
+        happens(|| listens(port) || !server.is_running());
         if server.is_running() && answers(&bootstrap) {
             Ok(Self { bootstrap, server: Some(server) })
         } else {
@@ -423,7 +421,7 @@ fn answers(bootstrap: &str) -> bool {
         .set("bootstrap.servers", bootstrap)
         .create()
         .expect("a consumer is made");
-    wait_until(CALL_TIMEOUT, || {
+    happens(|| {
         let metadata = client.fetch_metadata(None, Duration::from_secs(5));
         metadata.is_ok_and(|metadata| !metadata.brokers().is_empty())
     })

@@ -8,18 +8,17 @@ use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::time::Duration;
 use std::{env, fs};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 pub use self::failover::Frozen;
 use super::guarded::{Guarded, User};
-use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, unique_name, wait_until};
+use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, unique_name};
+use crate::wait::happens;
 
 const PART: &str = "PostgreSQL";
 const NOT_OWN: &str = "the test has started a server of its own";
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Another process may take the port between the look and the start.
 const START_ATTEMPTS: usize = 3;
 /// What a primary and a standby log when they have started.
@@ -94,11 +93,11 @@ impl Postgres {
         let starts = self.own().log().matches(READY).count();
         let pid = Pid::from_raw(self.pid().cast_signed()).expect("a process id is positive");
         kill_process(pid, Signal::QUIT).expect("the server runs");
-        assert!(wait_until(START_TIMEOUT, || !self.own().is_running()), "PostgreSQL did not stop");
+        assert!(happens(|| !self.own().is_running()), "PostgreSQL did not stop");
 
         self.server.as_mut().expect(NOT_OWN).restart();
         let is_ready = || self.own().log().matches(READY).count() > starts;
-        assert!(wait_until(START_TIMEOUT, is_ready), "{}", self.own().log_tail());
+        assert!(happens(is_ready), "{}", self.own().log_tail());
     }
 
     fn start_from(create: &impl Fn(&Path, &Path, Option<User>)) -> Result<Self, Missing> {
@@ -230,7 +229,7 @@ impl Postgres {
         // SIGQUIT: PostgreSQL ends at once without waiting for clients.
         let server = Guarded::spawn(folder, user, "QUIT", &command);
         let is_ready = || server.log().contains(READY);
-        wait_until(START_TIMEOUT, || is_ready() || !server.is_running());
+        happens(|| is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
             Ok(Self { server: Some(server), programs: programs.to_owned(), port })
         } else {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
-use super::CALL_TIMEOUT;
 use crate::servers::wait_until;
+use crate::wait::TIMEOUT;
 
 /// Waits until `read_committed` consumers can read `partitions` up to their current high watermarks.
 /// Returns `false` if a transaction is still open after `timeout`.
@@ -35,7 +35,7 @@ fn ends(client: &BaseConsumer, partitions: &TopicPartitionList) -> Option<Vec<i6
     let mut request = partitions.clone();
     request.set_all_offsets(Offset::End).ok()?;
 
-    let response = client.offsets_for_times(request, CALL_TIMEOUT).ok()?;
+    let response = client.offsets_for_times(request, TIMEOUT).ok()?;
     let ends = response.elements().into_iter().map(|end| match (end.error(), end.offset()) {
         (Ok(()), Offset::Offset(offset)) => Some(offset),
         _ => None,

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 
-use super::CALL_TIMEOUT;
+use crate::wait::TIMEOUT;
 
 pub(super) fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
@@ -21,7 +21,7 @@ pub(super) fn write_frame(stream: &mut TcpStream, frame: &[u8]) -> io::Result<()
 /// Sends one frame on a new connection and returns the response after its correlation ID.
 pub(super) fn exchange(address: &str, frame: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).expect("the broker listens");
-    stream.set_read_timeout(Some(CALL_TIMEOUT)).expect("the timeout is not zero");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is not zero");
     write_frame(&mut stream, frame).expect("the broker reads");
     read_frame(&mut stream).expect("the broker responds").split_off(4)
 }

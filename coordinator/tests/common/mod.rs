@@ -86,9 +86,6 @@ pub(crate) fn cluster(folder: &Path, count: u64) -> Vec<NodeSettings> {
                 ..NodeSettings::dev()
             };
             hasten(&mut settings);
-            // Long enough that a busy machine causes no election.
-            settings.raft.election_timeout_min_ms = 1_000;
-            settings.raft.election_timeout_max_ms = 2_000;
             settings
         })
         .collect()
@@ -247,9 +244,9 @@ pub(crate) fn join(member: &str, partition_count: u32) -> v1::Join {
     }
 }
 
-/// A join whose lease outlasts any wait of a test.
+/// A join whose lease no busy machine outlasts.
 pub(crate) fn steady(member: &str, partition_count: u32) -> v1::Join {
-    v1::Join { ttl_ms: 600_000, ..join(member, partition_count) }
+    v1::Join { ttl_ms: 30_000, ..join(member, partition_count) }
 }
 
 pub(crate) fn operator(reason: &str) -> Option<v1::OperatorContext> {

@@ -20,7 +20,7 @@ const GROUP: &str = "jobs";
 const RESOURCE: &str = "nightly-report";
 
 /// Longer than any test: these leases do not run out by themselves.
-const LONG_MS: u64 = 600_000;
+const LONG_MS: u64 = 30_000;
 
 struct Rig {
     node: Node,

@@ -66,9 +66,10 @@ async fn join_until_taken(client: &mut Client, wish: &v1::Join) -> (Session, Vec
 async fn partitions_of_a_process_that_died_are_owned_again_within_a_second_under_fence() {
     let Rig { node, _folder, .. } = rig().await;
     // The lease outlasts the test: nothing but the closed connection can be the reason.
+    let lasting = |name| fenced(v1::Join { ttl_ms: 600_000, ..join(name, 2) });
     let mut client = Client::of(&node).await;
-    let mut ann = client.open(fenced(steady("ann", 2))).await.unwrap();
-    let mut bob = Client::of(&node).await.open(fenced(steady("bob", 2))).await.unwrap();
+    let mut ann = client.open(lasting("ann")).await.unwrap();
+    let mut bob = Client::of(&node).await.open(lasting("bob")).await.unwrap();
     together_until("one partition each", &mut ann, &mut bob, |ann, bob| {
         ann.partitions.len() == 1 && bob.partitions.len() == 1
     })

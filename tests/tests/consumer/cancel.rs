@@ -90,8 +90,8 @@ impl Rig {
 async fn run_that_is_dropped_wherever_it_waits_renews_nothing_and_owns_nothing_l15() {
     let rig = Rig::new().await;
     rig.append(100);
-    let mut checks = Vec::new();
     let reached_all = AtomicUsize::new(0);
+    let mut checks = Vec::new();
     for polls in (1..=PLACES_MAX).chain([usize::MAX]) {
         let (rig, reached_all) = (&rig, &reached_all);
         checks.push(async move {

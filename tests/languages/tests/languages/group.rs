@@ -104,7 +104,7 @@ impl Group {
     #[track_caller]
     pub(crate) fn set_kafka_offsets(&self, offset: i64) {
         let offsets = self.offsets(offset);
-        eventually(|| self.observer.commit(&offsets, CommitMode::Sync));
+        eventually(|| self.observer.commit(&offsets, CommitMode::Sync), Result::is_ok).unwrap();
     }
 
     fn offsets(&self, offset: i64) -> TopicPartitionList {

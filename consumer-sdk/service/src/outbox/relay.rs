@@ -12,7 +12,7 @@ use super::standby::{Fence, HEARTBEAT_INTERVAL, Missing, RELEASED, Standby};
 
 const BUSY_POLL: Duration = Duration::from_millis(50);
 const IDLE_POLL: Duration = Duration::from_millis(250);
-const STANDBY_POLL: Duration = Duration::from_millis(500);
+const STANDBY_POLL: Duration = Duration::from_millis(300);
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A relay that has had no row for this long is idle.

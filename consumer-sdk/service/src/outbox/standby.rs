@@ -6,10 +6,10 @@ use std::time::Duration;
 pub(super) const RELEASED: &str = "released";
 
 /// How often a relay shows that it is alive, while rows wait for it.
-pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long rows wait for a relay whose heartbeats have stopped.
-const SILENCE_MAX: Duration = Duration::from_millis(1200);
+/// How long rows wait for a relay whose heartbeats have stopped. Ending its Kafka transaction can take another second.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// How long rows wait for a claim by a relay that never sends heartbeats, as in release 0.1.3.
 const STALL_MAX: Duration = Duration::from_secs(10);

@@ -169,7 +169,7 @@ fn standby_waits_10_s_for_a_relay_of_0_1_3_and_longer_for_one_with_heartbeats() 
     assert_eq!([takeover(0, None), takeover(1, None)], [Some(10), None]);
     assert_eq!(
         [takeover(0, Some(0)), takeover(0, Some(1)), takeover(1, Some(0))],
-        [Some(2), Some(120), None]
+        [Some(1), Some(120), None]
     );
 }
 

@@ -10,8 +10,8 @@ const DEAD_LETTERS_PER_MINUTE: u64 = 10;
 impl Known<'_> {
     pub(super) fn of_work(&self) -> Option<Diagnosis> {
         let outbox = || {
-            let next = "fix the cause of the error; overdue rows are then sent, and a refused row of tenure_outbox \
-                        needs its column `error` set to NULL, or deleting";
+            let next = "fix the cause of the error; the rows are retried automatically, and a refused row that Kafka \
+                        will never accept can be deleted from tenure_outbox";
             of_rows(Problem::OutboxStuck, "outbox", &self.outbox()?, next)
         };
         let deferred = || {

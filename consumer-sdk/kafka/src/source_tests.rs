@@ -2,7 +2,7 @@
 
 use tenure_model::PartitionIndex;
 use tenure_sdk::source::{Fetched, Payload, Record};
-use tenure_wait::{TIMEOUT, assert_elapsed, eventually, eventually_async, until_some};
+use tenure_wait::{TIMEOUT, assert_elapsed, eventually_async, until_some};
 
 use super::*;
 use crate::command::Counts;
@@ -342,7 +342,7 @@ async fn partitions_over_the_budget_take_turns_without_gaps_beside_a_stuck_one()
 
     append(&kafka, &topic, 1, 3000);
     let (stuck, mut stuck_stream) = streams.remove(0);
-    eventually("the budget is spent", async || source.is_deferred(stuck)).await;
+    until_some("a spent budget", async || source.is_deferred(stuck).then_some(())).await;
 
     append(&kafka, &topic, 4, 900);
     break_client(&source).await;
@@ -350,7 +350,7 @@ async fn partitions_over_the_budget_take_turns_without_gaps_beside_a_stuck_one()
         .await;
 
     expect_offsets(&mut stuck_stream, 0..3900).await;
-    eventually("the backlog is over", async || !source.is_deferred(stuck)).await;
+    eventually_async(async || source.is_deferred(stuck), |is_deferred| !is_deferred).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,7 +16,7 @@ use tenure_harness::pipeline::Dialect::{Mysql, Postgres, Sqlite};
 use self::driver::Driver;
 use self::driver::Language::{Python, Rust};
 
-groups! {
+groups! { $
     records: records::every_record_becomes_one_row_or_one_dead_letter;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
@@ -39,7 +39,6 @@ groups! {
     counters:
         isolation::first_deadlock_ends_the_others,
         isolation::shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_suspended;
-    #[ignore = "full tier"]
     bounds:
         faults::handler_that_outlives_its_transaction_is_abandoned,
         isolation::locked_table_delays_another_topic_by_at_most_3_s,
@@ -48,24 +47,25 @@ groups! {
         isolation::suspended_holder_of_the_serial_lock_delays_only_its_topic;
 }
 
+// `partitions` and `counters` are slow, and test the code that all drivers share.
 drivers! {
-    tokio_postgres(Rust, Postgres): settings, records, commits, owners, sessions, partitions, counters, bounds;
-    tokio_postgres_queued(Rust, Postgres): pooler, records, commits, owners, registration, sessions, partitions, counters, bounds;
-    sqlx_postgres(Rust, Postgres): records, commits, owners, sessions, partitions, counters;
-    sqlx_mysql(Rust, Mysql): records, commits, owners;
-    rusqlite(Rust, Sqlite): records, owners;
+    tokio_postgres(Rust, Postgres): [settings, records, commits, owners, sessions, partitions, counters], full [bounds];
+    tokio_postgres_queued(Rust, Postgres): [pooler, records, commits, owners, registration, sessions], full [partitions, counters, bounds];
+    sqlx_postgres(Rust, Postgres): [records, commits, owners, sessions], full [partitions, counters];
+    sqlx_mysql(Rust, Mysql): [records, commits, owners];
+    rusqlite(Rust, Sqlite): [records, owners];
 
-    psycopg(Python, Postgres): settings, records, commits, owners, sessions, partitions, counters, bounds;
-    psycopg_async(Python, Postgres): records, commits, owners, sessions, partitions, counters, bounds;
-    psycopg_queued(Python, Postgres): pooler, records, commits, owners, registration, sessions, partitions, counters, bounds;
-    psycopg_async_queued(Python, Postgres): pooler, records, commits, owners, sessions, partitions, counters;
-    asyncpg_queued(Python, Postgres): pooler, records, commits, owners, sessions, partitions, counters;
-    sqlalchemy(Python, Postgres): records, commits, owners, sessions, partitions, counters;
-    sqlalchemy_async(Python, Postgres): records, commits, owners, sessions, partitions, counters;
-    sqlalchemy_psycopg2(Python, Postgres): records, commits, owners, sessions, partitions, counters;
-    sqlalchemy_asyncpg(Python, Postgres): records, commits, owners, sessions, partitions, counters;
-    asyncpg(Python, Postgres): records, commits, owners, sessions, partitions, counters;
-    django(Python, Postgres): records, commits, owners, sessions, partitions, counters;
-    django_sqlite(Python, Sqlite): records, owners;
-    sqlite3(Python, Sqlite): records, owners;
+    psycopg(Python, Postgres): [settings, records, commits, owners, sessions, partitions], full [counters, bounds];
+    psycopg_async(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters, bounds];
+    psycopg_queued(Python, Postgres): [pooler, records, commits, owners, registration, sessions], full [partitions, counters, bounds];
+    psycopg_async_queued(Python, Postgres): [pooler, records, commits, owners, sessions], full [partitions, counters];
+    asyncpg_queued(Python, Postgres): [pooler, records, commits, owners, sessions], full [partitions, counters];
+    sqlalchemy(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
+    sqlalchemy_async(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
+    sqlalchemy_psycopg2(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
+    sqlalchemy_asyncpg(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
+    asyncpg(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
+    django(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
+    django_sqlite(Python, Sqlite): [records, owners];
+    sqlite3(Python, Sqlite): [records, owners];
 }

@@ -1,31 +1,28 @@
 //! Runs groups of tests with each of several drivers.
 
-/// Declares a macro for each group of tests, which are functions that take a driver.
+/// Declares a macro for each group of tests, which are functions that take a driver. The first argument is `$`.
 macro_rules! groups {
-    (@group $attributes:tt $group:ident: $($module:ident::$test:ident),*) => {
+    ($dollar:tt $($group:ident: $($module:ident::$test:ident),*;)*) => {$(
         macro_rules! $group {
-            () => { $(groups!(@test $attributes $module::$test);)* };
+            ($dollar(#[$dollar attribute:meta])*) => {$(
+                $dollar(#[$dollar attribute])*
+                fn $test() {
+                    $module::$test(DRIVER);
+                }
+            )*};
         }
-    };
-    (@test [$($attribute:tt)*] $module:ident::$test:ident) => {
-        $($attribute)*
-        fn $test() {
-            $module::$test(DRIVER);
-        }
-    };
-    ($($(#[$attribute:meta])? $group:ident: $($module:ident::$test:ident),*;)*) => {$(
-        groups!(@group [#[test] $(#[$attribute])?] $group: $($module::$test),*);
     )*};
 }
 
-/// Declares a module for each driver, with the tests of its groups.
+/// Declares a module for each driver, with the tests of its groups. Those after `full` run only in the full tier.
 macro_rules! drivers {
-    ($($name:ident($language:ident, $dialect:ident): $($group:ident),*;)*) => {$(
+    ($($name:ident($language:ident, $dialect:ident): [$($ci:ident),*] $(, full [$($full:ident),*])?;)*) => {$(
         mod $name {
             use super::*;
 
             const DRIVER: Driver = Driver { name: stringify!($name), language: $language, dialect: $dialect };
-            $($group!();)*
+            $($ci!(#[test]);)*
+            $($($full!(#[test] #[ignore = "full tier"]);)*)?
         }
     )*};
 }

@@ -25,7 +25,7 @@ use crate::contract::driver::Language::{Python, Rust};
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
 const PARTITIONS: u16 = 4;
 
-groups! {
+groups! { $
     password: login::password_file_is_read_again;
     tokens:
         login::token_comes_from_a_command_that_may_fail,
@@ -54,17 +54,17 @@ groups! {
 }
 
 drivers! {
-    tokio_postgres(Rust, Postgres): password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node;
-    sqlx_postgres(Rust, Postgres): password, tokens, restart, files, demoted, failovers, silence;
-    sqlx_mysql(Rust, Mysql): password, tokens, restart, silence;
+    tokio_postgres(Rust, Postgres): [password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node];
+    sqlx_postgres(Rust, Postgres): [password, tokens, restart, files, demoted, failovers, silence];
+    sqlx_mysql(Rust, Mysql): [password, tokens, restart, silence];
 
-    psycopg(Python, Postgres): password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node;
-    psycopg_async(Python, Postgres): password, tokens, demoted, failovers, silence;
-    asyncpg(Python, Postgres): password, tokens, restart, files, demoted, failovers, silence;
-    sqlalchemy_from_url(Python, Postgres): password, demoted, failovers, silence;
-    sqlalchemy_async_from_url(Python, Postgres): password, demoted, silence;
-    sqlalchemy_psycopg2_from_url(Python, Postgres): password, demoted, silence;
-    sqlalchemy_asyncpg_from_url(Python, Postgres): password, demoted, silence;
+    psycopg(Python, Postgres): [password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node];
+    psycopg_async(Python, Postgres): [password, tokens, demoted, failovers, silence];
+    asyncpg(Python, Postgres): [password, tokens, restart, files, demoted, failovers, silence];
+    sqlalchemy_from_url(Python, Postgres): [password, demoted, failovers, silence];
+    sqlalchemy_async_from_url(Python, Postgres): [password, demoted, silence];
+    sqlalchemy_psycopg2_from_url(Python, Postgres): [password, demoted, silence];
+    sqlalchemy_asyncpg_from_url(Python, Postgres): [password, demoted, silence];
 }
 
 /// Sends a record to each partition, and waits until `database` has them all.

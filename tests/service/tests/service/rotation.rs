@@ -53,18 +53,19 @@ groups! { $
     node: coordinator::token_is_revoked_before_its_file_is_replaced;
 }
 
+// Outside the full tier, the other drivers repeat one renewal and one failover of the README's two.
 drivers! {
     tokio_postgres(Rust, Postgres): [password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node];
-    sqlx_postgres(Rust, Postgres): [password, tokens, restart, files, demoted, failovers, silence];
-    sqlx_mysql(Rust, Mysql): [password, tokens, restart, silence];
+    sqlx_postgres(Rust, Postgres): [password, tokens, demoted], full [restart, files, failovers, silence];
+    sqlx_mysql(Rust, Mysql): [password], full [tokens, restart, silence];
 
-    psycopg(Python, Postgres): [password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node];
-    psycopg_async(Python, Postgres): [password, tokens, demoted, failovers, silence];
-    asyncpg(Python, Postgres): [password, tokens, restart, files, demoted, failovers, silence];
-    sqlalchemy_from_url(Python, Postgres): [password, demoted, failovers, silence];
-    sqlalchemy_async_from_url(Python, Postgres): [password, demoted, silence];
-    sqlalchemy_psycopg2_from_url(Python, Postgres): [password, demoted, silence];
-    sqlalchemy_asyncpg_from_url(Python, Postgres): [password, demoted, silence];
+    psycopg(Python, Postgres): [password, tokens, restart, files, demoted, failovers, silence, roles], full [route, brokers, node];
+    psycopg_async(Python, Postgres): [password, demoted], full [tokens, failovers, silence];
+    asyncpg(Python, Postgres): [password, demoted], full [tokens, restart, files, failovers, silence];
+    sqlalchemy_from_url(Python, Postgres): [password, demoted], full [failovers, silence];
+    sqlalchemy_async_from_url(Python, Postgres): [password, demoted], full [silence];
+    sqlalchemy_psycopg2_from_url(Python, Postgres): [password, demoted], full [silence];
+    sqlalchemy_asyncpg_from_url(Python, Postgres): [password, demoted], full [silence];
 }
 
 /// Sends a record to each partition, and waits until `database` has them all.

@@ -1,4 +1,5 @@
 import importlib.metadata
+import os
 import re
 import subprocess
 import sys
@@ -57,4 +58,6 @@ def test_module_neither_exports_nor_imports_openssl_or_librdkafka():
     assert exported.split() == ["PyInit__native"]
 
     imported = run("nm", "--dynamic", "--undefined-only", module)
-    assert not any(prefix in imported for prefix in ["SSL_", "rd_kafka_", "sasl_", "ZSTD_d"])
+    assert not any(prefix in imported for prefix in ["rd_kafka_", "sasl_", "ZSTD_d"])
+    # The full tier compiles OpenSSL, as a release does.
+    assert ("SSL_" in imported) == (os.environ.get("OPENSSL_NO_VENDOR") == "1")

@@ -32,6 +32,9 @@ pub fn config(
     defaults: &[(&str, &str)],
     properties: &BTreeMap<String, String>,
 ) -> ClientConfig {
+    // If librdkafka initialized OpenSSL, OpenSSL would free its state at exit, while a client's threads may still use it.
+    openssl_sys::init();
+
     let mut config = ClientConfig::new();
     for (key, value) in defaults {
         config.set(canonical(key), *value);

@@ -78,7 +78,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure-kafka",
         ours: &["tenure-model", "tenure-text", "tenure-sdk"],
-        others: &["base64", "bytes", "futures", "openssl-probe", "rdkafka", "rdkafka-sys", "serde_json", "thiserror", "tokio", "tracing"],
+        others: &["base64", "bytes", "futures", "openssl-probe", "openssl-sys", "rdkafka", "rdkafka-sys", "serde_json", "thiserror", "tokio", "tracing"],
     },
     Layer {
         package: "tenure-sink-sqlite",

@@ -37,7 +37,8 @@ impl Database {
             PostgresSink::connect(self.server.url_of(&self.name, port).parse().unwrap(), settings)
         };
         // The short timeouts of a test do not apply to its set-up.
-        connect(PostgresSettings::default()).await.unwrap().migrate().await.unwrap();
+        let patient = PostgresSettings { table: settings.table.clone(), ..Default::default() };
+        connect(patient).await.unwrap().migrate().await.unwrap();
         connect(settings).await.unwrap()
     }
 

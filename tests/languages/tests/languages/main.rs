@@ -19,32 +19,37 @@ fn check(example: &Example, properties: &str, scenario: fn(&Group)) {
 }
 
 macro_rules! tests {
-    ($language:ident, $example:ident) => {
+    ($(#[$tier:meta])? $language:ident, $example:ident) => {
         mod $language {
             use crate::example::$example;
             use crate::{CLASSIC, KIP_848, check, scenarios};
 
             #[test]
+            $(#[$tier])?
             fn late_write_is_refused() {
                 check(&$example, CLASSIC, scenarios::late_write);
             }
 
             #[test]
+            #[ignore = "full tier"]
             fn late_write_is_refused_with_kip_848() {
                 check(&$example, KIP_848, scenarios::late_write);
             }
 
             #[test]
+            #[ignore = "full tier"]
             fn late_write_duplicates_records_without_the_fence() {
                 check(&$example, CLASSIC, scenarios::late_write_without_the_fence);
             }
 
             #[test]
+            #[ignore = "full tier"]
             fn member_suspended_with_the_lock_is_replaced_and_reconnects() {
                 check(&$example, CLASSIC, scenarios::suspended_with_the_lock);
             }
 
             #[test]
+            #[ignore = "full tier"]
             fn kafka_offset_applies_only_until_the_database_has_one() {
                 check(&$example, CLASSIC, scenarios::offsets);
             }
@@ -52,5 +57,6 @@ macro_rules! tests {
     };
 }
 
-tests! { go, GO }
+// Building the Go libraries takes more than a minute.
+tests! { #[ignore = "full tier"] go, GO }
 tests! { java, JAVA }

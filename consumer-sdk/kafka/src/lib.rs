@@ -36,6 +36,7 @@ mod reader;
 mod repeats;
 mod sender;
 mod settings;
+mod shared;
 mod shared_buffer;
 mod source;
 mod starts;

@@ -17,8 +17,8 @@ use tenure_sdk::source::{ResetPolicy, SourceError, TopicInfo};
 use crate::connect::{RenewingClient, missing_acl};
 use crate::convert::{is_final, is_unknown, request_error};
 use crate::ffi::{Described, describe_topics};
-use crate::owner::Shared;
 use crate::settings::KafkaSettings;
+use crate::shared::Shared;
 use crate::starts::Asked;
 
 /// Longest wait for one answer.

@@ -26,6 +26,7 @@ use crate::ffi::{Message, Messages, Waker};
 use crate::identity::Identities;
 use crate::reader::{PartitionReader, Step};
 use crate::settings::{FETCH_WAIT, KafkaSettings, RESPONSE_MAX};
+use crate::shared::Shared;
 use crate::shared_buffer::Unread;
 
 mod budget;
@@ -40,15 +41,6 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Pauses between two new clients.
 const REBUILDS: Backoff =
     Backoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
-
-/// What the thread shares with the source and its look-ups.
-pub(crate) struct Shared {
-    pub(crate) tokens: Tokens,
-    pub(crate) ends: Ends,
-    pub(crate) identities: Identities,
-    /// Partitions that wait for their turn; updated with `ends`.
-    pub(crate) deferred: RwLock<BTreeSet<Partition>>,
-}
 
 /// State of the thread.
 pub(crate) struct Owner {

@@ -15,7 +15,7 @@ use tenure_model::{NextOffset, Partition, TopicName};
 
 use crate::ends::{Ends, Reading, Unavailable};
 use crate::lookup::Lookup;
-use crate::owner::Shared;
+use crate::shared::Shared;
 
 const INTERVAL: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(3);

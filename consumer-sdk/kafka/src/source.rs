@@ -21,9 +21,10 @@ use crate::ffi::Waker;
 use crate::identity::Identities;
 use crate::lookup::{LOOKUP_TIMEOUT, Lookup};
 use crate::oauth::{TokenProvider, Tokens};
-use crate::owner::{Owner, Shared};
+use crate::owner::Owner;
 use crate::prober::Prober;
 use crate::settings::{BUDGET_DEFAULTS, KafkaSettings, SettingsError};
+use crate::shared::Shared;
 use crate::starts::{Questions, Starts};
 
 /// Why a source could not be made.

@@ -14,9 +14,10 @@ use tenure_sdk::sink::{
     Verified,
 };
 
-use crate::delivery::Origin;
-use crate::letter_table::Dialect;
+use crate::dialect::Dialect;
 use crate::route::Work;
+use crate::route::delivery::Origin;
+use crate::route::rejection::Classify;
 use crate::settings::Settings;
 
 /// The result of a call to a home.
@@ -108,6 +109,12 @@ pub trait Home: Send + Sync + Sized + 'static {
     /// Runs one statement without parameters in a handler's transaction.
     fn execute_in<'a>(_transaction: &'a mut Self::Tx, _statement: &'a str) -> Pending<'a, ()> {
         no_database()
+    }
+}
+
+impl<H: Home> Classify for H {
+    fn classify_link(&self, link: &(dyn Error + 'static)) -> Option<ErrorClass> {
+        self.class_of(link)
     }
 }
 

@@ -2,18 +2,10 @@
 
 #[cfg(feature = "postgres")]
 pub(crate) mod buffer;
-mod driver;
 mod encode;
-mod kafka;
-mod limits;
-mod pace;
+pub(crate) mod limits;
 pub(crate) mod publish;
 pub(crate) mod record;
-mod relay;
-#[cfg(test)]
-mod simulation;
-mod standby;
-pub(crate) mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +17,6 @@ use tenure_sdk::model::{GroupId, TopicName};
 use tenure_sdk::sink::SinkError;
 use tokio::sync::Notify;
 
-pub(crate) use self::driver::Driver;
-pub(crate) use self::kafka::Output;
 use self::limits::Limits;
 
 tokio::task_local! {
@@ -37,9 +27,9 @@ tokio::task_local! {
 /// The topics that a service publishes to.
 #[allow(dead_code, reason = "some fields serve only a PostgreSQL driver")]
 pub(crate) struct Outbox {
-    group: GroupId,
+    pub(crate) group: GroupId,
     /// Each topic with the signal that wakes its relay.
-    topics: BTreeMap<TopicName, Notify>,
+    pub(crate) topics: BTreeMap<TopicName, Notify>,
     /// What each topic took at startup, if Kafka has been queried.
     limits: BTreeMap<String, Limits>,
     inserts_at_once: AtomicBool,
@@ -62,8 +52,7 @@ impl Outbox {
         Ok(Self::new(group, names.iter().map(parse).collect::<Result<_>>()?))
     }
 
-    pub(crate) fn with_limits(self, outputs: &[Output]) -> Self {
-        let limits = outputs.iter().map(|output| (output.topic.to_string(), output.limits));
+    pub(crate) fn with_limits(self, limits: impl Iterator<Item = (String, Limits)>) -> Self {
         Self { limits: limits.collect(), ..self }
     }
 
@@ -90,7 +79,7 @@ impl Outbox {
 
     /// The outbox of the running handler, if its service publishes to `topic`.
     #[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
-    fn current(topic: &str) -> Result<Arc<Self>, SinkError> {
+    pub(crate) fn current(topic: &str) -> Result<Arc<Self>, SinkError> {
         let found = CURRENT.try_with(|outbox| {
             outbox.topics().any(|known| known.as_str() == topic).then(|| Arc::clone(outbox))
         });

@@ -1,16 +1,21 @@
 //! A topic's decoder, `before` step and handler, without their types.
 
+pub(crate) mod condition;
+pub(crate) mod delivery;
+pub(crate) mod rejection;
+pub(crate) mod router;
+
 use std::any::Any;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_sdk::sink::BoxError;
 
-use crate::delivery::{Delivery, Origin};
 use crate::gauge::Gauge;
 use crate::outbox::Outbox;
-use crate::rejection::Fate;
-use crate::router::Condition;
+use crate::route::condition::Condition;
+use crate::route::delivery::{Delivery, Origin};
+use crate::route::rejection::Fate;
 
 /// The result of a decoder or a `before` step.
 pub type Value = Arc<dyn Any + Send + Sync>;

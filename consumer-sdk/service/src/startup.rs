@@ -16,11 +16,12 @@ use tenure_sink_postgres::tables;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::missing::Missing;
+use crate::dialect::Dialect;
 use crate::home::{Home, Transaction, placeholder};
-use crate::letter_table::{self, Dialect, LetterTable};
 use crate::outbox::Outbox;
-use crate::rejection::describe;
+use crate::route::rejection::describe;
 use crate::settings::Settings;
+use crate::stored::letter_table::{self, LetterTable};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);

@@ -14,8 +14,8 @@ use tenure_sdk::source::{Payload, Record};
 use self::faults::{Observed, Observer, Stage};
 use self::published::Published;
 pub use self::report::Report;
+use crate::api::service::Service;
 use crate::home::{Home, Transaction, placeholder};
-use crate::service::Service;
 
 /// Passes each record through a killed, a stale and a revoked owner, and then checks the database.
 ///

@@ -1,11 +1,17 @@
 //! Takes a partition's records through the decoder, the `before` step and the handler.
 
+pub(crate) mod backlog;
+mod batch;
+mod before;
 mod commit;
 mod due;
 mod locks;
 mod monitor;
+pub(crate) mod orphans;
+mod permits;
 mod replays;
 mod skips;
+pub(crate) mod unserved;
 mod watchdog;
 mod work;
 
@@ -25,20 +31,21 @@ use tokio::time::timeout;
 
 use self::monitor::Monitor;
 use self::replays::LastLetters;
-use crate::batch::{self, Cutter};
-use crate::before::{self, Ending};
-use crate::deferred::Deferred;
-use crate::deferred_table::DeferredTable;
-use crate::delivery::{Delivery, Origin};
+use crate::dialect::Dialect;
 use crate::gauge::Gauge;
 use crate::home::{Home, Transaction, Writer};
-use crate::letter_table::{Dialect, LetterTable};
 use crate::outbox::Outbox;
-use crate::permits::Permits;
-use crate::rejection::{self, Fate};
-use crate::retried::Retried;
+use crate::route::delivery::{Delivery, Origin};
+use crate::route::rejection::{self, Fate};
 use crate::route::{Entry, Item, Route, Work};
 use crate::settings::Settings;
+use crate::stored::deferred::Deferred;
+use crate::stored::deferred_table::DeferredTable;
+use crate::stored::letter_table::LetterTable;
+use crate::stored::retried::Retried;
+use crate::worker::batch::{self, Cutter};
+use crate::worker::before::{self, Ending};
+use crate::worker::permits::Permits;
 
 /// Pause before a decoder that failed is called again.
 const DECODER_PAUSE: Duration = Duration::from_secs(1);

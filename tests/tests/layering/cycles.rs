@@ -12,6 +12,9 @@ const CHECKED: &[(&str, &[&str])] = &[
     ("consumer-sdk/src/lib.rs", &[]),
     ("consumer-sdk/src/lib.rs", &["consumer"]),
     ("consumer-sdk/src/lib.rs", &["partition"]),
+    ("consumer-sdk/kafka/src/lib.rs", &[]),
+    ("consumer-sdk/service/src/lib.rs", &[]),
+    ("consumer-sdk/service/src/lib.rs", &["route"]),
     ("coordinator/src/lib.rs", &[]),
     ("coordinator/src/lib.rs", &["leader"]),
 ];

@@ -12,8 +12,8 @@ use tenure_sink_postgres::{
     Combiner, CombinerSettings, Driver, Part, PostgresSettings, PostgresUrl, sql,
 };
 
+use crate::dialect::Dialect;
 use crate::home::{Home, Pending, Transaction, apply, placeholder};
-use crate::letter_table::Dialect;
 use crate::route::Work;
 use crate::settings::Settings;
 

@@ -5,8 +5,8 @@ use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::SinkError;
 use tenure_sdk::{ConsumerBuilder, OffsetWriter};
 
+use crate::dialect::Dialect;
 use crate::home::{Home, Pending, Transaction, apply};
-use crate::letter_table::Dialect;
 use crate::route::Work;
 use crate::settings::Settings;
 

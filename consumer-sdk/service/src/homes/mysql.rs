@@ -13,8 +13,8 @@ use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, Reconnect, SinkError
 pub use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlTransaction as Tx, sqlx};
 use tenure_sink_mysql::{classify, connect_options, sql};
 
+use crate::dialect::Dialect;
 use crate::home::{Home, Pending, Transaction, write_separately};
-use crate::letter_table::Dialect;
 use crate::route::Work;
 use crate::settings::Settings;
 

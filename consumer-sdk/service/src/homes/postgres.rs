@@ -17,13 +17,16 @@ use tokio_postgres::{Client, Row};
 
 use super::combined::Combined;
 use crate::home::Transaction;
+use crate::outbox::Outbox;
 use crate::outbox::buffer::Buffer;
-use crate::rejection::reject;
+use crate::outbox::publish::{PUBLISH, Publish, header_arrays};
+use crate::outbox::record::OutputRecord;
+use crate::route::rejection::reject;
 
 /// A fenced transaction, which may carry the records of several partitions. Statements are prepared once per connection.
 pub struct Tx {
-    pub(crate) pipeline: Pipeline,
-    pub(crate) buffer: Buffer,
+    pipeline: Pipeline,
+    buffer: Buffer,
 }
 
 impl Tx {
@@ -93,6 +96,22 @@ impl Tx {
     pub fn client(&self) -> &Client {
         self.buffer.note_statement(None);
         self.pipeline.transaction().client()
+    }
+}
+
+impl Publish for Tx {
+    fn publish_record(&mut self, mut record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
+        record.headers.extend(record.trace_headers());
+        Box::pin(async move {
+            let outbox = Outbox::current(&record.topic)?;
+            let Some(record) = self.buffer.push(&self.pipeline, &outbox, record).await? else {
+                return Ok(());
+            };
+
+            let (group, (names, values)) = (outbox.group.as_str(), header_arrays(&record));
+            let OutputRecord { topic, key, value, .. } = &record;
+            self.execute(PUBLISH, &[&group, topic, key, value, &names, &values]).await.map(drop)
+        })
     }
 }
 

@@ -1,11 +1,30 @@
 //! PostgreSQL through sqlx.
 
+use futures::future::BoxFuture;
+use tenure_sdk::sink::SinkError;
 pub use tenure_sink_postgres_sqlx::{PostgresSettings, SqlxSink, SqlxTransaction as Tx, sqlx};
 
 use super::combined::Combined;
 use crate::home::Transaction;
+use crate::outbox::Outbox;
+use crate::outbox::publish::{PUBLISH, Publish, header_arrays};
+use crate::outbox::record::OutputRecord;
 
 impl Transaction for Tx {
     type Sink = SqlxSink;
     type Home = Combined<SqlxSink>;
+}
+
+impl Publish for Tx {
+    fn publish_record(&mut self, mut record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
+        record.headers.extend(record.trace_headers());
+        Box::pin(async move {
+            let outbox = Outbox::current(&record.topic)?;
+            let (group, (names, values)) = (outbox.group.as_str(), header_arrays(&record));
+            let OutputRecord { topic, key, value, .. } = &record;
+
+            let query = sqlx::query(PUBLISH).bind(group).bind(topic);
+            self.execute(query.bind(key).bind(value).bind(names).bind(values)).await.map(drop)
+        })
+    }
 }

@@ -10,26 +10,26 @@ const CLIENT_BYTES_MAX: u32 = 1_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
     /// The topic's `max.message.bytes`.
-    pub(super) bytes_max: u32,
+    pub(crate) bytes_max: u32,
     /// Whether the topic is compacted.
-    pub(super) needs_key: bool,
+    pub(crate) needs_key: bool,
     /// Whether these are the topic's settings.
-    pub(super) is_described: bool,
+    pub(crate) is_described: bool,
 }
 
 impl Limits {
     /// For a topic whose settings are unreadable.
-    pub(super) const UNKNOWN: Self =
+    pub(crate) const UNKNOWN: Self =
         Self { bytes_max: 1_000_000, needs_key: false, is_described: false };
 
-    pub(super) fn parse(bytes_max: Option<&str>, cleanup_policy: Option<&str>) -> Option<Self> {
+    pub(crate) fn parse(bytes_max: Option<&str>, cleanup_policy: Option<&str>) -> Option<Self> {
         let bytes_max = bytes_max?.parse::<u32>().ok()?.min(CLIENT_BYTES_MAX);
         let needs_key = cleanup_policy.is_some_and(|policy| policy.contains("compact"));
         Some(Self { bytes_max, needs_key, is_described: cleanup_policy.is_some() })
     }
 
     /// Why the topic refuses `record`, if that is evident.
-    pub(super) fn fault(self, record: &OutputRecord) -> Option<String> {
+    pub(crate) fn fault(self, record: &OutputRecord) -> Option<String> {
         if size_bytes(record) > self.bytes_max as usize {
             Some(format!(
                 "the record is too large: the topic takes at most {} bytes",
@@ -43,7 +43,7 @@ impl Limits {
     }
 
     /// Infers the limits of an unreadable topic from a record that it has refused.
-    pub(super) fn infer(self, record: &OutputRecord, code: RDKafkaErrorCode) -> Self {
+    pub(crate) fn infer(self, record: &OutputRecord, code: RDKafkaErrorCode) -> Self {
         let smaller = u32::try_from(size_bytes(record).saturating_sub(1)).unwrap_or(u32::MAX);
         if self.is_described {
             self

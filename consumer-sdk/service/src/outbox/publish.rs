@@ -4,8 +4,6 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use tenure_sdk::sink::SinkError;
 
-#[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
-use super::Outbox;
 use super::record::OutputRecord;
 
 /// Publishes records together with a handler's rows and offset. Implemented by the PostgreSQL transactions.
@@ -39,41 +37,9 @@ pub trait Publish: Send {
 }
 
 #[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
-const PUBLISH: &str = "SELECT tenure_publish($1, $2, $3, $4, $5, $6)";
+pub(crate) const PUBLISH: &str = "SELECT tenure_publish($1, $2, $3, $4, $5, $6)";
 
 #[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
-fn header_arrays(record: &OutputRecord) -> (Vec<&str>, Vec<Option<&[u8]>>) {
+pub(crate) fn header_arrays(record: &OutputRecord) -> (Vec<&str>, Vec<Option<&[u8]>>) {
     record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).unzip()
-}
-
-#[cfg(feature = "postgres")]
-impl Publish for crate::postgres::Tx {
-    fn publish_record(&mut self, mut record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
-        record.headers.extend(record.trace_headers());
-        Box::pin(async move {
-            let outbox = Outbox::current(&record.topic)?;
-            let Some(record) = self.buffer.push(&self.pipeline, &outbox, record).await? else {
-                return Ok(());
-            };
-
-            let (group, (names, values)) = (outbox.group.as_str(), header_arrays(&record));
-            let OutputRecord { topic, key, value, .. } = &record;
-            self.execute(PUBLISH, &[&group, topic, key, value, &names, &values]).await.map(drop)
-        })
-    }
-}
-
-#[cfg(feature = "postgres-sqlx")]
-impl Publish for crate::postgres_sqlx::Tx {
-    fn publish_record(&mut self, mut record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>> {
-        record.headers.extend(record.trace_headers());
-        Box::pin(async move {
-            let outbox = Outbox::current(&record.topic)?;
-            let (group, (names, values)) = (outbox.group.as_str(), header_arrays(&record));
-            let OutputRecord { topic, key, value, .. } = &record;
-
-            let query = crate::postgres_sqlx::sqlx::query(PUBLISH).bind(group).bind(topic);
-            self.execute(query.bind(key).bind(value).bind(names).bind(values)).await.map(drop)
-        })
-    }
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 use tenure_sdk::sink::SinkError;
 
 use super::encode::encode;
-use crate::letter_table::Dialect;
+use crate::dialect::Dialect;
 
 /// A record for an output topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl OutputRecord {
     }
 
     /// The headers that continue the current trace, unless this record names its own.
-    pub(super) fn trace_headers(&self) -> Vec<(String, Option<Vec<u8>>)> {
+    pub(crate) fn trace_headers(&self) -> Vec<(String, Option<Vec<u8>>)> {
         #[cfg(feature = "opentelemetry")]
         let mut headers = crate::trace::current_headers();
         #[cfg(not(feature = "opentelemetry"))]

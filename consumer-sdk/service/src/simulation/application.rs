@@ -12,8 +12,8 @@ use tokio::time::sleep;
 use super::database::{Effect, SqlError};
 use super::driver::Tx;
 use super::locks::Mode;
-use crate::delivery::Delivery;
 use crate::reject;
+use crate::route::delivery::Delivery;
 use crate::route::{Entry, Route, Value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

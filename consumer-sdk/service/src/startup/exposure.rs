@@ -2,9 +2,9 @@
 
 use tenure_sink_postgres::exposure;
 
+use crate::dialect::Dialect;
 use crate::home::Home;
-use crate::letter_table::Dialect;
-use crate::rejection::describe;
+use crate::route::rejection::describe;
 
 /// Call this after the tables are installed.
 pub(crate) async fn warn<H: Home>(database: &H) {

@@ -3,8 +3,9 @@
 use tenure_sdk::model::GroupId;
 use tenure_sink_postgres::sql::VERSION;
 
+use crate::dialect::Dialect;
 use crate::home::Home;
-use crate::letter_table::{self, Dialect};
+use crate::stored::letter_table;
 
 pub(super) const FENCE_DEFAULT: &str = "tenure_fence";
 

@@ -7,11 +7,12 @@ use tenure_sdk::source::RecordSource;
 use tenure_sink_postgres::tables;
 
 use super::{Problem, check_source, needs_administrator, retry};
+use crate::dialect::Dialect;
 use crate::home::Home;
-use crate::letter_table::Dialect;
-use crate::outbox::table::{CHECK_ACCESS, OutboxTable};
-use crate::outbox::{Outbox, Output};
-use crate::rejection::describe;
+use crate::outbox::Outbox;
+use crate::relay::Output;
+use crate::relay::table::{CHECK_ACCESS, OutboxTable};
+use crate::route::rejection::describe;
 use crate::settings::Settings;
 
 /// Refuses a home that has no outbox.

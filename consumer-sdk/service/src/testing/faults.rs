@@ -13,13 +13,13 @@ use tenure_sdk::source::Record;
 use tokio::sync::Notify;
 
 use super::Report;
-use crate::deferred_table::DeferredRecord;
-use crate::delivery::Delivery;
 use crate::home::{Claim, Home, Transaction, claim};
-use crate::letter_table::{self};
-use crate::rejection::describe;
+use crate::route::condition::Condition;
+use crate::route::delivery::Delivery;
+use crate::route::rejection::describe;
 use crate::route::{Entry, Route, Value};
-use crate::router::Condition;
+use crate::stored::deferred_table::DeferredRecord;
+use crate::stored::letter_table;
 use crate::worker::{Owner, Worker};
 
 /// A handler that takes longer is reported as stalled.

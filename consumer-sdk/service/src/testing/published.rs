@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::home::{Home, Transaction};
 use crate::outbox::record::OutputRecord;
-use crate::outbox::table::OutboxTable;
+use crate::relay::table::OutboxTable;
 use crate::worker::Worker;
 
 pub(super) struct Published {

@@ -8,11 +8,11 @@ use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::{BoxError, ErrorClass, FencedWriter, Recorder, Role, SinkError};
 
 use super::{Monitor, Owner, watchdog};
-use crate::batch::{Cut, Cutter};
-use crate::before::Ending;
 use crate::home::{Home, Transaction};
-use crate::rejection::{Fate, Verdict, describe};
 use crate::route::Item;
+use crate::route::rejection::{Fate, Verdict, describe};
+use crate::worker::batch::{Cut, Cutter};
+use crate::worker::before::Ending;
 
 /// Why a transaction did not commit.
 enum Failure {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use tenure_sdk::sink::BoxError;
 
 use super::Owner;
-use crate::before::Ending;
-use crate::deferred_table::DeferredRecord;
-use crate::delivery::Delivery;
 use crate::home::{Home, Transaction};
+use crate::route::delivery::Delivery;
+use crate::stored::deferred_table::DeferredRecord;
+use crate::worker::before::Ending;
 
 impl<X: Transaction> Owner<'_, X> {
     /// Handles one batch of due records. Returns whether more may be due.

@@ -6,8 +6,8 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::report::BlockingLock;
 use tenure_sdk::sink::rows::{Rows, text};
 
+use crate::dialect::Dialect;
 use crate::home::Home;
-use crate::letter_table::Dialect;
 
 /// Bounds the size of the query.
 const GRANTS_MAX: usize = 2_000;

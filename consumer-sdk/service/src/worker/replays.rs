@@ -9,9 +9,9 @@ use tenure_sdk::sink::SinkError;
 use tenure_sdk::sink::rows::{Columns, Rows};
 use tokio::sync::Mutex;
 
-use crate::deferred::Deferred;
 use crate::home::Home;
-use crate::letter_table::LetterTable;
+use crate::stored::deferred::Deferred;
+use crate::stored::letter_table::LetterTable;
 
 /// A row that names no record, and tells that the table of deferred records exists.
 const MARKER: &str = "NULL, NULL, NULL";

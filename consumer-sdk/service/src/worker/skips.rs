@@ -9,9 +9,9 @@ use tenure_sdk::report::SkippedRecords;
 use tenure_sdk::source::Record;
 use tokio::time::Instant;
 
-use crate::rejection::Fate;
 use crate::route::Item;
-use crate::router::Unselected;
+use crate::route::condition::Unselected;
+use crate::route::rejection::Fate;
 
 /// How long a selected record, or a near miss, affects the report.
 const RECENT: Duration = Duration::from_secs(600);

@@ -9,9 +9,9 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::SinkError;
 use tokio::time::sleep;
 
-use crate::before::Ending;
 use crate::gauge::Gauge;
 use crate::home::Home;
+use crate::worker::before::Ending;
 
 /// How often the transaction of a running handler is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);

@@ -5,11 +5,11 @@ use std::time::Duration;
 use tenure_sdk::source::Record;
 
 use super::Owner;
-use crate::deferred_table::Retry;
-use crate::delivery::{Delivery, Origin};
 use crate::home::Transaction;
-use crate::rejection::Fate;
+use crate::route::delivery::{Delivery, Origin};
+use crate::route::rejection::Fate;
 use crate::route::{Item, Work};
+use crate::stored::deferred_table::Retry;
 
 /// Pause before a stored record that met an error is retried.
 const FAILURE_DELAY: Duration = Duration::from_secs(10);

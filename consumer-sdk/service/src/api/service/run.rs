@@ -20,11 +20,12 @@ use tracing_subscriber::EnvFilter;
 
 use super::background::Background;
 use super::{Builder, Plan};
+use crate::api::probes;
 use crate::home::{Home, Transaction};
-use crate::orphans::Orphans;
 use crate::settings::Settings;
+use crate::startup;
 use crate::worker::Worker;
-use crate::{probes, startup};
+use crate::worker::orphans::Orphans;
 
 /// Pauses between the retries of a failing handler.
 const RETRIES: Backoff =
@@ -86,7 +87,8 @@ impl<X: Transaction> Plan<X> {
             Box::pin(startup::check_coordinator(&settings)),
             Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
         )?;
-        let outbox = outbox.with_limits(&outputs);
+        let limits = outputs.iter().map(|output| (output.topic.to_string(), output.limits));
+        let outbox = outbox.with_limits(limits);
         startup::outbox::install(&home, &outbox, &settings).await?;
         startup::exposure::warn(&home).await;
         startup::renamed::warn(&home, &*source, &topics, &settings.group).await;

@@ -8,13 +8,13 @@ use tenure_sdk::model::{Epoch, GroupId, NextOffset, TopicName};
 use tenure_sdk::sink::rows::{Columns, Rows};
 use tenure_sink_postgres::sql::Fence;
 
-use super::limits::Limits;
+use super::machine::{Batch, Claim, Selection};
 use super::pace::BATCH_RECORDS;
-use super::record::OutputRecord;
-use super::relay::{Batch, Claim, Selection};
 use super::standby::RELEASED;
-use crate::backlog::OVERDUE_MS;
-use crate::letter_table::Dialect;
+use crate::dialect::Dialect;
+use crate::outbox::limits::Limits;
+use crate::outbox::record::OutputRecord;
+use crate::stored::OVERDUE_MS;
 
 /// Fails without the tables, the function or a privilege. Changes nothing.
 pub(crate) const CHECK_ACCESS: &str = "\
@@ -182,7 +182,7 @@ impl OutboxTable {
         rows.iter().filter(is_record).map(|row| self.decode_record(row)).collect()
     }
 
-    /// Returns the columns that [`backlog`](crate::backlog) reports.
+    /// Returns the columns that [`backlog`](crate::worker::backlog) reports.
     pub(crate) fn select_backlog(&self) -> String {
         let ours = &self.ours;
         format!(

@@ -13,17 +13,18 @@ use tenure_sdk::model::TopicName;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::source::RecordSource;
 
-use crate::dead_letters::DeadLetters;
-use crate::handler::{Call, Handler, TypedRoute};
+use crate::api::dead_letters::DeadLetters;
+use crate::api::handler::{Call, Handler, TypedRoute};
+use crate::api::message::Message;
+use crate::api::probes::{self, SharedReadiness, Status};
+use crate::api::topic::Topic;
 use crate::home::Transaction;
-use crate::message::Message;
 use crate::outbox::Outbox;
-use crate::probes::{self, SharedReadiness, Status};
 use crate::route::Route;
+use crate::route::router;
 use crate::settings::Settings;
-use crate::topic::Topic;
+use crate::startup;
 use crate::worker::{Routes, Worker};
-use crate::{router, startup};
 
 type Builder = ConsumerBuilder<CoordinatorOffsets>;
 

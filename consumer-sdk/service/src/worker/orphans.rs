@@ -9,11 +9,11 @@ use tenure_sdk::session::{CoordinatorClient, Subscriptions};
 use tenure_sdk::sink::rows::{Columns, text};
 use tenure_sdk::source::{RecordSource, SourceError};
 
-use crate::backlog;
-use crate::deferred_table::DeferredTable;
 use crate::home::{Home, Transaction};
 use crate::settings::Settings;
+use crate::stored::deferred_table::DeferredTable;
 use crate::worker::Worker;
+use crate::worker::backlog;
 
 const PARTITION_GONE: &str = "the partition no longer exists";
 const TOPIC_UNREAD: &str = "no member reads the topic";

@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 use tenure_sdk::sink::BoxError;
 use tracing::Instrument;
 
-use crate::delivery::Delivery;
+use crate::api::message::Message;
 use crate::json;
-use crate::message::Message;
-use crate::rejection::reject;
+use crate::route::condition::Condition;
+use crate::route::delivery::Delivery;
+use crate::route::rejection::reject;
 use crate::route::{Entry, Value};
-use crate::router::Condition;
 
 type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxError>> + Send + Sync>;
 

@@ -8,7 +8,7 @@ use tenure_sdk::model::Epoch;
 use tenure_sdk::source::Record;
 use tracing::Span;
 
-use crate::delivery::Delivery;
+use crate::route::delivery::Delivery;
 
 /// A record whose value is decoded as `T`, with the result `B` of its [`before`](crate::Topic::before) step.
 ///

@@ -11,9 +11,9 @@ use tenure_sdk::sink::BoxError;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::home::Home;
-use crate::permits::{Permit, Permits, Share};
-use crate::rejection::Fate;
+use crate::route::rejection::Fate;
 use crate::route::{Entry, Item, Route, Value};
+use crate::worker::permits::{Permit, Permits, Share};
 
 /// After this long no further step starts, so that the finished ones are committed.
 const ROUND_MAX: Duration = Duration::from_secs(1);

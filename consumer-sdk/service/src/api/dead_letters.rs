@@ -9,12 +9,12 @@ use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
 use tenure_sdk::source::Record;
 
-use crate::delivery::{Delivery, Origin};
 use crate::home::{Claim, Home, Transaction, claim, placeholder};
-use crate::letter_table::{DeadLetter, LetterTable, decode};
-use crate::rejection::{Fate, describe};
+use crate::route::condition::Unselected;
+use crate::route::delivery::{Delivery, Origin};
+use crate::route::rejection::{Fate, describe};
 use crate::route::{Entry, Route, Work};
-use crate::router::Unselected;
+use crate::stored::letter_table::{DeadLetter, LetterTable, decode};
 use crate::worker::Worker;
 
 /// The dead letters of a service. Needs only the database, and works while the service runs elsewhere.

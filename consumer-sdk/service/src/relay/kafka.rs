@@ -11,9 +11,9 @@ use tenure_sink_kafka::rdkafka::message::Header;
 use tenure_sink_kafka::rdkafka::producer::BaseRecord;
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
 
-use super::limits::Limits;
-use super::record::OutputRecord;
 use crate::home::placeholder;
+use crate::outbox::limits::Limits;
+use crate::outbox::record::OutputRecord;
 use crate::settings::Settings;
 
 const DESCRIBE_MAX: Duration = Duration::from_secs(10);

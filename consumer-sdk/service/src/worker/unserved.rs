@@ -7,11 +7,12 @@ use tenure_sdk::model::TopicName;
 use tenure_sdk::report::StoredRows;
 use tenure_sdk::sink::rows::text;
 
-use crate::backlog::{self, OVERDUE_MS};
+use crate::dialect::Dialect;
 use crate::home::{Home, Transaction};
-use crate::letter_table::Dialect;
+use crate::stored::OVERDUE_MS;
+use crate::stored::{deferred_table, letter_table};
 use crate::worker::Worker;
-use crate::{deferred_table, letter_table};
+use crate::worker::backlog;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Table {

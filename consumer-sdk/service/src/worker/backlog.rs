@@ -8,11 +8,8 @@ use tenure_sdk::sink::rows::Rows;
 use tokio::time::{Instant, sleep};
 
 use crate::home::{Home, Transaction};
-use crate::outbox::Driver;
+use crate::relay::Driver;
 use crate::worker::Worker;
-
-/// A row is overdue once it has been due for this long.
-pub(crate) const OVERDUE_MS: u32 = 60_000;
 
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);

@@ -9,9 +9,10 @@ use tenure_sdk::sink::rows::Columns;
 use tenure_sdk::source::Record;
 use tenure_sink_postgres::tables;
 
-use crate::backlog::OVERDUE_MS;
-use crate::delivery::Origin;
-use crate::letter_table::{self, COLUMNS, Dialect, RecordTable};
+use crate::dialect::Dialect;
+use crate::route::delivery::Origin;
+use crate::stored::OVERDUE_MS;
+use crate::stored::letter_table::{self, COLUMNS, RecordTable};
 
 pub(crate) const TABLE: &str = "tenure_deferred";
 
@@ -183,7 +184,7 @@ impl DeferredTable {
         }
     }
 
-    /// Returns the columns that [`backlog`](crate::backlog) reports.
+    /// Returns the columns that [`backlog`](crate::worker::backlog) reports.
     pub(crate) fn select_backlog(&self) -> String {
         let (now, rows) =
             (self.now_ms(), format!("FROM {TABLE} WHERE group_name = {}", self.rows.group));

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{Validity, Variant, World};
-use crate::outbox::pace::BATCH_RECORDS;
-use crate::outbox::relay::{Action, Faults, Notice, Outcome, Relay, Selection, Step};
-use crate::outbox::standby::{Fence, Missing};
+use crate::relay::machine::{Action, Faults, Notice, Outcome, Relay, Selection, Step};
+use crate::relay::pace::BATCH_RECORDS;
+use crate::relay::standby::{Fence, Missing};
 
 const SEEDS: u64 = 20;
 

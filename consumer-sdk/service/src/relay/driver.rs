@@ -15,15 +15,15 @@ use tenure_sink_postgres::sql::identifier;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Outbox;
 use super::kafka::{self, Output};
-use super::limits::Limits;
-use super::record::OutputRecord;
-use super::relay::{Action, Claim, Faults, Notice, Outcome, Relay, Selection, Step};
+use super::machine::{Action, Claim, Faults, Notice, Outcome, Relay, Selection, Step};
 use super::standby::{Fence, HEARTBEAT_INTERVAL, Missing};
 use super::table::{BATCH_BYTES, OutboxTable};
 use crate::home::{Home, placeholder};
-use crate::rejection::describe;
+use crate::outbox::Outbox;
+use crate::outbox::limits::Limits;
+use crate::outbox::record::OutputRecord;
+use crate::route::rejection::describe;
 
 const SHARED_STATE: &str = "another database's outbox uses this relay's transactional ID, so the two fence each \
     other and can repeat records: give one of them a name with the SQL function tenure_outbox_rename";

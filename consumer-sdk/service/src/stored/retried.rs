@@ -9,8 +9,8 @@ use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sink_postgres::tables;
 use tokio::sync::Mutex;
 
+use crate::dialect::Dialect;
 use crate::home::Home;
-use crate::letter_table::Dialect;
 
 const TABLE: &str = "tenure_retried";
 const KEY: &str = "group_name, topic_id, partition_index, epoch";

@@ -6,6 +6,8 @@ use tenure_sdk::sink::rows::Columns;
 use tenure_sdk::source::{Payload, Record};
 use tenure_sink_postgres::tables;
 
+use crate::dialect::Dialect;
+
 pub(crate) const TABLE: &str = "tenure_dead_letter";
 
 /// The columns that [`RecordTable::values`] fills.
@@ -25,95 +27,6 @@ pub struct DeadLetter {
     pub record: Record,
     /// Why it was rejected.
     pub reason: String,
-}
-
-/// A database's variant of SQL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Dialect {
-    /// PostgreSQL.
-    Postgres,
-    /// MySQL and MariaDB.
-    Mysql,
-    /// SQLite.
-    Sqlite,
-}
-
-impl Dialect {
-    pub(crate) fn bytes(self, bytes: Option<&[u8]>) -> String {
-        match (self, bytes.map(hex::encode)) {
-            (_, None) => "NULL".into(),
-            (Self::Postgres, Some(digits)) => format!("decode('{digits}', 'hex')"),
-            (Self::Mysql | Self::Sqlite, Some(digits)) => format!("X'{digits}'"),
-        }
-    }
-
-    pub(crate) fn text(self, text: &str) -> String {
-        let text = text.replace('\0', "\\0");
-        let bytes = self.bytes(Some(text.as_bytes()));
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
-        match self {
-            // PostgreSQL evaluates `convert_from` for each row that it scans, and hashes a list of constants.
-            Self::Postgres if text.bytes().all(is_plain) => format!("'{text}'::text"),
-            // Another encoding may lack a character.
-            Self::Postgres if !text.is_ascii() => format!(
-                "convert_from(CASE WHEN getdatabaseencoding() IN ('UTF8', 'SQL_ASCII') THEN {bytes} ELSE {} END, 'UTF8')",
-                self.bytes(Some(escape(&text).as_bytes()))
-            ),
-            Self::Postgres => format!("convert_from({bytes}, 'UTF8')"),
-            Self::Mysql => format!("CONVERT({bytes} USING utf8mb4)"),
-            Self::Sqlite => format!("CAST({bytes} AS TEXT)"),
-        }
-    }
-
-    /// Returns a row if the table exists and this role may use it. Never fails for the lack of either.
-    pub(crate) fn select_usable(self, table: &str, privileges: &[&str]) -> String {
-        match self {
-            Self::Postgres => format!(
-                "SELECT 1 FROM unnest(ARRAY['{}']) AS privilege \
-                 HAVING bool_and(has_table_privilege(to_regclass('{table}'), privilege))",
-                privileges.join("', '")
-            ),
-            Self::Mysql => format!(
-                "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '{table}'"
-            ),
-            Self::Sqlite => format!("SELECT 1 FROM sqlite_master WHERE name = '{table}'"),
-        }
-    }
-
-    /// What an administrator runs to create a table for deferred records, on one line.
-    pub(crate) fn setup_advice(self, script: &str) -> String {
-        match self {
-            Self::Postgres => "what `tenure sink sql postgres --deferred` prints".to_owned(),
-            Self::Mysql | Self::Sqlite => script.split_whitespace().collect::<Vec<_>>().join(" "),
-        }
-    }
-
-    pub(crate) const fn now_ms(self) -> &'static str {
-        match self {
-            Self::Postgres => "(extract(epoch FROM now()) * 1000)::bigint",
-            Self::Mysql => "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)",
-            Self::Sqlite => "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)",
-        }
-    }
-
-    fn hex(self, column: &str) -> String {
-        match self {
-            Self::Postgres => format!("encode({column}, 'hex')"),
-            Self::Mysql | Self::Sqlite => {
-                format!("CASE WHEN {column} IS NOT NULL THEN hex({column}) END")
-            }
-        }
-    }
-}
-
-/// Writes each character outside of ASCII as JSON does.
-fn escape(text: &str) -> String {
-    let escaped = text.encode_utf16().map(|unit| match u8::try_from(unit) {
-        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
-        Ok(_) | Err(_) => format!("\\u{unit:04x}"),
-    });
-    escaped.collect()
 }
 
 /// Statements over one group's rows in a table of records.

@@ -20,7 +20,7 @@ const WRAPPERS_MAX: u8 = 4;
 const CLOUD_EVENTS: &str = "ce_";
 
 /// Whether `condition` holds, or would if the record were written differently.
-pub(super) fn nearly_holds(condition: &Condition, record: &Record) -> bool {
+pub(crate) fn nearly_holds(condition: &Condition, record: &Record) -> bool {
     match condition {
         Condition::Header(name, values) => {
             let wanted: Vec<_> = values.iter().map(Vec::as_slice).collect();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::relay::{Action, Claim, Faults, Notice, Outcome, Relay, Selection};
+use super::machine::{Action, Claim, Faults, Notice, Outcome, Relay, Selection};
 use super::standby::{Fence, HEARTBEAT_INTERVAL, RELEASED};
 
 const SEEDS: u64 = 300;

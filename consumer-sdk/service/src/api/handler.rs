@@ -6,12 +6,12 @@ use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use tenure_sdk::sink::BoxError;
 use tracing::Instrument;
 
-use crate::delivery::Delivery;
-use crate::message::Message;
-use crate::rejection::is_skip;
+use crate::api::message::Message;
+use crate::api::topic::Topic;
+use crate::route::condition::Condition;
+use crate::route::delivery::Delivery;
+use crate::route::rejection::is_skip;
 use crate::route::{Entry, Route, Value};
-use crate::router::Condition;
-use crate::topic::Topic;
 
 type Handled<'a> = BoxFuture<'a, Result<(), BoxError>>;
 

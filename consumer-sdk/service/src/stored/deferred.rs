@@ -13,8 +13,8 @@ use tenure_sdk::sink::{ErrorClass, SinkError};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::deferred_table::{DeferredTable, TABLE};
 use crate::home::Home;
+use crate::stored::deferred_table::{DeferredTable, TABLE};
 
 /// The shortest and the longest pause between two polls of the table.
 const POLL_MIN: Duration = Duration::from_millis(50);

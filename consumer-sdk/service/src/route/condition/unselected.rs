@@ -17,7 +17,7 @@ const VALUE_CHARS_MAX: usize = 80;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unselected {
     /// One for each header and field that a handler of the topic examines.
-    pub(super) conditions: Arc<[Condition]>,
+    pub(crate) conditions: Arc<[Condition]>,
     /// Whether the record's shape suggests that it was meant for one of the handlers.
     pub(crate) is_near_miss: bool,
 }

@@ -11,10 +11,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::home::{Home, Transaction};
-use crate::orphans::Orphans;
-use crate::outbox::{Driver, Output};
+use crate::relay::{Driver, Output};
 use crate::worker::Worker;
-use crate::{backlog, unserved};
+use crate::worker::orphans::Orphans;
+use crate::worker::{backlog, unserved};
 
 /// How long a shutdown waits for the relays. What they leave is sent after a takeover.
 const HANDOVER_MAX: Duration = Duration::from_secs(5);

@@ -7,9 +7,8 @@ use std::time::Duration;
 pub(crate) use tenure_sdk::sink::describe;
 use tenure_sdk::sink::{BoxError, ErrorClass, causes};
 
-use crate::delivery::{Delivery, Origin};
-use crate::home::Home;
-use crate::router::Unselected;
+use crate::route::condition::Unselected;
+use crate::route::delivery::{Delivery, Origin};
 
 /// Creates the error with which a decoder, a `before` step or a handler declares a record invalid.
 ///
@@ -94,6 +93,11 @@ impl Error for Decided {
     }
 }
 
+/// Recognizes the errors of a database driver.
+pub(crate) trait Classify {
+    fn classify_link(&self, link: &(dyn Error + 'static)) -> Option<ErrorClass>;
+}
+
 /// What an error of a decoder, a `before` step or a handler is.
 pub(crate) enum Verdict {
     /// A decision that no outage caused, and its reason.
@@ -103,9 +107,9 @@ pub(crate) enum Verdict {
 }
 
 impl Verdict {
-    pub(crate) fn of(error: &BoxError, home: &impl Home) -> Self {
+    pub(crate) fn of(error: &BoxError, home: &impl Classify) -> Self {
         let decided = causes(&**error).find_map(|link| link.downcast_ref::<Decided>());
-        match (ErrorClass::of(&**error, |link| home.class_of(link)), decided) {
+        match (ErrorClass::of(&**error, |link| home.classify_link(link)), decided) {
             (ErrorClass::Data, Some(decided)) => {
                 // Without a cause, the reason is in the context around the decision.
                 let reason = if decided.cause.is_some() { decided } else { &**error as &dyn Error };
@@ -134,7 +138,7 @@ pub(crate) enum Fate {
 
 impl Fate {
     /// `None` if the partition must wait and retry the record.
-    pub(crate) fn of(error: &BoxError, home: &impl Home, record: &Delivery) -> Option<Self> {
+    pub(crate) fn of(error: &BoxError, home: &impl Classify, record: &Delivery) -> Option<Self> {
         match (error.downcast_ref::<Unselected>(), record.origin) {
             (None, _) => Self::after(Verdict::of(error, home), error, record),
             (Some(unselected), Origin::Topic) => Some(Self::Unselected(unselected.clone())),

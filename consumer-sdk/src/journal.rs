@@ -118,6 +118,13 @@ impl Journal {
         }
     }
 
+    /// Forgets a failure that the writer knows to have been resolved.
+    pub(crate) fn resolved(&self) {
+        if self.has_failure.load(Ordering::SeqCst) {
+            self.clear_failure(&mut self.state.lock());
+        }
+    }
+
     fn clear_failure(&self, state: &mut State) {
         if !state.is_fenced() && !self.is_interrupted() {
             (state.failure, state.commit_max) = (None, None);

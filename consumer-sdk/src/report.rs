@@ -179,6 +179,11 @@ impl Reporter {
         });
     }
 
+    /// Sets whether handlers that could share transactions spend less time than their commits do.
+    pub fn set_waits_for_commits(&self, waits: bool) {
+        self.0.lock().report.waits_for_commits = waits;
+    }
+
     /// Sets the lock that blocks this member; `None` if there is none.
     pub fn set_lock(&self, lock: Option<&BlockingLock>) {
         self.0.lock().report.lock = lock.map(|lock| v1::BlockingLock {

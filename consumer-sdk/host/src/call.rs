@@ -1,9 +1,11 @@
 //! What crosses between Rust and the other language.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tenure::backend::{Decision, Delivery, Entry, Value};
-use tenure_sink_postgres::statements::Rows;
+use tenure_sink_postgres::statements::{Rows, Terms, Watch};
 use tokio::sync::{Notify, oneshot};
 
 /// What a lane does. Exhaustive, because a binding must implement all of it. SQL may consist of several statements.
@@ -37,10 +39,50 @@ pub struct Call {
     pub lane: u64,
     /// What to do.
     pub command: Command,
+    /// `None` unless the lane has a PostgreSQL transaction of handlers.
+    pub(crate) open: Option<Arc<Open>>,
     pub(crate) response: oneshot::Sender<Result<Reply, Failure>>,
 }
 
+/// What both sides know about a PostgreSQL transaction of handlers.
+#[derive(Default)]
+pub(crate) struct Open {
+    pub(crate) watch: Watch,
+    pub(crate) has_queued: AtomicBool,
+}
+
 impl Call {
+    /// Whether the transaction of a [`Command::Handle`] may contain more than one message.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        let has_several =
+            || matches!(&self.command, Command::Handle(_, entries) if entries.len() > 1);
+        self.terms().map_or_else(has_several, |terms| terms.is_shared)
+    }
+
+    /// Whether the error of a statement that ran for `took` must fail the handler, even if the handler catches it.
+    #[must_use]
+    pub fn is_imposed(&self, sqlstate: &str, took: Duration) -> bool {
+        self.terms().is_some_and(|terms| terms.is_imposed(sqlstate, took))
+    }
+
+    /// How long a queued write may remain unsent.
+    #[must_use]
+    pub fn flush_after(&self) -> Duration {
+        self.terms().map_or(Duration::ZERO, |terms| terms.flush_after)
+    }
+
+    /// Reports that the handler has queued a write.
+    pub fn note_queue(&self) {
+        if let Some(open) = &self.open {
+            open.has_queued.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn terms(&self) -> Option<Terms> {
+        self.open.as_ref()?.watch.terms()
+    }
+
     /// Reports that the transaction has committed, and that its next callback starts.
     pub fn note_callback(&self) {
         if let Command::Commit(_, callback_started) = &self.command {

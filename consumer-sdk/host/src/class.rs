@@ -14,6 +14,13 @@ impl Failure {
         Some(class_of_name(code, self.detail.as_deref()).unwrap_or_else(of_postgres))
     }
 
+    /// The index of the one among the causes of an exception that decides its class. An outage takes precedence, so that
+    /// it never makes a dead letter.
+    #[must_use]
+    pub fn decisive(causes: &[Self]) -> usize {
+        causes.iter().position(Self::is_transient).unwrap_or(0)
+    }
+
     /// Whether it is a database error that may not recur, such as a deadlock or a lost connection.
     #[must_use]
     pub fn is_transient(&self) -> bool {

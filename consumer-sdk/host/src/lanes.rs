@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-use crate::call::{Command, Failure, Reply};
+use crate::call::{Command, Failure, Open, Reply};
 use crate::mailbox::Mailbox;
 
 /// A lane that takes longer to roll back or to close is stalled.
@@ -124,11 +124,19 @@ impl Lane {
     }
 
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
+        self.call_within(None, command).await
+    }
+
+    pub(crate) async fn call_within(
+        &mut self,
+        open: Option<Arc<Open>>,
+        command: Command,
+    ) -> Result<Reply, Failure> {
         let commits = matches!(command, Command::Run(_) | Command::Commit(..));
         self.needs_rollback |= matches!(command, Command::Run(_) | Command::Begin(_));
 
         self.is_reusable = false;
-        let response = self.pool.mailbox.send(self.started.id, command).await;
+        let response = self.pool.mailbox.send_within(self.started.id, open, command).await;
         let response = response.map_err(|_| Failure::new("the call was interrupted"))?;
         self.is_reusable = true;
 

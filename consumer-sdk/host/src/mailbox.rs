@@ -3,12 +3,13 @@
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::call::{Call, Command, Failure, Reply};
+use crate::call::{Call, Command, Failure, Open, Reply};
 
 /// Holds at most two calls per lane.
 pub(crate) struct Mailbox {
@@ -35,8 +36,18 @@ impl Mailbox {
         lane: u64,
         command: Command,
     ) -> oneshot::Receiver<Result<Reply, Failure>> {
+        self.send_within(lane, None, command)
+    }
+
+    /// As [`Mailbox::send`], in a transaction that may be `open`.
+    pub(crate) fn send_within(
+        &self,
+        lane: u64,
+        open: Option<Arc<Open>>,
+        command: Command,
+    ) -> oneshot::Receiver<Result<Reply, Failure>> {
         let (response, received) = oneshot::channel();
-        self.calls.lock().push(Call { lane, command, response });
+        self.calls.lock().push(Call { lane, command, open, response });
         self.signal();
         received
     }

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
@@ -9,12 +10,12 @@ use tenure::backend::{CALLBACK_MAX, Combined, postgres_settings};
 use tenure::sdk::grant::Grant;
 use tenure::sdk::sink::{BoxError, ErrorClass, Reconnect, SinkError};
 use tenure::{Settings, Transaction};
-use tenure_sink_postgres::statements::{Rows, Statements, refused_login};
+use tenure_sink_postgres::statements::{HAS_DEFAULTS, Rows, Statements, Watch, refused_login};
 use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_session, refusal};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
-use crate::call::{Command, Failure, Reply};
+use crate::call::{Command, Failure, Open, Reply};
 use crate::lanes::{Lane, Lanes};
 use crate::mailbox::Mailbox;
 use crate::route::user_error;
@@ -36,6 +37,8 @@ pub(crate) struct Postgres {
     /// The time that a lane may need for its connection.
     connect_timeout: Duration,
     is_pool: bool,
+    /// Whether it is known if the connections start with their default role and `search_path`.
+    is_inspected: AtomicBool,
     /// Bounds [`Driver::warm_up`], which all partitions of a rebalance call at once.
     warming: Semaphore,
 }
@@ -58,6 +61,8 @@ impl Postgres {
                 + settings.database_login.timeout(),
             statements,
             is_pool,
+            // Other code may change a connection of its pool at any time.
+            is_inspected: AtomicBool::new(is_pool),
             warming: Semaphore::new(WARMING_MAX),
         })
     }
@@ -75,7 +80,8 @@ impl Postgres {
             grant: grant.clone(),
             response_timeout: settings.answer_timeout(&grant.lease),
             idle_timeout_at: Instant::now() + settings.idle_in_transaction_timeout,
-            has_queued: false,
+            open: Arc::default(),
+            needs_flush: false,
         };
 
         // A silent connection should not cost the time of a login too.
@@ -107,12 +113,25 @@ impl Driver for Postgres {
     }
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
-        Ok(self.open(&self.reserved, grant, Command::Run(format!("{MODE}; {text}"))).await?.1)
+        let run = |text| self.open(&self.reserved, grant, Command::Run(format!("{MODE}; {text}")));
+
+        // A library or a pooler that sets them does so for every connection.
+        if !self.is_inspected.load(Ordering::Relaxed) {
+            if !run(HAS_DEFAULTS).await?.1.is_empty() {
+                self.statements.own_sessions();
+            }
+            self.is_inspected.store(true, Ordering::Relaxed);
+        }
+        Ok(run(text).await?.1)
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
         let text = format!("SET TRANSACTION READ WRITE; {text}");
         Ok(self.open(&self.handlers, grant, Command::Begin(text)).await?.0)
+    }
+
+    fn watch(tx: &Tx) -> Option<&Watch> {
+        Some(&tx.open.watch)
     }
 
     async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
@@ -139,7 +158,8 @@ pub(crate) struct Tx {
     response_timeout: Duration,
     /// From then on, the server may have ended the transaction for being idle.
     idle_timeout_at: Instant,
-    has_queued: bool,
+    open: Arc<Open>,
+    needs_flush: bool,
 }
 
 impl Tx {
@@ -191,9 +211,9 @@ impl Tx {
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
         let follows_handler =
             matches!(command, Command::Handle(..) | Command::Flush | Command::Commit(..));
-        let mut failure = match self.lane.call(command).await {
+        let mut failure = match self.lane.call_within(Some(Arc::clone(&self.open)), command).await {
             Ok(reply) => {
-                self.has_queued = reply.has_queued;
+                self.needs_flush = reply.has_queued;
                 return Ok(reply);
             }
             Err(failure) => failure,
@@ -218,10 +238,14 @@ impl Transaction for Tx {
     type Sink = Postgres;
     type Home = Combined<Postgres>;
 
+    fn has_queued(&self) -> bool {
+        self.open.has_queued.load(Ordering::Relaxed)
+    }
+
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
         Box::pin(async move {
             handled?;
-            if self.has_queued {
+            if self.needs_flush {
                 self.call(Command::Flush).await.map_err(user_error)?;
             }
             Ok(())

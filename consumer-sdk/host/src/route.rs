@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure::Transaction;
-use tenure::backend::{Condition, Delivery, Entry, Route, Value, decide};
+use tenure::backend::{Condition, Delivery, Entry, Route, Sharing, Value, decide};
 use tenure::sdk::sink::BoxError;
 
 use crate::call::{Command, Failure, Reply};
@@ -20,6 +20,7 @@ pub(crate) struct LaneRoute<X> {
     pub(crate) call: Caller<X>,
     pub(crate) conditions: Vec<Condition>,
     pub(crate) takes_batches: bool,
+    pub(crate) sharing: Sharing,
     pub(crate) concurrency: Option<u16>,
     pub(crate) decoder_lanes: Arc<Lanes>,
     pub(crate) before_lanes: Arc<Lanes>,
@@ -66,6 +67,10 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
 
     fn takes_batches(&self) -> bool {
         self.takes_batches
+    }
+
+    fn sharing(&self, _entry: &Entry) -> &Sharing {
+        &self.sharing
     }
 
     fn handle<'a>(

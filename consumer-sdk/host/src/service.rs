@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use tenure::backend::{Condition, Home, maintain_metrics};
+use tenure::backend::{Condition, Home, Sharing, maintain_metrics};
 use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
 use tenure::{NoTx, Service, Settings, Transaction};
@@ -61,6 +61,7 @@ struct Topic {
     name: String,
     conditions: Vec<Condition>,
     takes_batches: bool,
+    shares: Option<bool>,
     concurrency: Option<u16>,
 }
 
@@ -71,15 +72,16 @@ impl Plan {
         Self { settings, store, schema, topics: Vec::new(), outputs: Vec::new() }
     }
 
-    /// Adds a handler. `concurrency` is that of its `before` step, if it has one.
+    /// Adds a handler. `shares` is its option to share transactions, and `concurrency` is that of its `before` step.
     pub fn add_topic(
         &mut self,
         name: String,
         conditions: Vec<Condition>,
         takes_batches: bool,
+        shares: Option<bool>,
         concurrency: Option<u16>,
     ) {
-        self.topics.push(Topic { name, conditions, takes_batches, concurrency });
+        self.topics.push(Topic { name, conditions, takes_batches, shares, concurrency });
     }
 
     /// Allows publishing to a topic.
@@ -133,15 +135,16 @@ impl Plan {
         context: &Context,
     ) -> Service<X> {
         let lane_count = self.settings.connections_max;
-        let mut service = Service::new(self.settings).sink(sink);
+        let mut service = Service::new(self.settings.clone()).sink(sink);
 
         for (index, topic) in self.topics.into_iter().enumerate() {
-            let Topic { name, conditions, takes_batches, concurrency } = topic;
+            let Topic { name, conditions, takes_batches, shares, concurrency } = topic;
             let route = LaneRoute {
                 index,
                 conditions,
                 call,
                 takes_batches,
+                sharing: Sharing::new(shares, takes_batches, &self.settings),
                 concurrency,
                 decoder_lanes: Lanes::new(&context.mailbox, lane_count),
                 before_lanes: Lanes::new(&context.mailbox, concurrency.unwrap_or(0)),

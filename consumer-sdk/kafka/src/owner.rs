@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka::types::RDKafkaErrorCode;
@@ -19,11 +19,9 @@ use crate::client::{BATCH_MAX, Client, drop_elsewhere};
 #[cfg(test)]
 use crate::command::Counts;
 use crate::command::{Command, Stopped};
-use crate::connect::{Tokens, missing_acl};
+use crate::connect::missing_acl;
 use crate::convert::{is_final, is_unknown, limit_advice};
-use crate::ends::Ends;
 use crate::ffi::{Message, Messages, Waker};
-use crate::identity::Identities;
 use crate::reader::{PartitionReader, Step};
 use crate::settings::{FETCH_WAIT, KafkaSettings, RESPONSE_MAX};
 use crate::shared::Shared;

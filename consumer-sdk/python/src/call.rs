@@ -30,6 +30,12 @@ pub(crate) struct Call {
     /// The index of the handler.
     #[pyo3(get)]
     route: usize,
+    /// Whether the transaction may contain more than one message.
+    #[pyo3(get)]
+    is_shared: bool,
+    /// The seconds for which a queued write may remain unsent.
+    #[pyo3(get)]
+    flush_after: f64,
     /// `None` after the response.
     pending: Option<tenure_host::Call>,
 }
@@ -60,7 +66,16 @@ impl Call {
             | Command::RollBack
             | Command::Close => 0,
         };
-        Self { lane: call.lane, kind, text: text.to_owned(), route, pending: Some(call) }
+        let (is_shared, flush_after) = (call.is_shared(), call.flush_after().as_secs_f64());
+        Self {
+            lane: call.lane,
+            kind,
+            text: text.to_owned(),
+            route,
+            is_shared,
+            flush_after,
+            pending: Some(call),
+        }
     }
 
     fn respond(&mut self, response: Result<Reply, Failure>) {
@@ -144,6 +159,15 @@ impl Call {
         messages
     }
 
+    fn is_imposed(&self, sqlstate: &str, seconds: f64) -> bool {
+        let took = Duration::try_from_secs_f64(seconds).unwrap_or_default();
+        self.pending.as_ref().is_some_and(|call| call.is_imposed(sqlstate, took))
+    }
+
+    fn note_queue(&self) {
+        self.pending.iter().for_each(tenure_host::Call::note_queue);
+    }
+
     fn note_callback(&self) {
         self.pending.iter().for_each(tenure_host::Call::note_callback);
     }
@@ -189,6 +213,13 @@ fn decoded(entry: &Entry) -> Option<&Decoded> {
 #[pyfunction]
 pub(crate) fn is_transient(described: Described) -> bool {
     failure(described).is_transient()
+}
+
+/// Takes the code, detail and routine of each database error.
+#[pyfunction]
+pub(crate) fn decisive(diagnoses: Vec<(Option<String>, Option<String>, Option<String>)>) -> usize {
+    let describe = |(code, detail, routine)| failure((String::new(), None, code, detail, routine));
+    Failure::decisive(&Vec::from_iter(diagnoses.into_iter().map(describe)))
 }
 
 fn failure((message, decision, code, detail, routine): Described) -> Failure {

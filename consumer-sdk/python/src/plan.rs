@@ -41,6 +41,7 @@ impl Plan {
         headers: Vec<(String, Vec<u8>)>,
         fields: Vec<(String, String)>,
         takes_batches: bool,
+        shares: Option<bool>,
         concurrency: Option<u16>,
     ) {
         let mut conditions = Vec::new();
@@ -50,7 +51,7 @@ impl Plan {
         for (path, value) in fields {
             Condition::Field(path, vec![value]).add_to(&mut conditions);
         }
-        self.0.add_topic(name, conditions, takes_batches, concurrency);
+        self.0.add_topic(name, conditions, takes_batches, shares, concurrency);
     }
 
     fn add_output(&mut self, topic: String) {

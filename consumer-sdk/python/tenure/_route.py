@@ -53,6 +53,7 @@ class Route:
         selection: Selection,
         handler: Callable[..., object],
         takes_batches: bool,
+        shares: bool | None,
         decoder: Decoder | None,
         before: Callable[..., object] | None,
         concurrency: int,
@@ -65,6 +66,7 @@ class Route:
         self.selection = selection
         self.handler = Step(handler)
         self.takes_batches = takes_batches
+        self.shares = shares
         self.before = None if before is None else Step(before)
         self.concurrency = None if before is None else concurrency
         # A drill's handlers get what a repeated attempt would get.

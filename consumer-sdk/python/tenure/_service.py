@@ -75,6 +75,7 @@ class Service:
         concurrency: int = 16,
         when_header: When | None = None,
         when_field: When | None = None,
+        share_transactions: bool | None = None,
     ) -> Callable[[Handler], Handler]: ...
 
     @overload
@@ -87,6 +88,7 @@ class Service:
         concurrency: int = 16,
         when_header: When | None = None,
         when_field: When | None = None,
+        share_transactions: bool | None = None,
     ) -> "Decorator[Value, Result]": ...
 
     @overload
@@ -99,6 +101,7 @@ class Service:
         concurrency: int = 16,
         when_header: When | None = None,
         when_field: When | None = None,
+        share_transactions: bool | None = None,
     ) -> "Decorator[Value, Result]": ...
 
     @overload
@@ -111,6 +114,7 @@ class Service:
         concurrency: int = 16,
         when_header: When | None = None,
         when_field: When | None = None,
+        share_transactions: bool | None = None,
     ) -> "Decorator[Value, Result | None]": ...
 
     def on(
@@ -122,6 +126,7 @@ class Service:
         concurrency: int = 16,
         when_header: When | None = None,
         when_field: When | None = None,
+        share_transactions: bool | None = None,
     ) -> Any:
         """Registers `handler(message, tx)`, which is called in order within a partition.
 
@@ -130,9 +135,15 @@ class Service:
 
         `when_header` and `when_field` map a header or a JSON field to a value or a list of values.
         The first handler of a topic whose conditions hold gets a record, and the rest are skipped.
+
+        Each message has its own transaction until the handler first calls `queue`. With
+        `share_transactions`, messages share one from the start, or never.
         """
+        if not isinstance(share_transactions, bool | None):
+            raise TypeError(f"share_transactions must be True or False, not {share_transactions!r}")
+
         selection = Selection.parse(topic, when_header, when_field)
-        return self._register(selection, False, decoder, before, concurrency)
+        return self._register(selection, False, share_transactions, decoder, before, concurrency)
 
     @overload
     def on_batch(
@@ -194,7 +205,7 @@ class Service:
     ) -> Any:
         """Like `on`, for `handler(messages, tx)`. A batch may span several partitions."""
         selection = Selection.parse(topic, when_header, when_field)
-        return self._register(selection, True, decoder, before, concurrency)
+        return self._register(selection, True, None, decoder, before, concurrency)
 
     def publishes(self, *topics: str) -> None:
         """Allows publishing to `topics`, and makes this service relay them. PostgreSQL only."""
@@ -334,12 +345,14 @@ class Service:
         self,
         selection: Selection,
         takes_batches: bool,
+        shares: bool | None,
         decoder: Decoder | None,
         before: Before | None,
         concurrency: int,
     ) -> Callable[[Handler], Handler]:
         def register(handler: Handler) -> Handler:
-            self._add(Route(selection, handler, takes_batches, decoder, before, concurrency))
+            route = Route(selection, handler, takes_batches, shares, decoder, before, concurrency)
+            self._add(route)
             return handler
 
         return register
@@ -404,7 +417,7 @@ class Service:
 
         plan = Plan(settings, driver.store, self._schema)
         for route in routes:
-            plan.add_topic(*route.selection, route.takes_batches, route.concurrency)
+            plan.add_topic(*route.selection, route.takes_batches, route.shares, route.concurrency)
         for topic in self._outputs:
             plan.add_output(topic)
 

@@ -1,9 +1,12 @@
 //! What a service needs from the place that stores its offsets.
 
 use std::error::Error;
+use std::ops::Range;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
+use parking_lot::Mutex;
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::model::{Epoch, NextOffset};
@@ -13,11 +16,14 @@ use tenure_sdk::sink::{
     BoxError, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter, Reconnect, SinkError,
     Verified,
 };
+use tokio::time::Instant;
 
 use crate::dialect::Dialect;
-use crate::route::Work;
+use crate::gauge::Gauge;
+use crate::outbox::Outbox;
 use crate::route::delivery::Origin;
 use crate::route::rejection::Classify;
+use crate::route::{Entry, Route};
 use crate::settings::Settings;
 
 /// The result of a call to a home.
@@ -26,6 +32,23 @@ pub type Pending<'a, T> = BoxFuture<'a, Result<T, SinkError>>;
 /// The writer of one partition, in a service with transactions of type `X`.
 pub(crate) type Writer<X> = <<<X as Transaction>::Home as Home>::Sink as FencedSink>::Writer;
 
+/// What one partition writes in one transaction.
+pub struct Work<X> {
+    pub(crate) route: Arc<dyn Route<X>>,
+    pub(crate) entries: Vec<Entry>,
+    /// Changes to the tables of dead letters and deferred records.
+    pub(crate) statements: Vec<String>,
+    /// Whether it skips the wait for other partitions.
+    pub(crate) is_urgent: bool,
+    /// Whether it is one message, which no other work may join.
+    pub(crate) is_own: bool,
+    /// When the handlers last started and returned.
+    pub(crate) handled: Arc<Mutex<Option<Range<Instant>>>>,
+    /// Counts the transactions that have locked the fence and apply this work.
+    pub(crate) attempts: Arc<Gauge>,
+    pub(crate) outbox: Arc<Outbox>,
+}
+
 /// The second argument of a handler. Its type selects the database.
 pub trait Transaction: Send + Sized + 'static {
     /// What [`Service::sink`](crate::Service::sink) takes instead of `DATABASE_URL`.
@@ -33,6 +56,12 @@ pub trait Transaction: Send + Sized + 'static {
 
     #[doc(hidden)]
     type Home: Home<Tx = Self, Pool: From<Self::Sink>>;
+
+    /// Whether a handler has queued a write in this transaction.
+    #[doc(hidden)]
+    fn has_queued(&self) -> bool {
+        false
+    }
 
     /// Combines the result of the handlers with those of the writes that they have queued.
     #[doc(hidden)]
@@ -138,7 +167,8 @@ pub fn write_separately<'a, S: FenceStore<Transaction: Transaction>>(
     })
 }
 
-/// Applies the work of one or more partitions of a topic. `restore` runs after each call of the handler.
+/// Applies the work of one or more partitions of a topic. In a shared transaction, `restore` runs after each call of the
+/// handler.
 pub(crate) fn apply<'a, X: Transaction>(
     transaction: &'a mut X,
     works: &'a [&'a Work<X>],
@@ -150,7 +180,9 @@ pub(crate) fn apply<'a, X: Transaction>(
             X::Home::execute_in(transaction, statement).await?;
         }
 
-        let route = &works[0].route;
+        let (route, started) = (&works[0].route, Instant::now());
+        let own = works[0].entries.first().filter(|_| works[0].is_own);
+        let restore = restore.filter(|_| own.is_none());
         let is_singly = restore.is_some() && !route.takes_batches();
         let mut entries: Vec<_> = works.iter().flat_map(|work| &work.entries).cloned().collect();
         entries.iter().for_each(|entry| entry.record.begin_transaction());
@@ -165,12 +197,17 @@ pub(crate) fn apply<'a, X: Transaction>(
             } else {
                 route.handle(transaction, call).await
             };
+            if let Some(entry) = own.filter(|_| transaction.has_queued()) {
+                route.sharing(entry).note_queue(&entry.record.topic);
+            }
             transaction.finish(handled).await?;
 
             if let Some(restore) = restore {
                 X::Home::execute_in(transaction, restore).await?;
             }
         }
+
+        *works[0].handled.lock() = Some(started..Instant::now());
         Ok(())
     }))
 }

@@ -61,11 +61,13 @@ pub mod prelude {
 pub mod backend {
     pub use crate::api::probes::{Status, maintain_metrics, render_metrics};
     pub use crate::dialect::Dialect;
+    pub use crate::home::Work;
     pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::route::condition::Condition;
     pub use crate::route::delivery::{CALLBACK_MAX, Delivery};
     pub use crate::route::rejection::{Decision, decide};
-    pub use crate::route::{Entry, Route, Value, Work};
+    pub use crate::route::sharing::Sharing;
+    pub use crate::route::{Entry, Route, Value};
     pub use crate::startup::check_coordinator;
 }

@@ -4,6 +4,7 @@ pub(crate) mod condition;
 pub(crate) mod delivery;
 pub(crate) mod rejection;
 pub(crate) mod router;
+pub(crate) mod sharing;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -11,11 +12,10 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tenure_sdk::sink::BoxError;
 
-use crate::gauge::Gauge;
-use crate::outbox::Outbox;
 use crate::route::condition::Condition;
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::Fate;
+use crate::route::sharing::Sharing;
 
 /// The result of a decoder or a `before` step.
 pub type Value = Arc<dyn Any + Send + Sync>;
@@ -54,25 +54,15 @@ pub trait Route<X>: Send + Sync + 'static {
     /// Whether the handler takes a batch instead of one message.
     fn takes_batches(&self) -> bool;
 
+    /// Whether the handler of `entry` shares transactions.
+    fn sharing(&self, entry: &Entry) -> &Sharing;
+
     /// Runs the handler over entries of one or more partitions.
     fn handle<'a>(
         &'a self,
         transaction: &'a mut X,
         entries: Vec<Entry>,
     ) -> BoxFuture<'a, Result<(), BoxError>>;
-}
-
-/// What one partition writes in one transaction.
-pub struct Work<X> {
-    pub(crate) route: Arc<dyn Route<X>>,
-    pub(crate) entries: Vec<Entry>,
-    /// Changes to the tables of dead letters and deferred records.
-    pub(crate) statements: Vec<String>,
-    /// Whether it skips the wait for other partitions.
-    pub(crate) is_urgent: bool,
-    /// Counts the transactions that have locked the fence and apply this work.
-    pub(crate) attempts: Arc<Gauge>,
-    pub(crate) outbox: Arc<Outbox>,
 }
 
 /// A record on its way to the database.

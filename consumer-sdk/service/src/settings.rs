@@ -55,7 +55,12 @@ pub struct Settings {
     pub mirror: Option<String>,
     /// `TENURE_BATCH_RECORDS` and `TENURE_BATCH_WAIT`. Default 500 records and 10 ms.
     pub batch: Limits,
-    /// `TENURE_SHARED_TRANSACTIONS`: whether partitions share PostgreSQL transactions. Default `on`.
+    /// `TENURE_TRANSACTION_PER_MESSAGE`: with `off`, every handler shares transactions unless its option forbids that.
+    /// Default `on`.
+    pub transaction_per_message: bool,
+    /// `TENURE_ONE_AT_A_TIME`: whether this process runs only one transaction of handlers at a time. Default `off`.
+    pub one_at_a_time: bool,
+    /// `TENURE_SHARED_TRANSACTIONS`: whether a shared PostgreSQL transaction may span partitions. Default `on`.
     pub shared_transactions: bool,
     /// `TENURE_CONNECTIONS_MAX`: size of the database pool, at least 2. Default 16.
     pub connections_max: u16,
@@ -103,6 +108,8 @@ impl Settings {
             settling_period: Duration::from_secs(30),
             mirror: None,
             batch: Limits::DEFAULT,
+            transaction_per_message: true,
+            one_at_a_time: false,
             shared_transactions: true,
             connections_max: 16,
             idle_in_transaction_timeout: Duration::from_secs(3),

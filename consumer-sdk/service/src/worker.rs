@@ -3,6 +3,7 @@
 pub(crate) mod backlog;
 mod batch;
 mod before;
+mod blame;
 mod commit;
 mod due;
 mod locks;
@@ -29,29 +30,33 @@ use tenure_sdk::source::Record;
 use tenure_sdk::{HandlerError, Limits, Owned};
 use tokio::time::timeout;
 
+use self::batch::Cutter;
+use self::before::Ending;
 use self::monitor::Monitor;
+use self::permits::Permits;
 use self::replays::LastLetters;
 use crate::dialect::Dialect;
 use crate::gauge::Gauge;
+use crate::home::Work;
 use crate::home::{Home, Transaction, Writer};
 use crate::outbox::Outbox;
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::{self, Fate};
-use crate::route::{Entry, Item, Route, Work};
+use crate::route::{Entry, Item, Route};
 use crate::settings::Settings;
 use crate::stored::deferred::Deferred;
 use crate::stored::deferred_table::DeferredTable;
 use crate::stored::letter_table::LetterTable;
 use crate::stored::retried::Retried;
-use crate::worker::batch::{self, Cutter};
-use crate::worker::before::{self, Ending};
-use crate::worker::permits::Permits;
 
 /// Pause before a decoder that failed is called again.
 const DECODER_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long after a batch, and how often from then on, an idle partition checks whether it has passed a marker.
 const GAP_CHECKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+
+/// Held by the running transaction of all services with [`Settings::one_at_a_time`]. Waiters take turns.
+static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 pub(crate) type Routes<X> = BTreeMap<TopicName, Arc<dyn Route<X>>>;
 
@@ -68,6 +73,7 @@ pub(crate) struct Worker<X: Transaction> {
     topics: BTreeMap<TopicName, Subscription<X>>,
     limits: Limits,
     shares_transactions: bool,
+    is_one_at_a_time: bool,
     pub(crate) dead_letters_in_a_row: u32,
     cutters: Mutex<HashMap<Partition, Cutter>>,
     last_letters: LastLetters,
@@ -118,6 +124,7 @@ impl<X: Transaction> Worker<X> {
             topics,
             limits: settings.batch,
             shares_transactions: settings.shared_transactions && dialect == Some(Dialect::Postgres),
+            is_one_at_a_time: settings.one_at_a_time,
             dead_letters_in_a_row: dialect.map_or(0, |_| settings.dead_letters_in_a_row),
             cutters: Mutex::default(),
             last_letters: LastLetters::default(),
@@ -138,7 +145,31 @@ impl<X: Transaction> Worker<X> {
         is_urgent: bool,
     ) -> Work<X> {
         let (route, outbox) = (Arc::clone(route), Arc::clone(&self.outbox));
-        Work { route, entries, statements, is_urgent, attempts: Arc::default(), outbox }
+        let is_own = entries.first().is_some_and(|entry| self.needs_own(&*route, entry));
+        // With one transaction at a time, no other partition could join.
+        let is_urgent = is_urgent || self.is_one_at_a_time;
+
+        let (handled, attempts) = Default::default();
+        Work { route, entries, statements, is_urgent, is_own, handled, attempts, outbox }
+    }
+
+    /// Whether `entry` gets its own transaction.
+    fn needs_own(&self, route: &dyn Route<X>, entry: &Entry) -> bool {
+        // Without a rollback, a failure would repeat the effects of the messages before it.
+        let has_no_rollback = self.letters.is_none() && !route.takes_batches();
+        has_no_rollback || !route.sharing(entry).is_shared()
+    }
+
+    /// Applies `work` and moves the offset.
+    pub(crate) async fn write(
+        &self,
+        writer: &mut Writer<X>,
+        work: Work<X>,
+        next: NextOffset,
+    ) -> Result<(), SinkError> {
+        let takes_turn = self.is_one_at_a_time && !work.entries.is_empty();
+        let _turn = OptionFuture::from(takes_turn.then(|| TURN.lock())).await;
+        self.home.write(writer, work, next).await
     }
 
     pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicName> {

@@ -81,6 +81,13 @@ impl Recorder {
         self.journal.failure().is_some_and(|failure| failure.class != ErrorClass::Data)
     }
 
+    /// Forgets the failures so far. For a handler that has just committed, and never passes over a record that it has not
+    /// written.
+    #[doc(hidden)]
+    pub fn forget_failures(&self) {
+        self.journal.resolved();
+    }
+
     /// Runs `write`, which moves the offset to `next`, and records its outcome.
     ///
     /// # Errors

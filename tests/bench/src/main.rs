@@ -43,7 +43,7 @@ struct Args {
     /// Measures only this partition count; with `service`.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     partitions: Option<u16>,
-    /// Measures only this phase; with `service`.
+    /// Measures only this phase; with `service`, or `own` with `python`.
     #[arg(long)]
     phase: Option<Phase>,
     /// Adds this round-trip time to the database; with `service` or `python`.
@@ -69,7 +69,9 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(2);
     }
-    if (args.partitions.is_some() || args.phase.is_some()) && scenario.name != "service" {
+    let has_phase =
+        args.phase.is_some_and(|phase| (scenario.name, phase) != ("python", Phase::Own));
+    if (args.partitions.is_some() || has_phase) && scenario.name != "service" {
         eprintln!("error: --partitions and --phase require the scenario `service`");
         return ExitCode::from(2);
     }

@@ -1,6 +1,6 @@
 //! The Python package compared with other Python consumers. The measurement is in `tests/python/bench`.
 
-mod network;
+mod rates;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,11 +10,13 @@ use tempfile::TempDir;
 use tenure_harness::cluster::Cluster;
 use tenure_harness::servers::{Kafka, Postgres};
 
+use self::rates::Rates;
+use super::service::Phase;
 use super::{BenchError, Bound, Measured, Options, Scenario, median};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "python",
-    about: "CPU and memory of a Python service, a plain consumer, FastStream and Quix Streams",
+    about: "rate, CPU and memory of a Python service, a plain consumer, FastStream and Quix Streams",
     run,
 };
 
@@ -32,17 +34,25 @@ const CONSUMERS: [[&str; 3]; 4] = [
 ];
 
 fn run(options: &Options) -> Result<Measured, BenchError> {
-    if !options.round_trip.is_zero() {
-        return network::run(options);
-    }
+    let (bench, mut measured) = (Bench::start()?, Measured::default());
+    let rates = Rates::new(&bench, options)?;
+    rates.own(&mut measured)?;
 
+    match (options.phase, options.round_trip.is_zero()) {
+        (Some(Phase::Own), _) => {}
+        (_, true) => costs(&bench, options, &mut measured)?,
+        (_, false) => rates.shared(&mut measured)?,
+    }
+    Ok(measured)
+}
+
+/// The CPU and memory of consumers that copy batches.
+fn costs(bench: &Bench, options: &Options, measured: &mut Measured) -> Result<(), BenchError> {
     let (record_count, round_count) = if options.is_small { (12_000, 1) } else { (300_000, 3) };
-    let bench = Bench::start()?;
     let mut script = bench.script("measure.py", PARTITIONS);
     script.args([record_count, options.rounds.unwrap_or(round_count)].map(|n| n.to_string()));
     let result: Value = serde_json::from_slice(&output(&mut script)?)?;
 
-    let mut measured = Measured::default();
     measured.setup("records", record_count);
     measured.setup("partitions", PARTITIONS);
     measured.setup(
@@ -67,7 +77,7 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
             measured.bounded(name, ratio, Bound::AtMost(limit));
         }
     }
-    Ok(measured)
+    Ok(())
 }
 
 /// An interpreter with the packages, and the servers.

@@ -46,9 +46,13 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     let only_size = options.partitions.or(options.is_small.then_some(SIZES[1]));
     let sizes = only_size.map_or(SIZES.to_vec(), |size| vec![size]);
     // The other phases measure costs that do not depend on the network.
-    let only_phase = options.phase.or((!options.round_trip.is_zero()).then_some(Phase::Backlog));
+    let phases = match (options.phase, options.round_trip.is_zero()) {
+        (Some(phase), _) => vec![phase],
+        (None, false) => vec![Phase::Backlog, Phase::Own],
+        (None, true) => Phase::value_variants().to_vec(),
+    };
     let plan = Plan {
-        phases: only_phase.map_or(Phase::value_variants().to_vec(), |phase| vec![phase]),
+        phases,
         rounds: options.rounds.unwrap_or(if options.is_small { 1 } else { ROUNDS }),
         duration: options.length(DURATION),
         backlog_records: if options.is_small { BACKLOG_RECORDS / 10 } else { BACKLOG_RECORDS },

@@ -99,7 +99,8 @@ fn bench_of_a_full_machine_counts_elections() {
 #[test]
 #[ignore = "full tier"]
 fn service_benchmark_reports_its_bounded_metrics() {
-    let metrics = metrics("service", &[], &["idle_core_share", "shared_keys_rate_ratio"]);
+    let metrics =
+        metrics("service", &[], &["idle_core_share", "shared_keys_rate_ratio", "own_rate_ratio"]);
     for name in ["db_cpu_ratio", "backlog_rate_ratio", "start_ratio", "rss_ratio"] {
         is_above_0(&metrics, name);
     }

@@ -1,4 +1,4 @@
-"""rates.py RECORDS ROUNDS SECONDS: runs the consumers of upserts.py on a backlog, and prints JSON.
+"""rates.py RECORDS ROUNDS SECONDS NAME...: runs consumers of upserts.py on a backlog; prints JSON.
 
 They reach the database through DELAYED_DATABASE_URL.
 """
@@ -15,7 +15,6 @@ from typing import Any
 import psycopg
 from measure import RUN_SECONDS_MAX, fill
 
-CONSUMERS = "plain", "pipelined", "tenure", "queued"
 TABLE = "CREATE TABLE balances (customer text PRIMARY KEY, orders bigint, cents bigint)"
 
 Connection = psycopg.Connection[Any]
@@ -59,7 +58,7 @@ def main() -> None:
 
     db = psycopg.connect(os.environ["DATABASE_URL"], autocommit=True)
     rounds = [
-        {name: {"per_s": rate(db, name, count, seconds)} for name in CONSUMERS}
+        {name: {"per_s": rate(db, name, count, seconds)} for name in sys.argv[4:]}
         for _ in range(round_count)
     ]
     print(json.dumps({"rounds": rounds}))

@@ -3,6 +3,7 @@
 import os
 import sys
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 import tenure
@@ -29,6 +30,9 @@ async def run(script, stage, execute, sleep):
             raise tenure.Reject(str(error)) from error
         if script["on_error"] == "return":
             raise
+        if script["on_error"] == "roll_back":
+            with suppress(Exception):
+                await execute("ROLLBACK TO script")
 
 
 def report(line):

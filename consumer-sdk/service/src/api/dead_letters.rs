@@ -9,11 +9,12 @@ use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
 use tenure_sdk::source::Record;
 
+use crate::home::Work;
 use crate::home::{Claim, Home, Transaction, claim, placeholder};
 use crate::route::condition::Unselected;
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::{Fate, describe};
-use crate::route::{Entry, Route, Work};
+use crate::route::{Entry, Route};
 use crate::stored::letter_table::{DeadLetter, LetterTable, decode};
 use crate::worker::Worker;
 
@@ -87,7 +88,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
         };
         let record = work.entries.first().map(|entry| Arc::clone(&entry.record));
 
-        match self.worker.home.write(&mut claim.writer, work, claim.resume).await {
+        match self.worker.write(&mut claim.writer, work, claim.resume).await {
             Err(SinkError::Rejected(error) | SinkError::Transient { source: error, .. }) => {
                 Ok(Err(error))
             }

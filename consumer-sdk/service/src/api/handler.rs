@@ -11,6 +11,7 @@ use crate::api::topic::Topic;
 use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
 use crate::route::rejection::is_skip;
+use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
 
 type Handled<'a> = BoxFuture<'a, Result<(), BoxError>>;
@@ -61,6 +62,7 @@ pub(crate) enum Call<M, X> {
 pub(crate) struct TypedRoute<T, B, X> {
     pub(crate) topic: Topic<T, B>,
     pub(crate) call: Call<Message<T, B>, X>,
+    pub(crate) sharing: Sharing,
 }
 
 impl<T, B, X> Route<X> for TypedRoute<T, B, X>
@@ -100,6 +102,10 @@ where
 
     fn takes_batches(&self) -> bool {
         matches!(self.call, Call::PerBatch(_))
+    }
+
+    fn sharing(&self, _entry: &Entry) -> &Sharing {
+        &self.sharing
     }
 
     fn handle<'a>(&'a self, transaction: &'a mut X, entries: Vec<Entry>) -> Handled<'a> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::model::TopicName;
 use tenure_sdk::offsets::CoordinatorOffsets;
@@ -22,6 +22,7 @@ use crate::home::Transaction;
 use crate::outbox::Outbox;
 use crate::route::Route;
 use crate::route::router;
+use crate::route::sharing::Sharing;
 use crate::settings::Settings;
 use crate::startup;
 use crate::worker::{Routes, Worker};
@@ -39,6 +40,8 @@ pub struct Service<X: Transaction, S = ()> {
 pub(crate) struct Plan<X: Transaction> {
     pub(crate) settings: Settings,
     pub(crate) routes: Vec<(String, Arc<dyn Route<X>>)>,
+    /// A topic whose batch handler must not share transactions, which is a contradiction.
+    unshared_batches: Option<String>,
     outputs: Vec<String>,
     schema: Vec<String>,
     sink: Option<X::Sink>,
@@ -62,6 +65,7 @@ impl<X: Transaction> Service<X> {
         let plan = Plan {
             settings,
             routes: Vec::new(),
+            unshared_batches: None,
             outputs: Vec::new(),
             schema: Vec::new(),
             sink: None,
@@ -79,7 +83,7 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
         Service { plan: self.plan, state }
     }
 
-    /// Calls `handler` for each message of `topic`, in order within a partition.
+    /// Calls `handler` for each message of `topic`, in order within a partition, and each in its own transaction.
     pub fn on<T, B, A>(
         self,
         topic: impl Into<Topic<T, B>>,
@@ -91,12 +95,13 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     {
         let (topic, state) = (topic.into(), self.state.clone());
         let call = Call::PerMessage(Box::new(move |input, tx| handler.call(input, tx, &state)));
-        self.route(topic.name.clone(), TypedRoute { topic, call })
+        let sharing = Sharing::new(topic.shares, false, &self.plan.settings);
+        self.route(topic.name.clone(), TypedRoute { topic, call, sharing })
     }
 
     /// Calls `handler` for each batch. A batch is never empty, and may hold messages of several partitions.
     pub fn on_batch<T, B, A>(
-        self,
+        mut self,
         topic: impl Into<Topic<T, B>>,
         handler: impl for<'a> Handler<'a, Vec<Message<T, B>>, X, S, A>,
     ) -> Self
@@ -106,7 +111,11 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     {
         let (topic, state) = (topic.into(), self.state.clone());
         let call = Call::PerBatch(Box::new(move |input, tx| handler.call(input, tx, &state)));
-        self.route(topic.name.clone(), TypedRoute { topic, call })
+        if topic.shares == Some(false) {
+            self.plan.unshared_batches = Some(topic.name.clone());
+        }
+        let sharing = Sharing::new(None, true, &self.plan.settings);
+        self.route(topic.name.clone(), TypedRoute { topic, call, sharing })
     }
 
     /// Adds the handler of a language binding.
@@ -214,6 +223,11 @@ impl<X: Transaction> Plan<X> {
 
     fn validate_routes(&self) -> Result<Routes<X>> {
         ensure!(!self.routes.is_empty(), "the service has no handler: add one with `on`");
+        if let Some(topic) = &self.unshared_batches {
+            bail!(
+                "topic {topic}: a batch is one transaction; use `on`, or remove share_transactions(false)"
+            );
+        }
 
         let mut by_topic = BTreeMap::<TopicName, Vec<_>>::new();
         for (name, route) in &self.routes {

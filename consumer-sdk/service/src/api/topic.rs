@@ -23,6 +23,7 @@ pub struct Topic<T, B = ()> {
     pub(crate) name: String,
     pub(crate) concurrency: Option<usize>,
     pub(crate) conditions: Vec<Condition>,
+    pub(crate) shares: Option<bool>,
     decode: Step<()>,
     before: Step<T>,
     /// Shared by all messages, to save an allocation for each.
@@ -59,6 +60,7 @@ impl<T: Send + Sync + 'static> Topic<T> {
             name: name.into(),
             concurrency: None,
             conditions: Vec::new(),
+            shares: None,
             decode: erase(decode),
             before: erase(nothing),
             unit: Arc::new(()),
@@ -76,12 +78,13 @@ impl<T: Send + Sync + 'static> Topic<T> {
         F: Fn(Message<T>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = anyhow::Result<B>> + Send + 'static,
     {
-        let Self { name, conditions, decode, unit, .. } = self;
+        let Self { name, conditions, shares, decode, unit, .. } = self;
         let concurrency = Some(concurrency);
         Topic {
             name,
             concurrency,
             conditions,
+            shares,
             decode,
             before: erase(step),
             unit,
@@ -109,6 +112,16 @@ impl<T: Send + Sync + 'static, B> Topic<T, B> {
     pub fn when_field(mut self, path: impl Into<String>, value: impl Into<String>) -> Self {
         Condition::Field(path.into(), vec![value.into()]).add_to(&mut self.conditions);
         self
+    }
+
+    /// Sets whether the messages of an [`on`](crate::Service::on) handler share transactions, which saves commits.
+    ///
+    /// They then also share locks, `now()`, `SET LOCAL` values and deferred triggers, and the handler runs again when another
+    /// message fails. By default each message has its own transaction until the handler first queues a write.
+    /// `docs/develop/transactions.md` has the details.
+    #[must_use]
+    pub fn share_transactions(self, shares: bool) -> Self {
+        Self { shares: Some(shares), ..self }
     }
 
     pub(crate) fn run_decoder(

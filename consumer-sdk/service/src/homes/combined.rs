@@ -13,8 +13,8 @@ use tenure_sink_postgres::{
 };
 
 use crate::dialect::Dialect;
+use crate::home::Work;
 use crate::home::{Home, Pending, Transaction, apply, placeholder};
-use crate::route::Work;
 use crate::settings::Settings;
 
 /// Concurrent `CREATE TABLE IF NOT EXISTS` statements can fail.
@@ -71,9 +71,9 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         work: Work<X>,
         next: NextOffset,
     ) -> Pending<'a, ()> {
-        let (record_count, is_urgent) =
-            (work.entries.len() + work.statements.len(), work.is_urgent);
-        writer.write(Part::new(work, record_count).urgent(is_urgent), next)
+        let (record_count, is_urgent, is_own) =
+            (work.entries.len() + work.statements.len(), work.is_urgent, work.is_own);
+        writer.write(Part::new(work, record_count).urgent(is_urgent).own(is_own), next)
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {

@@ -6,8 +6,8 @@ use tenure_sdk::sink::SinkError;
 use tenure_sdk::{ConsumerBuilder, OffsetWriter};
 
 use crate::dialect::Dialect;
+use crate::home::Work;
 use crate::home::{Home, Pending, Transaction, apply};
-use crate::route::Work;
 use crate::settings::Settings;
 
 /// The second argument of a handler that has no database.

@@ -14,8 +14,8 @@ pub use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlTransaction as Tx, sq
 use tenure_sink_mysql::{classify, connect_options, sql};
 
 use crate::dialect::Dialect;
+use crate::home::Work;
 use crate::home::{Home, Pending, Transaction, write_separately};
-use crate::route::Work;
 use crate::settings::Settings;
 
 impl Transaction for Tx {

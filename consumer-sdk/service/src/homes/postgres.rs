@@ -8,7 +8,7 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{BoxError, ErrorClass, SinkError};
 use tenure_sink_postgres::Driver;
 use tenure_sink_postgres::queued::{FailedWrite, Pipeline};
-use tenure_sink_postgres::statements::{Rows, Statements};
+use tenure_sink_postgres::statements::{Rows, Statements, Watch};
 pub use tenure_sink_postgres::{
     Combiner, CombinerSettings, Part, PostgresSettings, PostgresSink, PostgresUrl, tokio_postgres,
 };
@@ -23,14 +23,18 @@ use crate::outbox::publish::{PUBLISH, Publish, header_arrays};
 use crate::outbox::record::OutputRecord;
 use crate::route::rejection::reject;
 
-/// A fenced transaction, which may carry the records of several partitions. Statements are prepared once per connection.
+/// A fenced transaction. Statements are prepared once per connection.
 pub struct Tx {
     pipeline: Pipeline,
     buffer: Buffer,
+    has_queued: bool,
 }
 
 impl Tx {
     /// Sends a write without waiting for its result, so that the writes of many messages share one round trip.
+    ///
+    /// From the first call on, the handler's messages share transactions, unless
+    /// [`Topic::share_transactions`](crate::Topic::share_transactions) forbids that.
     ///
     /// Writes run in order, before any later statement. If one fails, its record fails as if the handler had returned the
     /// error; the handler cannot catch it, even with a savepoint.
@@ -44,6 +48,7 @@ impl Tx {
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<(), SinkError> {
         self.buffer.note_statement(Some(statement));
+        self.has_queued = true;
         self.pipeline.queue(statement, parameters, false).await
     }
 
@@ -58,6 +63,7 @@ impl Tx {
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<(), SinkError> {
         self.buffer.note_statement(Some(statement));
+        self.has_queued = true;
         self.pipeline.queue(statement, parameters, true).await
     }
 
@@ -92,6 +98,8 @@ impl Tx {
     }
 
     /// The driver's client, for example for `COPY`. The handler must not commit or roll back through it.
+    ///
+    /// Tenure does not see the errors of its statements, so the handler must return a deadlock or a timeout.
     #[must_use]
     pub fn client(&self) -> &Client {
         self.buffer.note_statement(None);
@@ -104,9 +112,14 @@ impl Publish for Tx {
         record.headers.extend(record.trace_headers());
         Box::pin(async move {
             let outbox = Outbox::current(&record.topic)?;
-            let Some(record) = self.buffer.push(&self.pipeline, &outbox, record).await? else {
-                return Ok(());
-            };
+            // A buffer may have to repeat the transaction, and gains little for one message.
+            let terms = TxDriver::watch(self).and_then(Watch::terms);
+            if terms.is_some_and(|terms| terms.is_shared) {
+                match self.buffer.push(&self.pipeline, &outbox, record).await? {
+                    Some(unbuffered) => record = unbuffered,
+                    None => return Ok(()),
+                }
+            }
 
             let (group, (names, values)) = (outbox.group.as_str(), header_arrays(&record));
             let OutputRecord { topic, key, value, .. } = &record;
@@ -124,6 +137,10 @@ impl fmt::Debug for Tx {
 impl Transaction for Tx {
     type Sink = PostgresSink;
     type Home = Combined<TxDriver>;
+
+    fn has_queued(&self) -> bool {
+        self.has_queued
+    }
 
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
         Box::pin(async move {
@@ -166,7 +183,15 @@ impl Driver for TxDriver {
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
         let transaction = self.0.begin_with(grant, text).await?;
-        Ok(Tx { pipeline: Pipeline::new(transaction), buffer: Buffer::default() })
+        Ok(Tx {
+            pipeline: Pipeline::new(transaction),
+            buffer: Buffer::default(),
+            has_queued: false,
+        })
+    }
+
+    fn watch(tx: &Tx) -> Option<&Watch> {
+        PostgresSink::watch(tx.pipeline.transaction())
     }
 
     async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {

@@ -13,8 +13,8 @@ use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, SinkError};
 pub use tenure_sink_sqlite::{SqliteSettings, SqliteSink, SqliteTransaction as Tx, rusqlite};
 
 use crate::dialect::Dialect;
+use crate::home::Work;
 use crate::home::{Home, Pending, Transaction, write_separately};
-use crate::route::Work;
 use crate::settings::Settings;
 
 impl Transaction for Tx {

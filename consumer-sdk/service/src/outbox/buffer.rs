@@ -1,4 +1,4 @@
-//! Inserts the records of a tokio-postgres transaction together, which costs a tenth of inserting each at once.
+//! Inserts the records of a shared tokio-postgres transaction together, which costs a tenth of inserting each at once.
 //!
 //! A buffer would publish what a savepoint has rolled back, and would let the records of a trigger overtake it. A
 //! transaction in which either is possible therefore fails, and the service inserts at once from then on.

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use crate::route::condition::{Condition, Unselected, nearly_holds};
 use crate::route::delivery::Delivery;
 use crate::route::rejection::reject;
+use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
 
 /// Combines the handlers of a topic. The first one whose conditions hold gets a record.
@@ -132,6 +133,11 @@ impl<X: Send + 'static> Route<X> for Router<X> {
 
     fn takes_batches(&self) -> bool {
         matches!(self.branches.as_slice(), [only] if only.route.takes_batches())
+    }
+
+    fn sharing(&self, entry: &Entry) -> &Sharing {
+        let (at, entry) = self.unwrap(entry.clone());
+        self.branches[at].route.sharing(&entry)
     }
 
     fn handle<'a>(

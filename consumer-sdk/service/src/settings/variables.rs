@@ -47,6 +47,8 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_MIRROR" => mirror = Some(text.into()),
     "TENURE_BATCH_RECORDS" => batch.records = number(text, 1..=1_000_000)?.try_into()?,
     "TENURE_BATCH_WAIT" => batch.wait = duration(text)?,
+    "TENURE_TRANSACTION_PER_MESSAGE" => transaction_per_message = switch(text)?,
+    "TENURE_ONE_AT_A_TIME" => one_at_a_time = switch(text)?,
     "TENURE_SHARED_TRANSACTIONS" => shared_transactions = switch(text)?,
     "TENURE_CONNECTIONS_MAX" => connections_max = number(text, 2..=1000)?.try_into()?,
     "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?,

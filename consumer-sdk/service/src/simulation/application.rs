@@ -14,6 +14,7 @@ use super::driver::Tx;
 use super::locks::Mode;
 use crate::reject;
 use crate::route::delivery::Delivery;
+use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +45,7 @@ pub(super) type Kinds = Arc<dyn Fn(u32, u64) -> Kind + Send + Sync>;
 pub(super) struct Application {
     pub(super) kinds: Kinds,
     pub(super) concurrency: Option<usize>,
+    pub(super) sharing: Sharing,
 }
 
 impl Application {
@@ -53,6 +55,7 @@ impl Application {
 
     /// Returns whether the record is valid.
     async fn write(&self, tx: &mut Tx, record: &Record) -> Result<bool, SqlError> {
+        tx.open.database.count_call(record.idempotency_key());
         tx.open.run("").await?;
         tx.open.lock(&format!("table {}", record.topic), Mode::Shared).await?;
         tx.open.effects.push(Effect { id: record.idempotency_key(), is_dead_letter: false });
@@ -96,6 +99,10 @@ impl Route<Tx> for Application {
 
     fn takes_batches(&self) -> bool {
         false
+    }
+
+    fn sharing(&self, _entry: &Entry) -> &Sharing {
+        &self.sharing
     }
 
     fn handle<'a>(

@@ -54,6 +54,8 @@ pub(super) struct State {
     pub(super) effects: Vec<(Effect, Instant)>,
     /// How often each SQLSTATE was raised, and other events.
     pub(super) counts: BTreeMap<&'static str, usize>,
+    /// How often the handler has run for each record.
+    pub(super) calls: BTreeMap<String, usize>,
     last_statements: BTreeMap<TransactionId, Instant>,
     terminated: BTreeSet<TransactionId>,
     last_id: TransactionId,
@@ -85,6 +87,10 @@ impl Database {
 
     pub(super) fn happens(&self, probability: f64) -> bool {
         self.rng.lock().random_bool(probability)
+    }
+
+    pub(super) fn count_call(&self, id: String) {
+        *self.state.lock().calls.entry(id).or_default() += 1;
     }
 
     pub(super) fn count(&self, event: &'static str) {
@@ -196,6 +202,7 @@ impl Transaction {
             let ignored = [
                 "SET LOCAL idle",
                 "SET LOCAL ROLE",
+                "SET CONSTRAINTS",
                 "DECLARE",
                 "CLOSE",
                 "DELETE",

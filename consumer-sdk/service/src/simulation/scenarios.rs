@@ -15,6 +15,14 @@ use super::world::{Progress, Topic, World};
 /// How long a fault of one partition may delay another.
 const DELAY_MAX: Duration = Duration::from_secs(3);
 
+/// Runs a scenario whose handlers have a transaction for each message, and then one whose handlers share.
+fn in_both_modes(scenario: impl AsyncFn(u64, bool)) {
+    for shares in [false, true] {
+        println!("shares={shares}");
+        simulate(async |seed| scenario(seed, shares).await);
+    }
+}
+
 fn simulate(scenario: impl AsyncFn(u64)) {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let is_full = std::env::var("TENURE_TEST_TIER").is_ok_and(|tier| tier == "full");
@@ -49,7 +57,19 @@ fn backlog(name: &'static str, partition_count: u32, record_count: u64) -> Topic
         interval: Duration::ZERO,
         kinds,
         concurrency: None,
+        shares: true,
     }
+}
+
+fn start(
+    seed: u64,
+    shares: bool,
+    process_count: usize,
+    loss: f64,
+    topics: Vec<Topic>,
+) -> Arc<World> {
+    let topics = topics.into_iter().map(|topic| Topic { shares, ..topic });
+    World::start(seed, process_count, loss, topics.collect())
 }
 
 fn with(topic: Topic, kinds: impl Fn(u32, u64) -> Kind + Send + Sync + 'static) -> Topic {
@@ -89,7 +109,7 @@ fn assert_occurred(fault: &str, count: usize) {
     assert!(count > 0 || Protection::is_any_removed(), "no {fault}");
 }
 
-async fn run_all_faults(seed: u64) -> Arc<World> {
+async fn run_all_faults(seed: u64, shares: bool) -> Arc<World> {
     let kinds = move |index, offset| match draw((seed, index, offset), 200) {
         0 => Kind::Undecodable,
         1 | 2 => Kind::RejectedByHandler,
@@ -104,7 +124,7 @@ async fn run_all_faults(seed: u64) -> Arc<World> {
     let topics =
         vec![with(stream("a", 12, 100, 20), kinds), Topic { concurrency: Some(4), ..with_step }];
 
-    let world = World::start(seed, 3, 0.02, topics);
+    let world = start(seed, shares, 3, 0.02, topics);
     for round in 0..40 {
         sleep(Duration::from_millis(500)).await;
         world.grant("a", draw((seed, round), 12), draw((round, seed), 3) as usize);
@@ -116,8 +136,8 @@ async fn run_all_faults(seed: u64) -> Arc<World> {
 #[test]
 pub(super) fn each_record_has_one_effect_in_order_under_all_faults() {
     let counts = RefCell::new(["lost request", "lost response", "TN002", "40P01"].map(|f| (f, 0)));
-    simulate(async |seed| {
-        let world = run_all_faults(seed).await;
+    in_both_modes(async |seed, shares| {
+        let world = run_all_faults(seed, shares).await;
         for topic in ["a", "b"] {
             assert_committed(&world.audit(topic), 200);
         }
@@ -133,11 +153,11 @@ pub(super) fn each_record_has_one_effect_in_order_under_all_faults() {
 
 #[test]
 pub(super) fn outage_that_a_handler_rejects_is_no_dead_letter() {
-    simulate(async |seed| {
+    in_both_modes(async |seed, shares| {
         // Shutdown, read-only standby, full disk.
         for code in ["57P01", "25006", "53100"] {
             let kinds = move |_, offset| if offset == 7 { Kind::Fails(code) } else { Kind::Plain };
-            let world = World::start(seed, 1, 0.0, vec![with(backlog("a", 2, 20), kinds)]);
+            let world = start(seed, shares, 1, 0.0, vec![with(backlog("a", 2, 20), kinds)]);
             pass(60).await;
 
             assert!(world.audit("a").iter().all(|partition| partition.committed <= 7), "{code}");
@@ -147,21 +167,21 @@ pub(super) fn outage_that_a_handler_rejects_is_no_dead_letter() {
 
 #[test]
 pub(super) fn same_seed_gives_the_same_run() {
-    let run = || {
+    let run = |shares| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-        runtime.block_on(async { format!("{:?}", run_all_faults(7).await.audit("a")) })
+        runtime.block_on(async { format!("{:?}", run_all_faults(7, shares).await.audit("a")) })
     };
-    assert_eq!(run(), run());
+    assert_eq!([false, true].map(run), [false, true].map(run));
 }
 
 #[test]
 pub(super) fn locked_table_delays_no_other_topic() {
-    simulate(async |seed| {
+    in_both_modes(async |seed, shares| {
         let rejects =
             |_, offset| if offset % 20 == 7 { Kind::RejectedByHandler } else { Kind::Plain };
         let topics = vec![stream("locked", 24, 500, 50), with(stream("free", 4, 200, 50), rejects)];
-        let world = World::start(seed, 1, 0.0, topics);
+        let world = start(seed, shares, 1, 0.0, topics);
         pass(2).await;
         hold(&world, "table locked", 45).await;
         pass(15).await;
@@ -174,10 +194,10 @@ pub(super) fn locked_table_delays_no_other_topic() {
 
 #[test]
 pub(super) fn slow_partition_delays_no_other() {
-    simulate(async |seed| {
+    in_both_modes(async |seed, shares| {
         let kinds =
             |index, _| if index == 0 { Kind::Slow(Duration::from_secs(5)) } else { Kind::Plain };
-        let world = World::start(seed, 1, 0.0, vec![with(stream("a", 12, 100, 10), kinds)]);
+        let world = start(seed, shares, 1, 0.0, vec![with(stream("a", 12, 100, 10), kinds)]);
         pass(20).await;
 
         assert_within(&world.audit("a")[1..], DELAY_MAX);
@@ -186,9 +206,9 @@ pub(super) fn slow_partition_delays_no_other() {
 
 #[test]
 pub(super) fn slow_handler_on_a_backlog_meets_no_outage() {
-    simulate(async |seed| {
+    in_both_modes(async |seed, shares| {
         let topic = with(backlog("a", 48, 300), |_, _| Kind::Slow(Duration::from_millis(20)));
-        let world = World::start(seed, 1, 0.0, vec![topic]);
+        let world = start(seed, shares, 1, 0.0, vec![topic]);
         pass(60).await;
 
         let partitions = world.audit("a");
@@ -199,11 +219,11 @@ pub(super) fn slow_handler_on_a_backlog_meets_no_outage() {
 
 #[test]
 pub(super) fn hanging_step_delays_no_other_partition() {
-    simulate(async |seed| {
+    in_both_modes(async |seed, shares| {
         let kinds =
             |index, offset| if index == 0 && offset > 0 { Kind::HangsBefore } else { Kind::Plain };
         let topic = Topic { concurrency: Some(8), ..with(stream("a", 4, 100, 45), kinds) };
-        let world = World::start(seed, 1, 0.0, vec![topic]);
+        let world = start(seed, shares, 1, 0.0, vec![topic]);
         pass(50).await;
 
         assert_within(&world.audit("a")[1..], DELAY_MAX);
@@ -257,12 +277,12 @@ pub(super) fn suspended_holder_of_the_serial_lock_delays_its_topic_briefly_and_n
 
 #[test]
 pub(super) fn partition_stops_after_ten_dead_letters_in_a_row() {
-    simulate(async |seed| {
+    in_both_modes(async |seed, shares| {
         let kinds = |index, offset| match (index, offset) {
             (0, 20..) | (1, 20..30) => Kind::RejectedByHandler,
             _ => Kind::Plain,
         };
-        let world = World::start(seed, 1, 0.02, vec![with(backlog("a", 3, 60), kinds)]);
+        let world = start(seed, shares, 1, 0.02, vec![with(backlog("a", 3, 60), kinds)]);
         pass(10).await;
 
         let partitions = world.audit("a");
@@ -273,11 +293,11 @@ pub(super) fn partition_stops_after_ten_dead_letters_in_a_row() {
 
 #[test]
 pub(super) fn record_that_keeps_failing_is_named_and_never_skipped() {
-    simulate(async |seed| {
+    in_both_modes(async |seed, shares| {
         for kind in [Kind::Fails("42804"), Kind::Fails("57014"), Kind::HangsInHandler] {
             let kinds =
                 move |index, offset| if (index, offset) == (0, 37) { kind } else { Kind::Plain };
-            let world = World::start(seed, 1, 0.0, vec![with(backlog("a", 3, 60), kinds)]);
+            let world = start(seed, shares, 1, 0.0, vec![with(backlog("a", 3, 60), kinds)]);
             pass(90).await;
 
             let partitions = world.audit("a");
@@ -304,10 +324,50 @@ pub(super) fn quiet_partitions_share_transactions() {
 
 #[test]
 pub(super) fn every_partition_of_a_wide_backlog_gets_a_turn() {
-    simulate(async |seed| {
-        let world = World::start(seed, 1, 0.0, vec![backlog("a", 128, 1000)]);
+    in_both_modes(async |seed, shares| {
+        let world = start(seed, shares, 1, 0.0, vec![backlog("a", 128, 1000)]);
         pass(5).await;
 
         assert!(world.audit("a").iter().all(|partition| partition.committed > 0));
+    });
+}
+
+#[test]
+pub(super) fn failure_of_one_record_repeats_no_other() {
+    simulate(async |seed| {
+        let kinds = move |index, offset| match (index, offset, draw((seed, index, offset), 20)) {
+            (0, 30, _) => Kind::Fails("42804"),
+            (1, 30, _) => Kind::Fails("40P01"),
+            (2, 30, _) => Kind::Slow(Duration::from_millis(2500)),
+            (.., 0) => Kind::RejectedByHandler,
+            (.., 1) => Kind::Undecodable,
+            (.., key) => Kind::Counter(key),
+        };
+        let world = start(seed, false, 1, 0.0, vec![with(backlog("a", 20, 60), kinds)]);
+        pass(30).await;
+
+        let partitions = world.audit("a");
+        assert_committed(&partitions[..2], 30);
+        assert_committed(&partitions[2..], 60);
+        for (index, partition) in (0..).zip(partitions) {
+            for offset in 0..partition.committed {
+                let expected = usize::from(kinds(index, offset) != Kind::Undecodable);
+                assert_eq!(world.calls("a", index, offset), expected, "{index}/{offset}");
+            }
+        }
+    });
+}
+
+#[test]
+pub(super) fn topics_in_both_modes_share_rows_and_connections() {
+    simulate(async |seed| {
+        let own = Topic { shares: false, ..counters(seed, backlog("own", 24, 200)) };
+        let world =
+            World::start(seed, 2, 0.02, vec![own, counters(seed, backlog("shared", 12, 200))]);
+        pass(90).await;
+
+        for topic in ["own", "shared"] {
+            assert_committed(&world.audit(topic), 200);
+        }
     });
 }

@@ -21,6 +21,7 @@ use super::driver::{Pool, Tx};
 use crate::home::{Home, placeholder};
 use crate::homes::combined::Combined;
 use crate::route::Route;
+use crate::route::sharing::Sharing;
 use crate::settings::Settings;
 use crate::worker::{Owner, Worker};
 
@@ -36,6 +37,7 @@ pub(super) struct Topic {
     pub(super) interval: Duration,
     pub(super) kinds: Kinds,
     pub(super) concurrency: Option<usize>,
+    pub(super) shares: bool,
 }
 
 pub(super) struct World {
@@ -79,10 +81,12 @@ impl World {
 
         let workers = (0..process_count).map(|_| {
             let routes =
-                topics.iter().cloned().map(|Topic { name, kinds, concurrency, .. }| {
+                topics.iter().cloned().map(|Topic { name, kinds, concurrency, shares, .. }| {
+                    let shares = shares || Protection::OwnTransaction.is_removed();
+                    let sharing = Sharing::new(Some(shares), false, &settings);
                     (
                         name.parse().unwrap(),
-                        Arc::new(Application { kinds, concurrency }) as Arc<dyn Route<Tx>>,
+                        Arc::new(Application { kinds, concurrency, sharing }) as Arc<dyn Route<Tx>>,
                     )
                 });
             let home = Combined::<Pool>::open(Pool::new(&database, &settings, loss), &settings);
@@ -214,6 +218,12 @@ impl World {
             Progress { committed, delay_max: delays.max().unwrap_or_default(), last_error }
         };
         (0..topic.partition_count).map(audit_partition).collect()
+    }
+
+    /// How often the handler has run for a record.
+    pub(super) fn calls(&self, name: &str, index: u32, offset: u64) -> usize {
+        let id = record(name, index, offset).idempotency_key();
+        self.database.state.lock().calls.get(&id).copied().unwrap_or_default()
     }
 
     pub(super) fn count(&self, event: &str) -> usize {

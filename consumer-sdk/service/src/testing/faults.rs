@@ -1,5 +1,6 @@
 //! The faults of a drill.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::{BoxFuture, FutureExt};
+use parking_lot::Mutex;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::{BoxError, FenceStore, FencedWriter, SinkError};
 use tenure_sdk::source::Record;
@@ -17,6 +19,7 @@ use crate::home::{Claim, Home, Transaction, claim};
 use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
 use crate::route::rejection::describe;
+use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
 use crate::stored::deferred_table::DeferredRecord;
 use crate::stored::letter_table;
@@ -33,6 +36,8 @@ pub(super) struct Observer {
     entered: Notify,
     stops_before_commit: AtomicBool,
     stopped: Notify,
+    /// The topics with a handler of single messages that shares transactions.
+    sharing_topics: Mutex<BTreeSet<String>>,
 }
 
 pub(super) struct Observed<X> {
@@ -66,6 +71,10 @@ impl<X: Transaction> Route<X> for Observed<X> {
         self.route.takes_batches()
     }
 
+    fn sharing(&self, entry: &Entry) -> &Sharing {
+        self.route.sharing(entry)
+    }
+
     fn handle<'a>(
         &'a self,
         tx: &'a mut X,
@@ -74,7 +83,16 @@ impl<X: Transaction> Route<X> for Observed<X> {
         Box::pin(async move {
             self.observer.handler_calls.fetch_add(1, Ordering::Relaxed);
             self.observer.entered.notify_waiters();
+            let (sharing, topic) =
+                (self.route.sharing(&entries[0]), entries[0].record.topic.clone());
             let handled = self.route.handle(tx, entries).await;
+
+            if tx.has_queued() {
+                sharing.note_queue(&topic);
+            }
+            if sharing.is_shared() && !self.route.takes_batches() {
+                self.observer.sharing_topics.lock().insert(topic.to_string());
+            }
             tx.finish(handled).await?;
 
             if self.observer.stops_before_commit.load(Ordering::Relaxed) {
@@ -142,6 +160,7 @@ where
         Report {
             before_calls: self.observer.before_calls.load(Ordering::Relaxed),
             handler_calls: self.observer.handler_calls.load(Ordering::Relaxed),
+            sharing_topics: self.observer.sharing_topics.lock().iter().cloned().collect(),
             ..self.report
         }
     }

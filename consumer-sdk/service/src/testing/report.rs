@@ -30,6 +30,8 @@ pub struct Report {
     pub deferred: Vec<DeferredRecord>,
     /// Records that were published, in order.
     pub published: Vec<OutputRecord>,
+    /// Topics with an `on` handler whose messages share transactions. A drill still passes them one at a time.
+    pub sharing_topics: Vec<String>,
     /// Failed handlers and unmet expectations.
     pub problems: Vec<String>,
 }
@@ -71,6 +73,9 @@ impl fmt::Display for Report {
             write!(f, "\n  {name}: {count}")?;
         }
 
+        for topic in &self.sharing_topics {
+            write!(f, "\n  messages of {topic} share transactions")?;
+        }
         for DeadLetter { record, reason, .. } in &self.dead_letters {
             write!(f, "\n  dead letter: record {} of {}: {reason}", record.offset, record.topic)?;
         }

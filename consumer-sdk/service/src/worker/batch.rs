@@ -17,6 +17,28 @@ pub(crate) fn shared_limits(limits: Limits, competitor_count: usize) -> Limits {
     Limits { records, bytes, wait: Duration::ZERO }
 }
 
+/// What a record needs from a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// A call of a handler that does not share transactions.
+    Own,
+    /// A call of a handler that does, or a change to the stored records.
+    Shared,
+    /// Only that the offset passes it.
+    Offset,
+}
+
+/// How many leading records may be in one transaction. Those that follow an own one cannot fail.
+pub(crate) fn joinable(mut needs: impl Iterator<Item = Need>) -> usize {
+    match needs.next() {
+        None => 0,
+        Some(Need::Own) => 1 + needs.take_while(|need| *need == Need::Offset).count(),
+        Some(Need::Shared | Need::Offset) => {
+            1 + needs.take_while(|need| *need != Need::Own).count()
+        }
+    }
+}
+
 /// What the next transaction contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
@@ -119,6 +141,18 @@ mod tests {
     fn batches_shrink_with_the_number_of_competitors_down_to_a_sixteenth() {
         let records = |count| shared_limits(Limits::DEFAULT, count).records;
         assert_eq!([0, 16, 17, 256, 5000].map(records), [500, 500, 250, 31, 31]);
+    }
+
+    #[test]
+    fn own_message_shares_its_transaction_only_with_the_skipped_records_after_it() {
+        let need = |record| match record {
+            'o' => Need::Own,
+            's' => Need::Shared,
+            _ => Need::Offset,
+        };
+        for (records, count) in [("oo", 1), ("os", 1), ("o--s-", 3), ("--o", 2), ("s-s-o-", 4)] {
+            assert_eq!(joinable(records.chars().map(need)), count, "{records}");
+        }
     }
 
     #[test]

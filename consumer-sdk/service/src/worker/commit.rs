@@ -7,11 +7,12 @@ use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::{BoxError, ErrorClass, FencedWriter, Recorder, Role, SinkError};
 
+use super::blame::{Blame, Facts, Progress, blame};
 use super::{Monitor, Owner, watchdog};
-use crate::home::{Home, Transaction};
+use crate::home::Transaction;
 use crate::route::Item;
 use crate::route::rejection::{Fate, Verdict, describe};
-use crate::worker::batch::{Cut, Cutter};
+use crate::worker::batch::{Cut, Cutter, Need, joinable};
 use crate::worker::before::Ending;
 
 /// Why a transaction did not commit.
@@ -28,7 +29,7 @@ enum Failure {
 }
 
 impl<X: Transaction> Owner<'_, X> {
-    /// Writes `items` in as few transactions as possible.
+    /// Writes `items` in as few transactions as their handlers allow.
     ///
     /// `batch_end` is the offset after the last item, if markers or a gap may follow it.
     pub(super) async fn commit(
@@ -37,12 +38,10 @@ impl<X: Transaction> Owner<'_, X> {
         batch_end: Option<NextOffset>,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
-        // Without a rollback, a failure would repeat the effects of the messages before it.
-        let is_singly = self.worker.letters.is_none() && !self.topic.route.takes_batches();
         let mut cutter = self.cutter();
 
         while let Some(first) = items.first() {
-            let candidates = if is_singly { &items[..1] } else { &*items };
+            let candidates = &items[..joinable(items.iter().map(|item| self.need(item)))];
             let streak_max = self.worker.dead_letters_in_a_row;
             let (count, streak) = match cutter.cut(candidates.iter().map(is_rejected), streak_max) {
                 Cut::Write { count, streak } => (count, streak),
@@ -56,7 +55,8 @@ impl<X: Transaction> Owner<'_, X> {
             let next = next.or(first.is_stored().then_some(self.committed));
             let next = next.unwrap_or_else(|| items[count - 1].record().next());
 
-            match self.write(&items[..count], next, ending).await {
+            let is_urgent = self.is_urgent || count < items.len();
+            match self.write(&items[..count], next, is_urgent, ending).await {
                 Ok(()) => {
                     cutter.committed(next, streak);
                     self.keep(cutter);
@@ -64,7 +64,9 @@ impl<X: Transaction> Owner<'_, X> {
                     items = &mut items[count..];
                 }
                 Err(Failure::Settled(fate)) => {
-                    if cutter.rejected(count) {
+                    let is_alone =
+                        items[1..count].iter().all(|item| self.need(item) == Need::Offset);
+                    if cutter.rejected(if is_alone { 1 } else { count }) {
                         items[0].settle(fate);
                     }
                 }
@@ -84,6 +86,18 @@ impl<X: Transaction> Owner<'_, X> {
             self.grant.lease.check().map_err(SinkError::from)?;
         }
         Ok(())
+    }
+
+    fn need(&self, item: &Item) -> Need {
+        match item {
+            Item::Accepted(entry) if self.worker.needs_own(&*self.topic.route, entry) => Need::Own,
+            Item::Settled { fate: Fate::Skipped | Fate::Unselected(_), .. }
+                if !item.is_stored() =>
+            {
+                Need::Offset
+            }
+            Item::Accepted(_) | Item::Settled { .. } => Need::Shared,
+        }
     }
 
     /// Makes sure that the deferred ones of `items` can be stored. Returns how many of the items can be written.
@@ -112,8 +126,8 @@ impl<X: Transaction> Owner<'_, X> {
     /// Moves the offset over transaction markers and aborted records, which retention would otherwise overtake.
     pub(super) async fn commit_gap(&mut self, next: NextOffset) -> Result<(), BoxError> {
         let mut cutter = self.cutter();
-        let work = self.work(&[]);
-        self.worker.home.write(self.writer, work, next).await?;
+        let work = self.work(&[], self.is_urgent);
+        self.worker.write(self.writer, work, next).await?;
 
         self.committed = next;
         cutter.passed(next);
@@ -125,14 +139,17 @@ impl<X: Transaction> Owner<'_, X> {
         &mut self,
         items: &[Item],
         next: NextOffset,
+        is_urgent: bool,
         ending: &Ending<'_>,
     ) -> Result<(), Failure> {
-        let (home, work) = (&self.worker.home, self.work(items));
-        let attempts = Arc::clone(&work.attempts);
+        let (home, work) = (&self.worker.home, self.work(items, is_urgent));
+        let (attempts, handled) = (Arc::clone(&work.attempts), Arc::clone(&work.handled));
+        let could_share =
+            work.entries.first().is_some_and(|entry| work.route.sharing(entry).is_undecided());
         let _step = self.worker.monitor.enter(self.grant, items.len(), Some(&attempts));
         let (written, is_abandoned) = tokio::select! {
             biased;
-            written = home.write(self.writer, work, next) => (written, false),
+            written = self.worker.write(self.writer, work, next) => (written, false),
             error = watchdog::abandoned(home, self.grant, &attempts).boxed() => (Err(error), true),
             () = watchdog::left_waiting(ending, &attempts).boxed() => return Err(Failure::Ended),
         };
@@ -144,10 +161,26 @@ impl<X: Transaction> Owner<'_, X> {
 
         let recorder = Recorder::new(self.grant, Role::Also);
         let Err(error) = recorder.record(written) else {
+            // An error that a handler has caught must not count against a later record.
+            recorder.forget_failures();
+            if let Some(handled) =
+                handled.lock().take().filter(|_| could_share && self.worker.letters.is_some())
+            {
+                self.worker.monitor.note_own_commit(&handled);
+            }
             self.committed = next;
             return Ok(());
         };
+        Err(self.failure(error, items, attempts.total() > 0, &recorder))
+    }
 
+    fn failure(
+        &self,
+        error: SinkError,
+        items: &[Item],
+        has_locked: bool,
+        recorder: &Recorder,
+    ) -> Failure {
         if error.class() == ErrorClass::Fenced {
             let (topic, partition) = (&self.grant.topic, self.grant.partition.index);
             tracing::warn!(%topic, %partition, %error, "late write refused");
@@ -161,31 +194,36 @@ impl<X: Transaction> Owner<'_, X> {
             | SinkError::LeaseEnded(_)
             | SinkError::OffsetConflict { .. }
             | SinkError::Unknown(_)
-            | SinkError::FenceRegressed { .. } => return Err(Failure::Other(error.into())),
+            | SinkError::FenceRegressed { .. } => return Failure::Other(error.into()),
         };
-        let verdict =
-            if recorder.has_sink_failure() { Verdict::Outage } else { Verdict::of(&cause, home) };
+        let verdict = if recorder.has_sink_failure() {
+            Verdict::Outage
+        } else {
+            Verdict::of(&cause, &self.worker.home)
+        };
 
+        let progress = match (items.iter().any(|item| item.fate().is_none()), has_locked) {
+            (false, _) => Progress::NoHandler,
+            (true, false) => Progress::BeforeFence,
+            (true, true) => Progress::AfterFence,
+        };
         let is_outage = matches!(verdict, Verdict::Outage);
-        let has_handler = items.iter().any(|item| item.fate().is_none());
-        if !has_handler && !is_outage && items[0].is_stored() {
-            tracing::info!(
-                error = describe(&*cause),
-                "deferred records changed during their retry"
-            );
-            return Err(Failure::Gone);
-        }
 
-        // An outage before the handler is not the fault of a record.
-        let is_in_handler = attempts.total() > 0;
-        let fate = Fate::after(verdict, &cause, items[0].record());
-        Err(match fate.filter(|_| has_handler && (is_in_handler || !is_outage)) {
-            Some(fate) => Failure::Settled(fate),
-            None if is_outage && is_in_handler && !items[0].is_stored() => {
-                Failure::InHandler(cause)
+        match blame(Facts { is_outage, progress, is_stored: items[0].is_stored() }) {
+            Blame::Record => match Fate::after(verdict, &cause, items[0].record()) {
+                Some(fate) => Failure::Settled(fate),
+                None => Failure::Other(cause),
+            },
+            Blame::Suspects => Failure::InHandler(cause),
+            Blame::Operator => {
+                tracing::info!(
+                    error = describe(&*cause),
+                    "deferred records changed during their retry"
+                );
+                Failure::Gone
             }
-            None => Failure::Other(cause),
-        })
+            Blame::Environment => Failure::Other(cause),
+        }
     }
 
     fn cutter(&self) -> Cutter {

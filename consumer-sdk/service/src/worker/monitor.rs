@@ -1,6 +1,7 @@
 //! Tells the coordinator what the partitions of this process wait for, so that `tenure why` can name the cause.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub(crate) struct Monitor {
     batches: Mutex<HashMap<(Partition, Epoch), Batch>>,
     /// When the database last reported that no lock blocks this process.
     unblocked_at: Mutex<Option<Instant>>,
+    /// Since the last report, the time in handlers that could share transactions, and in their commits.
+    own_times: Mutex<[Duration; 2]>,
 }
 
 struct Batch {
@@ -50,13 +53,14 @@ pub(super) struct Step<'a> {
 
 impl Monitor {
     pub(super) fn new(reports_reasons: bool) -> Self {
-        let (reporter, batches, unblocked_at) = Default::default();
+        let (reporter, batches, unblocked_at, own_times) = Default::default();
         Self {
             reporter,
             skips: Skips::new(reports_reasons),
             reports_reasons,
             batches,
             unblocked_at,
+            own_times,
         }
     }
 
@@ -70,6 +74,13 @@ impl Monitor {
         let batch = Batch { since: Instant::now(), record_count, attempts: attempts.cloned() };
         let grant = (grant.partition, grant.epoch);
         Step { monitor: self, grant, outer: self.batches.lock().insert(grant, batch) }
+    }
+
+    /// A message has just committed in its own transaction, after its handler ran during `handled`.
+    pub(super) fn note_own_commit(&self, handled: &Range<Instant>) {
+        let [handling, committing] = &mut *self.own_times.lock();
+        *handling += handled.end - handled.start;
+        *committing += handled.end.elapsed();
     }
 
     pub(super) fn dead_letter(&self, record: &Record, reason: &str) {
@@ -92,6 +103,10 @@ impl Monitor {
             sleep(INTERVAL).await;
             self.reporter.set_slow_batches(self.slow_batches());
             self.reporter.set_skipped(&self.skips.report());
+
+            // Beginning a transaction costs about as much as committing it.
+            let [handling, committing] = std::mem::take(&mut *self.own_times.lock());
+            self.reporter.set_waits_for_commits(2 * committing > handling);
         }
     }
 

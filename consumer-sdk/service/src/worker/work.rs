@@ -6,16 +6,17 @@ use tenure_sdk::source::Record;
 
 use super::Owner;
 use crate::home::Transaction;
+use crate::home::Work;
+use crate::route::Item;
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::Fate;
-use crate::route::{Item, Work};
 use crate::stored::deferred_table::Retry;
 
 /// Pause before a stored record that met an error is retried.
 const FAILURE_DELAY: Duration = Duration::from_secs(10);
 
 impl<X: Transaction> Owner<'_, X> {
-    pub(super) fn work(&self, items: &[Item]) -> Work<X> {
+    pub(super) fn work(&self, items: &[Item], is_urgent: bool) -> Work<X> {
         let (mut entries, mut statements) = (Vec::with_capacity(items.len()), self.deletes(items));
         for item in items {
             match item {
@@ -24,7 +25,7 @@ impl<X: Transaction> Owner<'_, X> {
             }
         }
         statements.extend(self.note_retried(items));
-        self.worker.work(&self.topic.route, entries, statements, self.is_urgent)
+        self.worker.work(&self.topic.route, entries, statements, is_urgent)
     }
 
     /// Notes the stored records that the user's code ends, unless they are of a previous topic ID, which no replay reads.

@@ -98,6 +98,6 @@ pub(crate) fn is_stale(error: &SinkError) -> bool {
     cause.is_some_and(|cause| is_stale_session(cause.code(), cause.routine()))
 }
 
-fn server_error(error: &Error) -> Option<&PgDatabaseError> {
+pub(crate) fn server_error(error: &Error) -> Option<&PgDatabaseError> {
     error.as_database_error()?.try_downcast_ref()
 }

@@ -9,7 +9,7 @@ use tenure_sdk::sink::{
     ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
     SinkError, StoredLeaderEpoch, Takeover, answer_within, is_timeout,
 };
-use tenure_sink_postgres::statements::{Columns, INSPECT, Rows, Statements, fence_row};
+use tenure_sink_postgres::statements::{Columns, INSPECT, Rows, Statements, Watch, fence_row};
 use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, sql};
 
 use crate::error::{class_of, is_stale, of_call, of_connect, server_link};
@@ -53,6 +53,7 @@ impl SqlxSink {
         settings: PostgresSettings,
     ) -> Result<Self, SinkError> {
         let statements = Statements::new(settings, &url)?;
+        statements.own_sessions();
         let origin = Origin::new(url, &statements)?;
         let pool = Box::pin(origin.pool(statements.settings())).await?;
         Self { statements, pool, origin: Some(Arc::new(origin)) }.inspect().await
@@ -246,6 +247,10 @@ impl Driver for SqlxSink {
             transaction.forget_statements().await?;
         }
         Ok(transaction)
+    }
+
+    fn watch(transaction: &SqlxTransaction) -> Option<&Watch> {
+        Some(&transaction.watch)
     }
 
     async fn execute_in(transaction: &mut SqlxTransaction, text: &str) -> Result<(), SinkError> {

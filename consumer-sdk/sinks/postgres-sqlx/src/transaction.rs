@@ -2,16 +2,16 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection, Execute, PgConnection, PgTransaction, Postgres, Row};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{Reconnect, Recorder, SinkError, answer_within};
-use tenure_sink_postgres::statements::{Columns, Rows, check_statement};
+use tenure_sink_postgres::statements::{Columns, Rows, Watch, check_statement};
 
-use crate::error::{classify, of_call};
+use crate::error::{classify, of_call, server_error};
 
 /// Open transaction of sqlx's own, so that a `begin` of the caller's inside it is a savepoint. Dropped, it is rolled back
 /// before the connection goes back to the pool.
@@ -21,16 +21,17 @@ pub struct SqlxTransaction {
     limit: Duration,
     recorder: Recorder,
     reconnect: Arc<Reconnect>,
+    pub(crate) watch: Watch,
 }
 
 impl SqlxTransaction {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         transaction: PgTransaction<'static>,
         limit: Duration,
         recorder: Recorder,
         reconnect: Arc<Reconnect>,
     ) -> Self {
-        Self { transaction: Some(transaction), limit, recorder, reconnect }
+        Self { transaction: Some(transaction), limit, recorder, reconnect, watch: Watch::default() }
     }
 
     /// Runs one statement and returns the number of changed rows.
@@ -46,7 +47,8 @@ impl SqlxTransaction {
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<u64, SinkError> {
         let query = self.recorder.record(checked(query))?;
-        let result = answer_within(self.limit, query.execute(self.connection()), classify).await;
+        let (limit, (connection, watch)) = (self.limit, self.watched()?);
+        let result = answer_within(limit, query.execute(connection), noting(watch)).await;
         Ok(self.recorder.record(self.reconnect.observe(result))?.rows_affected())
     }
 
@@ -60,7 +62,8 @@ impl SqlxTransaction {
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, SinkError> {
         let query = self.recorder.record(checked(query))?;
-        let result = answer_within(self.limit, query.fetch_all(self.connection()), classify).await;
+        let (limit, (connection, watch)) = (self.limit, self.watched()?);
+        let result = answer_within(limit, query.fetch_all(connection), noting(watch)).await;
         self.recorder.record(self.reconnect.observe(result))
     }
 
@@ -69,6 +72,11 @@ impl SqlxTransaction {
     /// `begin` on it makes a savepoint. The transaction itself must not be ended through it: its commit is then refused.
     pub fn connection(&mut self) -> &mut PgConnection {
         self.transaction.as_mut().expect("taken only by commit and drop")
+    }
+
+    fn watched(&mut self) -> Result<(&mut PgConnection, &Watch), SinkError> {
+        self.watch.check()?;
+        Ok((self.transaction.as_mut().expect("taken only by commit and drop"), &self.watch))
     }
 
     /// Runs calls over the fence for a writer of the epoch `ours`; returns all rows.
@@ -110,6 +118,17 @@ impl Drop for SqlxTransaction {
             };
             drop(reconnect.observe(answer_within(limit, clear, classify).await));
         }));
+    }
+}
+
+/// Classifies the error of a statement that starts now, and notes it in `watch`.
+fn noting(watch: &Watch) -> impl FnOnce(sqlx::Error) -> SinkError {
+    let started = Instant::now();
+    move |error| {
+        if let Some(cause) = server_error(&error) {
+            watch.note(cause.code(), cause.message(), started.elapsed());
+        }
+        classify(error)
     }
 }
 

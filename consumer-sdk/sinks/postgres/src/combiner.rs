@@ -61,18 +61,25 @@ pub struct Part<T> {
     data: T,
     record_count: usize,
     is_urgent: bool,
+    is_own: bool,
 }
 
 impl<T> Part<T> {
     /// Wraps the `data` that the handler receives for `record_count` records.
     pub const fn new(data: T, record_count: usize) -> Self {
-        Self { data, record_count, is_urgent: false }
+        Self { data, record_count, is_urgent: false, is_own: false }
     }
 
     /// Sets whether the write skips [`CombinerSettings::wait`], for example because more records are waiting.
     #[must_use]
     pub fn urgent(self, is_urgent: bool) -> Self {
         Self { is_urgent, ..self }
+    }
+
+    /// Sets whether the write has a transaction of its own, which no other write's failure or delay interrupts.
+    #[must_use]
+    pub fn own(self, is_own: bool) -> Self {
+        Self { is_own, ..self }
     }
 }
 

@@ -6,7 +6,7 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{ErrorClass, SinkError};
 
 use crate::settings::PostgresSettings;
-use crate::statements::{Rows, Statements};
+use crate::statements::{Rows, Statements, Watch};
 use crate::url::PostgresUrl;
 
 /// A client library that a [`Combiner`](crate::Combiner) runs on. Implemented by Tenure's sinks and language bindings.
@@ -59,6 +59,12 @@ pub trait Driver: Send + Sync + 'static {
         grant: &Grant,
         text: &str,
     ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send;
+
+    /// What the transaction's statements report their errors to.
+    #[doc(hidden)]
+    fn watch(_transaction: &Self::Transaction) -> Option<&Watch> {
+        None
+    }
 
     /// Runs `text` in an open transaction.
     #[doc(hidden)]

@@ -114,16 +114,14 @@ impl PostgresSettings {
     }
 
     pub(crate) fn bounds(&self, lease: &Lease) -> String {
-        self.bounds_within(lease, None)
+        self.timeouts(lease, None).to_sql()
     }
 
-    pub(crate) fn bounds_within(&self, lease: &Lease, limit: Option<Duration>) -> String {
+    pub(crate) fn timeouts(&self, lease: &Lease, limit: Option<Duration>) -> Timeouts {
         let [statement, idle] = [self.statement_timeout, self.idle_in_transaction_timeout]
             .map(|timeout| limit.map_or(timeout, |limit| limit.min(timeout)))
-            .map(|timeout| lease.within(timeout).max(TIMEOUT_MIN).as_millis());
-        format!(
-            "SET LOCAL statement_timeout = {statement}; SET LOCAL idle_in_transaction_session_timeout = {idle}"
-        )
+            .map(|timeout| lease.within(timeout).max(TIMEOUT_MIN));
+        Timeouts { statement, idle }
     }
 
     /// Refuses settings that no sink can work with.
@@ -139,6 +137,22 @@ impl PostgresSettings {
             ));
         }
         Ok(())
+    }
+}
+
+/// The limits that the server enforces in one transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    pub(crate) statement: Duration,
+    pub(crate) idle: Duration,
+}
+
+impl Timeouts {
+    pub(crate) fn to_sql(self) -> String {
+        let (statement, idle) = (self.statement.as_millis(), self.idle.as_millis());
+        format!(
+            "SET LOCAL statement_timeout = {statement}; SET LOCAL idle_in_transaction_session_timeout = {idle}"
+        )
     }
 }
 

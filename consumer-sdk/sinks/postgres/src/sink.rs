@@ -16,7 +16,7 @@ use tokio_postgres::types::ToSql;
 use crate::driver::Driver;
 use crate::error::{class_of, no_connection, of_call};
 use crate::settings::PostgresSettings;
-use crate::statements::{Columns, Rows, STANDBY, Statements, fence_row};
+use crate::statements::{Columns, Rows, STANDBY, Statements, Watch, fence_row};
 use crate::transaction::{Boxed, PgTransaction};
 use crate::url::PostgresUrl;
 use crate::{pool, sql};
@@ -56,7 +56,9 @@ impl PostgresSink {
     ) -> Result<Self, SinkError> {
         let manager = url.manager(url.config(settings.connect_timeout)?);
         url.login().read().await?;
-        Self::open(manager, settings, url).await
+        let sink = Self::open(manager, settings, url).await?;
+        sink.statements.own_sessions();
+        Ok(sink)
     }
 
     /// Connects with the driver's configuration, which can request TLS but cannot verify the server's certificate.
@@ -285,6 +287,10 @@ impl Driver for PostgresSink {
             transaction.forget_statements();
         }
         Ok(transaction)
+    }
+
+    fn watch(transaction: &PgTransaction) -> Option<&Watch> {
+        Some(&transaction.watch)
     }
 
     async fn execute_in(transaction: &mut PgTransaction, text: &str) -> Result<(), SinkError> {

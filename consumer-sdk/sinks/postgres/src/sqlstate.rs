@@ -53,6 +53,16 @@ pub fn is_stale_session(code: &str, routine: Option<&str>) -> bool {
     )
 }
 
+/// A statement has timed out, or has been cancelled.
+#[cfg(feature = "sdk")]
+pub(crate) const QUERY_CANCELED: &str = "57014";
+
+/// Whether the transaction has met a deadlock or a serialization failure.
+#[cfg(feature = "sdk")]
+pub(crate) fn is_conflict(code: &str) -> bool {
+    matches!(code, "40001" | "40P01")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,6 +2,7 @@
 
 mod many;
 mod session;
+mod terms;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
@@ -16,6 +17,8 @@ use tenure_sdk::sink::{
 
 pub(crate) use self::many::{CHECK_FAILED, Lock, Move};
 pub use self::session::Session;
+pub(crate) use self::terms::Imposed;
+pub use self::terms::{Terms, Watch};
 use crate::settings::PostgresSettings;
 use crate::sql::{self, identifier, quoted};
 use crate::sqlstate::Meaning;
@@ -25,6 +28,11 @@ use crate::url::PostgresUrl;
 ///
 /// Both drivers send `client_encoding` in the startup packet. A pooler sends its own packet and applies it with `SET`.
 pub const INSPECT: &str = "SELECT pg_is_in_recovery(), source <> 'client' FROM pg_settings WHERE name = 'client_encoding'";
+
+/// Returns a row if nothing has set the session's user, role or `search_path`.
+pub const HAS_DEFAULTS: &str = "SELECT 1 FROM pg_settings, pg_stat_get_activity(pg_backend_pid()) AS login \
+    WHERE name = 'search_path' AND source <> 'session' AND current_setting('role') = 'none' \
+    AND pg_get_userbyid(login.usesysid) = session_user";
 
 /// The error for a standby.
 pub const STANDBY: &str = "the server is a replica: connect to the primary";
@@ -44,6 +52,7 @@ const ALLOW_COMMIT: &str = "CLOSE tenure_transaction";
 pub struct Statements {
     settings: PostgresSettings,
     is_pooled: AtomicBool,
+    owns_sessions: AtomicBool,
     stores_leader_epochs: AtomicBool,
     session: Session,
     reconnect: Arc<Reconnect>,
@@ -57,6 +66,7 @@ impl Statements {
         Ok(Arc::new(Self {
             settings,
             is_pooled: AtomicBool::new(url.get("pgbouncer") == Some("true")),
+            owns_sessions: AtomicBool::new(false),
             stores_leader_epochs: AtomicBool::new(false),
             session: Session::default(),
             reconnect: Arc::default(),
@@ -88,6 +98,16 @@ impl Statements {
     /// Whether each transaction may run in another session, so that no prepared statement may outlive it.
     pub fn is_pooled(&self) -> bool {
         self.is_pooled.load(Ordering::Relaxed)
+    }
+
+    /// Declares that each connection starts with its default role and `search_path`, unless a pooler has been detected.
+    pub fn own_sessions(&self) {
+        self.owns_sessions.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a session's role and `search_path` are its defaults. A pooler may apply a client's parameters with `SET`.
+    fn has_default_sessions(&self) -> bool {
+        self.owns_sessions.load(Ordering::Relaxed) && !self.is_pooled()
     }
 
     /// Fails unless the fence is installed and the role has its privileges. Changes nothing.

@@ -15,7 +15,7 @@ use tokio_postgres::{Error, Row, SimpleQueryMessage, ToStatement};
 use crate::error::{classify, no_connection, of_call};
 use crate::sql;
 use crate::sqlstate::is_stale_session;
-use crate::statements::{Columns, Rows, Statements, check_statement};
+use crate::statements::{Columns, Rows, Statements, Watch, check_statement};
 
 /// Longest wait for a rollback; after it the connection is closed, which the server takes as one.
 const ROLLBACK_MAX: Duration = Duration::from_secs(2);
@@ -42,6 +42,7 @@ pub struct PgTransaction {
     was_rejected: AtomicBool,
     /// Whether the server has statements to run before it would see a rollback.
     pub(crate) is_abandoned: AtomicBool,
+    pub(crate) watch: Watch,
 }
 
 impl std::fmt::Debug for PgTransaction {
@@ -70,6 +71,7 @@ impl PgTransaction {
                 is_stale: AtomicBool::new(false),
                 was_rejected: AtomicBool::new(false),
                 is_abandoned: AtomicBool::new(false),
+                watch: Watch::default(),
             })
         })
     }
@@ -195,7 +197,16 @@ impl PgTransaction {
         &self,
         statement: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, SinkError> {
-        let result = self.wait_for(statement, |error| self.failed(error, classify)).await;
+        self.watch.check()?;
+
+        let started = Instant::now();
+        let meaning = |error: Error| {
+            if let Some(cause) = error.as_db_error() {
+                self.watch.note(cause.code().code(), cause.message(), started.elapsed());
+            }
+            self.failed(error, classify)
+        };
+        let result = self.wait_for(statement, meaning).await;
         self.was_rejected.store(matches!(result, Err(SinkError::Rejected(_))), Ordering::Relaxed);
         self.recorder.record(result)
     }

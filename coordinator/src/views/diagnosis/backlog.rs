@@ -26,7 +26,7 @@ impl Known<'_> {
 
         let held = self.group.partitions.get(&largest).and_then(|found| self.held(largest, found));
         let largest_lag = held.as_ref().map_or(0, lag);
-        let advice = if problem != Problem::Lagging {
+        let mut advice = if problem != Problem::Lagging {
             "wait".to_owned()
         } else if largest_lag.saturating_mul(100) >= records.saturating_mul(HOT_PERCENT) {
             cause += &format!("; {name} is a hot partition");
@@ -39,6 +39,11 @@ impl Known<'_> {
             cause += &limit;
             format!("check the handler and the sinks of {member}, or add members{raise}")
         };
+
+        if status.work.as_ref().is_some_and(|work| work.waits_for_commits) {
+            cause += "; it commits each message separately, and mostly waits for those commits";
+            advice += "; the handler option share_transactions saves commits";
+        }
 
         let partitions = self.query("partitions", None);
         let next = format!("{advice}; {partitions} shows the lag of each partition");

@@ -33,7 +33,11 @@ pub(super) struct Job {
 #[tokio::main]
 pub(super) async fn run(job: Job) -> Result<(), BenchError> {
     let service = job.output.iter().fold(Service::from_env(&job.group)?, Service::publishes);
-    Ok(service.with_state(job.output.map(Arc::from)).on(job.input, bill).run().await?)
+    Ok(service
+        .with_state(job.output.map(Arc::from))
+        .on(tenure::Topic::json(job.input).share_transactions(true), bill)
+        .run()
+        .await?)
 }
 
 async fn bill(id: Message<i64>, tx: &mut Tx, output: Option<Arc<str>>) -> tenure::Result<()> {

@@ -33,6 +33,8 @@ pub enum Phase {
     Backlog,
     /// A backlog whose partitions update the same rows.
     SharedKeys,
+    /// The first backlog, with a transaction for each record.
+    Own,
 }
 
 type Figures = Result<Vec<(&'static str, f64)>, BenchError>;
@@ -45,6 +47,7 @@ impl Phase {
                 &[Program::Plain, Program::Pipelined, Program::Service, Program::Queued]
             }
             Self::Steady | Self::SharedKeys => &[Program::Plain, Program::Service, Program::Queued],
+            Self::Own => &[Program::PerRecord, Program::Own],
             Self::Start => &[Program::Plain, Program::Service],
         }
     }
@@ -70,6 +73,7 @@ impl Phase {
                 let rate = backlog_rate(&worker, orders, duration)?;
                 Ok(vec![("backlog_per_s", rate), ("rss_mib", resident_mib(worker.process.pid()).1)])
             }
+            Self::Own => Ok(vec![("own_per_s", backlog_rate(&worker, orders, duration)?)]),
             Self::SharedKeys => {
                 Ok(vec![("shared_keys_per_s", backlog_rate(&worker, orders, duration)?)])
             }

@@ -7,7 +7,7 @@ use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, Message as _};
 use tenure::postgres::Tx;
-use tenure::{Message, Service, Settings};
+use tenure::{Message, Service, Settings, Topic};
 use tenure_sdk::Limits;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::NoTls;
@@ -36,7 +36,11 @@ pub(super) enum Program {
     Plain,
     /// The same loop, which sends all statements of a batch before it waits.
     Pipelined,
-    /// A service whose handler waits for each statement.
+    /// An unfenced loop with a transaction for each record.
+    PerRecord,
+    /// A service with default settings whose handler waits for each statement.
+    Own,
+    /// The same handler, which shares transactions.
     Service,
     /// A service whose handler queues it.
     Queued,
@@ -54,10 +58,16 @@ pub(super) struct Job {
 pub(super) async fn run(job: Job) -> Result<(), BenchError> {
     match job.program {
         // As a task, it shares a thread with its connection.
-        Program::Plain | Program::Pipelined => tokio::spawn(plain_loop(job)).await?,
-        Program::Service => {
+        Program::Plain | Program::Pipelined | Program::PerRecord => {
+            tokio::spawn(plain_loop(job)).await?
+        }
+        Program::Own => {
             let service = Service::from_env(&job.group)?.with_state(job.keys);
             Ok(service.on(job.topic, bill).run().await?)
+        }
+        Program::Service => {
+            let service = Service::from_env(&job.group)?.with_state(job.keys);
+            Ok(service.on(Topic::json(job.topic).share_transactions(true), bill).run().await?)
         }
         Program::Queued => {
             let service = Service::from_env(&job.group)?.with_state(job.keys);
@@ -76,7 +86,7 @@ async fn queue_bill(order: Message<Order>, tx: &mut Tx, keys: Keys) -> tenure::R
     Ok(())
 }
 
-/// A member of a Kafka group with one transaction per poll. Its database is new, so it has no offsets to seek to.
+/// A member of a Kafka group with one transaction per poll or per record. Its database is new, so it has no offsets to seek to.
 async fn plain_loop(job: Job) -> Result<(), BenchError> {
     let consumer: StreamConsumer = ClientConfig::new()
         .set("bootstrap.servers", std::env::var("KAFKA_BOOTSTRAP")?)
@@ -94,6 +104,16 @@ async fn plain_loop(job: Job) -> Result<(), BenchError> {
     tokio::spawn(connection);
     let (upsert, store_offsets) =
         (client.prepare(UPSERT).await?, client.prepare(STORE_OFFSETS).await?);
+
+    if job.program == Program::PerRecord {
+        loop {
+            let order: Order =
+                serde_json::from_slice(consumer.recv().await?.payload().unwrap_or_default())?;
+            let tx = client.transaction().await?;
+            tx.execute(&upsert, &[&order.account(job.keys), &order.cents, &order.sent_at]).await?;
+            tx.commit().await?;
+        }
+    }
 
     let limits = Settings::from_env(&job.group)?.batch;
     loop {

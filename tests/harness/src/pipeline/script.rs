@@ -52,6 +52,7 @@ enum OnError {
     Return,
     Reject,
     Ignore,
+    RollBack,
 }
 
 impl Script {
@@ -109,6 +110,11 @@ impl Script {
     /// Catches the error and returns normally.
     pub fn ignoring_errors(self) -> Self {
         Self { on_error: OnError::Ignore, ..self }
+    }
+
+    /// Runs the following statements under a savepoint, to which it returns after an error. Then it returns normally.
+    pub fn catching_errors(self) -> Self {
+        Self { on_error: OnError::RollBack, ..self.sql("SAVEPOINT script") }
     }
 
     /// Rejects the record, which must become a dead letter.

@@ -41,10 +41,11 @@ enum OnError {
     Return,
     Reject,
     Ignore,
+    RollBack,
 }
 
 impl Script {
-    pub(crate) async fn run<X: Driver>(&self, stage: Stage, tx: Option<&mut X>) -> Result<()> {
+    pub(crate) async fn run<X: Driver>(&self, stage: Stage, mut tx: Option<&mut X>) -> Result<()> {
         if self.stage != Some(stage) || is_retry() || !self.takes_turn() {
             return Ok(());
         }
@@ -57,11 +58,17 @@ impl Script {
             sleep(Duration::from_millis(self.sleep_ms)).await;
         }
 
-        let result = self.act(tx).await;
+        let result = self.act(tx.as_deref_mut()).await;
         match self.on_error {
             OnError::Return => result,
             OnError::Reject => result.map_err(reject),
             OnError::Ignore => Ok(()),
+            OnError::RollBack => {
+                if let (Err(_), Some(tx)) = (result, tx) {
+                    drop(write(tx, "ROLLBACK TO script", false).await);
+                }
+                Ok(())
+            }
         }
     }
 

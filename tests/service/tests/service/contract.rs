@@ -10,6 +10,7 @@ mod queued;
 mod records;
 mod settings;
 mod stale;
+mod transactions;
 
 use tenure_harness::pipeline::Dialect::{Mysql, Postgres, Sqlite};
 
@@ -18,6 +19,9 @@ use self::driver::Language::{Python, Rust};
 
 groups! { $
     records: records::every_record_becomes_one_row_or_one_dead_letter;
+    own: transactions::failure_of_a_record_repeats_no_other;
+    conflicts: transactions::handler_catches_its_own_errors_but_no_conflict;
+    timeouts: transactions::handler_catches_its_own_timeout_but_not_that_of_tenure;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
     commits: faults::lost_commit_response_neither_repeats_nor_loses_a_record;
@@ -47,25 +51,33 @@ groups! { $
         isolation::suspended_holder_of_the_serial_lock_delays_only_its_topic;
 }
 
-// `partitions` and `counters` are slow, and test the code that all drivers share.
+// `partitions`, `counters` and `timeouts` are slow, and test the code that all drivers share. Handlers that queue share
+// transactions, as do those of the drivers that end in `_shared`.
 drivers! {
-    tokio_postgres(Rust, Postgres): [settings, records, commits, owners, sessions, partitions, counters], full [bounds];
+    tokio_postgres(Rust, Postgres): [settings, records, own, conflicts, timeouts, commits, owners, sessions, partitions, counters], full [bounds];
+    tokio_postgres_shared(Rust, Postgres): [records, conflicts, sessions], full [timeouts, commits, owners, partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [pooler, records, commits, owners, registration, sessions], full [partitions, counters, bounds];
-    sqlx_postgres(Rust, Postgres): [records, commits, owners, sessions], full [partitions, counters];
-    sqlx_mysql(Rust, Mysql): [records, commits, owners];
-    rusqlite(Rust, Sqlite): [records, owners];
+    sqlx_postgres(Rust, Postgres): [records, own, conflicts, commits, owners, sessions], full [timeouts, partitions, counters];
+    sqlx_postgres_shared(Rust, Postgres): [records], full [conflicts, commits, owners, sessions, partitions];
+    sqlx_mysql(Rust, Mysql): [records, own, commits, owners];
+    sqlx_mysql_shared(Rust, Mysql): [records], full [commits, owners];
+    rusqlite(Rust, Sqlite): [records, own, owners];
+    rusqlite_shared(Rust, Sqlite): [records], full [owners];
 
-    psycopg(Python, Postgres): [settings, records, commits, owners, sessions, partitions], full [counters, bounds];
-    psycopg_async(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters, bounds];
+    psycopg(Python, Postgres): [settings, records, own, conflicts, timeouts, commits, owners, sessions, partitions], full [counters, bounds];
+    psycopg_shared(Python, Postgres): [conflicts], full [records, timeouts, commits, owners, sessions, partitions, bounds];
+    psycopg_async(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters, bounds];
     psycopg_queued(Python, Postgres): [pooler, records, commits, owners, registration, sessions], full [partitions, counters, bounds];
     psycopg_async_queued(Python, Postgres): [pooler, records, commits, owners, sessions], full [partitions, counters];
     asyncpg_queued(Python, Postgres): [pooler, records, commits, owners, sessions], full [partitions, counters];
-    sqlalchemy(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
-    sqlalchemy_async(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
-    sqlalchemy_psycopg2(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
-    sqlalchemy_asyncpg(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
-    asyncpg(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
-    django(Python, Postgres): [records, commits, owners, sessions], full [partitions, counters];
-    django_sqlite(Python, Sqlite): [records, owners];
-    sqlite3(Python, Sqlite): [records, owners];
+    sqlalchemy(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
+    sqlalchemy_shared(Python, Postgres): [records], full [conflicts, commits, owners, sessions, partitions];
+    sqlalchemy_async(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
+    sqlalchemy_psycopg2(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
+    sqlalchemy_asyncpg(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
+    asyncpg(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
+    django(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
+    django_shared(Python, Postgres): [records], full [conflicts, commits, owners, sessions, partitions];
+    django_sqlite(Python, Sqlite): [records, owners], full [own];
+    sqlite3(Python, Sqlite): [records, own, owners];
 }

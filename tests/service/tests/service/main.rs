@@ -1,4 +1,4 @@
-//! `Service` and shared transactions on real servers.
+//! `Service` on real servers.
 
 #![allow(clippy::unwrap_used, reason = "the lint knows test functions, not their helpers")]
 
@@ -22,4 +22,5 @@ mod read_ahead;
 mod rotation;
 mod routing;
 mod startup;
+mod transactions;
 mod world;

@@ -9,7 +9,7 @@ use tenure_sdk::sink::SinkError;
 
 use super::CombinerSettings;
 use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
-use super::schedule::{End, Limits, Request};
+use super::schedule::{Company, End, Limits, Request};
 use crate::driver::Driver;
 use crate::statements::{Columns, Rows};
 
@@ -43,6 +43,7 @@ impl<D: Driver> Calls<D> {
             position: (grant.epoch, NextOffset::ZERO),
             record_count: 1,
             wait: Duration::ZERO,
+            company: Company::Any,
             job: query.clone(),
         };
         let _ticket = match self.queue.submit(grant, request).await {

@@ -105,9 +105,9 @@ impl<Q: Send + 'static, R: Send + 'static> Queue<Q, R> {
 
     pub(super) async fn submit(&self, grant: &Grant, request: Request<Q>) -> Outcome<Q, R> {
         let (outcome, received) = oneshot::channel();
-        let Request { topic, resource, position, record_count, wait, job } = request;
+        let Request { topic, resource, position, record_count, wait, company, job } = request;
         let job = Job { grant: grant.clone(), request: job, outcome };
-        let request = Request { topic, resource, position, record_count, wait, job };
+        let request = Request { topic, resource, position, record_count, wait, company, job };
         drop(self.0.send(Event::Submit(Box::new(request))));
 
         received.await.unwrap_or_else(|_| Outcome::Unknown("the transaction was cancelled".into()))

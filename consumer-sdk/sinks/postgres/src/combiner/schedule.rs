@@ -11,6 +11,9 @@
 //! | Timed out, one partition | The partition waits for an unbounded transaction |
 //! | Conflict, also in another process | The topic becomes serial, and its other transactions are interrupted |
 //! | Stalled lock | The topic runs without the lock for [`SHARED_MAX`] |
+//!
+//! A request can ask for its *own* transaction, which is never bounded, interrupted or serial. Its conflict concerns no
+//! other request. Because it cannot be cancelled, a topic's own transactions leave connections to the other topics.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -27,6 +30,9 @@ pub(super) const SHARED_MAX: Duration = Duration::from_secs(2);
 
 /// How long a topic is serial after its first conflict, and at most. Each relapse doubles the time.
 const SERIAL_FOR: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(16 * 60)];
+
+/// A topic starts an own transaction only while it has fewer than this many for each free connection.
+const HELD_PER_FREE: usize = 6;
 
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
@@ -46,7 +52,19 @@ pub(super) struct Request<J> {
     pub(super) record_count: usize,
     /// How long it waits for other partitions.
     pub(super) wait: Duration,
+    pub(super) company: Company,
     pub(super) job: J,
+}
+
+/// Which other requests may run with one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Company {
+    /// It may share a transaction.
+    Any,
+    /// It has its own transaction.
+    None,
+    /// The same, after a conflict. It waits for the topic's running transactions, and later own ones wait for it.
+    NoneInParallel,
 }
 
 /// Where a partition is after a write.
@@ -58,6 +76,7 @@ pub(super) struct Attempt {
     pub(super) id: u64,
     pub(super) lock: Lock,
     pub(super) is_bounded: bool,
+    pub(super) is_own: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +102,13 @@ enum Mode {
     Alone,
     /// Alone, and only unbounded.
     Slow,
+    /// [`Company::None`], unless the partition is slow.
+    Own,
+    /// [`Company::NoneInParallel`].
+    Exclusive,
 }
+
+const MODES: [Mode; 5] = [Mode::Shared, Mode::Alone, Mode::Slow, Mode::Own, Mode::Exclusive];
 
 struct Waiting<J> {
     request: Request<J>,
@@ -92,7 +117,7 @@ struct Waiting<J> {
 }
 
 struct Topic<J> {
-    waiting: [VecDeque<Waiting<J>>; 3],
+    waiting: [VecDeque<Waiting<J>>; MODES.len()],
     records_max: usize,
     /// The end of serial mode after a conflict of this process, and its duration.
     serial: Option<(Instant, Duration)>,
@@ -108,6 +133,7 @@ struct Running {
     mode: Mode,
     is_bounded: bool,
     is_serial: bool,
+    is_own: bool,
     /// From then on it no longer keeps other transactions from starting, except by its connection.
     overdue_at: Instant,
 }
@@ -128,7 +154,12 @@ impl<J> Scheduler<J> {
     }
 
     pub(super) fn submit(&mut self, request: Request<J>, now: Instant) {
-        let mode = self.isolated.get(&request.resource).map_or(Mode::Shared, |(mode, _)| *mode);
+        let mode = match (request.company, self.isolated.get(&request.resource)) {
+            (Company::NoneInParallel, _) => Mode::Exclusive,
+            (Company::None, Some((Mode::Slow, _))) => Mode::Slow,
+            (Company::None, _) => Mode::Own,
+            (Company::Any, isolated) => isolated.map_or(Mode::Shared, |(mode, _)| *mode),
+        };
         let topic = self.topics.entry(request.topic.clone()).or_insert_with(|| Topic {
             waiting: Default::default(),
             records_max: self.limits.records_max,
@@ -144,16 +175,17 @@ impl<J> Scheduler<J> {
 
     /// Returns the next transaction. The topic with the fewest running ones comes first, then the oldest request.
     pub(super) fn start(&mut self, now: Instant) -> Option<(Attempt, Vec<J>)> {
-        let queues = self.topics.iter().flat_map(|(name, topic)| {
-            [Mode::Shared, Mode::Alone, Mode::Slow].map(|mode| (name, topic, mode))
-        });
+        let queues =
+            self.topics.iter().flat_map(|(name, topic)| MODES.map(|mode| (name, topic, mode)));
         let candidates = queues.filter_map(|(name, topic, mode)| {
-            let id = topic.waiting[mode as usize].front()?.number;
+            let first = topic.waiting[mode as usize].front()?;
+            let (id, is_own) = (first.number, first.request.company != Company::Any);
             let count = topic.ready_count(mode, self.limits.partitions_max, now)?;
-            let is_bounded = self.admit(name, topic, mode, now)? || count > 1;
-            Some(((self.count(name, |_| true).1, id), name, mode, count, is_bounded))
+            let is_bounded = self.admit(name, topic, mode, is_own, now)? || count > 1;
+            Some(((self.count(name, |_| true).1, id), name, mode, count, is_bounded, is_own))
         });
-        let ((_, id), name, mode, count, is_bounded) = candidates.min_by_key(|found| found.0)?;
+        let ((_, id), name, mode, count, is_bounded, is_own) =
+            candidates.min_by_key(|found| found.0)?;
 
         let name = name.clone();
         let topic = self.topics.get_mut(&name)?;
@@ -165,6 +197,7 @@ impl<J> Scheduler<J> {
         }
 
         let (is_serial, overdue_at) = (topic.is_serial(now), now + SHARED_MAX);
+        let lock = if is_own { Lock::None } else { topic.lock(now) };
         let running = Running {
             topic: name,
             partitions,
@@ -172,23 +205,26 @@ impl<J> Scheduler<J> {
             mode,
             is_bounded,
             is_serial,
+            is_own,
             overdue_at,
         };
         self.running.insert(id, running);
-        Some((Attempt { id, lock: topic.lock(now), is_bounded }, jobs))
+        Some((Attempt { id, lock, is_bounded, is_own }, jobs))
     }
 
     /// Notes the end of a transaction, and returns those that must be interrupted.
     pub(super) fn finish(&mut self, id: u64, end: End, now: Instant) -> Vec<u64> {
         let Some(ended) = self.running.remove(&id) else { return Vec::new() };
         let Some(topic) = self.topics.get_mut(&ended.topic) else { return Vec::new() };
-        topic.learn(&ended, end, self.limits.records_max, now);
+        if !ended.is_own {
+            topic.learn(&ended, end, self.limits.records_max, now);
+        }
 
         for (resource, position) in &ended.partitions {
             let until =
                 self.isolated.get(resource).map_or(*position, |known| known.1.max(*position));
             match next_mode(&ended, end, *position >= until) {
-                Mode::Shared => self.isolated.remove(resource),
+                Mode::Shared | Mode::Own | Mode::Exclusive => self.isolated.remove(resource),
                 mode @ (Mode::Alone | Mode::Slow) => {
                     self.isolated.insert(resource.clone(), (mode, until))
                 }
@@ -196,9 +232,10 @@ impl<J> Scheduler<J> {
         }
 
         // The server resolves one deadlock per second, and these would run into the next.
-        let is_conflict = matches!(end, End::Conflict | End::ConflictElsewhere);
-        let is_rival =
-            |other: &Running| is_conflict && other.topic == ended.topic && !other.is_serial;
+        let is_conflict = matches!(end, End::Conflict | End::ConflictElsewhere) && !ended.is_own;
+        let is_rival = |other: &Running| {
+            is_conflict && other.topic == ended.topic && !other.is_serial && !other.is_own
+        };
         self.running.iter().filter(|(_, other)| is_rival(other)).map(|(id, _)| *id).collect()
     }
 
@@ -220,27 +257,46 @@ impl<J> Scheduler<J> {
         name: &Option<TopicName>,
         topic: &Topic<J>,
         mode: Mode,
+        is_own: bool,
         now: Instant,
     ) -> Option<bool> {
         let Limits { parallel_max, connections, .. } = self.limits;
-        let (_, own_recent) = self.count(name, |running| now < running.overdue_at);
-        if topic.is_serial(now) && own_recent > 0 {
+        let recent = |counts: fn(&Running) -> bool| {
+            self.count(name, |running| now < running.overdue_at && counts(running))
+        };
+
+        let must_wait = match (mode, is_own) {
+            (Mode::Exclusive, _) => recent(|_| true).1 > 0,
+            (_, true) => {
+                !topic.waiting[Mode::Exclusive as usize].is_empty()
+                    || recent(|running| running.mode == Mode::Exclusive).1 > 0
+            }
+            (_, false) => topic.is_serial(now) && recent(|running| !running.is_own).1 > 0,
+        };
+        if must_wait {
             return None;
         }
 
-        let (quick, own_quick) =
-            self.count(name, |running| now < running.overdue_at && running.mode != Mode::Slow);
         let unbounded_max = (connections - connections.div_ceil(4)).max(1);
-        let is_bounded = !has_room(self.count(name, |running| !running.is_bounded), unbounded_max);
+        let is_bounded =
+            !has_room(self.count(name, |running| running.may_last(now)), unbounded_max);
+        let (all, of_topic) = self.count(name, |_| true);
 
-        let is_admitted = match mode {
-            Mode::Slow => !is_bounded && has_room(self.count(name, |_| true), connections),
+        match mode {
+            Mode::Slow => (!is_bounded && has_room((all, of_topic), connections)).then_some(false),
             Mode::Shared | Mode::Alone => {
-                (quick < parallel_max || own_quick == 0)
-                    && has_room((self.running.len(), own_quick), connections)
+                let (quick, own_quick) =
+                    recent(|running| running.mode != Mode::Slow && !running.is_own);
+                let is_admitted = (quick < parallel_max || own_quick == 0)
+                    && has_room((all, own_quick), connections);
+                is_admitted.then_some(is_bounded)
             }
-        };
-        is_admitted.then_some(is_bounded)
+            Mode::Own | Mode::Exclusive => {
+                let is_admitted = has_room((all, of_topic), connections)
+                    && of_topic < HELD_PER_FREE * (connections - all);
+                is_admitted.then_some(false)
+            }
+        }
     }
 
     /// Counts running transactions: all, and those of one topic.
@@ -253,6 +309,15 @@ impl<J> Scheduler<J> {
         counted.fold((0, 0), |(all, own), running| {
             (all + 1, own + usize::from(running.topic == *topic))
         })
+    }
+}
+
+impl Running {
+    /// Whether it counts as unbounded. Own transactions are expected to be quick, or a backlog of them would keep a slow
+    /// batch from ever running.
+    fn may_last(&self, now: Instant) -> bool {
+        let is_quick = self.is_own && self.mode != Mode::Slow && now < self.overdue_at;
+        !self.is_bounded && !is_quick
     }
 }
 

@@ -8,12 +8,18 @@ struct Script {
     scheduler: Scheduler<String>,
     now: Instant,
     attempts: Vec<Attempt>,
+    company: Company,
 }
 
 impl Script {
     fn new(connections: usize) -> Self {
         let limits = Limits { partitions_max: 3, records_max: 100, parallel_max: 2, connections };
-        Self { scheduler: Scheduler::new(limits), now: Instant::now(), attempts: Vec::new() }
+        Self {
+            scheduler: Scheduler::new(limits),
+            now: Instant::now(),
+            attempts: Vec::new(),
+            company: Company::Any,
+        }
     }
 
     fn submit(&mut self, partitions: &str, record_count: usize, wait: Duration) -> &mut Self {
@@ -24,6 +30,7 @@ impl Script {
                 position: (Epoch::FIRST, NextOffset::ZERO),
                 record_count,
                 wait,
+                company: self.company,
                 job: name.to_owned(),
             };
             self.scheduler.submit(request, self.now);
@@ -33,6 +40,12 @@ impl Script {
 
     fn urgent(&mut self, partitions: &str) -> &mut Self {
         self.submit(partitions, 40, Duration::ZERO)
+    }
+
+    fn own(&mut self, partitions: &str, company: Company) -> &mut Self {
+        self.company = company;
+        self.submit(partitions, 1, WAIT).company = Company::Any;
+        self
     }
 
     fn after(&mut self, duration: Duration) -> &mut Self {
@@ -145,4 +158,50 @@ fn conflict_of_another_process_is_followed_but_not_announced() {
     script.urgent("a1").starts("a1*").end(End::ConflictElsewhere);
     script.urgent("a1").starts("a1*~").end(End::Committed(QUICK)).after(SERIAL_FOR[0]);
     script.urgent("a1").starts("a1*");
+}
+
+#[test]
+fn own_transactions_start_at_once_and_leave_connections_to_other_topics() {
+    let partitions = |topic| Vec::from_iter((1..=20).map(|at| format!("{topic}{at}"))).join(" ");
+    let started = Vec::from_iter((1..=12).map(|at| format!("a{at}*?"))).join(" ");
+
+    let mut script = Script::new(14);
+    script.own(&partitions("a"), Company::None).starts(&started).after(SHARED_MAX).starts("");
+    script.own(&partitions("b"), Company::None).starts("b1*?");
+    script.own("c1", Company::None).starts("c1*?");
+}
+
+#[test]
+fn partitions_with_own_transactions_take_turns() {
+    let mut script = Script::new(3);
+    script.own("a1 a2 a3", Company::None).starts("a1*? a2*?");
+    script.end(End::Committed(QUICK)).own("a1", Company::None).starts("a3*?");
+    script.end(End::Committed(QUICK)).own("a2", Company::None).starts("a1*?");
+}
+
+#[test]
+fn conflict_neither_interrupts_an_own_transaction_nor_spreads_from_one() {
+    let mut script = Script::new(14);
+    script.own("a1 a2", Company::None).starts("a1*? a2*?").urgent("a3").starts("a3*");
+    let [victim, _, shared] = script.attempts[..] else { panic!() };
+    assert_eq!(script.scheduler.finish(victim.id, End::Conflict, script.now), []);
+    assert_eq!(script.scheduler.finish(shared.id, End::Conflict, script.now), []);
+
+    script.urgent("a3").own("a4", Company::None).starts("a3*! a4*?");
+}
+
+#[test]
+fn retry_after_a_conflict_runs_without_the_other_transactions_of_its_topic() {
+    let mut script = Script::new(14);
+    script.own("a1 a2", Company::None).starts("a1*? a2*?").end(End::Conflict);
+    script.own("a1", Company::NoneInParallel).own("a3 b1", Company::None).starts("b1*?");
+    script.end(End::Committed(QUICK)).starts("a1*?");
+    script.end(End::Committed(QUICK)).end(End::Committed(QUICK)).starts("a3*?");
+}
+
+#[test]
+fn backlog_of_own_transactions_does_not_bound_a_batch() {
+    let mut script = Script::new(8);
+    script.own("a1 a2 a3 a4 a5 a6", Company::None).starts("a1*? a2*? a3*? a4*? a5*? a6*?");
+    script.urgent("b1").starts("b1*");
 }

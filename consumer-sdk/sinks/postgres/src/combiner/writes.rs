@@ -9,19 +9,18 @@ use futures::FutureExt;
 use futures::future::OptionFuture;
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{SinkError, causes};
+use tenure_sdk::sink::{BoxError, SinkError, causes};
 use tokio::time::{Instant, sleep};
 
 use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
-use super::schedule::{Attempt, End, Limits, Request, SHARED_MAX};
+use super::schedule::{Attempt, Company, End, Limits, Request, SHARED_MAX};
 use super::{CombinerSettings, Handler, Part, rivals};
 use crate::driver::Driver;
-use crate::statements::{CHECK_FAILED, Lock, Move, Statements};
+use crate::sqlstate::{self, QUERY_CANCELED};
+use crate::statements::{CHECK_FAILED, Imposed, Lock, Move, Statements, Watch};
 
 /// A write that meets this many conflicts alone reports the last one.
 const CONFLICTS_MAX: u32 = 10;
-
-const QUERY_CANCELED: &str = "57014";
 
 struct Write<T> {
     part: Arc<Part<T>>,
@@ -67,6 +66,11 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
                 position: (grant.epoch, to.next),
                 record_count: part.record_count,
                 wait: std::mem::take(&mut wait),
+                company: match (part.is_own, conflict_count) {
+                    (false, _) => Company::Any,
+                    (true, 0) => Company::None,
+                    (true, _) => Company::NoneInParallel,
+                },
                 job: Write { part: Arc::clone(&part), sequence: to.sequence, next: to.next },
             };
             let mut ticket = match self.queue.submit(grant, request).await {
@@ -156,7 +160,8 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
     ) -> Result<(), SinkError> {
         let (statements, lock) = (self.driver.statements(), ticket.attempt.lock);
         let limit = ticket.attempt.is_bounded.then_some(SHARED_MAX);
-        let (begin, end) = statements.begin_and_end(grant, moves, lock, limit);
+        let is_shared = !ticket.attempt.is_own;
+        let (begin, terms, end) = statements.begin_and_end(grant, moves, lock, limit, is_shared);
 
         let reconnect = statements.reconnect();
         let mut transaction =
@@ -167,6 +172,10 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
                     return Err(error);
                 }
             };
+
+        if let Some(watch) = D::watch(&transaction) {
+            watch.start(terms);
+        }
 
         let started = Instant::now();
         let handled = tokio::select! {
@@ -180,12 +189,14 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         };
         let took = started.elapsed();
 
-        if let Err(error) = handled {
+        // An imposed error takes precedence over whatever the handler has made of it.
+        let imposed = D::watch(&transaction).map_or(Ok(()), Watch::check);
+        if let Err(error) = imposed.map_err(BoxError::from).and(handled) {
             let error = SinkError::from_handler(error, |link| self.driver.class_of(link));
             if lock == Lock::Parallel && Self::is_conflict(&error) {
                 tracing::info!(topic = %grant.topic, %error, "transactions conflict; running them serially");
             }
-            if Self::is_conflict(&error) {
+            if is_shared && Self::is_conflict(&error) {
                 tokio::spawn(rivals::cancel_waiting(Arc::clone(&self.driver), grant.clone()));
             }
             ticket.end = end_in_handler(ticket.attempt, Self::sqlstate(&error), took);
@@ -200,6 +211,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             Err(SinkError::Unknown(cause)) if Self::is_conflict(&*cause) => {
                 (End::Conflict, Err(SinkError::transient(cause)))
             }
+            Err(error) if Self::is_conflict(&error) => (End::Conflict, Err(error)),
             Err(error) if end.checks_session && Self::sqlstate(&error) == Some(CHECK_FAILED) => {
                 statements.session().note_change();
                 (End::Withdrawn, Err(error))
@@ -229,7 +241,10 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
     }
 
     fn sqlstate<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e str> {
-        causes(error).find_map(D::sqlstate)
+        causes(error).find_map(|link| match link.downcast_ref::<Imposed>() {
+            Some(imposed) => Some(imposed.sqlstate.as_str()),
+            None => D::sqlstate(link),
+        })
     }
 
     fn is_conflict(error: &(dyn std::error::Error + 'static)) -> bool {
@@ -253,5 +268,5 @@ fn end_in_handler(attempt: Attempt, sqlstate: Option<&str>, took: Duration) -> E
 }
 
 fn is_conflict(sqlstate: Option<&str>) -> bool {
-    matches!(sqlstate, Some("40001" | "40P01"))
+    sqlstate.is_some_and(sqlstate::is_conflict)
 }

@@ -7,7 +7,7 @@ use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 
 use super::session::Ending;
-use super::{ALLOW_COMMIT, FORBID_COMMIT, Statements};
+use super::{ALLOW_COMMIT, FORBID_COMMIT, Session, Statements, Terms};
 use crate::sql::{self, identifier, quoted};
 
 /// Moves the offset of a grant to `next`, if its fence still has `sequence`.
@@ -37,6 +37,25 @@ pub(crate) enum Lock {
     Announcing,
 }
 
+impl Lock {
+    /// Statements that take the lock. The last is a `SELECT`, to which expressions can be added.
+    fn select(self, grant: &Grant) -> Option<String> {
+        let [group, topic] = (self != Self::None).then(|| serial_keys(grant))?;
+        let serial = format!(
+            "SET LOCAL statement_timeout = {LOCK_WAIT_MS}; SELECT pg_advisory_xact_lock({group})"
+        );
+        match self {
+            Self::None => None,
+            Self::Parallel => Some(format!(
+                "SELECT (CASE WHEN pg_try_advisory_xact_lock_shared({topic}) THEN '0' \
+                 ELSE 'another process runs this topic serially' END)::int"
+            )),
+            Self::Serial => Some(serial),
+            Self::Announcing => Some(format!("{serial}, pg_advisory_xact_lock({topic})")),
+        }
+    }
+}
+
 impl Statements {
     /// The statements before and after a handler. The lease of `grant` and `limit` bound each of the handler's statements.
     ///
@@ -48,28 +67,27 @@ impl Statements {
         moves: &[Move<'_>],
         lock: Lock,
         limit: Option<Duration>,
-    ) -> (String, Ending) {
-        let [group, topic] = serial_keys(grant);
-        let serial = format!(
-            "SET LOCAL statement_timeout = {LOCK_WAIT_MS}; SELECT pg_advisory_xact_lock({group}),"
-        );
-        let lock = match lock {
-            Lock::None => "SELECT".into(),
-            Lock::Parallel => format!(
-                "SELECT (CASE WHEN pg_try_advisory_xact_lock_shared({topic}) THEN '0' \
-                 ELSE 'another process runs this topic serially' END)::int,"
-            ),
-            Lock::Serial => serial,
-            Lock::Announcing => format!("{serial} pg_advisory_xact_lock({topic}),"),
+        is_shared: bool,
+    ) -> (String, Terms, Ending) {
+        let (session, mut end) = if is_shared {
+            self.session.frame()
+        } else {
+            Session::own_frame(self.has_default_sessions())
+        };
+        let first = match (lock.select(grant), session.is_empty()) {
+            (None, true) => String::new(),
+            (None, false) => format!("SELECT {session}; "),
+            (Some(lock), true) => format!("{lock}; "),
+            (Some(lock), false) => format!("{lock}, {session}; "),
         };
 
-        let (session, mut end) = self.session.frame();
-        let bounds = self.settings.bounds_within(&grant.lease, limit);
-        let (update, deallocate) = (self.move_only(moves), self.deallocate());
-        let begin = format!("{lock} {session}; {bounds}; {update}; {FORBID_COMMIT}; {deallocate}");
+        let timeouts = self.settings.timeouts(&grant.lease, limit);
+        let (bounds, update, deallocate) =
+            (timeouts.to_sql(), self.move_only(moves), self.deallocate());
+        let begin = format!("{first}{bounds}; {update}; {FORBID_COMMIT}; {deallocate}");
 
         end.text = format!("{ALLOW_COMMIT}; {}; {deallocate}", end.text);
-        (begin, end)
+        (begin, Terms::new(is_shared, lock, timeouts), end)
     }
 
     /// Returns a row if the [`Lock`] of `grant` has holders, and each has recently begun or ended a statement.

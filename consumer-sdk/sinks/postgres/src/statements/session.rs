@@ -1,7 +1,8 @@
 //! Keeps the role and the `search_path` that a handler sets from applying to other messages.
 //!
-//! Restoring them after each message would cost a round trip. So transactions only check them before the commit, until a
-//! check fails. That transaction is rolled back, and all later ones restore them.
+//! A message's own transaction restores them before its commit. In a shared one, restoring them after each message would
+//! cost a round trip. So it only checks them before the commit, until a check fails. That transaction is rolled back, and
+//! all later ones restore them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,6 +25,12 @@ const SAVE: &str = "set_config('tenure.session_authorization', session_user, tru
 const RESTORE: &str = "SELECT set_config(name, current_setting('tenure.' || name), false) \
     FROM unnest('{session_authorization,role,search_path}'::text[]) AS name \
     WHERE current_setting('tenure.' || name) NOT IN ('', current_setting(name))";
+
+/// Does the same for a session that has its defaults, in a tenth of the time.
+const RESET: &str = "RESET SESSION AUTHORIZATION; RESET ROLE; RESET search_path";
+
+/// Deferred triggers must see the role and the `search_path` of their message, as they would at a plain commit.
+const RUN_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
 
 /// Whether a handler of this process has changed its session. Clones share the answer.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +57,13 @@ impl Session {
         }
     }
 
-    /// Expressions for the start of a transaction, and the statement for its end.
+    /// As [`Session::frame`], for the transaction of one message.
+    pub(super) fn own_frame(has_defaults: bool) -> (String, Ending) {
+        let (save, restore) = if has_defaults { ("", RESET) } else { (SAVE, RESTORE) };
+        (save.into(), Ending { text: format!("{RUN_DEFERRED}; {restore}"), checks_session: false })
+    }
+
+    /// Expressions for the start of a shared transaction, and the statement for its end.
     pub(super) fn frame(&self) -> (String, Ending) {
         match self.restore() {
             Some(restore) => (SAVE.into(), Ending { text: restore.into(), checks_session: false }),

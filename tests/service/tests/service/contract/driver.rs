@@ -9,6 +9,9 @@ use tenure_harness::servers::require;
 /// Gives a worker a `before` step.
 pub(crate) const STEPS: (&str, &str) = ("STEPS", "16");
 
+/// Makes all handlers share transactions.
+pub(crate) const SHARING: (&str, &str) = ("TENURE_TRANSACTION_PER_MESSAGE", "off");
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Language {
     Rust,
@@ -17,7 +20,7 @@ pub(crate) enum Language {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Driver {
-    /// The worker's first argument.
+    /// The worker's first argument. The suffix `_shared` stands for [`SHARING`] instead.
     pub(crate) name: &'static str,
     pub(crate) language: Language,
     pub(crate) dialect: Dialect,
@@ -55,7 +58,10 @@ impl Driver {
         if self.language == Language::Python {
             program.arg("python/worker.py");
         }
-        program.arg(self.name);
+        if self.name.ends_with("_shared") {
+            program.envs([SHARING]);
+        }
+        program.arg(self.name.trim_end_matches("_shared"));
         program
     }
 }

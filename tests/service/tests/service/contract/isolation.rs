@@ -8,7 +8,7 @@ use tenure_harness::pipeline::Stage::{Before, Handler};
 use tenure_harness::pipeline::{Pipeline, Script, Worker, eventually};
 use tenure_harness::wait::assert_elapsed;
 
-use super::driver::{Driver, STEPS};
+use super::driver::{Driver, SHARING, STEPS};
 
 const DELAY_MAX: Duration = Duration::from_secs(3);
 const COUNTER_PARTITIONS: u16 = 12;
@@ -139,7 +139,7 @@ pub(super) fn backlog_runs_concurrently_after_a_step_failed(driver: Driver) {
 pub(super) fn three_processes_with_shared_counters_are_at_most_3_s_behind(driver: Driver) {
     let _alone = timed();
     let Some(pipeline) = driver.pipeline(COUNTER_PARTITIONS) else { return };
-    let _workers = start_counting(driver, &pipeline, &[]);
+    let _workers = start_counting(driver, &pipeline, &[SHARING]);
 
     // A quiet machine has no deadlock by itself. The second ones come after serial mode has ended.
     let (count, ()) = while_counting(&pipeline, || {
@@ -185,7 +185,7 @@ fn provoke_deadlocks(pipeline: &Pipeline) {
 /// Partitions 0 and 1 deadlock. So do 2 and 3, which the server does not notice.
 pub(super) fn first_deadlock_ends_the_others(driver: Driver) {
     let Some(pipeline) = driver.pipeline(4) else { return };
-    let _workers = [(); 4].map(|()| driver.start(&pipeline, &[]));
+    let _workers = [(); 4].map(|()| driver.start(&pipeline, &[SHARING]));
     wait_for_owners(&pipeline, 4, 4);
 
     pipeline.db.sql("SELECT pg_advisory_lock(9)");
@@ -224,7 +224,8 @@ fn suspend_holder(driver: Driver) -> Option<[Duration; 2]> {
     let mut pipeline = driver.pipeline(COUNTER_PARTITIONS)?;
     pipeline.add_topic(COUNTER_PARTITIONS);
     let timeout = format!("{}s", SUSPENDED_TRANSACTION.as_secs());
-    let variables = [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", &*timeout), ("TENURE_LEASE_TTL", "5m")];
+    let variables =
+        [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", &*timeout), ("TENURE_LEASE_TTL", "5m"), SHARING];
     let workers = start_counting(driver, &pipeline, &variables);
 
     let (count, holder) = while_counting(&pipeline, || {

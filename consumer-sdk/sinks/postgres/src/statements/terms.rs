@@ -1,0 +1,117 @@
+//! Tells the errors that Tenure causes from those that a handler may catch.
+//!
+//! A handler that catches an error under a savepoint commits without part of its writes. That is its decision for an error
+//! of its own, such as a constraint violation. It is a loss if a plain consumer would not have met the error, or would have
+//! had to repeat the whole transaction.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use tenure_sdk::sink::SinkError;
+
+use super::Lock;
+use crate::settings::Timeouts;
+use crate::sqlstate::{QUERY_CANCELED, is_conflict};
+
+/// The conditions under which a handler's transaction runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    /// Whether it may contain more than one message.
+    pub is_shared: bool,
+    /// How long a queued write may remain unsent, so that the transaction does not look idle.
+    pub flush_after: Duration,
+    /// A statement that is cancelled after this long may have been cancelled by Tenure.
+    cancels_after: Duration,
+}
+
+impl Terms {
+    pub(super) fn new(is_shared: bool, lock: Lock, timeouts: Timeouts) -> Self {
+        // After a conflict, any process cancels the waiting statements of parallel transactions. They are then repeated
+        // serially, where the handler can catch a timeout of its own.
+        let cancels_after = match lock {
+            Lock::Parallel => Duration::ZERO,
+            // The server's timeout is rounded down.
+            Lock::None | Lock::Serial | Lock::Announcing => {
+                timeouts.statement.saturating_sub(Duration::from_millis(1))
+            }
+        };
+        Self { is_shared, flush_after: timeouts.idle / 3, cancels_after }
+    }
+
+    /// Whether the error of a statement that ran for `took` fails the attempt, even if the handler catches it.
+    #[must_use]
+    pub fn is_imposed(&self, sqlstate: &str, took: Duration) -> bool {
+        is_conflict(sqlstate) || (sqlstate == QUERY_CANCELED && took >= self.cancels_after)
+    }
+}
+
+/// Remembers the first imposed error of a transaction.
+#[derive(Debug, Default)]
+pub struct Watch {
+    terms: OnceLock<Terms>,
+    first: OnceLock<Imposed>,
+}
+
+impl Watch {
+    pub(crate) fn start(&self, terms: Terms) {
+        self.terms.get_or_init(|| terms);
+    }
+
+    /// `None` unless a [`Combiner`](crate::Combiner) runs the transaction.
+    pub fn terms(&self) -> Option<Terms> {
+        self.terms.get().copied()
+    }
+
+    /// Notes the error of a statement that ran for `took`.
+    pub fn note(&self, sqlstate: &str, message: &str, took: Duration) {
+        if self.terms().is_some_and(|terms| terms.is_imposed(sqlstate, took)) {
+            self.first
+                .get_or_init(|| Imposed { sqlstate: sqlstate.into(), message: message.into() });
+        }
+    }
+
+    /// Fails after an imposed error.
+    pub fn check(&self) -> Result<(), SinkError> {
+        self.first.get().map_or(Ok(()), |imposed| Err(SinkError::transient(imposed.clone())))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Imposed {
+    pub(crate) sqlstate: String,
+    message: String,
+}
+
+impl fmt::Display for Imposed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.message, self.sqlstate)
+    }
+}
+
+impl Error for Imposed {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conflicts_and_cancellations_by_tenure_are_imposed() {
+        let timeouts = Timeouts { statement: Duration::from_secs(9), idle: Duration::from_secs(3) };
+        for (lock, sqlstate, seconds, is_imposed) in [
+            (Lock::None, "40P01", 1, true),
+            (Lock::None, "40001", 0, true),
+            (Lock::None, "57014", 9, true),
+            (Lock::None, "57014", 8, false),
+            (Lock::Serial, "57014", 0, false),
+            (Lock::Parallel, "57014", 0, true),
+            (Lock::Parallel, "55P03", 9, false),
+            (Lock::Parallel, "23505", 9, false),
+        ] {
+            let found =
+                Terms::new(true, lock, timeouts).is_imposed(sqlstate, Duration::from_secs(seconds));
+            assert_eq!(found, is_imposed, "{sqlstate} after {seconds} s with {lock:?}");
+        }
+    }
+}

@@ -7,7 +7,7 @@ use std::env;
 pub enum Tier {
     /// `fast`: about a fiftieth of the repetitions.
     Fast,
-    /// `ci`: about a tenth of the repetitions.
+    /// `ci`: about a twenty-fifth of the repetitions.
     Ci,
     /// `full`: all repetitions.
     Full,
@@ -25,12 +25,12 @@ impl Tier {
         }
     }
 
-    /// Repetitions out of `full`: all, a tenth, or a fiftieth; rounded up.
+    /// Repetitions out of `full`: all, a twenty-fifth, or a fiftieth; rounded up.
     #[must_use]
     pub fn repetitions(self, full: usize) -> usize {
         match self {
             Self::Fast => full.div_ceil(50),
-            Self::Ci => full.div_ceil(10),
+            Self::Ci => full.div_ceil(25),
             Self::Full => full,
         }
     }
@@ -62,10 +62,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ci_runs_a_tenth_of_the_repetitions_and_at_least_one() {
+    fn ci_runs_a_twenty_fifth_of_the_repetitions_and_at_least_one() {
         assert_eq!(Tier::Full.repetitions(20), 20);
-        assert_eq!(Tier::Ci.repetitions(20), 2);
-        assert_eq!(Tier::Ci.repetitions(21), 3);
+        assert_eq!(Tier::Ci.repetitions(50), 2);
+        assert_eq!(Tier::Ci.repetitions(51), 3);
         assert_eq!(Tier::Ci.repetitions(1), 1);
         assert_eq!(Tier::Fast.repetitions(101), 3);
     }

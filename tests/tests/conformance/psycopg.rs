@@ -21,7 +21,9 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use crate::conformance::kit::{options, read_back};
 use crate::conformance::postgres::Database;
 
-const PATIENCE: Duration = Duration::from_millis(500);
+/// A registration loses its place in the queue after this long. On a busy machine, the kit's eight Python writers need over
+/// a second for one turn each.
+const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The epoch's comparison in `tenure_fence_begin`, and the one in `tenure_fence_write`.
 const COMPARISONS: [(&str, &str); 2] = [
@@ -230,7 +232,9 @@ async fn functions_conform_by_psycopg() {
     let Some(subject) = ByPsycopg::without(&[]) else { return };
     // Each process takes its time to start.
     let handovers = options().handovers.div_ceil(5);
-    let report = conformance::run(&subject, Options { handovers, ..options() }).await;
+    let report =
+        conformance::run(&subject, Options { handovers, registration_max: PATIENCE, ..options() })
+            .await;
     tell(&report);
     assert_eq!(report.failed(), Vec::new());
 }

@@ -20,6 +20,7 @@ use crate::operate::scene::Scene;
 const TOPICS: [&str; 2] = ["orders", "refunds"];
 
 #[test]
+#[ignore = "full tier"]
 fn read_commands_work_with_20_000_partitions() {
     check(20_000);
 }

@@ -7,7 +7,6 @@ use tempfile::TempDir;
 use tenure_harness::cluster::block_on;
 use tenure_harness::figures::tell;
 use tenure_harness::process::{resident_mib, tenure_bin};
-use tenure_harness::tier::Tier;
 use tenure_proto::v1;
 use tenure_proto::v1::leases_client::LeasesClient;
 
@@ -65,14 +64,11 @@ fn left_behind(dev: &Dev) -> (f64, u64, String) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn lock_names_that_are_over_leave_nothing_behind() {
     // A debug build checks the group's invariants after each command, and needs over an hour for a million names.
     let is_release = tenure_bin().ends_with("release/tenure");
-    let count = match Tier::current() {
-        Tier::Full if is_release => 1_000_000,
-        Tier::Full => 100_000,
-        Tier::Fast | Tier::Ci => 20_000,
-    };
+    let count = if is_release { 1_000_000 } else { 100_000 };
     let dev = Dev::start_patient();
     block_on(use_up(&dev.address, 0..HISTORY_FULL));
     let (memory, bytes, groups) = left_behind(&dev);

@@ -14,7 +14,7 @@ use tenure_harness::zombie::Point;
 use crate::zombie::audit::Outcome;
 use crate::zombie::place;
 
-/// Stops per place out of all; a tenth of it, rounded up, in CI.
+/// Stops per place in the full tier.
 const STOPS_FULL: usize = 21;
 
 /// Stops per place in the negative control: damage shows at the first one.

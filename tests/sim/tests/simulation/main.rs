@@ -18,6 +18,9 @@ const SEEDS_FULL: usize = 2_000;
 /// From this many seeds on the machines must have been told everything that production can tell them.
 const SEEDS_FOR_INPUTS: u64 = 40;
 
+/// In so many runs, each kind of fault meets each common refusal.
+const SEEDS_FOR_MATRIX: u64 = 200;
+
 /// The only input that comes where members prepare for partitions, and nowhere else.
 const PREPARED: &str = "session: prepared";
 
@@ -86,7 +89,7 @@ fn no_seed_breaks_a_property() {
         UNREACHABLE.iter().map(|(cell, reason)| format!("not to be reached: {cell}: {reason}\n"));
     tell(format_args!("{matrix}\n{}", reasons.collect::<String>()));
     assert!(broken.is_empty(), "{} seeds are broken:\n{}", broken.len(), broken.join("\n"));
-    if count >= tier::Tier::Ci.repetitions(SEEDS_FULL) as u64 {
+    if count >= SEEDS_FOR_MATRIX {
         assert_eq!(matrix.empty(), [], "a kind of fault has not met a common refusal");
     }
     if count >= SEEDS_FULL as u64 {

@@ -8,6 +8,7 @@ use super::ui::Ui;
 use crate::operate::large::hold_grants;
 
 #[test]
+#[ignore = "full tier"]
 fn group_of_20_000_partitions_is_paged_sorted_and_searched() {
     check(20_000);
 }

@@ -22,20 +22,23 @@ jobs:
       # Tests kill process trees, so the container needs an init process that reaps orphans.
       options: --init --shm-size=1g
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           # The compatibility tests read earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
 
       # Debian's Go and Node.js are too old.
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version-file: examples/go/go.mod
           cache: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 20
+      - uses: azure/setup-helm@v5
+        with:
+          version: v4.2.0
 
       - name: Prepare the toolchain and the checkout
         run: |

@@ -1,70 +1,5 @@
-# A coordinator of three nodes. Set `image` below, then run: kubectl apply -f deploy/kubernetes/tenure.yaml
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: tenure
-  labels: {app: tenure}
-data:
-  # The node ID of each pod. Changing this ConfigMap restarts no pod, so a node can be replaced while the others run.
-  tenure-0: "1"
-  tenure-1: "2"
-  tenure-2: "3"
-  tenure.toml: |
-    # One file for all nodes. The start command fills in the namespace, so the names resolve from every namespace.
-    cluster = "orders"
-    data_dir = "/var/lib/tenure/node"
-    client_listen = "0.0.0.0:7400"
-    raft_listen = "0.0.0.0:7401"
-    # Any client that reaches the pods has full control. To enable TLS instead, see docs/operate/security.md.
-    trust_network = true
-    start = "bootstrap"
-    # The names of the Service, for the web UI and metrics.
-    http_hosts = [
-      "tenure",
-      "tenure.${POD_NAMESPACE}",
-      "tenure.${POD_NAMESPACE}.svc",
-      "tenure.${POD_NAMESPACE}.svc.cluster.local",
-    ]
-
-    [[peers]]
-    node = 1
-    client_address = "tenure-0.tenure-nodes.${POD_NAMESPACE}.svc:7400"
-    raft_address = "tenure-0.tenure-nodes.${POD_NAMESPACE}.svc:7401"
-
-    [[peers]]
-    node = 2
-    client_address = "tenure-1.tenure-nodes.${POD_NAMESPACE}.svc:7400"
-    raft_address = "tenure-1.tenure-nodes.${POD_NAMESPACE}.svc:7401"
-
-    [[peers]]
-    node = 3
-    client_address = "tenure-2.tenure-nodes.${POD_NAMESPACE}.svc:7400"
-    raft_address = "tenure-2.tenure-nodes.${POD_NAMESPACE}.svc:7401"
----
-# A DNS name for each node. It is published before the node is ready, because nodes need each other to become ready.
-apiVersion: v1
-kind: Service
-metadata:
-  name: tenure-nodes
-  labels: {app: tenure}
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: {app: tenure}
-  ports:
-    - {name: clients, port: 7400}
-    - {name: raft, port: 7401}
----
-# The address for consumers and the CLI. Any ready node responds, and redirects them to the Raft leader's DNS name.
-apiVersion: v1
-kind: Service
-metadata:
-  name: tenure
-  labels: {app: tenure}
-spec:
-  selector: {app: tenure}
-  ports:
-    - {name: clients, port: 7400}
+# A coordinator of three nodes that trusts its network. deploy/kubernetes/render-manifest generates it from the chart.
+# Set "image" below, then run: kubectl apply -f deploy/kubernetes/tenure.yaml
 ---
 # Host maintenance evicts one node at a time, so that a majority remains.
 apiVersion: policy/v1
@@ -77,6 +12,134 @@ spec:
   selector:
     matchLabels: {app: tenure}
 ---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: tenure
+  labels: {app: tenure}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: tenure
+  labels: {app: tenure}
+data:
+  join: |
+    # Adds this pod's waiting node to the cluster as a voter.
+    set -eu
+    node=$(cat "/etc/tenure/$POD_NAME") host=$POD_NAME.$POD_NAMESPACE.svc
+    tenure cluster add-learner "$node" --raft-address "$host:7401" --client-address "$host:7400" --reason "pod $POD_NAME joins"
+    tenure cluster promote "$node" --reason "pod $POD_NAME joins"
+  restore: |
+    # Restores the backup on standard input into this pod's waiting node.
+    set -eu
+    if [ -e /var/lib/tenure/node/log ]; then
+      echo "$POD_NAME has data: follow \"Restore a backup\" in docs/operate/kubernetes.md" >&2
+      exit 1
+    fi
+    cat > /run/tenure/backup
+    rm -rf /var/lib/tenure/node
+    tenure cluster restore /run/tenure/backup --config /run/tenure/tenure.toml --node "$(cat "/etc/tenure/$POD_NAME")"
+  # The node ID of each pod. Changing this ConfigMap restarts no pod, so a node can be replaced while the others run.
+  tenure-0: "1"
+  tenure-1: "2"
+  tenure-2: "3"
+  tenure.toml: |
+    # One file for all nodes. The start command fills in the pod's name and namespace.
+    cluster = "orders"
+    data_dir = "/var/lib/tenure/node"
+    client_listen = "0.0.0.0:7400"
+    raft_listen = "0.0.0.0:7401"
+    # Any client that reaches the pods has full control.
+    trust_network = true
+    start = "bootstrap"
+    # The names of the Service, for the web UI and metrics.
+    http_hosts = [
+      "tenure",
+      "tenure.${POD_NAMESPACE}",
+      "tenure.${POD_NAMESPACE}.svc",
+      "tenure.${POD_NAMESPACE}.svc.cluster.local",
+    ]
+    [[peers]]
+    node = 1
+    client_address = "tenure-0.${POD_NAMESPACE}.svc:7400"
+    raft_address = "tenure-0.${POD_NAMESPACE}.svc:7401"
+    [[peers]]
+    node = 2
+    client_address = "tenure-1.${POD_NAMESPACE}.svc:7400"
+    raft_address = "tenure-1.${POD_NAMESPACE}.svc:7401"
+    [[peers]]
+    node = 3
+    client_address = "tenure-2.${POD_NAMESPACE}.svc:7400"
+    raft_address = "tenure-2.${POD_NAMESPACE}.svc:7401"
+---
+# The address for consumers and the CLI. Any ready node responds, and redirects them to the Raft leader.
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure
+  labels: {app: tenure}
+spec:
+  selector: {app: tenure}
+  ports:
+    - {name: clients, port: 7400}
+---
+# The address of one node. A pod's own IP address changes at each restart, and DNS caches would keep the old one.
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure-0
+  labels: {app: tenure}
+spec:
+  # Nodes need each other to become ready.
+  publishNotReadyAddresses: true
+  selector: {app: tenure, statefulset.kubernetes.io/pod-name: tenure-0}
+  ports:
+    - {name: clients, port: 7400}
+    - {name: raft, port: 7401}
+---
+# The address of one node. A pod's own IP address changes at each restart, and DNS caches would keep the old one.
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure-1
+  labels: {app: tenure}
+spec:
+  # Nodes need each other to become ready.
+  publishNotReadyAddresses: true
+  selector: {app: tenure, statefulset.kubernetes.io/pod-name: tenure-1}
+  ports:
+    - {name: clients, port: 7400}
+    - {name: raft, port: 7401}
+---
+# The address of one node. A pod's own IP address changes at each restart, and DNS caches would keep the old one.
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure-2
+  labels: {app: tenure}
+spec:
+  # Nodes need each other to become ready.
+  publishNotReadyAddresses: true
+  selector: {app: tenure, statefulset.kubernetes.io/pod-name: tenure-2}
+  ports:
+    - {name: clients, port: 7400}
+    - {name: raft, port: 7401}
+---
+# Lists all pods, for the StatefulSet and for Prometheus.
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure-nodes
+  labels: {app: tenure, component: nodes}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: tenure}
+  ports:
+    - {name: clients, port: 7400}
+    - {name: raft, port: 7401}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -87,7 +150,7 @@ spec:
   replicas: 3
   # Bootstrap needs all nodes at once. Updates still restart one pod at a time.
   podManagementPolicy: Parallel
-  # A ready node may still be catching up. This gives it time before the next one restarts.
+  # Release 0.1.3 and earlier report ready before they have caught up.
   minReadySeconds: 10
   selector:
     matchLabels: {app: tenure}
@@ -98,15 +161,17 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "7400"
     spec:
+      serviceAccountName: tenure
+      automountServiceAccountToken: false
       # Service links would set TENURE_* variables in the container.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 7400
         runAsGroup: 7400
         fsGroup: 7400
         seccompProfile: {type: RuntimeDefault}
+      terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -115,25 +180,37 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app: tenure}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: tenure}
       containers:
         - name: node
-          image: tenure
-          imagePullPolicy: IfNotPresent
-          # A node that lost its volume must rejoin under a new ID; see docs/operate/deploy.md.
           command:
             - sh
             - -c
             - |
               set -eu
               node=$(cat "/etc/tenure/$POD_NAME")
-              sed "s/[$]{POD_NAMESPACE}/$POD_NAMESPACE/g" /etc/tenure/tenure.toml > /run/tenure/tenure.toml
+              sed "s/[$]{POD_NAMESPACE}/$POD_NAMESPACE/g; s/[$]{POD_NAME}/$POD_NAME/g" /etc/tenure/tenure.toml > /run/tenure/tenure.toml
               exec tenure serve --config /run/tenure/tenure.toml --node "$node" --log-json
+          image: "tenure"
+          imagePullPolicy: IfNotPresent
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - name: TENURE_COORDINATORS
+              value: tenure-0.$(POD_NAMESPACE).svc:7400,tenure-1.$(POD_NAMESPACE).svc:7400,tenure-2.$(POD_NAMESPACE).svc:7400
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           ports:
             - {name: clients, containerPort: 7400}
             - {name: raft, containerPort: 7401}
+          # It succeeds while the node reads its log or waits for the others, so no startup probe is needed.
           livenessProbe:
             httpGet: {path: /live, port: clients}
             periodSeconds: 10
@@ -141,17 +218,17 @@ spec:
           readinessProbe:
             httpGet: {path: /ready, port: clients}
             periodSeconds: 2
+            timeoutSeconds: 2
           lifecycle:
             # Waits until the Service stops routing clients here. On SIGTERM, a Raft leader then transfers leadership.
             preStop:
               exec: {command: [sleep, "5"]}
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
-            limits: {memory: 4Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            limits:
+              memory: 4Gi
+            requests:
+              cpu: 500m
+              memory: 512Mi
           volumeMounts:
             - {name: settings, mountPath: /etc/tenure, readOnly: true}
             - {name: run, mountPath: /run/tenure}

@@ -1,4 +1,4 @@
-# A Rust or Python service named billing. Set `image`, and create the Secret as in docs/operate/production.md.
+# A Rust or Python service named billing. Set `image`, and create the Secrets as in docs/operate/kubernetes.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -22,6 +22,7 @@ spec:
     spec:
       # Service links would set TENURE_* and KAFKA_* variables in the container.
       enableServiceLinks: false
+      automountServiceAccountToken: false
       # Longer than TENURE_SHUTDOWN_TIMEOUT, so that the service leaves the group before it is killed.
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -40,8 +41,13 @@ spec:
         - name: billing
           image: billing:1.4.2
           env:
-            # The Service of deploy/kubernetes/tenure.yaml, in the namespace `default`.
-            - {name: TENURE_COORDINATORS, value: "tenure.default.svc:7400"}
+            # The Helm release `tenure`, in the same namespace.
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: TENURE_COORDINATORS, value: "tenure.$(POD_NAMESPACE).svc:7400"}
+            # For a coordinator without TLS, remove these three and the volume `certificate`.
+            - {name: TENURE_AUTHORITY, value: /etc/tenure-client/ca.crt}
+            - {name: TENURE_CERTIFICATE, value: /etc/tenure-client/tls.crt}
+            - {name: TENURE_KEY, value: /etc/tenure-client/tls.key}
             - {name: KAFKA_CONFIG, value: /etc/billing/client.properties}
             - {name: DATABASE_URL, valueFrom: {secretKeyRef: {name: billing, key: database-url}}}
             - {name: TENURE_HTTP_LISTEN, value: "0.0.0.0:8080"}
@@ -76,9 +82,12 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: secrets, mountPath: /etc/billing, readOnly: true}
+            - {name: certificate, mountPath: /etc/tenure-client, readOnly: true}
       volumes:
         - name: secrets
           secret: {secretName: billing, defaultMode: 0440}
+        - name: certificate
+          secret: {secretName: tenure-client-billing, defaultMode: 0440}
 ---
 # Host maintenance evicts one pod at a time.
 apiVersion: policy/v1

@@ -43,7 +43,7 @@ impl Namespace {
         settings = settings.replace("0.0.0.0:7400", client).replace("0.0.0.0:7401", raft);
         for (peer, addresses) in self.addresses.iter().enumerate() {
             for (port, address) in [7400, 7401].iter().zip(addresses) {
-                let qualified = format!("tenure-{peer}.tenure-nodes.${{POD_NAMESPACE}}.svc:{port}");
+                let qualified = format!("tenure-{peer}.${{POD_NAMESPACE}}.svc:{port}");
                 assert!(settings.contains(&qualified), "other namespaces need {qualified}");
                 settings = settings.replace(&qualified, address);
             }

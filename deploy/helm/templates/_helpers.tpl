@@ -1,0 +1,55 @@
+{{/* Non-empty unless the cluster trusts its network. */}}
+{{- define "tenure.secured" -}}
+{{ if ne .Values.tls.source "none" }}true{{ end }}
+{{- end }}
+
+{{/* The roles of all clients, as YAML. The chart itself uses the first three. */}}
+{{- define "tenure.clients" -}}
+admin: {role: admin, groups: ["*"]}
+prometheus: {role: observer, groups: ["*"]}
+reporter: {role: reporter, groups: ["*"]}
+{{ with .Values.clients }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{/* What a later upgrade is checked against, as JSON. `pods` changes whenever the nodes may restart. */}}
+{{- define "tenure.guarded" -}}
+{{- $pods := list .Chart.Version (pick .Values "image" "pod" "resources" "settings") | toJson | sha256sum }}
+{{- set (pick .Values "cluster" "nodes" "storage" "tls") "pods" $pods | toJson }}
+{{- end }}
+
+{{/* Fields of every pod. */}}
+{{- define "tenure.pod" -}}
+serviceAccountName: {{ .Release.Name }}
+automountServiceAccountToken: false
+# Service links would set TENURE_* variables in the container.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 7400
+  runAsGroup: 7400
+  fsGroup: 7400
+  seccompProfile: {type: RuntimeDefault}
+{{- with .Values.pod }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{/* Fields of every container. Its variables connect the CLI with the certificate in /etc/tenure-client. */}}
+{{- define "tenure.container" -}}
+image: {{ required "set `image` to your build of deploy/Containerfile; see docs/operate/kubernetes.md" .Values.image | quote }}
+imagePullPolicy: IfNotPresent
+env:
+  - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+  - name: TENURE_COORDINATORS
+    value: {{ range $pod, $_ := .Values.nodes }}{{ if $pod }},{{ end }}{{ $.Release.Name }}-{{ $pod }}.$(POD_NAMESPACE).svc:7400{{ end }}
+  {{- if include "tenure.secured" . }}
+  - {name: TENURE_AUTHORITY, value: /etc/tenure-client/ca.crt}
+  - {name: TENURE_CERTIFICATE, value: /etc/tenure-client/tls.crt}
+  - {name: TENURE_KEY, value: /etc/tenure-client/tls.key}
+  {{- end }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}

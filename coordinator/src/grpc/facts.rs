@@ -19,6 +19,11 @@ impl Services {
         *self.0.raft.has_majority().borrow()
     }
 
+    /// Whether the Raft leader reaches this node, and it lacks no older entry.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.0.raft.is_caught_up()
+    }
+
     /// The host names under which this node responds to HTTP requests.
     pub(crate) fn http_hosts(&self) -> Vec<String> {
         let me = NodeId(self.0.settings.node);

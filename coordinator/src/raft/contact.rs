@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::StopReason;
+use super::catch_up::CatchUp;
 use super::machine::Machine;
 use super::network::Network;
 use super::service::Library;
@@ -41,14 +42,19 @@ impl LastContact {
     }
 
     pub(crate) fn ago(&self) -> Duration {
-        self.0.lock().elapsed()
+        self.at().elapsed()
+    }
+
+    fn at(&self) -> Instant {
+        *self.0.lock()
     }
 }
 
-/// Publishes whether this node is in touch with a majority.
+/// Publishes whether this node is in touch with a majority, and how far it has caught up.
 pub(crate) async fn observe_majority<M: Machine>(
     library: Library<M>,
     last: LastContact,
+    catch_up: CatchUp,
     tuning: RaftTuning,
     has_majority: watch::Sender<bool>,
 ) {
@@ -58,7 +64,10 @@ pub(crate) async fn observe_majority<M: Machine>(
         if let Some(ago) = majority_answered_ago(&metrics.borrow_watched()) {
             last.note_ago(ago);
         }
-        let ago = last.ago();
+        let contact = last.at();
+        catch_up.observe(&metrics.borrow_watched(), contact);
+
+        let ago = contact.elapsed();
         let now = ago < tuning.majority_timeout();
         has_majority.send_if_modified(|before| {
             let changed = *before != now;

@@ -17,6 +17,7 @@ mod ancestry;
 mod background;
 pub(crate) mod backup;
 mod call_errors;
+mod catch_up;
 mod contact;
 mod effects;
 mod failover;
@@ -75,6 +76,7 @@ pub use space::{Room, Space};
 pub use types::{NodeAddresses, NodeId};
 
 use background::Background;
+use catch_up::CatchUp;
 use contact::LastContact;
 use failure::Failure;
 use log::Wal;
@@ -190,6 +192,7 @@ struct Inner<M: Machine> {
     changing: Mutex<()>,
     leadership: watch::Receiver<Leadership>,
     last_contact: LastContact,
+    catch_up: CatchUp,
     has_majority: watch::Receiver<bool>,
     stopped: Arc<watch::Sender<Option<StopReason>>>,
     background: Background,
@@ -395,6 +398,14 @@ impl<M: Machine> RaftNode<M> {
     #[must_use]
     pub fn has_majority(&self) -> watch::Receiver<bool> {
         self.0.has_majority.clone()
+    }
+
+    /// Whether this node leads, or has applied everything that a leader had committed a moment ago.
+    ///
+    /// Unlike [`RaftNode::has_majority`], it is false from the start until a leader reaches the node.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        let period = self.0.settings.tuning.majority_timeout();
+        self.0.leadership.borrow().is_me || self.0.catch_up.is_within(period)
     }
 
     /// Waits until the node has stopped.

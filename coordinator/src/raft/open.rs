@@ -21,6 +21,7 @@ use tonic::transport::server::{Connected, TcpIncoming};
 use super::background::{
     Background, elect_with_space, establish, observe, snapshot_by_size, step_down,
 };
+use super::catch_up::CatchUp;
 use super::contact::{observe_majority, stop_when_removed};
 use super::failover::{Callers, replace_dead_leader};
 use super::failure::Failure;
@@ -189,9 +190,11 @@ impl<M: Machine> RaftNode<M> {
         // The node gets the time to find the others.
         last_contact.note();
         let (touching, has_majority) = watch::channel(true);
+        let catch_up = CatchUp::default();
         background.spawn(observe_majority(
             library.clone(),
             last_contact.clone(),
+            catch_up.clone(),
             settings.tuning,
             touching,
         ));
@@ -219,6 +222,7 @@ impl<M: Machine> RaftNode<M> {
             service,
             leadership,
             last_contact,
+            catch_up,
             has_majority,
             stopped,
             background,

@@ -60,10 +60,13 @@ async fn scrape(State(services): State<Services>, request: Request) -> Response 
     }
 }
 
+/// A rollout stops the next voter once this succeeds, so the node must be able to complete a majority.
 async fn ready(State(services): State<Services>) -> Response {
-    if services.hears_a_majority() {
-        "ready\n".into_response()
-    } else {
+    if !services.hears_a_majority() {
         (StatusCode::SERVICE_UNAVAILABLE, "no majority\n").into_response()
+    } else if !services.is_caught_up() {
+        (StatusCode::SERVICE_UNAVAILABLE, "not caught up with a Raft leader\n").into_response()
+    } else {
+        "ready\n".into_response()
     }
 }

@@ -11,6 +11,7 @@ mod disk;
 mod elections;
 mod failover;
 mod majority;
+mod readiness;
 mod reigns;
 mod rejoin;
 mod restart;

@@ -3,7 +3,7 @@
 # Required: the image built from deploy/Containerfile, with a tag.
 image: ""
 
-# The name in the data directories and certificates. It cannot change.
+# The name in the data directories and certificates, as in `tenure certs authority --cluster`. It cannot change.
 cluster: tenure
 
 # The node ID of each pod: one or three. An ID changes only to replace a node that lost its volume.

@@ -113,6 +113,7 @@ fn page_shows_a_change_at_once_with_its_cause_and_asks_no_other_host() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn page_is_used_by_keyboard_alone() {
     let Some(rig) = rig(&["ann", "bob"], 2) else { return };
     let Rig { browser, dev, .. } = &rig;
@@ -172,6 +173,7 @@ fn another_site_can_link_to_the_page_but_cannot_call_a_node() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn page_fits_light_dark_and_narrow_screens() {
     let members = ["ann", "bob", "eve-with-a-name-as-long-as-those-that-orchestrators-give-7f9c"];
     let Some(rig) = rig(&members, 4) else { return };

@@ -7,6 +7,7 @@ use super::super::{owned, owner};
 use super::{Rig, rig};
 
 #[test]
+#[ignore = "full tier"]
 fn each_action_and_its_undo_change_the_group() {
     let Some(rig) = rig(&["ann", "bob"], 2) else { return };
     pause_and_resume(&rig);

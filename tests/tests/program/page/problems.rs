@@ -46,6 +46,7 @@ async fn handle(owned: Owned<CoordinatorOffsets>) -> Result<(), BoxError> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn lagging_one_of_1200_partitions_is_on_the_first_screen() {
     let Some(rig) = rig(&["ann"], 1) else { return };
     let Rig { browser, dev, source, .. } = &rig;

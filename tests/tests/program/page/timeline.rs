@@ -20,6 +20,7 @@ const COUNTERS: [&str; 5] = [
 ];
 
 #[test]
+#[ignore = "full tier"]
 fn refused_write_of_a_suspended_worker_is_marked_and_counted() {
     let _port = PORT.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(browser) = Ui::start() else { return };

@@ -13,7 +13,7 @@ use tenure::{DeadLetter, RetryReport};
 use tokio::sync::watch;
 
 use crate::call::Call;
-use crate::mailbox::Mailbox;
+use crate::mailbox::{Inbox, Mailbox};
 
 /// How long an ended task waits for Kafka calls that still block.
 const BLOCKING_MAX: Duration = Duration::from_secs(1);
@@ -90,6 +90,12 @@ impl Host {
     #[must_use]
     pub fn take(&self) -> Vec<Call> {
         self.mailbox.take()
+    }
+
+    /// Redirects the later calls of `lane`.
+    #[must_use]
+    pub fn inbox(&self, lane: u64) -> Inbox {
+        Inbox::open(&self.mailbox, lane)
     }
 
     /// Requests a graceful stop. Calls continue until there is an outcome.

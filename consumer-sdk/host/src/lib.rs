@@ -22,5 +22,6 @@ pub use call::{Call, Command, Failure, Reply};
 pub use host::{Host, Outcome};
 pub use lock::Lock;
 pub use login::read_login;
+pub use mailbox::Inbox;
 pub use service::{Plan, Store, Task};
 pub use tenure_sink_postgres::PostgresUrl;

@@ -1,10 +1,12 @@
 //! The queue of calls, and the socket that signals them.
 
+use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -14,6 +16,8 @@ use crate::call::{Call, Command, Failure, Open, Reply};
 /// Holds at most two calls per lane.
 pub(crate) struct Mailbox {
     calls: Mutex<Vec<Call>>,
+    /// The lanes that have an [`Inbox`].
+    inboxes: Mutex<HashMap<u64, Sender<Option<Call>>>>,
     lane_count: AtomicU64,
     reader: UnixStream,
     writer: UnixStream,
@@ -24,7 +28,13 @@ impl Mailbox {
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
-        Ok(Self { calls: Mutex::default(), lane_count: AtomicU64::new(0), reader, writer })
+        Ok(Self {
+            calls: Mutex::default(),
+            inboxes: Mutex::default(),
+            lane_count: AtomicU64::new(0),
+            reader,
+            writer,
+        })
     }
 
     pub(crate) fn new_lane(&self) -> u64 {
@@ -47,8 +57,17 @@ impl Mailbox {
         command: Command,
     ) -> oneshot::Receiver<Result<Reply, Failure>> {
         let (response, received) = oneshot::channel();
-        self.calls.lock().push(Call { lane, command, open, response });
-        self.signal();
+        let call = Call { lane, command, open, response };
+
+        // A busy lane does not read its inbox, and `Close` must interrupt it.
+        let inboxes = self.inboxes.lock();
+        if let Some(inbox) = inboxes.get(&lane).filter(|_| !matches!(call.command, Command::Close))
+        {
+            drop(inbox.send(Some(call)));
+        } else {
+            self.calls.lock().push(call);
+            self.signal();
+        }
         received
     }
 
@@ -64,5 +83,40 @@ impl Mailbox {
 
     pub(crate) fn descriptor(&self) -> RawFd {
         self.reader.as_raw_fd()
+    }
+}
+
+/// Takes calls directly to a lane that is a thread, which saves waking the thread that reads the socket.
+///
+/// [`Command::Close`] still arrives there.
+pub struct Inbox {
+    mailbox: Arc<Mailbox>,
+    lane: u64,
+    sender: Sender<Option<Call>>,
+    receiver: Mutex<Receiver<Option<Call>>>,
+}
+
+impl Inbox {
+    pub(crate) fn open(mailbox: &Arc<Mailbox>, lane: u64) -> Self {
+        let (sender, receiver) = channel();
+        mailbox.inboxes.lock().insert(lane, sender.clone());
+        Self { mailbox: Arc::clone(mailbox), lane, sender, receiver: Mutex::new(receiver) }
+    }
+
+    /// Adds a call that has come through the socket. `None` only wakes the lane.
+    pub fn put(&self, call: Option<Call>) {
+        drop(self.sender.send(call));
+    }
+
+    /// Blocks until there is a call.
+    #[must_use]
+    pub fn get(&self) -> Option<Call> {
+        self.receiver.lock().recv().ok().flatten()
+    }
+
+    /// Drops the waiting calls, which thereby fail. Later ones come through the socket.
+    pub fn close(&self) {
+        self.mailbox.inboxes.lock().remove(&self.lane);
+        self.receiver.lock().try_iter().for_each(drop);
     }
 }

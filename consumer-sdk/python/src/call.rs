@@ -37,7 +37,7 @@ pub(crate) struct Call {
     #[pyo3(get)]
     flush_after: f64,
     /// `None` after the response.
-    pending: Option<tenure_host::Call>,
+    pub(crate) pending: Option<tenure_host::Call>,
 }
 
 impl Call {

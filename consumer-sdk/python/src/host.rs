@@ -8,6 +8,7 @@ use tenure_host::Outcome;
 
 use crate::call::Call;
 use crate::error::error;
+use crate::inbox::Inbox;
 use crate::message::{Message, Topic, bytes};
 
 #[pyclass(frozen)]
@@ -44,6 +45,10 @@ impl Host {
 
     fn take(&self) -> PyResult<Vec<Call>> {
         Ok(self.own()?.take().into_iter().map(Call::new).collect())
+    }
+
+    fn inbox(&self, lane: u64) -> PyResult<Inbox> {
+        Ok(Inbox(self.own()?.inbox(lane)))
     }
 
     fn stop(&self) -> PyResult<()> {

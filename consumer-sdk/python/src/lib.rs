@@ -1,11 +1,12 @@
 //! The module `tenure._native`, which converts between `tenure-host` and Python. Only the reading of a
-//! database login blocks.
+//! database login and the wait of a synchronous lane block.
 //!
 //! Its types are declared in `tenure/_native.pyi`.
 
 mod call;
 mod error;
 mod host;
+mod inbox;
 mod lock;
 mod message;
 mod plan;
@@ -69,6 +70,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("Error", module.py().get_type::<error::Error>())?;
     module.add_class::<call::Call>()?;
     module.add_class::<host::Host>()?;
+    module.add_class::<inbox::Inbox>()?;
     module.add_class::<lock::Lock>()?;
     module.add_class::<message::Message>()?;
     module.add_class::<plan::Plan>()?;

@@ -51,6 +51,14 @@ class Diagnosis(NamedTuple):
     routine: str | None = None
 
 
+class StatementError(NamedTuple):
+    """The error of a statement that ran for `seconds`."""
+
+    code: str
+    seconds: float
+    error: Exception
+
+
 def causes(error: BaseException) -> list[BaseException]:
     """Returns an exception and those that led to it, even if they are hidden by `from None`."""
     found = [error]

@@ -127,7 +127,7 @@ class Lane:
         elif call.kind == "before":
             call.return_value(await self._before(call))
         elif call.kind == "handle":
-            await (self._handle(call) if self._connection else self._handle_alone(call))
+            await (self._handle_in_transaction if self._connection else self._handle_alone)(call)
             call.return_handled(bool(self._queue and self._queue.needs_flush))
         elif call.kind == "flush":
             await self._flush()
@@ -227,17 +227,31 @@ class Lane:
         await self._handle(call)
         await self._run_commit_callbacks(call)
 
+    async def _handle_in_transaction(self, call: Call) -> None:
+        if not (writes := self._queue):
+            return await self._handle(call)
+
+        writes.flush_after, writes.was_used = call.flush_after, False
+        try:
+            await self._handle(call)
+        finally:
+            if writes.was_used:
+                call.note_queue()
+
     async def _handle(self, call: Call) -> None:
         route = self._program.routes[call.route]
         messages = route.messages(call)
         if route.before:
             messages = [await self._with_unused_result(route, route.before, m) for m in messages]
         if route.takes_batches:
-            return await self._call_handler(route, messages)
+            return await self._call_handler(call, route, messages)
 
+        writes = self._queue
         for message in messages:
             try:
-                await self._call_handler(route, [message])
+                await self._call_handler(call, route, [message])
+                if writes and writes.is_overdue:
+                    await self._flush()
             except Exception as error:
                 if self._position:
                     where = f"{message.topic}/{message.partition}, offset {message.offset}"
@@ -257,32 +271,54 @@ class Lane:
             message, message.value, await self._call_step(fresh, work, route.handler)
         )
 
-    async def _call_handler(self, route: Route, messages: Messages) -> None:
+    async def _call_handler(self, call: Call, route: Route, messages: Messages) -> None:
+        connection = self._connection
         context, effects = self._context.copy(), _effects.Effects(route.handler.is_async)
         context.run(_effects.current.set, effects)
-        work = partial(self._run_handler, route, messages, effects)
+        work = partial(self._run_handler, call, route, messages, effects)
+        if connection:
+            connection.start_call(call.is_shared)
 
         try:
             callback = await run_in(context, self._invoke("handler", route.handler, messages, work))
+        except Exception as error:
+            self._raise_imposed(call, error)
+            raise
         finally:
             effects.is_running = False
+        self._raise_imposed(call, None)
 
-        if callback:
-            self._after_commit.append((context, callback))
+        callbacks: list[Callback] = [callback] if callback else []
         for each in effects.callbacks:
-            self._after_commit.append((context, partial(self._call_back, each)))
+            callbacks.append(partial(self._call_back, each))
+        for callback in connection.end_call(callbacks) if connection else callbacks:
+            self._after_commit.append((context, callback))
+
+    def _raise_imposed(self, call: Call, raised: Exception | None) -> None:
+        """Raises an error that the user's code must not swallow, unless `raised` reports it."""
+        connection = self._connection
+        if not connection or not connection.errors:
+            return
+
+        is_failure = raised is not None and not decision_of(ungroup(raised))
+        reported = connection.diagnose(raised).code if raised and is_failure else None
+        errors = list(connection.errors)
+        imposed = [each for each in errors if call.is_imposed(each.code, each.seconds)]
+        if imposed and all(each.code != reported for each in imposed):
+            raise imposed[0].error
 
     async def _call_back(self, callback: Callable[[], object]) -> None:
         await (resolve(callback()) if self._task else Step(callback)())
 
     async def _run_handler(
-        self, route: Route, messages: Messages, effects: _effects.Effects
+        self, call: Call, route: Route, messages: Messages, effects: _effects.Effects
     ) -> Callback | None:
         connection = self._connection
         arguments = [await connection.before_handler()] if connection else []
 
         try:
             await route.handler(messages if route.takes_batches else messages[0], *arguments)
+            self._raise_imposed(call, None)
         finally:
             # It takes precedence over whatever the handler has made of it.
             if self._queue and self._queue.failure and not self._is_closing:

@@ -1,13 +1,16 @@
 """Writes that handlers queue, and that are sent together."""
 
 import asyncio
+import math
 import re
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import lru_cache
 from itertools import groupby
+from time import monotonic
 from typing import Any, NamedTuple
 
 from ._errors import Reject, describe
@@ -46,31 +49,65 @@ class Queue(ABC):
         self.failure: Exception | None = None
         # The number of handler calls in the transaction so far.
         self.call_count = 0
+        # Whether a write has been added since the lane last reset this.
+        self.was_used = False
+        # The seconds for which writes may leave the connection idle.
+        self.flush_after = math.inf
+
         self._writes: list[Write] = []
         self._turn = asyncio.Lock() if is_async else threading.Lock()
+        self._loop = asyncio.get_running_loop() if is_async else None
+        self._sent_at = monotonic()
+        self._timer: asyncio.TimerHandle | None = None
+        self._sender: asyncio.Task[None] | None = None
+        self._is_closed = False
 
     @property
     def needs_flush(self) -> bool:
         """A write is removed only after it has succeeded."""
         return bool(self._writes)
 
+    @property
+    def is_overdue(self) -> bool:
+        return bool(self._writes) and monotonic() - self._sent_at >= self.flush_after
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a task or a thread is using the connection."""
+        return self._turn.locked() or self._is_connection_busy
+
+    @property
+    @abstractmethod
+    def _is_connection_busy(self) -> bool:
+        """Whether a statement of the handler is running."""
+
     def add(self, write: Write) -> None:
+        self.was_used = True
         self._writes.append(write)
 
-    def close(self) -> None:  # noqa: B027
+        if self._loop is None:
+            if self.is_overdue:
+                # On a synchronous connection nothing suspends.
+                with suppress(StopIteration):
+                    self._keep_alive().send(None)
+        elif self._timer is None:
+            self._set_timer(self._sent_at)
+
+    def close(self) -> None:
         """Called when the transaction ends."""
+        self._is_closed = True
+        if self._timer:
+            self._timer.cancel()
 
     async def flush(self) -> None:
         if not self._writes or _is_sending.get():
             return
 
         await resolve(self._turn.acquire())
-        token = _is_sending.set(True)
         try:
-            while self._writes and not self.failure:
-                await self._send_next()
+            while self._writes and not self.failure and not self._is_closed:
+                await self._send_first(next_group(self._writes, self.call_count))
         finally:
-            _is_sending.reset(token)
             self._turn.release()
 
         if self.failure:
@@ -80,8 +117,36 @@ class Queue(ABC):
     async def _send(self, runs: list[Run]) -> None:
         """Executes the writes in order, in as few round trips as the driver allows."""
 
-    async def _send_next(self) -> None:
-        writes = next_group(self._writes, self.call_count)
+    def _set_timer(self, since: float) -> None:
+        assert self._loop, "only an async connection has a timer"
+        # An async handler may call `queue` from a thread, which must not use the loop.
+        if asyncio._get_running_loop() is self._loop:
+            self._timer = self._loop.call_later(since + self.flush_after - monotonic(), self._wake)
+
+    def _wake(self) -> None:
+        self._timer = None
+        if self._writes and not self.failure:
+            self._set_timer(monotonic())
+            if not self.is_busy:
+                self._sender = asyncio.create_task(self._keep_alive(), name="tenure-queue")
+
+    async def _keep_alive(self) -> None:
+        """Sends the oldest write, so that the server does not end the transaction as idle.
+
+        More would need a pipeline, which a savepoint that the handler starts meanwhile would join.
+        """
+        if self.is_busy:
+            return
+
+        await resolve(self._turn.acquire())
+        try:
+            if self._writes and not self.failure and not self._is_closed:
+                await self._send_first(self._writes[:1])
+        finally:
+            self._turn.release()
+
+    async def _send_first(self, writes: list[Write]) -> None:
+        token = _is_sending.set(True)
         try:
             await self._send(runs_of(writes))
         except Exception as error:
@@ -91,6 +156,9 @@ class Queue(ABC):
             raise
         else:
             del self._writes[: len(writes)]
+            self._sent_at = monotonic()
+        finally:
+            _is_sending.reset(token)
 
 
 def next_group(writes: list[Write], call_count: int) -> list[Write]:
@@ -126,6 +194,9 @@ def queue(
     tx: object, statement: Any, parameters: Parameters = None, *, reject: bool = False
 ) -> None:
     """Queues a write, so that the writes of many messages share one round trip.
+
+    The first call makes the handler's messages share transactions, unless its
+    `share_transactions` is False.
 
     `tx` is the psycopg or asyncpg connection of a handler. Async handlers do not await the call.
     Writes run in order, before any later statement. If one fails, its record fails as if the

@@ -21,6 +21,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 SCHEMA = "CREATE TABLE IF NOT EXISTS bills (id int); CREATE TABLE IF NOT EXISTS audit (id int)"
 BILLS = "SELECT id FROM bills ORDER BY 1"
 AUDIT = "SELECT id FROM audit ORDER BY 1"
+DEADLOCK = "DO $$ BEGIN RAISE deadlock_detected; END $$"
 
 
 class Base(DeclarativeBase):
@@ -83,7 +84,17 @@ class Stack:
     async def sql(self, tx, text):
         await resolve(tx.execute(sqlalchemy.text(text) if self.is_alchemy else text))
 
-    def service(self, body, database=None, topic="orders", batches=False, **settings):
+    @asynccontextmanager
+    async def savepoint(self, tx):
+        context = tx.begin_nested() if self.is_alchemy else tx.transaction()
+        if self.is_async:
+            async with context:
+                yield
+        else:
+            with context:
+                yield
+
+    def service(self, body, database=None, topic="orders", batches=False, shares=False, **settings):
         """`body` is a coroutine function, which never suspends on a synchronous stack."""
 
         def blocking(argument, tx: self.kind):
@@ -95,7 +106,8 @@ class Stack:
         place = "database_url" if isinstance(database, str) else "database"
         service = tenure.Service(topic, **{place: database}, **settings)
         service.schema(SCHEMA)
-        (service.on_batch if batches else service.on)(topic)(
+        options = {"share_transactions": True} if shares else {}
+        (service.on_batch if batches else service.on)(topic, **options)(
             awaiting if self.is_async else blocking
         )
         return service

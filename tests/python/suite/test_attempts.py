@@ -28,7 +28,7 @@ def consume(db, handler, values=NUMBERS, **options):
     topic.produce(values)
     service = Service(topic.name, **topic.settings(database_url=db.url, batch_wait="500ms"))
     service.schema(SCHEMA)
-    service.on(topic.name, **options)(handler)
+    service.on(topic.name, share_transactions=True, **options)(handler)
 
     with running(service):
         db.has_committed(len(values))

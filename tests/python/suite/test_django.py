@@ -10,17 +10,26 @@ import pytest
 import tenure.django
 from django.conf import settings
 from django.core.management import CommandError, call_command
-from django.db import DatabaseError, IntegrityError, connections, models, transaction
+from django.db import (
+    DatabaseError,
+    IntegrityError,
+    close_old_connections,
+    connections,
+    models,
+    transaction,
+)
 from django.db.models.signals import post_save
+from django.test import override_settings
 from psycopg.conninfo import conninfo_to_dict
 from tenure import Reject, Service
 from tenure.testing import Drill
 
-from stacks import AUDIT, BILLS, SCHEMA
+from stacks import AUDIT, BILLS, DEADLOCK, SCHEMA
 from world import SUITE, Topic, running
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "file:a?mode=memory&cache=shared"}
-settings.configure(INSTALLED_APPS=["tenure.django"], DATABASES={"default": SQLITE})
+APPS = ["tenure.django", "django.contrib.contenttypes"]
+settings.configure(INSTALLED_APPS=APPS, DATABASES={"default": SQLITE})
 django.setup()
 
 
@@ -46,7 +55,8 @@ post_save.connect(audit, Bill)
 
 
 def configure(**databases):
-    for connection in connections.all(initialized_only=True):
+    # A pool belongs to its alias, whichever thread has opened it.
+    for connection in connections.all():
         getattr(connection, "close_pool", connection.close)()
         del connections[connection.alias]
     connections.settings = connections.configure_settings(databases)
@@ -64,11 +74,11 @@ def postgres(url, **more):
     return {"ENGINE": "django.db.backends.postgresql", "NAME": name, "OPTIONS": options | more}
 
 
-def service_of(body, topic="orders", before=None, **keywords):
+def service_of(body, topic="orders", before=None, shares=None, **keywords):
     service = Service(topic, **keywords)
     service.schema(SCHEMA)
 
-    @service.on(topic, before=before)
+    @service.on(topic, before=before, share_transactions=shares)
     def handler(order, tx: tenure.django.Connection):
         body(order)
 
@@ -132,7 +142,8 @@ def test_isolation_level_of_the_settings_is_used(db):
     assert Drill("default").send("orders", 1).run(service_of(body)).committed == 1
 
 
-def test_middleware_rejects_a_record_that_violates_a_deferred_foreign_key(db):
+@pytest.mark.parametrize("shares", [False, True], ids=["own", "shared"])
+def test_middleware_rejects_a_record_that_violates_a_deferred_foreign_key(db, shares):
     configure(default=postgres(db.url))
     db.sql(f"""{SCHEMA}; CREATE TABLE customers (id int PRIMARY KEY);
         ALTER TABLE bills ADD FOREIGN KEY (id) REFERENCES customers DEFERRABLE INITIALLY DEFERRED;
@@ -147,7 +158,7 @@ def test_middleware_rejects_a_record_that_violates_a_deferred_foreign_key(db):
 
     topic = Topic()
     topic.produce(range(5))
-    service = service_of(body, topic.name, **topic.settings(batch_wait="500ms"))
+    service = service_of(body, topic.name, shares=shares, **topic.settings(batch_wait="500ms"))
 
     @service.middleware
     @contextmanager
@@ -168,6 +179,11 @@ def ignore_error():
         Bill.objects.create(id=2**40)
 
 
+def ignore_deadlock():
+    with suppress(DatabaseError), transaction.atomic():
+        connections["default"].cursor().execute(DEADLOCK)
+
+
 def commit_durably():
     with transaction.atomic(durable=True):
         pass
@@ -177,7 +193,9 @@ def commit_durably():
     ("fault", "error"),
     [
         (lambda: transaction.set_rollback(True), "must not end its transaction"),
-        (lambda: connections["default"].close(), r"remove close\(\)"),
+        (lambda: connections["default"].connect(), "remove the code that reconnects"),
+        (lambda: connections["default"].connection.close(), "08006"),
+        (ignore_deadlock, "40P01"),
         (ignore_error, r"nested atomic\(\) block"),
         (transaction.commit, "forbidden when an 'atomic' block is active"),
         (commit_durably, "durable atomic block cannot be nested"),
@@ -198,6 +216,106 @@ def test_faulty_handler_commits_nothing_and_runs_no_callback(db, fault, error):
         Drill("default").send("orders", 1).run(service_of(body))
     assert db.sql(BILLS) == published == []
     assert db.value("SELECT next_offset FROM tenure_fence") == 0
+
+
+def consume(db, body, count, middleware=None, **keywords):
+    topic = Topic()
+    topic.produce(range(count))
+    service = service_of(body, topic.name, **topic.settings(batch_wait="500ms", **keywords))
+    if middleware:
+        service.middleware(contextmanager(middleware))
+
+    with running(service):
+        db.has_committed(count)
+
+
+def test_habitual_closing_keeps_the_transaction_and_the_connections(db):
+    configure(default=postgres(db.url), replica=postgres(db.url))
+    used = {"default": set(), "replica": set()}
+
+    def body(order):
+        for alias, found in used.items():
+            Bill.objects.using(alias).count()
+            found.add(connections[alias].connection)
+
+        close_old_connections()
+        Bill.objects.create(id=order.value)
+        connections["default"].close()
+        transaction.on_commit(close_old_connections)
+
+    consume(db, body, 6, connections_max=2)
+    assert db.column(BILLS) == list(range(6))
+    assert len(used["default"]) == len(used["replica"]) == 1
+
+
+@override_settings(DEBUG=True)
+def test_each_call_starts_with_an_empty_query_log(db):
+    configure(default=postgres(db.url))
+    logs = []
+
+    def body(order):
+        logs.append(connections["default"].queries)
+        Bill.objects.create(id=order.value)
+        assert connections["default"].queries
+
+    consume(db, body, 3, shares=True)
+    assert logs == [[], [], []]
+
+
+class ReplicaRouter:
+    def db_for_read(self, *_, **__):
+        return "replica"
+
+
+@pytest.mark.parametrize("shares", [False, True], ids=["own", "shared"])
+@override_settings(DATABASE_ROUTERS=[ReplicaRouter()])
+def test_read_from_another_alias_is_reported_once_if_the_transaction_is_shared(db, caplog, shares):
+    configure(default=postgres(db.url), replica=postgres(db.url))
+    consume(db, lambda _: Bill.objects.count(), 3, shares=shares)
+    assert caplog.text.count("from the database 'replica' (routers: ReplicaRouter)") == shares
+
+
+@pytest.mark.parametrize("pool", [False, True], ids=["connections", "pool"])
+@pytest.mark.parametrize("shares", [False, True], ids=["own", "shared"])
+@override_settings(TENANT_LIMIT_SET_CALLS=True)
+def test_tenant_applies_to_its_own_call_and_callbacks_only(db, shares, pool):
+    engine = {"ENGINE": "django_tenants.postgresql_backend"}
+    configure(default=postgres(db.url, pool=pool) | engine)
+    with psycopg.connect(db.admin_url) as admin:
+        for schema in "acme", "globex":
+            admin.execute(f"CREATE SCHEMA {schema} AUTHORIZATION {db.connection.info.user}")
+    for schema in "acme", "globex", "public":
+        db.sql(f"SET search_path = {schema}; {SCHEMA}")
+    schemas = ["acme", "acme", None, "globex", "globex", "globex", None, "acme"]
+
+    def body(order):
+        schema, database = schemas[order.value], connections["default"]
+        if schema and database.schema_name != schema:
+            database.set_schema(schema, include_public=False)
+
+        Bill.objects.create(id=order.value)
+        transaction.on_commit(lambda: Audit.objects.create(id=order.value + 10))
+        tenure.after_commit(lambda: Audit.objects.create(id=order.value + 20))
+        if order.value == 4:
+            raise Reject("invalid")
+
+    consume(db, body, len(schemas), shares=shares)
+    for schema, ids in {"acme": [0, 1, 7], "globex": [3, 5], "public": [2, 6]}.items():
+        db.sql(f"SET search_path = {schema}")
+        assert db.column(BILLS) == ids
+        assert db.column(AUDIT) == [id + step for step in (0, 10, 20) for id in ids]
+
+
+def test_callback_of_middleware_follows_that_of_its_handler(db):
+    configure(default=postgres(db.url))
+    calls = []
+
+    def note_end(_):
+        yield
+        transaction.on_commit(lambda: calls.append("middleware"))
+
+    consume(db, lambda _: transaction.on_commit(lambda: calls.append("handler")), 2, note_end)
+    assert calls == ["handler", "middleware"] * 2
 
 
 def test_handler_and_before_step_reconnect(db):

@@ -1,26 +1,30 @@
 """Flush, commit, rollback, cancellation and reconnection on each database library."""
 
 import asyncio
+import io
 import sqlite3
 import subprocess
 import sys
-from contextlib import AsyncExitStack, suppress
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, contextmanager, suppress
 from types import SimpleNamespace
 
 import asyncpg
 import psycopg
+import psycopg2
 import pytest
 import sqlalchemy
 from psycopg_pool import ConnectionPool, NullConnectionPool
 from sqlalchemy import StaticPool, create_engine, event, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
-from tenure import Error, Message, Reject, Service
+from tenure import Error, Message, Reject, RetryAfter, Service, Skip
 from tenure.testing import Drill
 
 import stacks
-from stacks import AUDIT, BILLS, SCHEMA, Audit, Base, Bill, consuming, resolve
-from world import Topic, free_address
+from stacks import AUDIT, BILLS, DEADLOCK, SCHEMA, Audit, Base, Bill, consuming, resolve
+from world import Database, Topic, free_address
 
 NEW = [stacks.ASYNCPG, stacks.ASYNCPG_POOL, stacks.SESSIONS[1], stacks.SESSIONS[3]]
 
@@ -105,6 +109,225 @@ def test_nested_transaction_is_a_savepoint(db, stack):
             await resolve(getattr(savepoint, end)())
 
     drill(db, stack, body, expect={BILLS: "1"})
+
+
+def ignoring(stack, action, reaction=None):
+    """A handler that ignores the error of `action(tx)` under a savepoint, or reacts to it."""
+
+    async def body(order, tx):
+        try:
+            async with stack.savepoint(tx):
+                await resolve(action(tx))
+        except Exception:
+            pass
+        else:
+            raise AssertionError("the statement has not failed")
+
+        await stack.sql(tx, f"INSERT INTO bills VALUES ({order.value})")
+        if reaction:
+            raise reaction
+
+    return body
+
+
+def check_failed(db, code, stack, body, **options):
+    with pytest.raises(AssertionError, match=rf"\({code}\)"):
+        drill(db, stack, body, **options)
+    assert db.sql(BILLS) == db.sql("SELECT * FROM tenure_dead_letter") == []
+    assert db.value("SELECT next_offset FROM tenure_fence") == 0
+
+
+@pytest.mark.parametrize("stack", stacks.ALL, ids=repr)
+def test_deadlock_that_a_handler_ignores_fails_the_attempt(db, stack):
+    check_failed(db, "40P01", stack, ignoring(stack, lambda tx: stack.sql(tx, DEADLOCK)))
+
+
+@pytest.mark.parametrize("reaction", [Reject(), Skip(), RetryAfter(1), KeyError()], ids=repr)
+def test_serialization_failure_takes_precedence_over_what_the_handler_raises(db, reaction):
+    stack = stacks.PSYCOPG_POOL
+    db.sql(f"{SCHEMA}; INSERT INTO audit VALUES (0)")
+
+    def update_after_another(tx):
+        db.sql("UPDATE audit SET id = id + 1")
+        tx.execute("UPDATE audit SET id = id + 1")
+
+    body = ignoring(stack, update_after_another, reaction)
+    check_failed(db, "40001", stack, body, isolation="REPEATABLE READ")
+
+
+def test_middleware_cannot_reject_a_deadlock(db):
+    stack = stacks.PSYCOPG
+    service = stack.service(ignoring(stack, lambda tx: tx.execute(DEADLOCK)))
+
+    @service.middleware
+    @contextmanager
+    def reject_everything(_):
+        with suppress(psycopg.Error):
+            yield
+        raise Reject("any error")
+
+    with pytest.raises(AssertionError, match="40P01"):
+        Drill(db.url).send("orders", 1).run(service)
+    assert db.sql("SELECT * FROM tenure_dead_letter") == []
+
+
+SLEEP = "SELECT pg_sleep(100)::text"
+
+
+def in_pipeline(tx):
+    with tx.pipeline():
+        tx.execute(SLEEP)
+
+
+def in_copy(tx):
+    """The timeout expires while no call of psycopg is waiting."""
+    with tx.cursor().copy("COPY audit FROM STDIN") as copy:
+        time.sleep(10.1)
+        copy.write_row([1])
+
+
+def in_named_cursor(connection):
+    cursor = connection.cursor("named")
+    cursor.execute(SLEEP)
+    next(iter(cursor))
+
+
+def below(session):
+    return session.connection().connection
+
+
+async def in_prepared_statement(tx):
+    await (await tx.prepare(SLEEP)).fetch()
+
+
+async def in_cursor(tx):
+    await (await tx.cursor(SLEEP)).fetchrow()
+
+
+PATHS = {
+    "psycopg-pipeline": (stacks.PSYCOPG, in_pipeline),
+    "psycopg-copy": (stacks.PSYCOPG, in_copy),
+    "psycopg-cursor": (stacks.PSYCOPG, in_named_cursor),
+    "psycopg-stream": (stacks.PSYCOPG, lambda tx: list(tx.cursor().stream(SLEEP))),
+    "async-psycopg": (stacks.ASYNC_PSYCOPG, lambda tx: tx.execute(SLEEP)),
+    "psycopg2-cursor": (stacks.SESSIONS[1], lambda tx: in_named_cursor(below(tx))),
+    "psycopg2-copy": (
+        stacks.SESSIONS[1],
+        lambda tx: below(tx).cursor().copy_expert(f"COPY ({SLEEP}) TO STDOUT", io.StringIO()),
+    ),
+    "asyncpg-prepared": (stacks.ASYNCPG, in_prepared_statement),
+    "asyncpg-cursor": (stacks.ASYNCPG, in_cursor),
+    "asyncpg-many": (stacks.ASYNCPG, lambda tx: tx.executemany(SLEEP, [[]])),
+    "asyncpg-copy": (stacks.ASYNCPG, lambda tx: tx.copy_from_query(SLEEP, output=io.BytesIO())),
+}
+
+
+def test_timeout_of_tenure_that_a_handler_ignores_fails_the_attempt():
+    """All paths wait for the timeout at once."""
+
+    def check(stack, action):
+        db = Database()
+        with db.connection:
+            check_failed(db, "57014", stack, ignoring(stack, action))
+
+    with ThreadPoolExecutor(len(PATHS)) as threads:
+        checks = {name: threads.submit(check, *path) for name, path in PATHS.items()}
+    assert {name: each.exception() for name, each in checks.items()} == dict.fromkeys(PATHS)
+
+
+@pytest.mark.parametrize("stack", [stacks.PSYCOPG, stacks.ASYNCPG, stacks.SESSIONS[1]], ids=repr)
+def test_errors_that_a_handler_causes_stay_catchable(db, stack):
+    db.sql("CREATE TABLE locked (id int); CREATE TABLE single (id int PRIMARY KEY)")
+    statements = [
+        "INSERT INTO single VALUES (1), (1)",
+        "LOCK locked NOWAIT",
+        "SET LOCAL lock_timeout = 1; LOCK locked",
+        f"SET LOCAL statement_timeout = 1; {SLEEP}",
+    ]
+
+    async def body(order, tx):
+        for each in statements:
+            await ignoring(stack, lambda tx, each=each: stack.sql(tx, each))(order, tx)
+
+    with psycopg.connect(db.url) as rival:
+        rival.execute("LOCK locked")
+        drill(db, stack, body, expect={BILLS: "1\n1\n1\n1"})
+
+
+def test_shared_transaction_stops_at_the_call_that_ignores_a_deadlock(db):
+    topic, stack, calls, faults = Topic(), stacks.PSYCOPG, [], {2: DEADLOCK}
+    topic.produce(range(6))
+
+    async def body(order, tx):
+        calls.append(order.value)
+        with suppress(psycopg.Error), tx.transaction():
+            tx.execute(f"INSERT INTO bills VALUES ({order.value}); {faults.pop(order.value, '')}")
+
+    async def main():
+        settings = topic.settings(batch_wait="500ms", shares=True)
+        async with consuming(stack.service(body, db.url, topic.name, **settings)):
+            await asyncio.to_thread(db.has_committed, 6)
+
+    asyncio.run(main())
+    assert db.column(BILLS) == list(range(6))
+    assert calls[:3] == [0, 1, 2] and calls[3] <= 2
+
+
+async def check_unwatched(stack, pool):
+    if stack.library == "asyncpg":
+        async with pool.acquire() as connection:
+            assert type(connection._protocol).__module__.startswith("asyncpg.")
+            assert connection._top_xact is None
+    elif stack.library == "psycopg":
+        with pool.connection() as connection:
+            assert "wait" not in vars(connection)
+    else:
+        with pool() as session:
+            assert type(below(session).cursor()) is psycopg2.extensions.cursor
+
+
+@pytest.mark.parametrize(
+    "stack", [stacks.PSYCOPG_POOL, stacks.ASYNCPG_POOL, stacks.SESSIONS[1]], ids=repr
+)
+def test_connections_return_to_their_pool_unwatched(db, stack):
+    async def body(order, tx):
+        if order.value == 2:
+            raise Reject("invalid")
+
+    async def main():
+        async with stack.database(db) as pool:
+            await Drill(pool).send("orders", 1).send("orders", 2).run_async(stack.service(body))
+            for _ in range(4):
+                await check_unwatched(stack, pool)
+
+    asyncio.run(main())
+
+
+def test_rejection_keeps_the_connection_of_asyncpg(db):
+    backends = set()
+
+    async def body(_, tx):
+        backends.add(tx.get_server_pid())
+        await tx.execute("INSERT INTO bills VALUES (1)")
+        raise Reject("invalid")
+
+    drill(db, stacks.ASYNCPG, body, range(6), {BILLS: ""})
+    assert len(backends) < 6
+
+
+@pytest.mark.parametrize("stack", [stacks.ASYNCPG, stacks.ASYNCPG_POOL], ids=repr)
+def test_call_of_asyncpg_that_is_awaited_in_a_later_attempt_fails(db, stack):
+    calls = []
+
+    async def body(_, tx):
+        while calls:
+            with pytest.raises(Error, match="transaction has ended"):
+                await calls.pop()
+        calls.append(tx.execute("INSERT INTO bills VALUES (1)"))
+
+    drill(db, stack, body, [1, 2], {BILLS: ""})
+    with pytest.raises(Error, match="transaction has ended"):
+        asyncio.run(calls.pop())
 
 
 def test_asyncpg_prepares_nothing_behind_a_pooler(db):
@@ -312,7 +535,7 @@ def test_each_message_of_a_transaction_has_its_own_session_and_callback(db, capl
             raise Reject("invalid")
 
     async def main():
-        settings = topic.settings(batch_wait="500ms")
+        settings = topic.settings(batch_wait="500ms", shares=True)
         async with consuming(stack.service(body, sessions, topic.name, **settings)):
             await asyncio.to_thread(db.has_committed, 6)
 

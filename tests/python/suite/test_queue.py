@@ -1,6 +1,7 @@
 """Queued writes. `tests/service` runs the contract with them."""
 
 import asyncio
+import time
 from contextlib import AsyncExitStack, suppress
 
 import psycopg
@@ -9,7 +10,8 @@ import tenure
 from tenure.testing import Drill
 
 import stacks
-from stacks import AUDIT, BILLS, resolve
+from stacks import AUDIT, BILLS, consuming, resolve
+from world import Topic
 
 ASYNC = [stacks.ASYNC_PSYCOPG, stacks.ASYNC_PSYCOPG_POOL, stacks.ASYNCPG, stacks.ASYNCPG_POOL]
 STACKS = [stacks.PSYCOPG, stacks.PSYCOPG_POOL, *ASYNC]
@@ -151,6 +153,54 @@ def test_timeout_around_a_query_does_not_lose_the_writes_before_it(db, stack):
 
     with pytest.raises(AssertionError, match="cancelled while it sent queued writes"):
         drill(db, stack, body)
+
+
+@pytest.mark.parametrize(
+    ("stack", "batches", "blocks"),
+    [
+        (stacks.PSYCOPG, False, True),
+        (stacks.PSYCOPG, True, True),
+        (stacks.ASYNCPG, False, True),
+        (stacks.ASYNCPG, True, False),
+        (stacks.ASYNC_PSYCOPG, True, False),
+    ],
+    ids=repr,
+)
+def test_slow_handler_that_queues_is_not_idle(db, stack, batches, blocks):
+    """Together, the records take longer than a transaction may be idle."""
+    topic, calls = Topic(), []
+    topic.produce(range(40))
+
+    async def body(argument, tx):
+        for order in argument if batches else [argument]:
+            calls.append(order.value)
+            tenure.queue(tx, insert(stack), [order.value])
+            time.sleep(0.1) if blocks else await asyncio.sleep(0.1)
+
+    async def main():
+        settings = topic.settings(batch_wait="500ms", shares=not batches)
+        async with consuming(stack.service(body, db.url, topic.name, batches, **settings)):
+            await asyncio.to_thread(db.has_committed, 40)
+
+    asyncio.run(main())
+    assert calls == db.column(BILLS) == list(range(40))
+
+
+@pytest.mark.parametrize("stack", [stacks.PSYCOPG, stacks.ASYNCPG], ids=repr)
+def test_handler_shares_transactions_once_it_has_queued(db, stack):
+    topic = Topic()
+    topic.produce(range(50))
+
+    async def body(order, tx):
+        tenure.queue(tx, insert(stack), [order.value])
+
+    async def main():
+        async with consuming(stack.service(body, db.url, topic.name, **topic.settings())):
+            await asyncio.to_thread(db.has_committed, 50)
+
+    asyncio.run(main())
+    assert db.column(BILLS) == list(range(50))
+    assert db.value("SELECT count(DISTINCT xmin::text) FROM bills") < 50
 
 
 @every_stack

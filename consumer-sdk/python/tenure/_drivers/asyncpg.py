@@ -8,6 +8,7 @@ import asyncpg
 
 from .._native import Settings
 from .._queue import Queue
+from .._wires import Rows
 from .._wires.asyncpg import AsyncpgWire, check_parameters, connect
 from .asyncpg_queue import AsyncpgQueue, Flushing
 from .base import Driver
@@ -17,12 +18,16 @@ from .url import connection_parameters
 
 
 class Asyncpg(Layered):
-    _discards_on_rollback = True
+    _wire: AsyncpgWire
+    _commits_in_script = True
 
     def __init__(self, acquire: Callable[[], Awaitable[Any]], pool: Any = None) -> None:
         super().__init__(AsyncpgWire, is_borrowed=pool is not None)
         self._acquire = acquire
         self._pool = pool
+
+    async def execute(self, sql: str) -> Rows:
+        return await self._wire.execute(sql if self._wire.in_transaction else f"BEGIN; {sql}")
 
     async def _connect(self) -> Any:
         connection = await self._acquire()
@@ -31,17 +36,19 @@ class Asyncpg(Layered):
         return connection
 
     async def _begin(self) -> None:
-        # Within this transaction, those of a handler are savepoints.
-        transaction = self._wire.raw.transaction()
-        await transaction.start()
+        # This makes a handler's transactions savepoints, without the round trip of `start`.
+        connection = self._wire.connection
+        connection._top_xact = connection.transaction()
+        self._transaction.push_async_exit(self._end)
 
-        async def end(error_type: object, *_: object) -> None:
-            if not error_type:
-                await transaction.commit()
-            elif not self._wire.is_closed:
-                await transaction.rollback()
+        if not self._attempt:
+            await self._wire.execute("BEGIN")
 
-        self._transaction.push_async_exit(end)
+    async def _end(self, error_type: object, *_: object) -> None:
+        wire = self._wire
+        wire.connection._top_xact = None
+        if wire.in_transaction and not wire.is_closed:
+            await wire.execute("ROLLBACK" if error_type else "COMMIT")
 
     def _new_queue(self) -> Queue:
         return AsyncpgQueue(self._wire.raw)

@@ -15,6 +15,12 @@ class AsyncpgQueue(Queue):
     def __init__(self, raw: Any) -> None:
         super().__init__(is_async=True)
         self._raw = raw
+        # The number of the handler's calls of asyncpg that have not returned.
+        self.running_count = 0
+
+    @property
+    def _is_connection_busy(self) -> bool:
+        return self.running_count > 0
 
     def add(self, write: Write) -> None:
         if isinstance(write.parameters, Mapping):
@@ -40,12 +46,20 @@ class Flushing(Guarded):
         return self._after_flush(result) if inspect.iscoroutine(result) else self._wrap(result)
 
     async def _after_flush(self, call: Awaitable[Any]) -> Any:
+        attempt = self._tenure_attempt
         try:
-            await self._tenure_attempt.queue.flush()
+            await attempt.queue.flush()
+            # The call may have been created long before it is awaited.
+            attempt.check()
         except BaseException:
             getattr(call, "close", lambda: None)()
             raise
-        return self._wrap(await call)
+
+        attempt.queue.running_count += 1
+        try:
+            return self._wrap(await call)
+        finally:
+            attempt.queue.running_count -= 1
 
     def _wrap(self, result: object) -> Any:
         attempt: Attempt = self._tenure_attempt

@@ -1,9 +1,9 @@
 """What a lane needs from a database driver."""
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from typing import Any, NamedTuple, Protocol
 
-from .._errors import Diagnosis
+from .._errors import Diagnosis, StatementError
 from .._queue import Queue
 from .._wires import Rows
 
@@ -18,6 +18,11 @@ class Connection(Protocol):
         """The queued writes of the open transaction, if the driver supports them."""
         return None
 
+    @property
+    def errors(self) -> Collection[StatementError]:
+        """The errors of statements since `start_call`, including those that were caught."""
+        return ()
+
     async def run(self, sql: str) -> Rows:
         """Runs statements and commits."""
 
@@ -27,6 +32,13 @@ class Connection(Protocol):
     async def execute(self, sql: str) -> Rows:
         """Runs statements in the open transaction. Only SQLite must return the rows."""
 
+    def start_call(self, is_shared: bool) -> None:
+        """Runs before the middleware of each handler call.
+
+        `is_shared` is False if the call is the only one of its transaction.
+        """
+        return None
+
     async def before_handler(self) -> object:
         """Returns the handler's second argument, which is unusable after the transaction."""
 
@@ -35,6 +47,10 @@ class Connection(Protocol):
 
         Returns what the user's code wants to run after the commit.
         """
+
+    def end_call(self, callbacks: list[Callback]) -> list[Callback]:
+        """Runs after the middleware of a call that succeeded. Returns all its commit callbacks."""
+        return callbacks
 
     async def commit(self, sql: str) -> None:
         """Runs statements in the open transaction and commits."""

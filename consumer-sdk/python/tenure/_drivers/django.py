@@ -1,24 +1,29 @@
 """Django's ORM on PostgreSQL or SQLite. Each lane's thread has its own connections."""
 
 import asyncio
+import logging
 import re
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
 from asgiref.sync import sync_to_async
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 
+from .._log import log
 from .._native import Error
-from .._wires import Wire, wire_of
+from .._wires import Rows, Wire, wire_of
 from .base import Callback, Driver
+from .django_tenancy import Tenancy
 from .layered import Attempt, Layered
 
 WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE|TRUNCATE)\b", re.IGNORECASE)
 
-# Does what a commit would do to deferred constraints, and then restores the mode of each one.
-CHECK_CONSTRAINTS = """DO $$ DECLARE immediate text; BEGIN
+# Does what a commit would do to deferred constraints.
+CHECK_CONSTRAINTS = "SET CONSTRAINTS ALL IMMEDIATE"
+
+# Also restores the mode of each one, for the next call.
+CHECK_AND_RESTORE = """DO $$ DECLARE immediate text; BEGIN
     SET CONSTRAINTS ALL IMMEDIATE;
     SET CONSTRAINTS ALL DEFERRED;
     SELECT string_agg(connamespace::regnamespace || '.' || quote_ident(conname), ',') INTO immediate
@@ -30,79 +35,178 @@ END $$"""
 
 
 class Django(Layered):
-    def __init__(self, alias: str, wire_type: type[Wire]) -> None:
+    _commits_in_script = True
+
+    def __init__(self, alias: str, wire_type: type[Wire], reported: set[str]) -> None:
         super().__init__(wire_type, is_borrowed=True)
         self._alias = alias
+        # The other aliases whose reads any lane has reported.
+        self._reported = reported
         self._database: Any = None
+        self._others: list[Any] = []
+        self._tenancy: Tenancy | None = None
+        self._is_shared = False
+
+    async def execute(self, sql: str) -> Rows:
+        try:
+            return await super().execute(sql)
+        finally:
+            # The statements may have restored the `search_path`.
+            if self._tenancy:
+                self._tenancy.forget_path()
+
+    def start_call(self, is_shared: bool) -> None:
+        super().start_call(is_shared)
+        self._is_shared = is_shared
+        for each in self._database, *self._others:
+            each.queries_log.clear()
+
+        if self._tenancy:
+            self._tenancy.start_call()
 
     async def after_handler(self) -> Callback | None:
         database = self._database
-        if database.closed_in_transaction:
-            raise Error(
-                "a handler must not end its transaction: "
-                "remove close() or close_old_connections(), because Tenure manages the connection"
-            )
+        self._check_block()
+        await super().after_handler()
+        if self._tenancy:
+            self._tenancy.after_handler()
+
+        # Django defers every foreign key. At the commit, middleware could not reject the record.
+        if self._wire.store == "postgres":
+            with database.wrap_database_errors:
+                await self._wire.execute(
+                    CHECK_AND_RESTORE if self._is_shared else CHECK_CONSTRAINTS
+                )
+        return None
+
+    def end_call(self, callbacks: list[Callback]) -> list[Callback]:
+        self._check_block()
+        hooks, self._database.run_on_commit = self._database.run_on_commit, []
+        if hooks:
+            callbacks = [partial(self._run_hooks, hooks), *callbacks]
+        return list(map(self._tenancy.bind, callbacks)) if self._tenancy else callbacks
+
+    def _check_block(self) -> None:
         # `atomic` would roll back without an error.
-        if database.needs_rollback or len(database.atomic_blocks) != 1:
+        if self._database.needs_rollback or len(self._database.atomic_blocks) != 1:
             raise Error(
                 "a handler must not end its transaction or ignore a database error: "
                 "put that code in a nested atomic() block"
             )
-        await super().after_handler()
 
-        # Django defers every foreign key. At the commit, middleware could not reject the record.
-        if database.vendor == "postgresql":
-            with database.wrap_database_errors:
-                await self.execute(CHECK_CONSTRAINTS)
-
-        callbacks, database.run_on_commit = database.run_on_commit, []
-        return partial(self._run_callbacks, callbacks) if callbacks else None
-
-    async def _run_callbacks(self, callbacks: list[object]) -> None:
-        self._database.run_on_commit = callbacks
+    async def _run_hooks(self, hooks: list[object]) -> None:
+        self._database.run_on_commit = hooks
         self._database.run_and_clear_commit_hooks()
 
     async def _connect(self) -> Any:
-        self._database = connections[self._alias]
-        self._checkout.callback(_release_connections)
-        self._database.ensure_connection()
-        if self._database.vendor == "sqlite":
-            self._database.transaction_mode = "IMMEDIATE"
-        return self._database.connection
+        if self._database is None:
+            self._others = [each for each in connections.all() if each.alias != self._alias]
+            self._database = connections[self._alias]
+
+        database = self._database
+        self._checkout.callback(_release, [database, *self._others])
+        database.ensure_connection()
+        if database.vendor == "sqlite":
+            database.transaction_mode = "IMMEDIATE"
+
+        if self._tenancy is None and Tenancy.applies_to(database):
+            self._tenancy = Tenancy(database)
+        return database.connection
 
     async def _begin(self) -> None:
         self._transaction.enter_context(transaction.atomic(self._alias))
+        self._transaction.callback(self._remove_guards)
 
-        wrappers = self._transaction.enter_context(ExitStack())
-        for other in connections.all():
-            if other is not self._database:
-                wrappers.enter_context(other.execute_wrapper(self._refuse_writes))
+        # Code from a plain loop closes or renews its connection out of habit.
+        vars(self._database).update(GUARDS)
+        for other in self._others:
+            other.execute_wrappers.append(self._guard_other)
+            other.close_if_unusable_or_obsolete = partial(_close_if_unusable, other)
+
+    def _remove_guards(self) -> None:
+        for name in GUARDS:
+            vars(self._database).pop(name, None)
+        for other in self._others:
+            other.execute_wrappers.remove(self._guard_other)
+            del other.close_if_unusable_or_obsolete
 
     async def _argument(self, attempt: Attempt) -> object:
         return self._database
 
-    async def _invalidate(self) -> None:
-        self._database.close()
+    async def _unwind(self) -> None:
+        if self._tenancy:
+            self._tenancy.forget_path()
+        await super()._unwind()
 
-    def _refuse_writes(
+    async def _invalidate(self) -> None:
+        # Bypasses the guard.
+        type(self._database).close(self._database)
+
+    def _guard_other(
         self, execute: Callable[..., Any], sql: str, params: Any, many: bool, context: Any
     ) -> Any:
+        alias = context["connection"].alias
         if WRITE.match(str(sql)):
             raise Error(
-                f"the handler writes to the database {context['connection'].alias!r}, but only "
+                f"the handler writes to the database {alias!r}, but only "
                 f"{self._alias!r} is fenced: use a `before` step or on_commit()"
             )
+
+        if self._is_shared and alias not in self._reported:
+            self._reported.add(alias)
+            log(logging.WARNING, _describe_read(alias, self._alias), {})
         return execute(sql, params, many, context)
 
 
+def _keep_open() -> None:
+    pass
+
+
+def _close_if_unusable(database: Any) -> None:
+    database.close_at = None
+    type(database).close_if_unusable_or_obsolete(database)
+
+
+def _refuse_to_connect() -> NoReturn:
+    raise Error(
+        "a handler must not end its transaction: remove the code that reconnects, "
+        "because Tenure manages the connection"
+    )
+
+
+# Replace the methods of the fenced connection during a transaction.
+GUARDS = {
+    "close": _keep_open,
+    "close_if_unusable_or_obsolete": _keep_open,
+    "connect": _refuse_to_connect,
+}
+
+
+def _describe_read(alias: str, fenced: str) -> str:
+    routers = [type(each).__name__ for each in router.routers if hasattr(each, "db_for_read")]
+    route = f" (routers: {', '.join(routers)})" if routers else ""
+    return (
+        f"a handler reads from the database {alias!r}{route}, which cannot see what earlier "
+        f"messages of its shared transaction wrote to {fenced!r}: read from {fenced!r}, "
+        "or give each message its own transaction"
+    )
+
+
 def _release_connections() -> None:
+    _release(connections.all(initialized_only=True))
+
+
+def _release(databases: Iterable[Any]) -> None:
     """Does what the end of a request does, but keeps connections whatever `CONN_MAX_AGE` is."""
-    for each in connections.all(initialized_only=True):
+    for each in databases:
+        each.queries_log.clear()
         if each.connection is None:
             continue
+
         if getattr(each, "pool", None) or (each.errors_occurred and not each.is_usable()):
             each.close()
-        each.errors_occurred = False
+        # Without an age limit, close_old_connections() keeps it too.
+        each.errors_occurred, each.close_at = False, None
 
 
 async def _where_the_orm_runs(function: Callable[[], None]) -> None:
@@ -131,7 +235,7 @@ def driver(alias: object) -> Driver:
     pool = getattr(database, "pool", None)
     return Driver(
         "sqlite" if library == "sqlite" else "postgres-pool" if pool else "postgres",
-        partial(Django, alias, wire_of(library)),
+        partial(Django, alias, wire_of(library), set()),
         pool.max_size if pool else None,
         after_user_code=partial(_where_the_orm_runs, _release_connections),
         after_lane=partial(_where_the_orm_runs, connections.close_all),

@@ -1,10 +1,11 @@
 """The life cycle of a connection that a library, a pool or an ORM manages."""
 
 from abc import abstractmethod
+from collections.abc import Collection
 from contextlib import AsyncExitStack
 from typing import Any
 
-from .._errors import Diagnosis
+from .._errors import Diagnosis, StatementError
 from .._log import logger
 from .._native import Error
 from .._queue import Queue
@@ -20,7 +21,7 @@ class Attempt:
     def __init__(self, wire: Wire, queue: Queue | None) -> None:
         self.has_ended = False
         self.queue = queue
-        self._wire = wire
+        self.wire = wire
 
     def check_running(self) -> None:
         if self.has_ended:
@@ -32,7 +33,7 @@ class Attempt:
     def check(self) -> None:
         """Also fails after a `ROLLBACK`, where the next statement would commit without a fence."""
         self.check_running()
-        if not self._wire.in_transaction:
+        if not self.wire.in_transaction:
             raise Error(ENDED_BY_HANDLER)
 
 
@@ -61,6 +62,8 @@ class Layered(Connection):
 
     # Set where a task that a handler has left behind could get a statement past the rollback.
     _discards_on_rollback = False
+    # Set where the library runs none of the user's code before its commit, which may then be early.
+    _commits_in_script = False
 
     def __init__(self, wire_type: type[Wire], is_borrowed: bool) -> None:
         self._wire_type = wire_type
@@ -97,6 +100,10 @@ class Layered(Connection):
         return self._attempt.queue if self._attempt else None
 
     @property
+    def errors(self) -> Collection[StatementError]:
+        return self._connected.errors.values() if self._connected else ()
+
+    @property
     def _wire(self) -> Wire:
         assert self._connected, "Rust opens a transaction first"
         return self._connected
@@ -125,6 +132,9 @@ class Layered(Connection):
     async def execute(self, sql: str) -> Rows:
         return await self._wire.execute(sql)
 
+    def start_call(self, is_shared: bool) -> None:
+        self._wire.errors.clear()
+
     async def before_handler(self) -> object:
         assert self._attempt, "Rust opens a transaction first"
         if queue := self._attempt.queue:
@@ -139,7 +149,8 @@ class Layered(Connection):
 
     async def commit(self, sql: str) -> None:
         self._end_attempt()
-        await self.execute(sql)
+        is_in_script = self._commits_in_script and self._wire.commits_in_script
+        await self.execute(f"{sql}; COMMIT" if is_in_script else sql)
         await self._wire.unprotect()
         await self._transaction.aclose()
 
@@ -156,7 +167,7 @@ class Layered(Connection):
         had_handlers = self._end_attempt()
         if self._wire.store == "sqlite" and not had_handlers:
             return await self._wire.discard()
-        if had_handlers and self._discards_on_rollback:
+        if had_handlers and (self._discards_on_rollback or (self.queue and self.queue.is_busy)):
             return await self.close()
 
         await self._wire.unprotect()
@@ -192,6 +203,8 @@ class Layered(Connection):
         try:
             await self._wire.adapt_to_pooler()
             await self._configure()
+            if not self._wire.is_closed:
+                self._wire.watch()
         except BaseException:
             # It may still be in autocommit mode.
             await self.close()

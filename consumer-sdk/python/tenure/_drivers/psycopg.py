@@ -1,32 +1,37 @@
 """PostgreSQL through psycopg 3."""
 
 import inspect
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from functools import cache, partial
 from typing import Any, NoReturn
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
-from psycopg.pq import ExecStatus
 
 from .._native import Error, Settings
 from .._queue import Queue
-from .._wires import Rows, resolve
+from .._wires import resolve
 from .._wires.psycopg import PsycopgWire
 from .base import Driver
 from .hosts import Hosts
-from .layered import Attempt, Guarded, Layered, enter
+from .layered import Attempt, Guarded, Layered
 from .psycopg_queue import PsycopgQueue
 from .url import connection_parameters
 
 
 class Psycopg(Layered):
-    _wire: PsycopgWire
+    _commits_in_script = True
 
-    def __init__(self, acquire: Callable[[], Any], pool: Any = None) -> None:
+    def __init__(self, is_async: bool, acquire: Callable[[], Any], pool: Any = None) -> None:
         super().__init__(PsycopgWire, is_borrowed=pool is not None)
+        self._is_async = is_async
         self._acquire = acquire
         self._pool = pool
+
+    async def commit(self, sql: str) -> None:
+        if self._wire.raw._num_transactions:
+            raise Error("the handler has left a task or a thread inside `tx.transaction()`")
+        await super().commit(sql)
 
     async def _connect(self) -> Any:
         connection = await resolve(self._acquire())
@@ -38,8 +43,17 @@ class Psycopg(Layered):
             await resolve(connection.set_autocommit(False))
         return connection
 
+    async def _begin(self) -> None:
+        """The first statement opens the transaction."""
+        self._transaction.push_async_exit(self._end)
+
+    async def _end(self, error_type: object, *_: object) -> None:
+        raw = self._wire.raw
+        if self._wire.in_transaction and not raw.closed:
+            await resolve(raw.rollback() if error_type else raw.commit())
+
     def _new_queue(self) -> Queue:
-        return PsycopgQueue(self._wire.raw, isinstance(self, AsyncPsycopg))
+        return PsycopgQueue(self._wire.raw, self._is_async)
 
     async def _argument(self, attempt: Attempt) -> object:
         raw = self._wire.raw
@@ -60,42 +74,6 @@ class Psycopg(Layered):
             await resolve(self._pool.putconn(connection))
 
 
-class AsyncPsycopg(Psycopg):
-    async def _begin(self) -> None:
-        await enter(self._transaction, self._wire.raw.transaction())
-
-
-class SyncPsycopg(Psycopg):
-    """Sends BEGIN and COMMIT with the fence's statements, which halves their round trips."""
-
-    async def execute(self, sql: str) -> Rows:
-        raw = self._wire.raw
-        if not self._wire.in_transaction:
-            level = raw.isolation_level
-            mode = f" ISOLATION LEVEL {level.name.replace('_', ' ')}" if level else ""
-            sql = f"BEGIN{mode}; {sql}"
-
-        async with self._wire.exclusive() as is_exclusive:
-            if not is_exclusive:
-                raise Error("the handler has left a statement, a stream or a thread running")
-            result = raw.pgconn.exec_(sql.encode(raw.info.encoding))
-
-        if result.status not in (ExecStatus.COMMAND_OK, ExecStatus.TUPLES_OK):
-            raise psycopg.errors.error_from_result(result, raw.info.encoding)
-        return []
-
-    async def commit(self, sql: str) -> None:
-        await super().commit(f"{sql}; COMMIT")
-
-    async def _begin(self) -> None:
-        self._transaction.push(self._end)
-
-    def _end(self, error_type: object, *_: object) -> None:
-        raw = self._wire.raw
-        if self._wire.in_transaction and not raw.closed:
-            raw.rollback() if error_type else raw.commit()
-
-
 @cache
 def _view_class(base: Any) -> Any:
     """A connection that shares the state of another one, for one attempt.
@@ -103,11 +81,12 @@ def _view_class(base: Any) -> Any:
     Its cursors and transactions refer to it, and all their I/O passes through `wait`.
     """
 
-    def wait(self: Any, operation: Generator[Any, Any, Any], *rest: Any, **options: Any) -> Any:
+    def wait(self: Any) -> Any:
         self._tenure_attempt.check_running()
-        return base.wait(self, operation, *rest, **options)
+        return self._tenure_attempt.wire.raw.wait
 
-    members = {"wait": wait, "commit": _refuse, "rollback": _refuse, "close": _refuse}
+    # Only a property takes precedence over the wire's `wait` in the shared state.
+    members = {"wait": property(wait), "commit": _refuse, "rollback": _refuse, "close": _refuse}
     return type(
         base.__name__,
         (base,),
@@ -132,7 +111,7 @@ def hosts_of(settings: Settings, is_async: bool, options: dict[str, Any]) -> Hos
 
 
 def driver(is_async: bool, pool: Any, settings: Settings) -> Driver:
-    adapter = AsyncPsycopg if is_async else SyncPsycopg
+    adapter = partial(Psycopg, is_async)
     if pool is None:
         return Driver("postgres", partial(adapter, hosts_of(settings, is_async, {}).connect))
 

@@ -18,6 +18,10 @@ class PsycopgQueue(Queue):
         self._raw = raw
         self._lock: Any = None
 
+    @property
+    def _is_connection_busy(self) -> bool:
+        return bool(self._raw.lock.locked())
+
     def add(self, write: Write) -> None:
         if self._lock is None:
             self._lock = self._raw.lock
@@ -25,6 +29,7 @@ class PsycopgQueue(Queue):
         super().add(write)
 
     def close(self) -> None:
+        super().close()
         if self._lock is not None:
             self._raw.lock, self._lock = self._lock, None
 

@@ -2,19 +2,18 @@
 
 import inspect
 import sys
+import time
 from abc import ABC, abstractmethod
 from importlib import import_module
 from typing import Any, ClassVar, Literal
 
-from .._errors import Diagnosis, causes
+from .._errors import Diagnosis, StatementError, causes
+from .._native import decisive
 
 Library = Literal["asyncpg", "psycopg", "psycopg2", "sqlite"]
 Rows = list[list[str | None]]
 
 CONNECTION_FAILURE = "08006"
-
-# Classes of SQLSTATE.
-OUTAGES = "08", "40", "53", "55", "57", "58"
 
 POSTGRES_LIBRARIES: list[Library] = ["asyncpg", "psycopg", "psycopg2"]
 
@@ -27,10 +26,14 @@ class Wire(ABC):
     """With a synchronous library, the coroutines block and never suspend."""
 
     store: ClassVar[Literal["postgres", "sqlite"]] = "postgres"
+    # Whether the library notices a `COMMIT` at the end of a script.
+    commits_in_script: ClassVar[bool] = False
 
     def __init__(self, raw: Any) -> None:
         self.raw = raw
         self.is_interrupted = False
+        # For each SQLSTATE, the statement that ran longest.
+        self.errors: dict[str, StatementError] = {}
 
     @property
     @abstractmethod
@@ -47,6 +50,18 @@ class Wire(ABC):
     async def execute(self, sql: str) -> Rows:
         """Runs statements. Only SQLite must return the rows."""
         return await self.query(sql)
+
+    def watch(self) -> None:  # noqa: B027
+        """Passes the error of every statement to `note_error`, until `detach`."""
+
+    def note_error(self, error: Exception, started: float) -> None:
+        """`started` is the monotonic time at which the statement was sent."""
+        seconds, diagnosis = time.monotonic() - started, self.diagnosis(error)
+        if not diagnosis or not (code := diagnosis.code):
+            return
+
+        if code not in self.errors or self.errors[code].seconds < seconds:
+            self.errors[code] = StatementError(code, seconds, error)
 
     async def adapt_to_pooler(self) -> None:  # noqa: B027
         """Stops the reuse of prepared statements behind a pooler, or refuses the connection.
@@ -81,7 +96,7 @@ class Wire(ABC):
         """Ends the transaction, even while another task or thread uses the connection."""
 
     def detach(self) -> None:  # noqa: B027
-        """Frees what the wire holds beside the connection."""
+        """Frees what the wire holds, and undoes its changes to the connection."""
 
     @staticmethod
     @abstractmethod
@@ -101,8 +116,7 @@ def diagnose(error: BaseException, store: str) -> Diagnosis | None:
     wires = [wire_of("sqlite")] if store == "sqlite" else map(wire_of, libraries)
 
     found = [each for wire in wires for each in map(wire.diagnosis, causes(error)) if each]
-    # An outage takes precedence, so that it never makes a dead letter.
-    return min(found, key=lambda each: not (each.code or "").startswith(OUTAGES), default=None)
+    return found[decisive([*found])] if found else None
 
 
 async def resolve(result: Any) -> Any:

@@ -15,6 +15,7 @@ import asyncpg
 from .._errors import Diagnosis
 from .._native import Error
 from . import CONNECTION_FAILURE, Rows, Wire
+from .asyncpg_protocol import WatchedProtocol
 from .script import split
 
 COPY_ESCAPES = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
@@ -44,6 +45,13 @@ OWN_PARAMETERS = {"host", "port", "connect_timeout", "load_balance_hosts", "keep
 
 
 class AsyncpgWire(Wire):
+    commits_in_script = True
+
+    def __init__(self, raw: Any) -> None:
+        super().__init__(raw)
+        # Without the proxy of a pool.
+        self.connection = getattr(raw, "_con", raw)
+
     @property
     def in_transaction(self) -> bool:
         return self.is_closed or self.raw.is_in_transaction()
@@ -71,6 +79,15 @@ class AsyncpgWire(Wire):
         if sql.strip():
             await self.raw.execute(sql)
         return []
+
+    def watch(self) -> None:
+        """asyncpg's query loggers miss prepared statements, cursors and `COPY`."""
+        self.connection._protocol = WatchedProtocol(self.connection._protocol, self.note_error)
+
+    def detach(self) -> None:
+        # A connection that has been terminated has no protocol.
+        if isinstance(protocol := self.connection._protocol, WatchedProtocol):
+            self.connection._protocol = protocol.target
 
     async def adapt_to_pooler(self) -> None:
         """asyncpg cannot turn off the cache of an open connection."""

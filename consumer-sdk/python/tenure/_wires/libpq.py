@@ -22,13 +22,8 @@ class LibpqWire(Wire):
     def __init__(self, raw: Any) -> None:
         super().__init__(raw)
         self._socket_lock = threading.Lock()
-
         # A duplicate, because libpq may close its descriptor at any time.
-        self._socket: socket.socket | None = None
-        if not raw.closed:
-            self._socket = socket.socket(fileno=os.dup(raw.fileno()))
-            # socket.setdefaulttimeout() must not change the mode that libpq has set.
-            self._socket.setblocking(False)
+        self._descriptor = None if raw.closed else os.dup(raw.fileno())
 
     @property
     def is_closed(self) -> bool:
@@ -36,15 +31,21 @@ class LibpqWire(Wire):
 
     def interrupt(self) -> None:
         with self._socket_lock, suppress(OSError):
-            if self._socket:
-                self.is_interrupted = True
-                self._socket.shutdown(socket.SHUT_RDWR)
+            if self._descriptor is None:
+                return
+
+            self.is_interrupted = True
+            endpoint = socket.socket(fileno=self._descriptor)
+            try:
+                endpoint.shutdown(socket.SHUT_RDWR)
+            finally:
+                endpoint.detach()
 
     def detach(self) -> None:
         with self._socket_lock:
-            if self._socket:
-                self._socket.close()
-            self._socket = None
+            descriptor, self._descriptor = self._descriptor, None
+            if descriptor is not None:
+                os.close(descriptor)
 
 
 def connection_failure(error: BaseException) -> Diagnosis:

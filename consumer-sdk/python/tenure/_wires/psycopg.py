@@ -1,31 +1,43 @@
 """psycopg 3, synchronous or not."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Generator
 from contextlib import asynccontextmanager, suppress
+from time import monotonic
 from typing import Any
 
 import psycopg
-from psycopg.pq import TransactionStatus
+from psycopg import generators
+from psycopg.pq import ExecStatus, TransactionStatus
 
 from .._errors import Diagnosis
+from .._native import Error
 from . import Rows, resolve
 from .libpq import LibpqWire, connection_failure
 
 # How long to wait for a statement that a handler has left running in another task or thread.
 LOCK_SECONDS = 1.0
 
+IDLE, ACTIVE = TransactionStatus.IDLE, TransactionStatus.ACTIVE
+SUCCESSES = ExecStatus.COMMAND_OK, ExecStatus.TUPLES_OK, ExecStatus.EMPTY_QUERY
+
 
 class PsycopgWire(LibpqWire):
+    commits_in_script = True
+
     def __init__(self, raw: Any) -> None:
         super().__init__(raw)
         # Queued writes replace the attribute for one transaction.
         self._lock = raw.lock
+        self._is_async = isinstance(raw.lock, asyncio.Lock)
         self._replaced_threshold: int | None = None
+        # `watch` replaces the method.
+        self._wait = raw.wait
+        self._statement_started = 0.0
 
     @property
     def in_transaction(self) -> bool:
-        return bool(self.raw.pgconn.transaction_status != TransactionStatus.IDLE)
+        return bool(self.raw.pgconn.transaction_status != IDLE)
 
     async def query(self, sql: str) -> Rows:
         cursor = await resolve(self.raw.execute(sql, prepare=False))
@@ -36,20 +48,74 @@ class PsycopgWire(LibpqWire):
             rows += _rows(cursor.pgresult, encoding)
         return rows
 
+    async def execute(self, sql: str) -> Rows:
+        """Sends `BEGIN` with the statements, where psycopg would spend a round trip on it."""
+        raw = self.raw
+        if not self.in_transaction:
+            level = raw.isolation_level
+            mode = f" ISOLATION LEVEL {level.name.replace('_', ' ')}" if level else ""
+            sql = f"BEGIN{mode}; {sql}"
+
+        # Every client encoding includes ASCII.
+        script = sql.encode() if sql.isascii() else sql.encode(raw.info.encoding)
+        if self._is_async:
+            async with self._lock:
+                results = await self._wait(_execution(raw.pgconn, script))
+        else:
+            results = [self._execute_blocking(script)]
+
+        for result in results:
+            if result.status not in SUCCESSES:
+                raise psycopg.errors.error_from_result(result, raw.info.encoding)
+        return []
+
+    def _execute_blocking(self, script: bytes) -> Any:
+        if not self._lock.acquire(timeout=LOCK_SECONDS):
+            raise Error("the handler has left a statement, a stream or a thread running")
+        try:
+            return self.raw.pgconn.exec_(script)
+        finally:
+            self._lock.release()
+
+    def watch(self) -> None:
+        """Cursors, pipelines and `COPY` all do their I/O through the connection's `wait`."""
+        self.raw.wait = self._watched_async if self._is_async else self._watched
+
+    def _watched(self, *arguments: Any, **options: Any) -> Any:
+        self._note_start()
+        try:
+            return self._wait(*arguments, **options)
+        except psycopg.Error as error:
+            self.note_error(error, self._statement_started)
+            raise
+
+    async def _watched_async(self, *arguments: Any, **options: Any) -> Any:
+        self._note_start()
+        try:
+            return await self._wait(*arguments, **options)
+        except psycopg.Error as error:
+            self.note_error(error, self._statement_started)
+            raise
+
+    def _note_start(self) -> None:
+        # A stream, a pipeline or a `COPY` waits several times.
+        if self.raw.pgconn.transaction_status != ACTIVE:
+            self._statement_started = monotonic()
+
     async def discard(self) -> None:
         if self._lock.locked():
             self.interrupt()
 
         # Freeing the connection under a running statement would crash the interpreter.
-        async with self.exclusive():
+        async with self._exclusive():
             # With a pool's `close_returns`, close() would keep the connection.
             self.raw.pgconn.finish()
 
     @asynccontextmanager
-    async def exclusive(self) -> AsyncIterator[bool]:
-        """Holds the connection's lock. Yields False if it is not released in time."""
+    async def _exclusive(self) -> AsyncIterator[None]:
+        """Holds the connection's lock, unless it is not released in time."""
         lock, is_held = self._lock, False
-        if isinstance(lock, asyncio.Lock):
+        if self._is_async:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOCK_SECONDS):
                     is_held = await lock.acquire()
@@ -57,7 +123,7 @@ class PsycopgWire(LibpqWire):
             is_held = lock.acquire(timeout=LOCK_SECONDS)
 
         try:
-            yield is_held
+            yield
         finally:
             if is_held:
                 lock.release()
@@ -76,6 +142,8 @@ class PsycopgWire(LibpqWire):
         return backend_id
 
     def detach(self) -> None:
+        with suppress(AttributeError):
+            del self.raw.wait
         if self._replaced_threshold is not None:
             self.raw.prepare_threshold = self._replaced_threshold
         super().detach()
@@ -85,6 +153,11 @@ class PsycopgWire(LibpqWire):
         if isinstance(error, psycopg.Error) and error.sqlstate:
             return Diagnosis(error.sqlstate, error.diag.message_detail, error.diag.source_function)
         return connection_failure(error) if isinstance(error, psycopg.OperationalError) else None
+
+
+def _execution(pgconn: Any, script: bytes) -> Generator[Any, Any, Any]:
+    pgconn.send_query(script)
+    return (yield from generators.execute(pgconn))
 
 
 def _rows(result: Any, encoding: str) -> Rows:

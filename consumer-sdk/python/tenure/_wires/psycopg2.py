@@ -1,5 +1,8 @@
 """psycopg2, which only SQLAlchemy and Django use."""
 
+from collections.abc import Callable
+from functools import cache
+from time import monotonic
 from typing import Any
 
 import psycopg2
@@ -10,8 +13,22 @@ from . import Rows
 from .libpq import LibpqWire, connection_failure
 from .script import split
 
+# The methods of a cursor that send statements. Only a named cursor does so to fetch.
+SENDING = (
+    *("execute", "executemany", "callproc", "copy_expert", "copy_from", "copy_to"),
+    *("fetchone", "fetchmany", "fetchall", "scroll", "__next__"),
+)
+
+# By connection, which takes no attributes.
+_WATCHERS: dict[object, "Psycopg2Wire"] = {}
+
 
 class Psycopg2Wire(LibpqWire):
+    def __init__(self, raw: Any) -> None:
+        super().__init__(raw)
+        self._watched: Any = None
+        self._replaced_factory = raw.cursor_factory
+
     @property
     def in_transaction(self) -> bool:
         return bool(self.raw.get_transaction_status() != extensions.TRANSACTION_STATUS_IDLE)
@@ -36,6 +53,20 @@ class Psycopg2Wire(LibpqWire):
                 cursor.execute(sql)
         return []
 
+    def watch(self) -> None:
+        """A cursor with a `cursor_factory` of its own is not watched."""
+        # The cursor also shows what is behind the proxy of a tracing library.
+        with self.raw.cursor() as cursor:
+            self._watched, kind = cursor.connection, cursor.__class__
+
+        _WATCHERS[self._watched] = self
+        self._watched.cursor_factory = _watched_class(kind)
+
+    def detach(self) -> None:
+        if _WATCHERS.pop(self._watched, None):
+            self._watched.cursor_factory = self._replaced_factory
+        super().detach()
+
     async def discard(self) -> None:
         self.raw.close()
 
@@ -47,6 +78,24 @@ class Psycopg2Wire(LibpqWire):
 
     def _cursor(self) -> Any:
         return self.raw.cursor(cursor_factory=extensions.cursor)
+
+
+@cache
+def _watched_class(base: Any) -> type:
+    return type(base.__name__, (base,), {name: _watched(getattr(base, name)) for name in SENDING})
+
+
+def _watched(method: Callable[..., Any]) -> Callable[..., Any]:
+    def watched(cursor: Any, /, *arguments: Any, **options: Any) -> Any:
+        started = monotonic()
+        try:
+            return method(cursor, *arguments, **options)
+        except psycopg2.Error as error:
+            if wire := _WATCHERS.get(cursor.connection):
+                wire.note_error(error, started)
+            raise
+
+    return watched
 
 
 def _unchanged(text: Any, _cursor: object) -> Any:

@@ -1,0 +1,48 @@
+"""Observes the errors of an asyncpg connection."""
+
+from collections.abc import Awaitable, Callable
+from time import monotonic
+from typing import Any
+
+import asyncpg
+
+
+def _watched(name: str) -> Callable[..., Awaitable[Any]]:
+    async def watched(self: "WatchedProtocol", /, *arguments: Any, **options: Any) -> Any:
+        started, self.prepared_at = self.prepared_at or monotonic(), None
+        try:
+            result = await getattr(self.target, name)(*arguments, **options)
+        except asyncpg.PostgresError as error:
+            self.note_error(error, started)
+            raise
+
+        # The server's timeout runs from the preparation to the end of the next execution.
+        if name == "prepare":
+            self.prepared_at = started
+        return result
+
+    return watched
+
+
+class WatchedProtocol:
+    """Stands for the object through which a connection, its statements and its cursors do I/O."""
+
+    def __init__(self, target: Any, note_error: Callable[[Exception, float], None]) -> None:
+        self.target = target
+        self.note_error = note_error
+        self.prepared_at: float | None = None
+        # Called for each statement, and `__getattr__` is slow.
+        self.is_connected = target.is_connected
+        self.is_in_transaction = target.is_in_transaction
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.target, name)
+
+    query = _watched("query")
+    prepare = _watched("prepare")
+    bind = _watched("bind")
+    execute = _watched("execute")
+    bind_execute = _watched("bind_execute")
+    bind_execute_many = _watched("bind_execute_many")
+    copy_in = _watched("copy_in")
+    copy_out = _watched("copy_out")

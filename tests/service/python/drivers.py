@@ -85,6 +85,37 @@ def sqlalchemy_asyncpg():
     return sqlalchemy_async("asyncpg")
 
 
+def scoped_session():
+    from sqlalchemy import orm
+
+    driver = sqlalchemy()
+    return _through(orm.scoped_session(orm.sessionmaker(driver.database)), driver)
+
+
+def async_scoped_session():
+    from asyncio import current_task
+
+    from sqlalchemy.ext import asyncio as orm
+
+    driver = sqlalchemy_async()
+    sessions = orm.async_sessionmaker(driver.database)
+    return _through(orm.async_scoped_session(sessions, current_task), driver)
+
+
+def flask_sqlalchemy():
+    from flask import Flask
+    from flask_sqlalchemy import SQLAlchemy
+
+    driver, app = sqlalchemy(), Flask(__name__)
+    app.config["SQLALCHEMY_DATABASE_URI"] = driver.database.url
+    return _through(SQLAlchemy(app).session, driver)._replace(database=app)
+
+
+def _through(session, driver):
+    """The handler ignores its transaction, and uses the global session."""
+    return driver._replace(inside=lambda _, sql: driver.inside(session, sql), database=session)
+
+
 def sqlalchemy_from_url():
     """The service creates the engine, with the first of its libraries that can be imported."""
     from sqlalchemy import text

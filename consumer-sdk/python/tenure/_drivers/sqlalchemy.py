@@ -1,23 +1,30 @@
 """SQLAlchemy 2 on psycopg, psycopg2, asyncpg or SQLite."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from contextlib import closing, nullcontext
+from contextvars import ContextVar
 from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Any
+from typing import Any, TypeVar
 
-from sqlalchemy import URL, NullPool, QueuePool, StaticPool, create_engine, event
+from sqlalchemy import URL, Engine, NullPool, QueuePool, StaticPool, create_engine, event
 from sqlalchemy.orm import Session
 
+from .. import _effects
 from .._log import logger
 from .._native import Error, Settings
+from .._unfenced import UnfencedWrites
 from .._wires import Library, resolve, wire_of
 from .._wires.sqlite import PRAGMAS
 from .base import Callback, Driver
 from .hosts import Hosts
 from .layered import Attempt, Layered, enter
+from .sqlalchemy_global import GlobalSession, global_session, selects_flask_binds
 from .sqlalchemy_session import CallSession
 from .url import connection_parameters
+
+T = TypeVar("T")
 
 LIBRARIES: dict[str, Library] = {
     "psycopg": "psycopg",
@@ -27,15 +34,27 @@ LIBRARIES: dict[str, Library] = {
     "aiosqlite": "sqlite",
 }
 
+# The connection of the handler that runs in this context, and where its other writes are reported.
+_fenced: ContextVar[tuple[object, UnfencedWrites] | None] = ContextVar("tenure_tx", default=None)
+
 
 class SqlAlchemy(Layered):
     """Each attempt checks out a `Connection`, and each handler call gets a `Session`."""
 
-    def __init__(self, engine: Any, sessions: Any, is_own: bool) -> None:
+    def __init__(
+        self,
+        engine: Any,
+        sessions: Any,
+        scoped: GlobalSession | None,
+        unfenced: UnfencedWrites,
+        is_own: bool,
+    ) -> None:
         super().__init__(wire_of(LIBRARIES[engine.driver]), is_borrowed=True)
         self._discards_on_rollback = engine.dialect.is_async
         self._engine = engine
         self._sessions = sessions
+        self._scoped = scoped
+        self._unfenced = unfenced
         self._is_own = is_own
         self._connection: Any = None
         self._guarded: Attempt | None = None
@@ -44,6 +63,22 @@ class SqlAlchemy(Layered):
     @property
     def _synchronous(self) -> Any:
         return getattr(self._connection, "sync_connection", self._connection)
+
+    async def with_global_session(self, scoped: GlobalSession, call: Coroutine[Any, Any, T]) -> T:
+        """Runs a handler and its middleware, for which the global session is the fenced one."""
+        session = self._open_session()
+        session.allow_close()
+        scoped.keep_bind(session.argument)
+
+        with scoped.replaced_by(session.argument):
+            await self._block(session.join)
+            result = await call
+
+            # Middleware may have written after the handler.
+            await self.after_handler()
+            if not session.awaits_outcome:
+                await self._block(self._open_sessions.pop().finish)
+        return result
 
     async def after_handler(self) -> Callback | None:
         if not self._connection.in_transaction():
@@ -56,15 +91,17 @@ class SqlAlchemy(Layered):
         await self._block(session.prepare)
         await super().after_handler()
         if session.awaits_outcome:
-            return partial(self._block, session.finish)
+            return partial(self._after_call, session, session.finish)
 
-        await self._block(self._open_sessions.pop().finish)
+        if not self._scoped:
+            await self._block(self._open_sessions.pop().finish)
         return None
 
     async def commit(self, sql: str) -> None:
         # A later handler call may have changed an object of an earlier session.
         for session in self._open_sessions:
-            await self._block(session.flush)
+            if session.has_changes():
+                await self._after_call(session, session.flush)
 
         await super().commit(sql)
         self._open_sessions = []
@@ -93,25 +130,40 @@ class SqlAlchemy(Layered):
             await self._connection.exec_driver_sql("SET TRANSACTION READ WRITE")
 
     async def _argument(self, attempt: Attempt) -> object:
+        _fenced.set((self._synchronous, self._unfenced))
         if self._guarded is not attempt:
             self._guarded = attempt
-            event.listen(self._synchronous, "before_cursor_execute", lambda *_: attempt.check())
+            event.listen(self._synchronous, "before_cursor_execute", partial(self._guard, attempt))
         if self._sessions is None:
             return self._connection
 
+        if not self._scoped:
+            await self._block(self._open_session().join)
+        return self._open_sessions[-1].argument
+
+    def _guard(self, attempt: Attempt, _: object, __: object, statement: str, *___: object) -> None:
+        attempt.check()
+        if self._scoped and self._open_sessions:
+            self._open_sessions[-1].note_statement(statement)
+
+    def _open_session(self) -> CallSession:
         # close() drops pending rows, so a closed session must fail in `after_handler`.
         session = self._sessions(
             bind=self._connection, join_transaction_mode="rollback_only", close_resets_only=False
         )
-        self._open_sessions.append(CallSession(getattr(session, "sync_session", session)))
-        await self._block(self._open_sessions[-1].join)
-        return session
+        self._open_sessions.append(CallSession(session))
+        return self._open_sessions[-1]
+
+    async def _after_call(self, session: CallSession, function: Callable[[], None]) -> None:
+        """The session's listeners find the same global session as its handler did."""
+        with self._scoped.replaced_by(session.argument) if self._scoped else nullcontext():
+            await self._block(function)
 
     async def _unwind(self) -> None:
         while self._open_sessions:
             session, is_first = self._open_sessions.pop(), self._connection.in_transaction()
             try:
-                await self._block(partial(session.roll_back, is_first))
+                await self._after_call(session, partial(session.roll_back, is_first))
             except Exception:
                 logger.warning("cannot roll back a session", exc_info=True)
                 await self._discard()
@@ -143,16 +195,22 @@ def driver(
     kind: type, is_async: bool, database: Any, configured: Any, settings: Settings
 ) -> Driver:
     """`configured` is the service's own `database`, whose sessions a drill keeps."""
-    makers = [each for each in (database, configured) if hasattr(each, "kw")]
+    given = global_session(database)
+    scoped = given or global_session(configured)
+    candidates = given.sessions if given else database, scoped.sessions if scoped else configured
+    makers = [each for each in candidates if hasattr(each, "kw")]
+
     sessions: Any = None
     if any(base.__name__ in ("Session", "AsyncSession") for base in kind.__mro__):
         sessions = next(iter(makers), kind)
-        _validate_sessions(sessions, is_async)
+        _validate_sessions(sessions, is_async, scoped)
+    elif scoped:
+        raise TypeError("database= is a global session: annotate `tx` as Session or AsyncSession")
 
     if database is None:
         engine = _create_engine(is_async, settings)
     else:
-        engine = database.kw.get("bind") if hasattr(database, "kw") else database
+        engine = engine_of(database)
         _validate_engine(engine, is_async)
 
     async def close() -> None:
@@ -166,12 +224,47 @@ def driver(
         if engine.name != "sqlite":
             bound = engine.execution_options(isolation_level=level)
 
-    connect = partial(SqlAlchemy, bound, sessions, is_own=database is None)
+    # On the class, because the application's engine is often not the one that the service got.
+    if not event.contains(Engine, "before_cursor_execute", _note_unfenced):
+        event.listen(Engine, "before_cursor_execute", _note_unfenced)
+
+    connect = partial(SqlAlchemy, bound, sessions, scoped, UnfencedWrites(), database is None)
     if engine.name == "sqlite":
-        return Driver("sqlite", connect, close=close)
-    if database is None:
-        return Driver("postgres", connect, close=close)
-    return Driver("postgres-pool", connect, _pool_size(engine.pool))
+        selected = Driver("sqlite", connect, close=close)
+    elif database is None:
+        selected = Driver("postgres", connect, close=close)
+    else:
+        selected = Driver("postgres-pool", connect, _pool_size(engine.pool))
+    return selected._replace(around=partial(_around, scoped)) if scoped else selected
+
+
+def engine_of(database: Any) -> Any:
+    """Returns what `database` is bound to, which need not be an engine."""
+    if scoped := global_session(database):
+        return scoped.engine
+    return database.kw.get("bind") if hasattr(database, "kw") else database
+
+
+async def _around(scoped: GlobalSession, call: Coroutine[Any, Any, T], connection: object) -> T:
+    """Gives each call of the user's code what a web request has."""
+    with closing(call):
+        if isinstance(connection, SqlAlchemy):
+            return await connection.with_global_session(scoped, call)
+
+        with scoped.app_context():
+            try:
+                return await call
+            finally:
+                await scoped.remove()
+
+
+def _note_unfenced(connection: object, _cursor: object, statement: str, *_: object) -> None:
+    if (found := _fenced.get()) is None:
+        return
+
+    fenced, unfenced = found
+    if connection is not fenced and (effects := _effects.current.get()) and effects.is_running:
+        unfenced.note(statement)
 
 
 def _create_engine(is_async: bool, settings: Settings) -> Any:
@@ -212,11 +305,10 @@ def _create_engine(is_async: bool, settings: Settings) -> Any:
     return engine
 
 
-def _validate_sessions(sessions: Any, is_async: bool) -> None:
+def _validate_sessions(sessions: Any, is_async: bool, scoped: GlobalSession | None) -> None:
     options, kind = getattr(sessions, "kw", {}), getattr(sessions, "class_", sessions)
     if hasattr(kind, "sync_session_class") != is_async:
-        expected = "an async_sessionmaker" if is_async else "a sessionmaker"
-        raise TypeError(f"database= must be an engine or {expected}")
+        raise _unsupported(is_async)
     if options.get("binds"):
         raise TypeError("a sessionmaker with binds= writes outside the fence: use bind=")
     if options.get("twophase"):
@@ -228,8 +320,9 @@ def _validate_sessions(sessions: Any, is_async: bool) -> None:
             "use before_commit and after_commit listeners"
         )
     if is_async:
-        _validate_sessions(options.get("sync_session_class") or kind.sync_session_class, False)
-    elif kind.get_bind is not Session.get_bind:
+        synchronous = options.get("sync_session_class") or kind.sync_session_class
+        _validate_sessions(synchronous, False, None)
+    elif kind.get_bind is not Session.get_bind and not (scoped and selects_flask_binds(kind)):
         raise TypeError(
             f"{kind.__name__} overrides get_bind(), so it can write outside the fence: "
             "give the service a sessionmaker with the default class"
@@ -238,8 +331,7 @@ def _validate_sessions(sessions: Any, is_async: bool) -> None:
 
 def _validate_engine(engine: Any, is_async: bool) -> None:
     if not hasattr(engine, "pool") or engine.dialect.is_async != is_async:
-        expected = "AsyncEngine" if is_async else "Engine"
-        raise TypeError(f"database= must be an {expected}, or a sessionmaker that is bound to one")
+        raise _unsupported(is_async)
     if engine.driver not in LIBRARIES or engine.name not in ("postgresql", "sqlite"):
         raise TypeError(
             f"the engine uses {engine.name}+{engine.driver}: "
@@ -250,6 +342,18 @@ def _validate_engine(engine: Any, is_async: bool) -> None:
             "each thread would get its own SQLite database: use a file, or create the engine with "
             'poolclass=StaticPool and connect_args={"check_same_thread": False}'
         )
+
+
+def _unsupported(is_async: bool) -> TypeError:
+    if is_async:
+        return TypeError(
+            "database= must be the async_scoped_session that your code uses, or else an "
+            "async_sessionmaker or an AsyncEngine; sessions must be bound to an engine"
+        )
+    return TypeError(
+        "database= must be the global session that your code uses (Flask-SQLAlchemy's `db` or a "
+        "scoped_session), or else a sessionmaker or an Engine; sessions must be bound to an engine"
+    )
 
 
 def _pool_size(pool: object) -> int | None:

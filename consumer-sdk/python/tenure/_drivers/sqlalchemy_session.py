@@ -8,6 +8,7 @@ from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm import Session
 
 from .._native import Error
+from .._unfenced import write_in
 
 # As in Session.commit().
 FLUSHES_MAX = 100
@@ -21,10 +22,15 @@ class CallSession:
     The methods block, so an `AsyncSession` runs them through `run_sync`.
     """
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    def __init__(self, session: Any) -> None:
+        # What the handler receives, which may be an `AsyncSession`.
+        self.argument = session
+        self._session: Session = getattr(session, "sync_session", session)
         self._is_prepared = False
         self._has_flushed_again = False
+        # Since the handler's last commit(). Only known for a global session.
+        self._statements: list[str] = []
+        self._has_discarded_writes = False
 
     @property
     def awaits_outcome(self) -> bool:
@@ -36,25 +42,41 @@ class CallSession:
         self._session.connection()
         vars(self._session).update(commit=self._commit_in_handler, begin=self._begin_in_handler)
 
+    def allow_close(self) -> None:
+        """Code that was written for a global session ends with close() or remove() by habit."""
+        vars(self._session).update(close=self._close_in_handler)
+
+    def note_statement(self, statement: str) -> None:
+        self._statements.append(statement)
+
     def prepare(self) -> None:
         session = self._session
+        if self._has_discarded_writes:
+            raise Error(
+                "the handler ended its global session with uncommitted writes, by close(), "
+                "remove() or the end of an application context: call commit() before that, "
+                "or raise tenure.Skip to discard them"
+            )
         if session.get_transaction() is not self._root:
             raise Error(
                 "a handler must not end its transaction, and its session is permanently closed "
                 "by close() or `with tx`: use begin_nested() to undo writes"
             )
 
-        if not self._is_prepared or self._has_flushed_again or self._has_changes():
+        if not self._is_prepared or self._has_flushed_again or self.has_changes():
             self._flush_as_commit()
         if session.dispatch.after_commit:
             self._load_expired()
 
     def flush(self) -> None:
         for _ in range(FLUSHES_MAX):
-            if not self._has_changes():
+            if not self.has_changes():
                 return
             self._session.flush()
         raise Error(f"the session has changes after {FLUSHES_MAX} flushes: check its listeners")
+
+    def has_changes(self) -> bool:
+        return bool(self._session.new or self._session.dirty or self._session.deleted)
 
     def finish(self) -> None:
         # Objects stay readable after the session is closed.
@@ -64,7 +86,7 @@ class CallSession:
         try:
             self._root.commit()
         finally:
-            self._session.close()
+            self._close()
 
     def roll_back(self, is_first: bool) -> None:
         """Only the first session may roll back the transaction that all of them have joined."""
@@ -76,7 +98,14 @@ class CallSession:
                 session.dispatch.after_rollback(session)
                 session.dispatch.after_soft_rollback(session, root)
         finally:
-            session.close()
+            self._close()
+
+    def _close(self) -> None:
+        type(self._session).close(self._session)
+
+    def _close_in_handler(self) -> None:
+        # An error here would replace the exception that a `finally` block is passing on.
+        self._has_discarded_writes |= self.has_changes() or any(map(write_in, self._statements))
 
     def _begin_in_handler(self, nested: bool = False) -> object:
         session = self._session
@@ -109,9 +138,7 @@ class CallSession:
         session.dispatch.before_commit(session)
         self.flush()
         self._is_prepared, self._has_flushed_again = True, False
-
-    def _has_changes(self) -> bool:
-        return bool(self._session.new or self._session.dirty or self._session.deleted)
+        self._statements.clear()
 
     def _load_expired(self) -> None:
         """An `after_commit` listener cannot load what the handler's commit() has expired."""

@@ -6,6 +6,7 @@ from functools import cache
 from typing import Any
 from uuid import UUID
 
+from . import _outbox
 from ._native import publish_sql
 from ._wires import resolve
 
@@ -18,7 +19,9 @@ def statement(group: str, topic: str, key: Key, value: object, headers: Headers 
     given = {name.lower() for name, _ in pairs}
     if "traceparent" not in given:
         pairs += _pairs(each for each in _trace_reader()().items() if each[0] not in given)
-    return publish_sql(group, topic, _key(key), encode(value), pairs)
+
+    sql = publish_sql(group, topic, _key(key), encode(value), pairs)
+    return _outbox.declaring(group, topic, sql) if _outbox.is_under_test() else sql
 
 
 def encode(value: object) -> bytes | None:

@@ -5,13 +5,17 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Self
 
+from . import _unfenced
+from ._caller import refuse_atomic, refuse_atomic_async, refuse_uncommitted
+from ._capture import Capture, Published
+from ._drivers import package_of
 from ._letters import DeadLetter
 from ._native import Host, Message, Plan
 from ._publish import encode
 from ._route import Route, Step
 from ._service import Service, block_on
 
-__all__ = ["Deferred", "Drill", "Published", "Report"]
+__all__ = ["Capture", "Deferred", "Drill", "Published", "Report"]
 
 
 @dataclass(frozen=True)
@@ -23,16 +27,6 @@ class Deferred:
 
 
 @dataclass(frozen=True)
-class Published:
-    """A record that a handler has published."""
-
-    topic: str
-    key: bytes | None
-    value: bytes | None
-    headers: list[tuple[str, bytes | None]]
-
-
-@dataclass(frozen=True)
 class Report:
     """The result of a drill that passed. `committed` counts the records of any outcome."""
 
@@ -41,13 +35,15 @@ class Report:
     dead_letters: list[DeadLetter]
     deferred: list[Deferred] = field(default_factory=list)
     published: list[Published] = field(default_factory=list)
+    unfenced_writes: list[str] = field(default_factory=list)
+    """The SQLAlchemy writes of handlers on other connections, each with its place in the code."""
 
 
 class Drill:
     """Passes each record through a killed, a stale and a revoked owner, and checks the database.
 
-    `database` is a URL, pool, engine or Django alias that replaces the service's own. The rows
-    remain in it.
+    `database` is a URL, or anything that `database=` takes, and replaces the service's own. The
+    rows remain in it.
     """
 
     def __init__(self, database: object = "sqlite::memory:") -> None:
@@ -104,12 +100,30 @@ class Drill:
 
     def run(self, service: Service) -> Report:
         """Raises AssertionError if a handler fails or an expectation is not met."""
-        return block_on(self.run_async(service))
+        # In an event loop, Django hides the connections of this thread.
+        if _package(service) == "django":
+            refuse_atomic(self._database)
+        return block_on(self._run(service))
 
     async def run_async(self, service: Service) -> Report:
         """Like `run`, in the current event loop."""
-        result = await service._perform(self._start, self._database, self._routes(service))
+        if _package(service) == "django":
+            await refuse_atomic_async(self._database)
+        return await self._run(service)
+
+    async def _run(self, service: Service) -> Report:
+        if _package(service) == "sqlalchemy":
+            await refuse_uncommitted(self._database)
+
+        unfenced: dict[str, str] = {}
+        token = _unfenced.drilled.set(unfenced)
+        try:
+            result = await service._perform(self._start, self._database, self._routes(service))
+        finally:
+            _unfenced.drilled.reset(token)
+
         passed, summary, committed, letters, deferred, published = result
+        summary += "".join(f"\n  unfenced write: {each}" for each in unfenced.values())
         if not passed:
             raise AssertionError(summary)
 
@@ -119,6 +133,7 @@ class Drill:
             [DeadLetter(*fields) for fields in letters],
             [Deferred(*fields) for fields in deferred],
             [Published(*fields) for fields in published],
+            list(unfenced.values()),
         )
 
     def _routes(self, service: Service) -> list[Route]:
@@ -137,3 +152,7 @@ class Drill:
     def _start(self, plan: Plan) -> Host:
         deferred = self._deferred_count, self._retries_deferred
         return plan.drill(self._inputs, self._expectations, self._published, *deferred)
+
+
+def _package(service: Service) -> str | None:
+    return package_of(service._routes[0]) if service._routes else None

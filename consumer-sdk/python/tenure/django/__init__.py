@@ -1,4 +1,4 @@
-"""The Django application. In `INSTALLED_APPS`, it adds the command `runconsumer`."""
+"""The Django application. In `INSTALLED_APPS`, it adds `runtenure` and the outbox."""
 
 from django.db.backends.base.base import BaseDatabaseWrapper as Connection
 

@@ -1,0 +1,1 @@
+"""A Django project with a consumer, its old command and its tests."""

@@ -1,0 +1,5 @@
+from django.db import models
+
+
+class Bill(models.Model):
+    id = models.IntegerField(primary_key=True)

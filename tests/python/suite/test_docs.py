@@ -4,6 +4,7 @@ import importlib
 import inspect
 import os
 import re
+import signal
 import sqlite3
 import subprocess
 import sys
@@ -17,6 +18,15 @@ from world import ROOT, TIMEOUT, Process, eventually
 
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 
+TUTORIAL = ROOT / "docs/tutorial-python.md"
+
+# Stops at the first failure. The environment of the tests stands in for a new one.
+PROLOGUE = """
+set -eu
+python3() { mkdir -p "$3/bin" && touch "$3/bin/activate"; }
+pip() { test -f "$2/pyproject.toml"; }
+"""
+
 
 def blocks(page):
     return re.findall(r"^```(?:python|py)\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL)
@@ -25,6 +35,7 @@ def blocks(page):
 ALL_BLOCKS = [
     pytest.param(page, block, id=f"{page.name}-{index}")
     for page in PAGES
+    if page != TUTORIAL
     for index, block in enumerate(blocks(page))
 ]
 # An excerpt begins with the name of its file, which test_examples.py runs.
@@ -47,6 +58,63 @@ def playground(tmp_path):
 def sqlite_value(query):
     with closing(sqlite3.connect("billing.db")) as file, suppress(sqlite3.OperationalError):
         return file.execute(query).fetchone()[0]
+
+
+def file_name(block):
+    """A block that others import begins with its name."""
+    found = re.match(r"# (\w+\.py)\n", block)
+    return found and found[1]
+
+
+def tutorial_blocks():
+    return re.findall(r"^```(\w+)\n(.*?)^```", TUTORIAL.read_text(), re.MULTILINE | re.DOTALL)
+
+
+def commands(language, block):
+    """What a reader does with a block of the tutorial."""
+    if language == "python":
+        return f"cat > {file_name(block)} << 'END'\n{block}END\n"
+    if language == "console":
+        return "".join(re.findall(r"^\$ (.*\n)", block, re.MULTILINE))
+    return {"sh": block, "diff": ""}[language]
+
+
+def test_tutorial_prints_what_it_shows(tmp_path):
+    programs, work = tmp_path / "bin", tmp_path / "work"
+    programs.mkdir()
+    work.mkdir()
+    (programs / "tenure").symlink_to(Path(os.environ["TENURE_BIN"]).resolve())
+    path = f"{programs}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+
+    script = PROLOGUE + "".join(commands(*each) for each in tutorial_blocks())
+    variables = os.environ | {"PATH": path, "CLONE": str(ROOT)}
+    with (tmp_path / "shell.log").open("w") as log:
+        options = {"cwd": work, "env": variables, "stdout": log, "stderr": log}
+        shell = subprocess.Popen(["bash", "-c", script], start_new_session=True, **options)
+    try:
+        assert shell.wait(2 * TIMEOUT) == 0
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(shell.pid, signal.SIGKILL)
+        for each in tmp_path.rglob("*.log"):
+            print(each, each.read_text()[-2000:], sep="\n")
+
+    for language, block in tutorial_blocks():
+        if language == "console":
+            assert block.partition("\n")[2] in (tmp_path / "shell.log").read_text()
+
+
+def test_tutorial_passes_its_drill_on_postgresql(db, spawn):
+    files = {file_name(block): block for block in blocks(TUTORIAL)}
+    [diff] = [block for language, block in tutorial_blocks() if language == "diff"]
+    for old, new in re.findall(r"^-(.*)\n\+(.*)", diff, re.MULTILINE):
+        assert old in files["billing.py"]
+        files["billing.py"] = files["billing.py"].replace(old, new)
+
+    for name, block in files.items():
+        Path(name).write_text(block.replace("sqlite::memory:", db.url))
+    assert spawn(sys.executable, "-m", "pytest", "test_billing.py").wait(TIMEOUT) == 0
+    assert db.sql("SELECT * FROM bills") == [("c3", 1)]
 
 
 def test_readme_has_an_example_and_no_page_installs_from_an_index():
@@ -84,9 +152,12 @@ def test_reference_lists_every_public_name_and_member(module):
 @pytest.mark.parametrize(("page", "block"), BLOCKS)
 def test_block_runs_as_printed(page, block, db, spawn, request):
     Path("billing.py").write_text(blocks(page)[0])
+    for each in blocks(page):
+        Path(file_name(each) or "example.py").write_text(each)
     Path("example.py").write_text(block)
     if "def test_" in block:
-        assert spawn(sys.executable, "-m", "pytest", "example.py").wait(TIMEOUT) == 0
+        tests = spawn(sys.executable, "-m", "pytest", "example.py", TEST_DATABASE_URL=db.url)
+        assert tests.wait(TIMEOUT) == 0
         return
 
     if "import tenure" not in block:
@@ -97,7 +168,10 @@ def test_block_runs_as_printed(page, block, db, spawn, request):
 
     if "service.run" not in block:
         example = spawn(
-            sys.executable, "example.py", TENURE_COORDINATORS=world.request("coordinator")
+            sys.executable,
+            "example.py",
+            TENURE_COORDINATORS=world.request("coordinator"),
+            FLASK_SQLALCHEMY_DATABASE_URI="sqlite://",
         )
         assert example.wait(TIMEOUT) == 0
         return

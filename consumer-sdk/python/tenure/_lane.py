@@ -176,7 +176,7 @@ class Lane:
         for context, callback in callbacks:
             call.note_callback()
             try:
-                await run_in(context, callback())
+                await run_in(context, self._program.driver.around(callback(), None))
             except Exception as error:
                 text = f"a commit callback failed, and is not retried: {describe(error, None)}"
                 log(logging.ERROR, text, {"group": self._program.group}, error)
@@ -219,7 +219,9 @@ class Lane:
     async def _call_step(
         self, message: Message[Any, Any], work: Callable[[], Awaitable[T]], step: Step
     ) -> T:
-        return await run_in(self._context.copy(), self._invoke("before", step, [message], work))
+        call = self._program.driver.around(self._invoke("before", step, [message], work), None)
+        result: T = await run_in(self._context.copy(), call)
+        return result
 
     async def _handle_alone(self, call: Call) -> None:
         """Without a database, a handler that returns has committed."""
@@ -280,7 +282,8 @@ class Lane:
             connection.start_call(call.is_shared)
 
         try:
-            callback = await run_in(context, self._invoke("handler", route.handler, messages, work))
+            invoked = self._invoke("handler", route.handler, messages, work)
+            callback = await run_in(context, self._program.driver.around(invoked, connection))
         except Exception as error:
             self._raise_imposed(call, error)
             raise

@@ -8,6 +8,7 @@ from .._queue import Queue
 from .._wires import Rows
 
 Callback = Callable[[], Coroutine[Any, Any, None]]
+Work = Coroutine[Any, Any, Any]
 
 
 class Connection(Protocol):
@@ -70,6 +71,10 @@ async def nothing() -> None:
     pass
 
 
+def unchanged(call: Work, _connection: Connection | None) -> Work:
+    return call
+
+
 class Driver(NamedTuple):
     store: str
     connect: Callable[[], Connection] | None
@@ -81,3 +86,5 @@ class Driver(NamedTuple):
     """Runs on a lane when it ends."""
     close: Callback = nothing
     """Runs after all lanes have ended."""
+    around: Callable[[Work, Connection | None], Work] = unchanged
+    """Wraps a handler's call with its connection, or a `before` step or a callback with `None`."""

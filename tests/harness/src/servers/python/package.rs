@@ -13,9 +13,10 @@ use crate::servers::Missing;
 const PART: &str = "Python";
 
 /// Installed in the versions of `tests/python/requirements.txt`.
-const LIBRARIES: [&str; 8] = [
+const LIBRARIES: [&str; 9] = [
     "asyncpg",
     "Django",
+    "Flask-SQLAlchemy",
     "greenlet",
     "psycopg",
     "psycopg-binary",

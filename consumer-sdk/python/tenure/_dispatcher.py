@@ -55,17 +55,18 @@ class Dispatcher:
             self._ended.set()
 
     def _new_lane(self, call: Call) -> Lane:
-        program, routes = self._program, self._program.routes
-        if call.kind == "decode":
-            return Lane(program, None, is_async=False)
-        if call.kind == "before" and (step := routes[call.route].before):
-            return Lane(program, None, step.is_async)
-        if call.kind == "handle":
-            return Lane(program, None, routes[call.route].handler.is_async)
+        connect, is_async = self._program.driver.connect, self._is_async(call)
+        has_connection = call.kind not in ("decode", "before", "handle")
+        connection = connect() if connect and has_connection else None
+        return Lane(self._program, connection, None if is_async else self._host.inbox(call.lane))
+
+    def _is_async(self, first: Call) -> bool:
+        if first.kind == "decode":
+            return False
 
         # Handlers with a database are all of one kind.
-        connect, handler = program.driver.connect, routes[0].handler
-        return Lane(program, connect() if connect else None, handler.is_async)
+        route = self._program.routes[first.route]
+        return (route.before if first.kind == "before" and route.before else route.handler).is_async
 
     async def _close_lanes(self) -> None:
         lanes = self._lanes.values()

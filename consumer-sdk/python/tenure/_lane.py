@@ -4,7 +4,6 @@ import asyncio
 import contextvars
 import logging
 import os
-import queue
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -17,7 +16,7 @@ from ._drivers.base import Callback, Connection, Driver
 from ._errors import Diagnosis, decision_of, describe, ungroup
 from ._log import log, logger
 from ._middleware import Invocation, Middleware, around
-from ._native import Call, Error, Message, is_transient
+from ._native import Call, Error, Inbox, Message, is_transient
 from ._queue import Queue
 from ._retained import USED
 from ._route import Route, Step, with_fields
@@ -41,7 +40,10 @@ class Program(NamedTuple):
 
 
 class Lane:
-    def __init__(self, program: Program, connection: Connection | None, is_async: bool) -> None:
+    def __init__(
+        self, program: Program, connection: Connection | None, inbox: Inbox | None
+    ) -> None:
+        """A lane with an inbox is a thread, and any other is a task."""
         self.has_ended = False
         self._program = program
         self._connection = connection
@@ -56,10 +58,9 @@ class Lane:
         self._is_busy = False
         self._is_closing = False
 
-        self._calls: asyncio.Queue[Call | None] | queue.SimpleQueue[Call | None]
-        self._calls = asyncio.Queue() if is_async else queue.SimpleQueue()
-        self._task = asyncio.create_task(self._serve(), name="tenure-lane") if is_async else None
-        if not is_async:
+        self._calls: asyncio.Queue[Call | None] | Inbox = inbox or asyncio.Queue()
+        self._task = None if inbox else asyncio.create_task(self._serve(), name="tenure-lane")
+        if inbox:
             # A daemon, so that a stalled handler cannot keep the process from exiting.
             run = contextvars.copy_context().run
             threading.Thread(
@@ -93,13 +94,18 @@ class Lane:
             # Also if the application has cancelled all tasks.
             await self._disconnect()
             self.has_ended = True
-
-            # Rust takes a call that is dropped for an interrupted one.
-            while not self._calls.empty():
-                self._calls.get_nowait()
+            self._drop_calls()
 
         if call:
             call.return_rows([])
+
+    def _drop_calls(self) -> None:
+        """Rust takes a call that is dropped for an interrupted one."""
+        if isinstance(self._calls, Inbox):
+            return self._calls.close()
+
+        while not self._calls.empty():
+            self._calls.get_nowait()
 
     async def _respond(self, call: Call) -> None:
         self._is_busy = True

@@ -80,7 +80,9 @@ impl<X: Transaction> Owner<'_, X> {
                 Err(Failure::Other(error)) => return Err(error),
             }
 
-            if items.is_empty() || ending.clone().now_or_never().is_some() {
+            // The next owner would repeat a `before` step that has finished.
+            let may_stop = self.topic.permits.is_none();
+            if items.is_empty() || (ending.clone().now_or_never().is_some() && may_stop) {
                 break;
             }
             self.grant.lease.check().map_err(SinkError::from)?;

@@ -97,6 +97,16 @@ fn processes_survive_stalls_forks_and_signals() {
 }
 
 #[test]
+fn plain_loop_and_default_service_write_the_same_tables() {
+    pytest(packaged(), "test_plain_loop.py");
+}
+
+#[test]
+fn ported_consumers_keep_their_sessions_and_their_tests() {
+    pytest(packaged(), "test_ports.py");
+}
+
+#[test]
 fn package_is_linted_typed_and_self_contained() {
     pytest(packaged(), "test_package.py");
 }

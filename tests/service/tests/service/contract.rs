@@ -75,6 +75,9 @@ drivers! {
     sqlalchemy_async(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
     sqlalchemy_psycopg2(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
     sqlalchemy_asyncpg(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
+    scoped_session(Python, Postgres): [records, owners], full [conflicts, commits, sessions];
+    async_scoped_session(Python, Postgres): [records], full [conflicts, commits, owners, sessions];
+    flask_sqlalchemy(Python, Postgres): [records], full [conflicts, commits, owners, sessions];
     asyncpg(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
     django(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters];
     django_shared(Python, Postgres): [records], full [conflicts, commits, owners, sessions, partitions];

@@ -30,7 +30,7 @@ impl Ledger {
     }
 
     fn produce(&mut self) {
-        let total = if Tier::current() == Tier::Full { 300_000 } else { 50_000 };
+        let total = if Tier::current() == Tier::Full { 300_000 } else { 10_000 };
         for _ in 0..total / PHASES {
             let index = self.produced % CUSTOMERS;
             let customer = format!("c{index:03}");

@@ -184,8 +184,8 @@ fn conflict_neither_interrupts_an_own_transaction_nor_spreads_from_one() {
     let mut script = Script::new(14);
     script.own("a1 a2", Company::None).starts("a1*? a2*?").urgent("a3").starts("a3*");
     let [victim, _, shared] = script.attempts[..] else { panic!() };
-    assert_eq!(script.scheduler.finish(victim.id, End::Conflict, script.now), []);
-    assert_eq!(script.scheduler.finish(shared.id, End::Conflict, script.now), []);
+    assert!(script.scheduler.finish(victim.id, End::Conflict, script.now).is_empty());
+    assert!(script.scheduler.finish(shared.id, End::Conflict, script.now).is_empty());
 
     script.urgent("a3").own("a4", Company::None).starts("a3*! a4*?");
 }

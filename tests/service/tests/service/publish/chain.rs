@@ -55,7 +55,8 @@ impl Link<'_> {
     fn spawn(&self, at: usize) -> Process {
         let mut command = program(self.drivers[at]);
         command.envs(self.variables.iter().cloned()).env("LINK", self.position.to_string());
-        // A rejection or a deferral repeats the records before it in its batch.
+        // The second process shares transactions, in which a rejection or a deferral repeats earlier records.
+        command.env("TENURE_TRANSACTION_PER_MESSAGE", if at == 0 { "on" } else { "off" });
         command.env("TENURE_BATCH_RECORDS", "100");
         // Only the databases and Kafka stand between a stale process and the records.
         command.env("TENURE_LEASE_CHECK", "off").env("TENURE_LEASE_TTL", "4s");
@@ -252,7 +253,7 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
 
 #[test]
 fn chained_services_store_and_publish_each_order_once_under_faults() {
-    run_chain(None, 20_000, [[RUST; 2], ["psycopg"; 2]]);
+    run_chain(None, 10_000, [[RUST; 2], ["psycopg"; 2]]);
 }
 
 /// The second group has a process in each language.

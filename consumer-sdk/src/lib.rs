@@ -5,7 +5,7 @@
 //! A sink rejects a lower epoch than the highest that it has seen, however long the previous owner was paused.
 //!
 //! For a service that writes to a SQL database, start with `Service` in the crate `tenure`, which is built on this one.
-//! Use this crate directly for other sinks, topic patterns, warm handoff, locks or scheduled jobs.
+//! Use this crate directly for other sinks, warm handoff, locks or scheduled jobs.
 //!
 //! # Writing a consumer
 //!

@@ -4,7 +4,9 @@ pub(crate) mod condition;
 pub(crate) mod delivery;
 pub(crate) mod rejection;
 pub(crate) mod router;
+pub(crate) mod selector;
 pub(crate) mod sharing;
+pub(crate) mod table;
 
 use std::any::Any;
 use std::sync::Arc;

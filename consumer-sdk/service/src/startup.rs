@@ -99,10 +99,40 @@ async fn check_topic(source: &dyn RecordSource, topic: &TopicName) -> Result<(),
         Ok(_) | Err(SourceError::UnknownPartition { .. }) => Err(Problem::Permanent(format!(
             "topic {topic} does not exist: check the name, or create it"
         ))),
-        Err(SourceError::Transient(cause)) => Err(Problem::Transient(describe(&*cause))),
-        Err(SourceError::Fatal(cause)) => Err(Problem::Permanent(describe(&*cause))),
-        Err(error) => Err(Problem::Permanent(describe(&error))),
+        Err(error) => Err(source_problem(&error)),
     }
+}
+
+/// The topics that the service reads at first, if it has a pattern.
+pub(crate) async fn list_matches(
+    source: &dyn RecordSource,
+    pattern: Option<&(impl Fn(&TopicName) -> bool + Sync)>,
+    settings: &Settings,
+) -> Result<Option<Vec<TopicName>>> {
+    let Some(pattern) = pattern else { return Ok(None) };
+    let list = || async { source.topic_names().await.map_err(|error| source_problem(&error)) };
+    let mut topics = retry("Kafka", settings, list).await?;
+    topics.retain(pattern);
+
+    if topics.is_empty() {
+        tracing::warn!(
+            "no topic matches the pattern, or none may be described; the service waits for one"
+        );
+    } else {
+        let names = Vec::from_iter(topics.iter().map(TopicName::as_str)).join(", ");
+        tracing::info!(topics = names, "subscribing by pattern");
+    }
+    Ok(Some(topics))
+}
+
+fn source_problem(error: &SourceError) -> Problem {
+    if let SourceError::Transient(cause) = error {
+        return Problem::Transient(describe(&**cause));
+    }
+    if let SourceError::Fatal(cause) = error {
+        return Problem::Permanent(describe(&**cause));
+    }
+    Problem::Permanent(describe(error))
 }
 
 /// Waits until a coordinator responds, and fails if it refuses the credentials.

@@ -16,7 +16,7 @@ pub(crate) mod unserved;
 mod watchdog;
 mod work;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +42,7 @@ use crate::home::{Home, Transaction, Writer};
 use crate::outbox::Outbox;
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::{self, Fate};
+use crate::route::table::Routes;
 use crate::route::{Entry, Item, Route};
 use crate::settings::Settings;
 use crate::stored::deferred::Deferred;
@@ -58,8 +59,6 @@ const GAP_CHECKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5
 /// Held by the running transaction of all services with [`Settings::one_at_a_time`]. Waiters take turns.
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-pub(crate) type Routes<X> = BTreeMap<TopicName, Arc<dyn Route<X>>>;
-
 /// What the partitions of a service share.
 pub(crate) struct Worker<X: Transaction> {
     pub(crate) home: X::Home,
@@ -70,7 +69,9 @@ pub(crate) struct Worker<X: Transaction> {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) monitor: Monitor,
     pub(crate) attempts_max: u32,
-    topics: BTreeMap<TopicName, Subscription<X>>,
+    pub(crate) routes: Routes<X>,
+    /// By the positions of their handlers, so that the topics of a pattern share one.
+    subscriptions: Mutex<HashMap<Vec<usize>, Arc<Subscription<X>>>>,
     limits: Limits,
     shares_transactions: bool,
     is_one_at_a_time: bool,
@@ -91,7 +92,7 @@ pub(crate) struct Subscription<X> {
 /// One partition under one grant.
 pub(crate) struct Owner<'a, X: Transaction> {
     pub(crate) worker: &'a Worker<X>,
-    pub(crate) topic: &'a Subscription<X>,
+    pub(crate) topic: Arc<Subscription<X>>,
     pub(crate) grant: &'a Grant,
     pub(crate) writer: &'a mut Writer<X>,
     pub(crate) committed: NextOffset,
@@ -104,12 +105,6 @@ pub(crate) struct Owner<'a, X: Transaction> {
 impl<X: Transaction> Worker<X> {
     pub(crate) fn new(home: X::Home, routes: Routes<X>, settings: &Settings) -> Self {
         let dialect = X::Home::DIALECT;
-        let mut topics = BTreeMap::new();
-        for (name, route) in routes {
-            let permits = route.concurrency().map(Permits::new);
-            topics.insert(name, Subscription { route, permits });
-        }
-
         Self {
             home,
             group: settings.group.clone(),
@@ -121,7 +116,8 @@ impl<X: Transaction> Worker<X> {
             // Without a database nothing counts the attempts.
             attempts_max: dialect.map_or(u32::MAX, |_| settings.attempts_max),
             monitor: Monitor::new(settings.report_reasons),
-            topics,
+            routes,
+            subscriptions: Mutex::default(),
             limits: settings.batch,
             shares_transactions: settings.shared_transactions && dialect == Some(Dialect::Postgres),
             is_one_at_a_time: settings.one_at_a_time,
@@ -172,12 +168,15 @@ impl<X: Transaction> Worker<X> {
         self.home.write(writer, work, next).await
     }
 
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicName> {
-        self.topics.keys()
-    }
+    pub(crate) fn topic(&self, name: &TopicName) -> anyhow::Result<Arc<Subscription<X>>> {
+        let selected = self.routes.select(name);
+        anyhow::ensure!(!selected.is_empty(), "topic {name} has no handler");
 
-    pub(crate) fn topic(&self, name: &TopicName) -> anyhow::Result<&Subscription<X>> {
-        self.topics.get(name).ok_or_else(|| anyhow::anyhow!("topic {name} has no handler"))
+        let mut subscriptions = self.subscriptions.lock();
+        Ok(Arc::clone(subscriptions.entry(selected).or_insert_with_key(|selected| {
+            let route = self.routes.combine(selected);
+            Arc::new(Subscription { permits: route.concurrency().map(Permits::new), route })
+        })))
     }
 
     /// The consumer's handler.
@@ -187,9 +186,10 @@ impl<X: Transaction> Worker<X> {
     ) -> Result<(), BoxError> {
         let (grant, committed) = (owned.grant().clone(), owned.resume());
         let (mut input, mut writer) = owned.split();
+        let topic = self.topic(&grant.topic)?;
         let mut owner = Owner {
             worker: &self,
-            topic: self.topic(&grant.topic)?,
+            topic: Arc::clone(&topic),
             grant: &grant,
             writer: &mut writer,
             committed,
@@ -197,7 +197,7 @@ impl<X: Transaction> Worker<X> {
             is_urgent: true,
         };
 
-        let _counted = self.count_partition(owner.topic);
+        let _counted = self.count_partition(&topic);
         let (mut limits, mut idle_max) = (self.limits(false), GAP_CHECKS[0]);
         let due = self.deferred.as_ref().map(|deferred| deferred.watch(&grant));
         let mut suspect_count = if input.follows_lost_owners() { self.limits.records } else { 0 };

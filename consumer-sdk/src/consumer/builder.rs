@@ -507,6 +507,16 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
+    /// As [`topics_matching`](Self::topics_matching), for the topics that `selects` accepts. The later call replaces the other.
+    #[must_use]
+    pub fn topics_where(
+        mut self,
+        selects: impl Fn(&TopicName) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        (self.draft.pattern, self.draft.member.pattern) = (None, Some(Arc::new(selects)));
+        self
+    }
+
     /// Copies committed offsets to `mirror`, for lag tools. Default: none.
     #[must_use]
     pub fn mirror(mut self, mirror: Arc<dyn OffsetMirror>) -> Self {
@@ -548,13 +558,14 @@ impl<S: FencedSink> ConsumerBuilder<S> {
 impl Draft {
     fn build(self) -> Result<Member, BuildError> {
         let Self { mut member, group, pattern, has_sink, continuing } = self;
+        let has_pattern = pattern.is_some() || member.pattern.is_some();
         let Member { parts, session, extensions, .. } = &mut member;
         check_dead_letters(parts, has_sink)?;
         check_nothing_is_zero(parts, session)?;
         if session.coordinators.is_empty() {
             return Err(BuildError::NoCoordinators);
         }
-        if session.topics.is_empty() && pattern.is_none() {
+        if session.topics.is_empty() && !has_pattern {
             return Err(BuildError::NoTopics);
         }
         let mut topics = session.topics.clone();
@@ -571,7 +582,7 @@ impl Draft {
         session.settings = group_settings(parts, has_sink, group)?;
         extensions.continue_for = continuing.length(&session.settings, parts.home.name())?;
         parts.waits_for_successors = extensions.hands_over && session.returning_within.is_none();
-        if pattern.is_none() {
+        if !has_pattern {
             session.settings.check_together(&session.topics)?;
         }
         if parts.mirror.is_some() && session.settings.home == Home::KafkaTransaction {
@@ -588,7 +599,9 @@ impl Draft {
         (settings.sinks, settings.on_error) = (sinks, parts.settings.on_error.for_machine());
         // Anchored: a pattern is meant for whole names.
         let pattern = pattern.map(|text| Regex::new(&format!("^(?:{text})$"))).transpose();
-        member.pattern = pattern.map_err(|error| BuildError::Pattern(error.to_string()))?;
+        if let Some(pattern) = pattern.map_err(|error| BuildError::Pattern(error.to_string()))? {
+            member.pattern = Some(Arc::new(move |topic| pattern.is_match(topic.as_str())));
+        }
         Ok(member)
     }
 }

@@ -41,7 +41,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use regex::Regex;
 use tenure_model::{Clock, GroupId, TopicName};
 use tokio::sync::{mpsc, watch};
 
@@ -87,7 +86,7 @@ pub(crate) struct Member {
     parts: Parts,
     session: SessionConfig,
     extensions: Extensions,
-    pattern: Option<Regex>,
+    pattern: Option<topics::Pattern>,
     stop: watch::Sender<Option<Duration>>,
     coordinator: watch::Sender<Option<Weak<dyn Coordinator>>>,
 }

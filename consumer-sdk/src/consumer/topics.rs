@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use regex::Regex;
 use tenure_model::TopicName;
 use tenure_model::limits::SUBSCRIPTION_TOPICS_MAX;
 use tokio::sync::Notify;
@@ -15,13 +14,15 @@ use crate::coordinator::Coordinator;
 use crate::session::machine::Act;
 use crate::source::{RecordSource, SourceError};
 
+/// Selects topics by their name.
+pub(crate) type Pattern = Arc<dyn Fn(&TopicName) -> bool + Send + Sync>;
+
 /// The topics that a consumer reads: those that it names, and those that its pattern matches as they appear.
 ///
 /// A topic that vanished stays in it: a look-up never takes anything away.
-#[derive(Debug)]
 pub(crate) struct Subscription {
     named: Vec<TopicName>,
-    pattern: Option<Regex>,
+    pattern: Option<Pattern>,
     state: Mutex<State>,
 }
 
@@ -34,7 +35,7 @@ struct State {
 }
 
 impl Subscription {
-    pub(crate) fn new(names: Vec<TopicName>, pattern: Option<Regex>) -> Self {
+    pub(crate) fn new(names: Vec<TopicName>, pattern: Option<Pattern>) -> Self {
         let state = State { names: names.iter().cloned().collect(), ..State::default() };
         Self { named: names, pattern, state: Mutex::new(state) }
     }
@@ -62,7 +63,7 @@ impl Subscription {
         let mut state = self.state.lock();
         let State { names, late, has_looked } = &mut *state;
         let before = names.len();
-        for topic in found.into_iter().filter(|topic| pattern.is_match(topic.as_str())) {
+        for topic in found.into_iter().filter(|topic| pattern(topic)) {
             if names.contains(&topic) {
                 continue;
             }

@@ -3,13 +3,11 @@
 mod background;
 mod run;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail};
 use tenure_sdk::ConsumerBuilder;
-use tenure_sdk::model::TopicName;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::source::RecordSource;
 
@@ -21,11 +19,11 @@ use crate::api::topic::Topic;
 use crate::home::Transaction;
 use crate::outbox::Outbox;
 use crate::route::Route;
-use crate::route::router;
 use crate::route::sharing::Sharing;
+use crate::route::table::{Added, Routes};
 use crate::settings::Settings;
 use crate::startup;
-use crate::worker::{Routes, Worker};
+use crate::worker::Worker;
 
 type Builder = ConsumerBuilder<CoordinatorOffsets>;
 
@@ -39,7 +37,7 @@ pub struct Service<X: Transaction, S = ()> {
 /// A service without its state, which the handlers hold.
 pub(crate) struct Plan<X: Transaction> {
     pub(crate) settings: Settings,
-    pub(crate) routes: Vec<(String, Arc<dyn Route<X>>)>,
+    pub(crate) routes: Vec<Added<X>>,
     /// A topic whose batch handler must not share transactions, which is a contradiction.
     unshared_batches: Option<String>,
     outputs: Vec<String>,
@@ -208,43 +206,24 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
 impl<X: Transaction> Plan<X> {
     /// Connects to the database only.
     pub(crate) async fn into_worker(self) -> Result<Worker<X>> {
-        let (routes, outbox) = (self.validate_routes()?, self.validate_outputs()?);
+        let (routes, outbox) = self.validate()?;
         let home =
             startup::open_home::<X>(self.sink, &self.schema, &outbox, &self.settings).await?;
         startup::outbox::install(&home, &outbox, &self.settings).await?;
         Ok(Worker::new(home, routes, &self.settings).publishing(outbox))
     }
 
-    fn validate_outputs(&self) -> Result<Outbox> {
-        let outbox = Outbox::parse(&self.settings.group, &self.outputs)?;
-        startup::outbox::check_home::<X::Home>(&outbox)?;
-        Ok(outbox)
-    }
-
-    fn validate_routes(&self) -> Result<Routes<X>> {
-        ensure!(!self.routes.is_empty(), "the service has no handler: add one with `on`");
+    fn validate(&self) -> Result<(Routes<X>, Outbox)> {
         if let Some(topic) = &self.unshared_batches {
             bail!(
                 "topic {topic}: a batch is one transaction; use `on`, or remove share_transactions(false)"
             );
         }
 
-        let mut by_topic = BTreeMap::<TopicName, Vec<_>>::new();
-        for (name, route) in &self.routes {
-            let topic = name.parse().with_context(|| format!("invalid topic name {name:?}"))?;
-            ensure!(
-                route.concurrency() != Some(0),
-                "topic {name}: the concurrency must be at least 1"
-            );
-            by_topic.entry(topic).or_default().push(Arc::clone(route));
-        }
-
-        let mut routes = Routes::new();
-        for (topic, handlers) in by_topic {
-            let route = router::combine(&topic, handlers)?;
-            routes.insert(topic, route);
-        }
-        Ok(routes)
+        let outbox = Outbox::parse(&self.settings.group, &self.outputs)?;
+        let routes = Routes::new(&self.routes, outbox.topics().cloned().collect())?;
+        startup::outbox::check_home::<X::Home>(&outbox)?;
+        Ok((routes, outbox))
     }
 }
 

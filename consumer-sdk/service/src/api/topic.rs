@@ -19,6 +19,9 @@ use crate::route::{Entry, Value};
 type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxError>> + Send + Sync>;
 
 /// A topic with its decoder and an optional `before` step. A `&str` converts to [`Topic::json`].
+///
+/// A name that begins with `^` is a regular expression, such as `^orders\.`. It selects every topic that it matches, also
+/// those that appear later, except those that the service publishes to.
 pub struct Topic<T, B = ()> {
     pub(crate) name: String,
     pub(crate) concurrency: Option<usize>,

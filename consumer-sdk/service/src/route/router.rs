@@ -1,9 +1,7 @@
 //! Selects among the handlers of one topic.
 
-use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{Result, ensure};
 use futures::future::{BoxFuture, OptionFuture};
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::Record;
@@ -15,22 +13,16 @@ use crate::route::rejection::reject;
 use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
 
-/// Combines the handlers of a topic. The first one whose conditions hold gets a record.
-pub(crate) fn combine<X: Send + 'static>(
-    topic: &impl fmt::Display,
-    mut routes: Vec<Arc<dyn Route<X>>>,
-) -> Result<Arc<dyn Route<X>>> {
-    for (at, route) in routes.iter().enumerate() {
-        let holds = |wide: &Condition| route.conditions().iter().any(|own| wide.follows_from(own));
-        ensure!(
-            !routes[..at].iter().any(|earlier| earlier.conditions().iter().all(holds)),
-            "topic {topic} has two handlers for the same records: call both from one, \
-             or select other records by a header or a field, and add the more general handler last"
-        );
-    }
+/// Whether `earlier` takes every record that `later` would.
+pub(crate) fn hides<X: 'static>(earlier: &Arc<dyn Route<X>>, later: &Arc<dyn Route<X>>) -> bool {
+    let holds = |wide: &Condition| later.conditions().iter().any(|own| wide.follows_from(own));
+    earlier.conditions().iter().all(holds)
+}
 
+/// Combines the handlers of a topic. The first one whose conditions hold gets a record.
+pub(crate) fn combine<X: Send + 'static>(mut routes: Vec<Arc<dyn Route<X>>>) -> Arc<dyn Route<X>> {
     if routes.len() == 1 && routes[0].conditions().is_empty() {
-        return Ok(routes.remove(0));
+        return routes.remove(0);
     }
 
     let mut conditions = Vec::new();
@@ -42,7 +34,7 @@ pub(crate) fn combine<X: Send + 'static>(
         route,
     };
     let branches = routes.into_iter().map(branch).collect();
-    Ok(Arc::new(Router { branches, conditions: conditions.into() }))
+    Arc::new(Router { branches, conditions: conditions.into() })
 }
 
 struct Router<X> {

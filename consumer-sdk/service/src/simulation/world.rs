@@ -22,6 +22,7 @@ use crate::home::{Home, placeholder};
 use crate::homes::combined::Combined;
 use crate::route::Route;
 use crate::route::sharing::Sharing;
+use crate::route::table::Routes;
 use crate::settings::Settings;
 use crate::worker::{Owner, Worker};
 
@@ -85,12 +86,13 @@ impl World {
                     let shares = shares || Protection::OwnTransaction.is_removed();
                     let sharing = Sharing::new(Some(shares), false, &settings);
                     (
-                        name.parse().unwrap(),
+                        name.to_owned(),
                         Arc::new(Application { kinds, concurrency, sharing }) as Arc<dyn Route<Tx>>,
                     )
                 });
             let home = Combined::<Pool>::open(Pool::new(&database, &settings, loss), &settings);
-            Worker::new(home.unwrap(), routes.collect(), &settings)
+            let routes = Routes::new(&Vec::from_iter(routes), Vec::new());
+            Worker::new(home.unwrap(), routes.unwrap(), &settings)
         });
 
         let (workers, started) = (workers.collect(), Instant::now());
@@ -143,9 +145,10 @@ impl World {
             Some(committed) => committed,
             None => writer.initialise(NextOffset::ZERO).await?,
         };
+        let subscription = worker.topic(&grant.topic)?;
         let mut owner = Owner {
             worker,
-            topic: worker.topic(&grant.topic)?,
+            topic: Arc::clone(&subscription),
             grant,
             writer: &mut writer,
             committed,
@@ -155,7 +158,7 @@ impl World {
 
         let is_counted =
             !Protection::Batching.is_removed() && !Protection::PermitShare.is_removed();
-        let _counted = is_counted.then(|| worker.count_partition(owner.topic));
+        let _counted = is_counted.then(|| worker.count_partition(&subscription));
         let ending = pending().boxed().shared();
         let index = grant.partition.index.get();
         while owner.committed.get() < topic.record_count {

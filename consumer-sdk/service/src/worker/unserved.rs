@@ -38,6 +38,12 @@ async fn report<X: Transaction>(worker: &Worker<X>, dialect: Dialect) -> Result<
 
         for row in worker.home.query(&table.select_unserved(worker, dialect)).await? {
             let [group, topic] = [0, 1].map(|at| text(&row, at).unwrap_or_default().to_owned());
+            // The query knows no patterns.
+            let is_read = topic.parse().is_ok_and(|topic| worker.topic(&topic).is_ok());
+            if is_read && table != Table::Outbox {
+                continue;
+            }
+
             let [count, overdue]: [u64; 2] =
                 [2, 3].map(|at| text(&row, at).and_then(|text| text.parse().ok()).unwrap_or(0));
 
@@ -67,8 +73,9 @@ impl Table {
 
     /// Returns the group, the topic if the group is the worker's, and the numbers of all and of overdue rows.
     fn select_unserved<X: Transaction>(self, worker: &Worker<X>, dialect: Dialect) -> String {
+        let named = worker.routes.named();
         let served: Vec<_> = match self {
-            Self::Deferred | Self::Letters => worker.topics().map(TopicName::as_str).collect(),
+            Self::Deferred | Self::Letters => named.iter().map(TopicName::as_str).collect(),
             Self::Outbox => worker.outbox.topics().map(TopicName::as_str).collect(),
         };
         let is_overdue = match self {

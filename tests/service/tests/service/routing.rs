@@ -1,6 +1,7 @@
 //! Several event types on a topic, callbacks, and fencing another system.
 
 mod near_misses;
+mod patterns;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

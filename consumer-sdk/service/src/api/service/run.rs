@@ -74,16 +74,17 @@ impl<X: Transaction> Plan<X> {
     async fn start(
         self,
     ) -> Result<(Consumer<<X::Home as Home>::Sink>, Arc<Worker<X>>, Background)> {
-        let (routes, outbox) = (self.validate_routes()?, self.validate_outputs()?);
+        let (routes, outbox) = self.validate()?;
         let Self { settings, schema, sink, source, configure, readiness, .. } = self;
-        let topics: Vec<_> = routes.keys().cloned().collect();
+        let (topics, pattern) = (routes.named(), routes.pattern());
         let has_database = sink.is_some() || settings.database_url.is_some();
         let source = source.map_or_else(|| kafka_source(&settings, has_database), Ok)?;
         ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
 
-        let (home, (), (), outputs) = tokio::try_join!(
+        let (home, (), matched, (), outputs) = tokio::try_join!(
             Box::pin(startup::open_home::<X>(sink, &schema, &outbox, &settings)),
             Box::pin(startup::check_source(&*source, &topics, &settings)),
+            Box::pin(startup::list_matches(&*source, pattern.as_ref(), &settings)),
             Box::pin(startup::check_coordinator(&settings)),
             Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
         )?;
@@ -91,12 +92,16 @@ impl<X: Transaction> Plan<X> {
         let outbox = outbox.with_limits(limits);
         startup::outbox::install(&home, &outbox, &settings).await?;
         startup::exposure::warn(&home).await;
-        startup::renamed::warn(&home, &*source, &topics, &settings.group).await;
+        let read = matched.as_ref().unwrap_or(&topics);
+        startup::renamed::warn(&home, &*source, read, &settings.group).await;
         tracing::info!(group = %settings.group, "startup checks passed");
 
         let orphans = Orphans::new(Arc::clone(&source), &settings);
         let mut builder = builder(&settings, topics, source)?.hand_over(X::Home::DIALECT.is_some());
-        if routes.values().all(|route| route.concurrency().is_none()) {
+        if let Some(pattern) = pattern {
+            builder = builder.topics_where(pattern);
+        }
+        if !routes.has_before_step() {
             builder = builder.continue_by_default(CONTINUE_FOR);
         }
         let builder = configure.into_iter().fold(builder, |builder, change| change(builder));

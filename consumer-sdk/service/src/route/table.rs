@@ -1,0 +1,82 @@
+//! The handlers of a service, by topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use tenure_sdk::model::TopicName;
+
+use crate::route::selector::{Selector, select};
+use crate::route::{Route, router};
+
+/// A topic's name or a pattern, with its handler.
+pub(crate) type Added<X> = (String, Arc<dyn Route<X>>);
+
+pub(crate) struct Routes<X> {
+    selectors: Vec<Selector>,
+    /// One for each selector.
+    handlers: Vec<Arc<dyn Route<X>>>,
+    outputs: Vec<TopicName>,
+}
+
+impl<X: Send + 'static> Routes<X> {
+    pub(crate) fn new(added: &[Added<X>], outputs: Vec<TopicName>) -> Result<Self> {
+        ensure!(!added.is_empty(), "the service has no handler: add one with `on`");
+
+        let (mut selectors, mut by_text) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (text, route) in added {
+            selectors.push(Selector::parse(text)?);
+            ensure!(
+                route.concurrency() != Some(0),
+                "topic {text}: the concurrency must be at least 1"
+            );
+
+            let earlier = by_text.entry(text).or_default();
+            ensure!(
+                !earlier.iter().any(|earlier| router::hides(earlier, route)),
+                "topic {text} has two handlers for the same records: call both from one, \
+                 or select other records by a header or a field, and add the more general handler last"
+            );
+            earlier.push(Arc::clone(route));
+        }
+
+        let handlers = added.iter().map(|(_, route)| Arc::clone(route)).collect();
+        Ok(Self { selectors, handlers, outputs })
+    }
+
+    /// The topics that are given by name.
+    pub(crate) fn named(&self) -> Vec<TopicName> {
+        let names = BTreeSet::from_iter(self.selectors.iter().filter_map(Selector::name));
+        names.into_iter().cloned().collect()
+    }
+
+    /// Whether a topic has a handler; `None` without patterns.
+    pub(crate) fn pattern(&self) -> Option<impl Fn(&TopicName) -> bool + Send + Sync + use<X>> {
+        let (selectors, outputs) = (self.selectors.clone(), self.outputs.clone());
+        let has_pattern = selectors.iter().any(|selector| selector.name().is_none());
+        has_pattern
+            .then_some(move |topic: &TopicName| !select(&selectors, &outputs, topic).is_empty())
+    }
+
+    pub(crate) fn has_before_step(&self) -> bool {
+        self.handlers.iter().any(|route| route.concurrency().is_some())
+    }
+
+    /// The positions of the handlers that can get a record of `topic`, in the order in which they are tried.
+    pub(crate) fn select(&self, topic: &TopicName) -> Vec<usize> {
+        let mut reachable: Vec<usize> = Vec::new();
+        for at in select(&self.selectors, &self.outputs, topic) {
+            let hides =
+                |earlier: &usize| router::hides(&self.handlers[*earlier], &self.handlers[at]);
+            if !reachable.iter().any(hides) {
+                reachable.push(at);
+            }
+        }
+        reachable
+    }
+
+    /// One route for a result of [`Routes::select`].
+    pub(crate) fn combine(&self, selected: &[usize]) -> Arc<dyn Route<X>> {
+        router::combine(selected.iter().map(|at| Arc::clone(&self.handlers[*at])).collect())
+    }
+}

@@ -1,0 +1,67 @@
+//! Handlers for the topics that a pattern matches.
+
+use std::time::Duration;
+
+use tenure::prelude::*;
+use tenure::testing::Drill;
+use tenure::{postgres, sqlite};
+
+use crate::world::{BILLS, RUNTIME, SCHEMA, World, start};
+
+#[test]
+fn name_precedes_the_patterns_and_conditions_fall_through() {
+    async fn add(cents: Message<i64>, tx: &mut sqlite::Tx, amount: i64) -> Result<()> {
+        tx.execute("INSERT INTO bills VALUES (?1)", [amount + *cents]).await?;
+        Ok(())
+    }
+
+    let service = Service::new(Settings::new("billing").unwrap())
+        .schema(SCHEMA)
+        .with_state(100)
+        .on(r"^orders\.\d+$", add)
+        .with_state(200)
+        .on("^orders", add)
+        .with_state(300)
+        .on(Topic::json("orders.7").when_header("type", "rush"), add);
+
+    let drill = Drill::new("sqlite::memory:")
+        .send("orders.1", "", "1")
+        .send("orders.eu", "", "2")
+        .send("orders.7", "", "3")
+        .header("type", "rush")
+        .send("orders.7", "", "4");
+    RUNTIME.block_on(drill.expect(BILLS, "101\n104\n202\n303").run(service)).unwrap();
+}
+
+#[test]
+fn later_topics_are_read_from_their_start_and_an_output_is_never_read() {
+    async fn forward(cents: Message<i64>, tx: &mut postgres::Tx, output: String) -> Result<()> {
+        if *cents == 3 && cents.attempt() == 1 {
+            return Err(retry_after(Duration::ZERO));
+        }
+        tx.execute("INSERT INTO bills VALUES ($1)", &[cents.value()]).await?;
+        Ok(tx.publish(&output, "key", &(*cents * 100)).await?)
+    }
+
+    let Some(world) = World::new(1) else { return };
+    let [output, first, second] = ["out", "eu", "us"].map(|end| format!("{}.{end}", world.name));
+    world.kafka.create_topic(&output, 1);
+    let settings = [("TENURE_TOPICS_INTERVAL", "200ms")];
+    let service = world.service(&settings).publishes(&output).with_state(output.clone());
+    let running = start(service.on(format!(r"^{}\.", world.name), forward));
+
+    world.produce(0, &["9"]);
+    world.kafka.create_topic(&first, 1);
+    world.kafka.produce(&first, 0, &["1"]);
+    world.db.reaches(BILLS, "1");
+    world.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+
+    // The lookup that finds this topic also lists the output, which has a record by now.
+    world.kafka.create_topic(&second, 2);
+    world.kafka.produce(&second, 1, &["2", "3"]);
+    world.db.reaches(BILLS, "1 2 3");
+    running.stop();
+
+    let read = format!("SELECT count(*) FROM tenure_fence WHERE resource LIKE '{}/%'", world.name);
+    assert_eq!((world.db.sql(&read), world.db.sql(BILLS)), ("3".into(), "1 2 3".into()));
+}

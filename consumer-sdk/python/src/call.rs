@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use tenure::backend::{Decision, Entry, Value};
+use tenure::backend::{Decision, Delivery, Entry, Value};
 use tenure::sdk::source::Record;
 use tenure_host::{Command, Failure, Reply};
 
-use crate::message::{Message, Topic};
+use crate::message::{Message, Topic, bytes};
 
 /// The message, a decision with its delay in seconds, and the code, detail and routine of a database error.
 type Described = (String, Option<(String, f64)>, Option<String>, Option<String>, Option<String>);
@@ -104,6 +104,21 @@ impl Call {
 impl Call {
     fn payloads(&self) -> Vec<Option<&[u8]>> {
         self.records().into_iter().map(|record| record.value.as_deref()).collect()
+    }
+
+    /// The records of `decode`, as messages without a value.
+    fn undecoded(&self, py: Python<'_>) -> Vec<Message> {
+        let Some(Command::Decode(_, records)) = self.pending.as_ref().map(|call| &call.command)
+        else {
+            return Vec::new();
+        };
+
+        let message = |record: &Arc<Delivery>| {
+            let (topic, payload) =
+                (Topic::of(py, record, Some(record.grant())), record.value.as_deref());
+            topic.message(record, record.attempt(), bytes(py, payload), py.None(), None)
+        };
+        records.iter().map(message).collect()
     }
 
     /// What the lanes returned for `decode`.

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from . import _effects, _outbox
-from ._route import Step
+from ._step import Step
 from ._wires import resolve
 
 HAS_OUTBOX = "SELECT to_regclass('tenure_outbox') IS NOT NULL"

@@ -5,12 +5,12 @@ from typing import Any
 
 from ._errors import Reject
 
-Decoder = Callable[[bytes | None], Any]
+Decode = Callable[[bytes | None], Any]
 
 TOMBSTONE = "the record is a tombstone: accept it with Message[T | None]"
 
 
-def decoder_for(value_type: Any) -> Decoder:
+def decoder_for(value_type: Any) -> Decode:
     if value_type is bytes:
         return _require_payload
     if value_type == bytes | None:
@@ -24,7 +24,7 @@ def _require_payload(payload: bytes | None) -> bytes:
     return payload
 
 
-def _json_decoder(value_type: Any) -> Decoder:
+def _json_decoder(value_type: Any) -> Decode:
     # Slow to import, and not needed for locks or raw messages.
     from ._json import JsonDecoder
     from ._json.text import InvalidRecord

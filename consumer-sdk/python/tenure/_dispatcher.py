@@ -61,11 +61,11 @@ class Dispatcher:
         return Lane(self._program, connection, None if is_async else self._host.inbox(call.lane))
 
     def _is_async(self, first: Call) -> bool:
+        route = self._program.routes[first.route]
         if first.kind == "decode":
-            return False
+            return bool(route.decoder and route.decoder.is_async)
 
         # Handlers with a database are all of one kind.
-        route = self._program.routes[first.route]
         return (route.before if first.kind == "before" and route.before else route.handler).is_async
 
     async def _close_lanes(self) -> None:

@@ -19,7 +19,8 @@ from ._middleware import Invocation, Middleware, around
 from ._native import Call, Error, Inbox, Message, is_transient
 from ._queue import Queue
 from ._retained import USED
-from ._route import Route, Step, with_fields
+from ._route import Route, with_fields
+from ._step import Step
 from ._wires import Rows, diagnose, resolve
 
 T = TypeVar("T")
@@ -190,13 +191,17 @@ class Lane:
 
     async def _decode(self, call: Call) -> None:
         """Decodes up to the first error that is no decision about its record."""
-        decode = self._program.routes[call.route].decode
+        route = self._program.routes[call.route]
+        inputs: Sequence[Any] = call.undecoded() if route.decoder else call.payloads()
         values: list[object] = []
         failures: dict[int, Described] = {}
 
-        for index, payload in enumerate(call.payloads()):
+        for index, each in enumerate(inputs):
             try:
-                values.append(self._context.copy().run(decode, payload))
+                if route.decoder:
+                    values.append(await run_in(self._context.copy(), route.decoder(each)))
+                else:
+                    values.append(self._context.copy().run(route.decode, each))
             except Exception as error:
                 self._exit_if_forked(error)
                 values.append(None)
@@ -214,7 +219,7 @@ class Lane:
         route = self._program.routes[call.route]
         assert route.before, "Rust knows which topics have the step"
 
-        [message] = route.messages(call)
+        [message] = await route.messages(call, self._loop)
         try:
             result = await self._call_step(message, partial(route.before, message), route.before)
         finally:
@@ -248,7 +253,7 @@ class Lane:
 
     async def _handle(self, call: Call) -> None:
         route = self._program.routes[call.route]
-        messages = route.messages(call)
+        messages = await route.messages(call, self._loop)
         if route.before:
             messages = [await self._with_unused_result(route, route.before, m) for m in messages]
         if route.takes_batches:
@@ -273,7 +278,7 @@ class Lane:
         if message.before is not USED:
             return message
 
-        fresh = route.decoded_again(message)
+        fresh = await route.decoded_again(message, self._loop)
         work = partial(step.from_other_lane, fresh, self._loop)
         return with_fields(
             message, message.value, await self._call_step(fresh, work, route.handler)

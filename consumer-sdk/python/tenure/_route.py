@@ -5,46 +5,14 @@ import inspect
 from collections.abc import Callable
 from typing import Annotated, Any, get_args, get_origin
 
-from ._decoders import Decoder, decoder_for
+from ._custom_decoder import Decoder, custom_decoder
+from ._decoders import decoder_for
 from ._native import Call, Error, Message
 from ._retained import USED, Retained
 from ._selection import Selection
+from ._step import Step
 
 CONCURRENCY_MAX = 10_000
-
-
-class Step:
-    """A function of the user."""
-
-    def __init__(self, function: Callable[..., Any]) -> None:
-        self.function = function
-        self.name = getattr(function, "__name__", type(function).__name__)
-        if not callable(function):
-            raise TypeError(f"{function!r} is not a function")
-
-        candidates = function, inspect.unwrap(function), type(function).__call__
-        self.is_async = any(map(inspect.iscoroutinefunction, candidates))
-
-    async def __call__(self, *arguments: object) -> Any:
-        result = self.function(*arguments)
-        if self.is_async:
-            result = await result
-
-        # Its body has not run, so a commit would skip the record.
-        if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-            raise TypeError(
-                f"{self.name} returned a {type(result).__name__} that never ran: "
-                "await it, remove `yield`, or return a list"
-            )
-        return result
-
-    async def from_other_lane(self, argument: object, loop: asyncio.AbstractEventLoop) -> Any:
-        """Calls the function from a lane that may be of the other kind."""
-        if has_running_loop() == self.is_async:
-            return await self(argument)
-        if self.is_async:
-            return asyncio.run_coroutine_threadsafe(self(argument), loop).result()
-        return await asyncio.to_thread(self.function, argument)
 
 
 class Route:
@@ -60,8 +28,6 @@ class Route:
     ) -> None:
         if not 1 <= concurrency <= CONCURRENCY_MAX:
             raise ValueError(f"concurrency must be from 1 to {CONCURRENCY_MAX}, not {concurrency}")
-        if decoder is not None and Step(decoder).is_async:
-            raise TypeError("a decoder cannot be async: decode in a `before` step instead")
 
         self.selection = selection
         self.handler = Step(handler)
@@ -75,13 +41,13 @@ class Route:
         message_type, *rest = _parameter_types(self.handler)
         value_type = self._value_type(message_type)
         self.transaction_type = (get_origin(rest[0]) or rest[0]) if rest else None
-        self._decode = decoder or decoder_for(value_type)
-        # Another decoder may call a schema registry, which must not happen in a transaction.
-        self._copies_values = decoder is not None
-        self.decode: Decoder = self._decode_retained if self._copies_values else self._decode
+        self.decoder = None if decoder is None else custom_decoder(decoder)
+        self._decode = None if self.decoder else decoder_for(value_type)
 
-    def _decode_retained(self, payload: bytes | None) -> Retained:
-        return Retained(self._decode(payload))
+    def decode(self, payload: bytes | None) -> Any:
+        """Runs the built-in decoder."""
+        assert self._decode, "the topic has its own decoder"
+        return self._decode(payload)
 
     def retain(self, result: object) -> Retained:
         """Keeps the result of the `before` step for every attempt."""
@@ -93,26 +59,37 @@ class Route:
             )
         return retained
 
-    def messages(self, call: Call) -> list[Message[Any, Any]]:
+    async def messages(
+        self, call: Call, loop: asyncio.AbstractEventLoop
+    ) -> list[Message[Any, Any]]:
         """Returns messages that no other call has seen. A `before` result may be `USED`."""
         is_repeat = self.is_drilled or call.kind == "before"
         take = Retained.copy if is_repeat else Retained.take
+        payloads, results = call.payloads(), [each and take(each) for each in call.results()]
 
-        payloads = call.payloads()
-        if self._copies_values:
-            kept = [take(retained) for retained in call.values()]
-        else:
+        if decode := self._decode:
             kept = [USED] * len(payloads) if is_repeat else call.take_values(USED)
+            values = [
+                decode(payload) if value is USED else value
+                for payload, value in zip(payloads, kept, strict=True)
+            ]
+            return call.take_messages(payloads, values, results)
 
-        values = [
-            self._decode(payload) if value is USED else value
-            for payload, value in zip(payloads, kept, strict=True)
-        ]
-        results = [each and take(each) for each in call.results()]
-        return call.take_messages(payloads, values, results)
+        messages = call.take_messages(payloads, list(map(take, call.values())), results)
+        for index, message in enumerate(messages):
+            if message.value is USED:
+                fresh = await self.decoded_again(message, loop)
+                messages[index] = with_fields(message, fresh.value, message.before)
+        return messages
 
-    def decoded_again(self, message: Message[Any, Any]) -> Message[Any, Any]:
-        return with_fields(message, self._decode(message.payload), None)
+    async def decoded_again(
+        self, message: Message[Any, Any], loop: asyncio.AbstractEventLoop
+    ) -> Message[Any, Any]:
+        if not self.decoder:
+            return with_fields(message, self.decode(message.payload), None)
+
+        retained = await self.decoder.from_other_lane(with_fields(message, None, None), loop)
+        return with_fields(message, retained.take(), None)
 
     def _value_type(self, hint: Any) -> Any:
         if hint in (inspect.Parameter.empty, Any):
@@ -164,10 +141,3 @@ def _unalias(hint: Any) -> Any:
 
 def with_fields(message: Message[Any, Any], value: object, before: object) -> Message[Any, Any]:
     return Message(value, before, *message.__getnewargs__()[2:])
-
-
-def has_running_loop() -> bool:
-    try:
-        return asyncio.get_running_loop().is_running()
-    except RuntimeError:
-        return False

@@ -18,7 +18,7 @@ class Selection(NamedTuple):
     @classmethod
     def parse(cls, topic: object, headers: When | None, fields: When | None) -> "Selection":
         if not isinstance(topic, str):
-            raise TypeError('name one topic, as in @service.on("orders")')
+            raise TypeError('name one topic or pattern, as in @service.on("orders") or "^orders"')
 
         texts = [(path, value.decode()) for path, value in _alternatives("when_field", fields)]
         return cls(topic, _alternatives("when_header", headers), texts)

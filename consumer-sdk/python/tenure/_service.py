@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from . import _drivers, _effects, _native, _publish, _settings
-from ._decoders import Decoder
+from ._custom_decoder import Decoder
 from ._dispatcher import Dispatcher
 from ._errors import summarize
 from ._lane import Program
@@ -17,10 +17,11 @@ from ._log import forward_log, log, logger
 from ._middleware import Middleware
 from ._native import Error, Host, Message, Plan
 from ._publish import Headers, Key
-from ._route import Route, has_running_loop
+from ._route import Route
 from ._selection import Selection, When
 from ._settings import Setting
 from ._signals import on_termination
+from ._step import has_running_loop
 
 if TYPE_CHECKING:
     from ._typing import BatchDecorator, Decorator, Result, Value
@@ -130,8 +131,11 @@ class Service:
     ) -> Any:
         """Registers `handler(message, tx)`, which is called in order within a partition.
 
-        `decoder` replaces JSON. `before` runs outside the transaction, for up to `concurrency`
-        messages at once and in order for each key; its result becomes `Message.before`.
+        A `topic` that begins with `^` is a regular expression. `decoder` replaces JSON: it is a
+        function of `(payload)` or `(payload, record)`, or a deserializer of confluent-kafka.
+
+        `before` runs outside the transaction, for up to `concurrency` messages at once and in
+        order for each key; its result becomes `Message.before`.
 
         `when_header` and `when_field` map a header or a JSON field to a value or a list of values.
         The first handler of a topic whose conditions hold gets a record, and the rest are skipped.

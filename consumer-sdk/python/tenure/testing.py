@@ -12,8 +12,9 @@ from ._drivers import package_of
 from ._letters import DeadLetter
 from ._native import Host, Message, Plan
 from ._publish import encode
-from ._route import Route, Step
+from ._route import Route
 from ._service import Service, block_on
+from ._step import Step
 
 __all__ = ["Capture", "Deferred", "Drill", "Published", "Report"]
 

@@ -112,6 +112,9 @@ class SqlAlchemy(Layered):
 
     async def _configure(self) -> None:
         pooled = self._synchronous.connection
+        if self._engine.driver == "asyncpg" and _statement_name(pooled.dbapi_connection) is None:
+            await self._wire.refuse_counted_names()
+
         if self._wire.store == "postgres" and pooled.dbapi_connection.autocommit:
             # Overrides AUTOCOMMIT until the connection is released.
             level = self._connection.default_isolation_level
@@ -363,3 +366,9 @@ def _pool_size(pool: object) -> int | None:
         # SQLAlchemy sets no limit for a pool of size 0.
         return pool.size() + overflow if pool.size() else None
     return None
+
+
+def _statement_name(adapter: Any) -> str | None:
+    """The result of the engine's `prepared_statement_name_func`."""
+    name: str | None = adapter._prepared_statement_name_func()
+    return name

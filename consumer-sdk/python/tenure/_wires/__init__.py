@@ -69,6 +69,9 @@ class Wire(ABC):
         In a session that clients share, a statement's name may refer to another client's statement.
         """
 
+    async def refuse_counted_names(self) -> None:
+        """Raises behind a pooler if the driver numbers the statements that get no name."""
+
     async def _is_pooled(self, process_id: int) -> bool:
         if (is_pooled := _IS_POOLED.get(process_id)) is None:
             is_pooled = await self._backend_id() != process_id

@@ -97,6 +97,14 @@ class AsyncpgWire(Wire):
                 "pass statement_cache_size=0 to create_pool(), or in SQLAlchemy's connect_args"
             )
 
+    async def refuse_counted_names(self) -> None:
+        is_old = tuple(map(int, asyncpg.__version__.split(".")[:2])) < (0, 31)
+        if is_old and await self._is_pooled(self.raw.get_server_pid()):
+            raise asyncpg.FeatureNotSupportedError(
+                f"behind a pooler, SQLAlchemy with asyncpg {asyncpg.__version__} can run another "
+                "client's statement: upgrade asyncpg to 0.31 or later"
+            )
+
     def interrupt(self) -> None:
         self.is_interrupted = True
         if not self.is_closed:

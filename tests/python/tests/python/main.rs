@@ -20,8 +20,8 @@ use crate::servers::Servers;
 
 const PYTHON: &str = "python3";
 
-/// The oldest and the newest supported version.
-const PYTHON_VERSIONS: [&str; 2] = ["3.11", "3.15"];
+/// The oldest and the newest supported Python, each with such versions of the libraries.
+const VERSIONS: [(&str, &str); 2] = [("3.11", "oldest"), ("3.15", "newest")];
 
 /// A virtual environment.
 type Environment = dyn AsRef<Path> + Send + Sync;
@@ -34,6 +34,11 @@ fn docs_examples_run_as_printed() {
 #[test]
 fn json_is_decoded_exactly() {
     pytest(packaged(), "test_decoders.py");
+}
+
+#[test]
+fn patterns_registries_and_change_events_reach_handlers() {
+    pytest(packaged(), "test_inputs.py");
 }
 
 #[test]
@@ -120,14 +125,15 @@ fn pip_installs_from_a_git_url() {
 
 #[test]
 #[ignore = "full tier"]
-fn oldest_and_newest_python_work() {
-    for version in PYTHON_VERSIONS {
+fn oldest_and_newest_python_and_libraries_work() {
+    for (version, libraries) in VERSIONS {
         let Some(interpreter) = require(conda_python(version)) else { return };
         let environment = install(&module(), &interpreter.path().join("bin/python"));
+        let mut change = Command::new((*environment).as_ref().join("bin/python"));
+        succeed(change.arg(root().join("tests/python/install_libraries.py")).arg(libraries));
 
-        for file in
-            ["application", "attempts", "django", "drivers", "handlers", "processes", "queue"]
-        {
+        let files = ["application", "attempts", "decoders", "django", "drivers", "encoding"];
+        for file in files.into_iter().chain(["handlers", "ports", "processes", "queue"]) {
             pytest(Some(Arc::clone(&environment)), &format!("test_{file}.py"));
         }
     }

@@ -1,0 +1,59 @@
+"""Adapts what `decoder=` takes."""
+
+import inspect
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from ._native import Message
+from ._retained import Retained
+from ._step import Step
+
+Decoder = Callable[[bytes | None], Any] | Callable[[bytes | None, Message[None]], Any]
+
+
+def custom_decoder(decoder: Callable[..., Any]) -> Step:
+    """Returns a step from an undecoded message to its retained value.
+
+    A decoder may call a schema registry, which a repeated attempt must not do in its transaction.
+    """
+    serialization = sys.modules.get("confluent_kafka.serialization")
+    if serialization and isinstance(decoder, serialization.Deserializer):
+        from ._confluent import adapt
+
+        decoder = adapt(decoder)
+
+    given, argument_count = Step(decoder), 2 if _takes_record(decoder) else 1
+
+    def decode(record: Message[None]) -> Retained:
+        value = decoder(*(record.payload, record)[:argument_count])
+        if inspect.iscoroutine(value):
+            value.close()
+            raise TypeError(f"{given.name} returned a coroutine: define it with `async def`")
+        return Retained(value)
+
+    async def decode_async(record: Message[None]) -> Retained:
+        return Retained(await decoder(*(record.payload, record)[:argument_count]))
+
+    return Step(decode_async if given.is_async else decode)
+
+
+def _takes_record(decoder: Callable[..., Any]) -> bool:
+    """An optional second parameter, as in `int` or `bytes.decode`, has another meaning."""
+    try:
+        signature = inspect.signature(decoder)
+    except (TypeError, ValueError):
+        return False
+
+    accepted = [count for count in (1, 2) if _binds(signature, count)]
+    if not accepted:
+        raise TypeError("a decoder must take (payload) or (payload, record)")
+    return accepted == [2]
+
+
+def _binds(signature: inspect.Signature, count: int) -> bool:
+    try:
+        signature.bind(*[None] * count)
+    except TypeError:
+        return False
+    return True

@@ -63,6 +63,6 @@ def _comes_from_a_server(error: BaseException) -> bool:
     """Whether it has passed through the registry's client, or a rule that may call a key store."""
     return any(
         frame.f_globals.get("__name__", "").endswith(".schema_registry_client")
-        or frame.f_code.co_name.startswith(("_execute_rules", "_resolve_cluster_id"))
+        or frame.f_code.co_name.startswith(("_execute_rules", "_load_subject_name"))
         for frame, _ in traceback.walk_tb(error.__traceback__)
     )

@@ -513,7 +513,8 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         mut self,
         selects: impl Fn(&TopicName) -> bool + Send + Sync + 'static,
     ) -> Self {
-        (self.draft.pattern, self.draft.member.pattern) = (None, Some(Arc::new(selects)));
+        self.draft.pattern = None;
+        self.draft.member.pattern = Some(Arc::new(selects));
         self
     }
 

@@ -352,7 +352,11 @@ def test_no_pool_prepares_statements_behind_a_pooler(db, stack):
             checked = Drill(database).send("orders", 1).expect(BILLS, "0")
             await checked.run_async(stack.service(body))
 
-    asyncio.run(main())
+    if stack is stacks.SESSIONS[3] and asyncpg.__version__.startswith("0.30."):
+        with pytest.raises(Error, match="upgrade asyncpg"):
+            asyncio.run(main())
+    else:
+        asyncio.run(main())
 
 
 @pytest.mark.parametrize("stack", [stacks.ASYNCPG_POOL, stacks.SESSIONS[3]], ids=repr)

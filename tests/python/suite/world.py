@@ -92,8 +92,8 @@ class Database:
 class Topic:
     """A topic on the secured broker, for a group of the same name."""
 
-    def __init__(self, partition_count=1):
-        vars(self).update(request(f"topic {partition_count}"))
+    def __init__(self, partition_count=1, name=""):
+        vars(self).update(request(f"topic {partition_count} {name}"))
         self.partition_count = partition_count
         self.producer = Producer({"bootstrap.servers": self.admin, "enable.idempotence": True})
 

@@ -68,7 +68,7 @@ impl State {
         match request {
             ["coordinator"] => json!(self.cluster.addresses()[0]),
             ["database"] => self.new_database(),
-            ["topic", partition_count] => new_topic(partition_count.parse().unwrap()),
+            ["topic", partition_count, name] => new_topic(partition_count.parse().unwrap(), name),
             ["standby"] => {
                 json!(self.standby.insert(self.postgres.start_standby().unwrap()).port())
             }
@@ -103,9 +103,15 @@ impl State {
     }
 }
 
-fn new_topic(partition_count: u16) -> Value {
+/// Invents the name if it is empty.
+fn new_topic(partition_count: u16, name: &str) -> Value {
     let kafka = SecuredKafka::shared().unwrap();
-    let name = kafka.admin().new_topic("orders", partition_count);
+    let name = if name.is_empty() {
+        kafka.admin().new_topic("orders", partition_count)
+    } else {
+        kafka.admin().create_topic(name, partition_count);
+        name.to_owned()
+    };
     kafka.allow(SecuredKafka::USER, Access::ReadTopic(&name));
     kafka.allow(SecuredKafka::USER, Access::ReadGroup(&name));
     json!({

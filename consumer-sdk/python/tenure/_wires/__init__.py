@@ -69,7 +69,7 @@ class Wire(ABC):
         In a session that clients share, a statement's name may refer to another client's statement.
         """
 
-    async def refuse_counted_names(self) -> None:
+    async def refuse_counted_names(self) -> None:  # noqa: B027
         """Raises behind a pooler if the driver numbers the statements that get no name."""
 
     async def _is_pooled(self, process_id: int) -> bool:

@@ -25,6 +25,7 @@ mod fault;
 mod ffi;
 mod group;
 mod identity;
+mod load;
 mod lookup;
 mod mirror;
 mod oauth;

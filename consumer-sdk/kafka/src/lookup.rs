@@ -19,7 +19,9 @@ use crate::convert::{is_final, is_unknown, request_error};
 use crate::ffi::{Described, describe_topics};
 use crate::settings::KafkaSettings;
 use crate::shared::Shared;
-use crate::starts::Asked;
+
+/// Whose start is asked for, and which.
+pub(crate) type Asked = (TopicName, Partition, ResetPolicy);
 
 /// Longest wait for one answer.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -10,7 +10,8 @@ use tenure_sdk::source::{ReadAhead, RecordStream, SourceError};
 use crate::ends::Reading;
 use crate::epochs::History;
 use crate::ffi::{Message, Messages};
-use crate::sender::{BoundedSender, Chunk, ChunkLimit, Gone, Load};
+use crate::load::Load;
+use crate::sender::{BoundedSender, Chunk, ChunkLimit, Gone};
 use crate::shared_buffer::{Origin, Unread};
 
 /// How long a partition with records to read may bring none before it is assigned anew. That time grows with each new

@@ -4,35 +4,12 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use tenure_model::NextOffset;
-use tenure_sdk::source::{Fetched, ReadAhead, Record, RecordStream, SourceError};
+use tenure_sdk::source::{Fetched, ReadAhead, RecordStream, SourceError};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
+use crate::load::Load;
 use crate::shared_buffer::SharedBuffer;
-
-/// What is in the stream or waits for room in it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Load {
-    pub(crate) records: usize,
-    pub(crate) bytes: usize,
-}
-
-impl Load {
-    /// Approximate memory of the records, once they are copied.
-    pub(crate) const fn memory_bytes(self) -> usize {
-        self.bytes + self.records * size_of::<Record>()
-    }
-
-    pub(crate) fn add(&mut self, other: Self) {
-        self.records += other.records;
-        self.bytes += other.bytes;
-    }
-
-    pub(crate) fn subtract(&mut self, other: Self) {
-        self.records -= other.records;
-        self.bytes -= other.bytes;
-    }
-}
 
 /// Records of one partition that go to its reader together.
 #[derive(Debug)]

@@ -5,6 +5,8 @@
 //! whole answer alive in which it came, however many other records that brought. [`Unread`] bounds the latter for what
 //! nobody has read yet, [`Borrows`] for what readers have.
 
+mod records;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::mem;
@@ -13,9 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tenure_model::{Partition, TopicName};
 use tenure_sdk::source::{Packed, Record};
 
-use crate::convert::{copy, lend};
+use self::records::{copy, lend};
 use crate::ffi::Messages;
-use crate::sender::Load;
+use crate::load::Load;
 
 /// How much may have been fetched since a message that nobody has read; then a copy takes its place.
 ///

@@ -7,14 +7,11 @@
 use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tenure_model::{NextOffset, Partition, TopicName};
-use tenure_sdk::source::{ResetPolicy, SourceError};
+use tenure_model::NextOffset;
+use tenure_sdk::source::SourceError;
 use tokio::sync::oneshot;
 
-use crate::lookup::{LOOKUP_TIMEOUT, Lookup};
-
-/// Whose start is asked for, and which.
-pub(crate) type Asked = (TopicName, Partition, ResetPolicy);
+use crate::lookup::{Asked, LOOKUP_TIMEOUT, Lookup};
 
 /// Questions that wait for the look-up under way.
 #[derive(Default)]
@@ -89,7 +86,8 @@ impl Questions {
 #[cfg(test)]
 mod tests {
     use futures::future::join_all;
-    use tenure_model::{PartitionIndex, TopicId};
+    use tenure_model::{Partition, PartitionIndex, TopicId, TopicName};
+    use tenure_sdk::source::ResetPolicy;
 
     use super::*;
 

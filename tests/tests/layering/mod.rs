@@ -138,7 +138,7 @@ const LAYERS: &[Layer] = &[
         ],
         others: &[
             "anyhow", "axum", "base64", "bytes", "futures", "hex", "humantime", "metrics", "metrics-exporter-prometheus",
-            "opentelemetry", "parking_lot", "serde", "serde_json", "strsim", "thiserror", "tokio", "tracing",
+            "opentelemetry", "parking_lot", "regex", "serde", "serde_json", "strsim", "thiserror", "tokio", "tracing",
             "tracing-opentelemetry", "tracing-subscriber",
         ],
     },

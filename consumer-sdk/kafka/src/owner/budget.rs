@@ -13,8 +13,9 @@ use tenure_model::Partition;
 
 use super::Owner;
 use crate::ffi::Messages;
+use crate::load::Load;
 use crate::reader::PartitionReader;
-use crate::sender::{ChunkLimit, Load};
+use crate::sender::ChunkLimit;
 
 /// A chunk stops counting when it is read, although its handler may take only a part of it.
 pub(super) const CHUNK_MAX: ChunkLimit = ChunkLimit { records: 64, bytes: 64 * 1024 };

@@ -410,7 +410,7 @@ impl Owner {
         }
         let (fault, is_outdated) =
             (client.context().recent_fault(), client.context().is_outdated());
-        self.shared.ends.replace(ends);
+        self.shared.ends.replace(ends, now);
         *self.shared.deferred.write().unwrap_or_else(PoisonError::into_inner) = deferred;
         gone.into_iter().for_each(|partition| self.close(partition));
 

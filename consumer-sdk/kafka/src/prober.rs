@@ -1,7 +1,7 @@
-//! Checks that the silence of a partition means that it has no records.
+//! Keeps the end offsets current, and checks that the silence of a partition means that it has no records.
 //!
-//! librdkafka reports neither a successful empty fetch nor a partition that it cannot fetch, and keeps its last watermark.
-//! So this thread asks the leaders of silent partitions for their end offsets, on the look-up client.
+//! librdkafka keeps its last watermark while its buffers are full or fetches fail, and reports no empty fetch.
+//! So this thread asks the leaders of all open partitions for their end offsets, on the look-up client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -53,7 +53,12 @@ fn run(lookup: &Weak<Lookup>, ends: &Ends, dropped: &Receiver<()>) {
         silent.retain(|partition, reading| {
             reading.is_fetching && before.get(partition).is_none_or(|old| old.next == reading.next)
         });
-        let probes = probe(&lookup, &silent);
+
+        let probes = probe(&lookup, &readings);
+        let found = probes.iter().filter_map(|(partition, probe)| {
+            Some((*partition, NextOffset::from_signed(*probe.as_ref().ok()?).ok()?))
+        });
+        ends.confirm(found, Instant::now());
         ends.set_unavailable(suspects.update(&silent, probes, started, Instant::now()));
         before = readings;
     }
@@ -119,13 +124,13 @@ fn problem(reading: &Reading, probe: Result<i64, String>) -> Option<String> {
 }
 
 /// Sends one request to each leader, because one that fails would fail a common request.
-fn probe(lookup: &Lookup, silent: &Readings) -> Probes {
-    let topics: BTreeSet<&TopicName> = silent.values().map(|reading| &reading.topic).collect();
+fn probe(lookup: &Lookup, readings: &Readings) -> Probes {
+    let topics: BTreeSet<&TopicName> = readings.values().map(|reading| &reading.topic).collect();
     let leaders: BTreeMap<_, _> =
         topics.into_iter().map(|topic| (topic, leaders(lookup, topic))).collect();
 
     let (mut probes, mut by_leader) = (Probes::new(), BTreeMap::<i32, Vec<_>>::new());
-    for (partition, reading) in silent {
+    for (partition, reading) in readings {
         // The topic checker reports brokers that do not respond, and deleted topics.
         match leaders[&reading.topic].get(&index(*partition)) {
             None => {}

@@ -235,7 +235,7 @@ impl RecordSource for KafkaSource {
     }
 
     fn end_offset(&self, partition: Partition) -> Option<NextOffset> {
-        self.shared.ends.of(partition)
+        self.shared.ends.of(partition, std::time::Instant::now())
     }
 
     fn hindrance(&self, partition: Partition) -> Option<Hindrance> {

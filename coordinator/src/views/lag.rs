@@ -132,7 +132,7 @@ pub(super) fn of_partition(
     lag(found, held.as_ref().filter(|held| shows_lag(held)), reported)
 }
 
-/// The owner's word counts before that of a reporter. A partition without an owner stays where it was.
+/// The later of the owner's end and a reporter's fresh one counts. A partition without an owner stays where it was.
 fn lag(
     found: &PartitionState,
     held: Option<&Held>,
@@ -142,6 +142,10 @@ fn lag(
     let position = position.or_else(|| reported?.position)?;
     let end = held.and_then(Held::current_end);
     let (end, age_ms) = match (end, reported) {
+        // A member of release 0.1.3 repeats the end of its last fetch.
+        (Some(end), Some(newer)) if newer.end_offset > end && newer.age_ms < END_FRESH_MS => {
+            (newer.end_offset, newer.age_ms)
+        }
         (Some(end), _) => (end, 0),
         (None, Some(reported)) => (reported.end_offset, reported.age_ms),
         (None, None) => return None,
@@ -279,6 +283,15 @@ mod tests {
             Some(v1::Lag { unknown: 2, ..known }),
         );
         check(restarting(100), &[], [None; 3], None);
+    }
+
+    #[test]
+    fn fresh_end_of_a_reporter_replaces_an_earlier_one_of_the_owner() {
+        for (age_ms, known) in [(4_000, lag(210, None, 4_000)), (END_FRESH_MS, lag(10, None, 0))] {
+            let ends = [(0, ReportedEnd { end_offset: 300, age_ms, ..reported(None, None) })];
+            let sum = v1::Lag { unknown: 2, ..known };
+            check(held(Epoch::FIRST), &ends, [Some(known), None, None], Some(sum));
+        }
     }
 
     #[test]

@@ -1,10 +1,11 @@
-"""Topic patterns, decoders that get the record, schema registries and change events."""
+"""Topic patterns, decoders that get the record, schema registries, change events and lag."""
 
 import asyncio
 import base64
 import json
 import runpy
 import sqlite3
+import time
 
 import psycopg
 import pytest
@@ -17,7 +18,7 @@ from tenure.testing import Drill
 
 from registry import serving
 from stacks import BILLS, SCHEMA
-from world import ROOT, TIMEOUT, Topic, running
+from world import ROOT, TIMEOUT, Topic, cli, eventually, running
 
 ORDER = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}
 # Avro's encoding of an order with the ID 21.
@@ -191,3 +192,21 @@ def test_debezium_example_copies_changes_deletes_and_tombstones(db, has_schema):
 
     sent.expect("SELECT * FROM products ORDER BY 1", "1|24.90|long text\n3|5.00|new")
     assert sent.run(service).dead_letters == []
+
+
+def test_lag_counts_the_records_that_arrive_while_the_buffers_are_full(db):
+    topic = Topic()
+    topic.produce(["x" * 200] * 10_000)
+    service = Service(topic.name, **topic.settings(database_url=db.url, batch_records=1))
+
+    @service.on(topic.name)
+    def crawl(order, tx: psycopg.Connection):
+        time.sleep(0.5)
+
+    def lag():
+        return json.loads(cli(f"describe {topic.name} --output json"))["group"]["lag"] or 0
+
+    with running(service):
+        eventually(lambda: db.value("SELECT sum(next_offset) > 5 FROM tenure_fence"))
+        topic.produce(range(5_000))
+        eventually(lag, lambda records: 14_000 < records <= 15_000, pause=1)

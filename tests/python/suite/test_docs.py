@@ -117,8 +117,8 @@ def test_tutorial_passes_its_drill_on_postgresql(db, spawn):
     assert db.sql("SELECT * FROM bills") == [("c3", 1)]
 
 
-def test_readme_has_an_example_and_no_page_installs_from_an_index():
-    assert blocks(PAGES[0])
+def test_guide_has_examples_and_no_page_installs_from_an_index():
+    assert blocks(ROOT / "docs/develop/python.md")
     for page in PAGES:
         assert not re.search(r"""(pip install|uv add) ['"]?tenure(?!\S* @)""", page.read_text()), (
             page

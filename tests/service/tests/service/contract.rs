@@ -54,7 +54,7 @@ groups! { $
 // `partitions`, `counters` and `timeouts` are slow, and test the code that all drivers share. Handlers that queue share
 // transactions, as do those of the drivers that end in `_shared`.
 drivers! {
-    tokio_postgres(Rust, Postgres): [settings, records, own, conflicts, timeouts, commits, owners, sessions, partitions, counters], full [bounds];
+    tokio_postgres(Rust, Postgres): [settings, records, own, conflicts, timeouts, commits, owners, registration, sessions, partitions, counters], full [bounds];
     tokio_postgres_shared(Rust, Postgres): [records, conflicts, sessions], full [timeouts, commits, owners, partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [pooler, records, commits, owners, registration, sessions], full [partitions, counters, bounds];
     sqlx_postgres(Rust, Postgres): [records, own, conflicts, commits, owners, sessions], full [timeouts, partitions, counters];
@@ -64,7 +64,7 @@ drivers! {
     rusqlite(Rust, Sqlite): [records, own, owners];
     rusqlite_shared(Rust, Sqlite): [records], full [owners];
 
-    psycopg(Python, Postgres): [settings, records, own, conflicts, timeouts, commits, owners, sessions, partitions], full [counters, bounds];
+    psycopg(Python, Postgres): [settings, records, own, conflicts, timeouts, commits, owners, registration, sessions, partitions], full [counters, bounds];
     psycopg_shared(Python, Postgres): [conflicts], full [records, timeouts, commits, owners, sessions, partitions, bounds];
     psycopg_async(Python, Postgres): [records, conflicts, commits, owners, sessions], full [own, timeouts, partitions, counters, bounds];
     psycopg_queued(Python, Postgres): [pooler, records, commits, owners, registration, sessions], full [partitions, counters, bounds];

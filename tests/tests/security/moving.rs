@@ -109,6 +109,9 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     let held_by_token = by_token.report();
     access(&["earlier", "later"]);
     std::fs::write(file("token"), "later").unwrap();
+    // The client must have read it, and its calls with the earlier token must have ended.
+    std::thread::sleep(READ_AGAIN);
+    by_token.wait_for_more(30);
     access(&["later"]);
     assert_undisturbed(&by_token, &held_by_token, "another token");
     let report = by_token.finish();

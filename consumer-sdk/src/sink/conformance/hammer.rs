@@ -29,6 +29,9 @@ const WRITES_PER_HANDOVER: u32 = 2;
 /// Longest wait that this adds.
 const ADDED_MAX: Duration = Duration::from_millis(400);
 
+/// How long the newest owner may take for a write if no other has made one.
+const FIRST_WRITE_MAX: Duration = Duration::from_secs(20);
+
 /// Registrations under way at a time, two for each process: more only wait for each other on a machine that became slow.
 const REGISTRATIONS_MAX: usize = 2 * PROCESSES;
 
@@ -64,6 +67,13 @@ pub(super) async fn perform<S: Subject>(run: &Run<S>, partition: u32) -> Held {
         owners.spawn(owner.run(turn.expect("nobody closes it")));
         tokio::time::sleep(random.random_range(interval / 6..=interval)).await;
     }
+
+    // On a busy machine, every owner so far may have been replaced before its first write.
+    let waiting = Instant::now();
+    while counts.writes.load(Ordering::Relaxed) == 0 && waiting.elapsed() < FIRST_WRITE_MAX {
+        tokio::time::sleep(PAUSE).await;
+    }
+
     // The last owner fences all others, so that they end.
     let last = u64::from(options.handovers) + 1;
     let (_, end) =

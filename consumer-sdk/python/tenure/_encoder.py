@@ -122,6 +122,12 @@ def _fields(value: Any, written: dict[str, Any], path: str) -> list[tuple[str, A
     kind, *bases = type(value).__mro__
     names = _field_names(kind)
 
+    if unloaded := _unloaded_fields(value):
+        raise ValueError(
+            f"{path} is a {kind.__name__} whose session has not loaded {', '.join(unloaded)}, "
+            "as after a commit: call session.refresh() on it first"
+        )
+
     # pydantic writes only the fields of the class that the containing model declares.
     if names.keys() - written.keys():
         declared = [base for base in bases if base is BaseModel or _field_names(base)]
@@ -145,6 +151,16 @@ def _fields(value: Any, written: dict[str, Any], path: str) -> list[tuple[str, A
     if isinstance(serialized, dict):
         parts |= {name: serialized[name] for name in nulls if name in serialized}
     return list(parts.items())
+
+
+def _unloaded_fields(value: Any) -> list[str]:
+    """SQLModel loads expired and deferred columns at their next use, and pydantic omits them."""
+    state = getattr(value, "__dict__", {}).get("_sa_instance_state")
+    if state is None or not state.has_identity:
+        return []
+
+    fields, unloaded = getattr(type(value), "model_fields", {}), state.unloaded
+    return [name for name, info in fields.items() if name in unloaded and not info.exclude]
 
 
 @lru_cache(maxsize=1024)

@@ -16,6 +16,7 @@ from uuid import UUID
 import psycopg
 import pydantic
 import pytest
+import sqlmodel
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from pydantic import (
@@ -303,3 +304,21 @@ def test_published_record_continues_the_trace_unless_it_names_its_own(db: Databa
         "tracestate": b"vendor=1",
     }
     assert own.headers == [("traceparent", b"own")]
+
+
+def test_row_that_a_commit_has_expired_is_refused_until_it_is_refreshed(publish):
+    class Team(sqlmodel.SQLModel, table=True):
+        id: int | None = sqlmodel.Field(default=None, primary_key=True)
+        name: str
+
+    engine = sqlmodel.create_engine("sqlite://")
+    Team.metadata.create_all(engine)
+    with sqlmodel.Session(engine) as session:
+        session.add(team := Team(name="sales"))
+        session.commit()
+        for value in [team, {"teams": [team]}]:
+            with pytest.raises(ValueError, match="has not loaded id, name"):
+                publish(value)
+
+        session.refresh(team)
+        assert read(publish(team)) == {"id": 1, "name": "sales"}

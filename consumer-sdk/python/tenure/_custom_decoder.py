@@ -41,7 +41,8 @@ def custom_decoder(decoder: Callable[..., Any]) -> Step:
 def _takes_record(decoder: Callable[..., Any]) -> bool:
     """An optional second parameter, as in `int` or `bytes.decode`, has another meaning."""
     try:
-        signature = inspect.signature(decoder)
+        # A decorator may supply the second argument itself.
+        signature = inspect.signature(decoder, follow_wrapped=False)
     except (TypeError, ValueError):
         return False
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import functools
 import json
 import runpy
 import sqlite3
@@ -106,6 +107,17 @@ def test_decoder_with_two_parameters_gets_the_record(decoder):
 )
 def test_optional_second_parameter_of_a_decoder_keeps_its_default(decoder):
     drill(b"12").expect(BILLS, "12").run(billing(decoder))
+
+
+def test_decorator_may_supply_the_second_argument_of_a_decoder():
+    def parse(payload, base):
+        return int(payload, base)
+
+    @functools.wraps(parse)
+    def decoder(*arguments):
+        return parse(*arguments, base=16)
+
+    drill(b"12").expect(BILLS, "18").run(billing(decoder))
 
 
 def test_decoder_that_cannot_be_called_is_refused():

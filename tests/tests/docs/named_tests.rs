@@ -13,7 +13,7 @@ fn every_test_that_a_case_names_exists() {
         tests.extend(tests_in(&source).into_iter().map(str::to_owned));
     }
 
-    let mut named = Page::read(root().join("docs/internals/cases.md")).spans;
+    let mut named = Page::read(root().join("tests/cases.md")).spans;
     named.retain(|name| name.contains('_'));
     assert!(named.len() > 100, "the page names only {} tests", named.len());
 

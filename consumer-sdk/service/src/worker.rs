@@ -340,7 +340,7 @@ impl<X: Transaction> Owner<'_, X> {
     /// Makes a letter of a near miss, if one can be stored.
     fn keeping(&self, fate: Fate, record: &Record) -> Fate {
         if let Fate::Unselected(unselected) = &fate
-            && unselected.is_near_miss
+            && unselected.is_near_miss()
             && self.worker.dead_letters_in_a_row > 0
         {
             return Fate::NearMiss(unselected.reason(record));

@@ -68,8 +68,11 @@ impl<X: Send + 'static> Router<X> {
 
     fn unselected(&self, record: &Record) -> Unselected {
         let mut each = self.branches.iter().map(|branch| branch.route.conditions());
-        let is_near_miss = each.any(|all| all.iter().all(|one| nearly_holds(one, record)));
-        Unselected { conditions: Arc::clone(&self.conditions), is_near_miss }
+        let nearly_met = each.find(|all| all.iter().all(|one| nearly_holds(one, record)));
+        Unselected {
+            conditions: Arc::clone(&self.conditions),
+            nearly_met: nearly_met.map(<[_]>::to_vec),
+        }
     }
 
     /// The entry as its branch knows it.

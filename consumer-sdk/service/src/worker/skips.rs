@@ -60,7 +60,7 @@ impl Skips {
 
             known.figures.in_a_row += 1;
             last = Some((unselected, item.record()));
-            let examples = if unselected.is_near_miss {
+            let examples = if unselected.is_near_miss() {
                 known.figures.near_misses += 1;
                 (known.near_miss_at, last_near_miss) = (Some(now), last);
                 &mut known.near_misses

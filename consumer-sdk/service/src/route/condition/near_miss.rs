@@ -16,33 +16,60 @@ use crate::json;
 /// How many strings, arrays and objects around a value are opened.
 const WRAPPERS_MAX: u8 = 4;
 
-/// Precedes the name of a CloudEvents attribute that is a header.
-const CLOUD_EVENTS: &str = "ce_";
+/// Precede the name of a CloudEvents attribute that is a header: in Kafka, HTTP and AMQP.
+const CLOUD_EVENTS: [&str; 4] = ["ce_", "ce-", "cloudEvents_", "cloudEvents:"];
+
+/// The headers in which Spring names the producer's class of a value, and of the elements of a list.
+const JAVA_CLASS: [&str; 2] = ["__TypeId__", "__ContentTypeId__"];
 
 /// Whether `condition` holds, or would if the record were written differently.
 pub(crate) fn nearly_holds(condition: &Condition, record: &Record) -> bool {
     match condition {
+        Condition::Header(name, values) if JAVA_CLASS.contains(&name.as_str()) => {
+            let classes: Vec<_> = values.iter().map(|class| without_package(class)).collect();
+            let is_class = |found: &str| JAVA_CLASS.iter().any(|name| is_same_name(found, name));
+            in_headers(record, is_class, &classes)
+        }
         Condition::Header(name, values) => {
             let wanted: Vec<_> = values.iter().map(Vec::as_slice).collect();
-            let attribute = name.strip_prefix(CLOUD_EVENTS).filter(|_| is_structured(record));
-            in_headers(record, name, &wanted)
-                || attribute.is_some_and(|attribute| in_value(record, attribute, &wanted))
+            let bare = attribute(name).unwrap_or(name);
+            let is_named = |found: &str| {
+                is_same_name(found, name) || is_same_name(attribute(found).unwrap_or(found), bare)
+            };
+            in_headers(record, is_named, &wanted)
+                || (bare != name && is_structured(record) && in_value(record, bare, &wanted))
         }
         Condition::Field(path, values) => {
             let wanted: Vec<_> = values.iter().map(String::as_bytes).collect();
-            let is_attribute = || in_headers(record, &format!("{CLOUD_EVENTS}{path}"), &wanted);
-            record.value.is_some() && (in_value(record, path, &wanted) || is_attribute())
+            let is_named = |found: &str| attribute(found).is_some_and(|it| is_same_name(it, path));
+            record.value.is_some()
+                && (in_value(record, path, &wanted) || in_headers(record, is_named, &wanted))
         }
     }
 }
 
-/// Whether the record is a CloudEvent whose attributes are in its value.
-fn is_structured(record: &Record) -> bool {
-    header(record, "content-type").is_some_and(|kind| kind.starts_with(b"application/cloudevents"))
+/// The CloudEvents attribute that the header `name` holds.
+fn attribute(name: &str) -> Option<&str> {
+    CLOUD_EVENTS.iter().find_map(|prefix| {
+        let (start, rest) = name.split_at_checked(prefix.len())?;
+        start.eq_ignore_ascii_case(prefix).then_some(rest)
+    })
 }
 
-fn in_headers(record: &Record, name: &str, wanted: &[&[u8]]) -> bool {
-    let named = record.headers.iter().filter(|(found, _)| is_same_name(found, name));
+/// A producer often has the same class in another package.
+fn without_package(class: &[u8]) -> &[u8] {
+    let name = class.rsplit(|byte| *byte == b'.').next();
+    name.filter(|name| name.first().is_some_and(u8::is_ascii_uppercase)).unwrap_or(class)
+}
+
+/// Whether the record is a CloudEvent whose attributes are in its value. Many producers omit the content type.
+fn is_structured(record: &Record) -> bool {
+    header(record, "content-type").is_some_and(|kind| kind.starts_with(b"application/cloudevents"))
+        || in_value(record, "specversion", &[b"1.0", b"0.3"])
+}
+
+fn in_headers(record: &Record, is_named: impl Fn(&str) -> bool, wanted: &[&[u8]]) -> bool {
+    let named = record.headers.iter().filter(|(found, _)| is_named(found));
     named.filter_map(|(_, value)| value.as_deref()).any(|found| resembles_any(found, wanted))
 }
 

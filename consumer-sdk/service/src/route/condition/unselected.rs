@@ -18,11 +18,15 @@ const VALUE_CHARS_MAX: usize = 80;
 pub(crate) struct Unselected {
     /// One for each header and field that a handler of the topic examines.
     pub(crate) conditions: Arc<[Condition]>,
-    /// Whether the record's shape suggests that it was meant for one of the handlers.
-    pub(crate) is_near_miss: bool,
+    /// The conditions of the handler that the record's shape suggests it was meant for.
+    pub(crate) nearly_met: Option<Vec<Condition>>,
 }
 
 impl Unselected {
+    pub(crate) const fn is_near_miss(&self) -> bool {
+        self.nearly_met.is_some()
+    }
+
     /// The reason of the record's dead letter.
     pub(crate) fn reason(&self, record: &Record) -> String {
         format!("{self}: {}", self.describe(record))
@@ -50,12 +54,29 @@ impl Unselected {
 
 impl fmt::Display for Unselected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let doubt = if self.is_near_miss { ", although it seems meant for one" } else { "" };
-        write!(f, "no handler selects the record{doubt}")
+        f.write_str("no handler selects the record")?;
+        let Some(conditions) = &self.nearly_met else { return Ok(()) };
+
+        let each = conditions.iter().map(|condition| match condition {
+            Condition::Header(name, values) => {
+                let values = values.iter().map(|value| format!("\"{}\"", value.escape_ascii()));
+                format!("header {name:?} = {}", alternatives(values))
+            }
+            Condition::Field(path, values) => {
+                let values = values.iter().map(|value| format!("{value:?}"));
+                format!("field {path:?} = {}", alternatives(values))
+            }
+        });
+        let wanted = each.collect::<Vec<_>>().join(" and ");
+        write!(f, ", although it seems meant for the one with {wanted}")
     }
 }
 
 impl Error for Unselected {}
+
+fn alternatives(values: impl Iterator<Item = String>) -> String {
+    shorten(Some(&values.collect::<Vec<_>>().join(" or ")))
+}
 
 fn shorten(value: Option<&str>) -> String {
     let Some(text) = value else { return "absent".to_owned() };

@@ -9,8 +9,13 @@ use tenure_harness::process::Process;
 
 use crate::world::{RUNTIME, TIMEOUT, World, start};
 
-const HEADERS: [(&str, &str); 4] =
-    [("type", "created"), ("__TypeId__", "OrderCreated"), ("version", "2"), ("ce_type", "paid")];
+const HEADERS: [(&str, &str); 5] = [
+    ("type", "created"),
+    ("__TypeId__", "OrderCreated"),
+    ("__TypeId__", "com.shop.OrderPaid"),
+    ("version", "2"),
+    ("ce_type", "paid"),
+];
 const FIELDS: [(&str, &str); 5] = [
     ("type", "created"),
     ("meta.version", "2"),
@@ -28,6 +33,9 @@ const MEANT: &[Shape] = &[
     // Spring's JSON header mapper and type mapper.
     (&[("type", br#""created""#)], b"{}"),
     (&[("__TypeId__", b"com.shop.OrderCreated")], b"{}"),
+    (&[("__TypeId__", b"OrderPaid")], b"{}"),
+    (&[("__TypeId__", b"org.producer.OrderPaid")], b"{}"),
+    (&[("__TypeId__", b"java.util.ArrayList"), ("__ContentTypeId__", b"a.OrderCreated")], b"[]"),
     // .NET type names, and MassTransit's list of them.
     (&[("__TypeId__", b"Shop.OrderCreated, Shop, Version=1.0.0.0")], b"{}"),
     (&[("__TypeId__", b"urn:message:Shop:Event;urn:message:Shop:OrderCreated")], b"{}"),
@@ -43,7 +51,11 @@ const MEANT: &[Shape] = &[
     (&[("type", br#"{"schema":{"type":"string"},"payload":"created"}"#)], b"{}"),
     (&[("type", b"created"), ("type", b"forwarded")], b"{}"),
     (&[("Type", b"CREATED")], b"{}"),
-    // CloudEvents with the prefix of HTTP, and in the other content mode.
+    // CloudEvents with the prefixes of HTTP and AMQP, and in the other content mode.
+    (&[("cloudEvents_type", b"paid")], b"{}"),
+    (&[("cloudEvents:type", b"paid")], b"{}"),
+    (&[("ce_type", b"created")], b"7"),
+    (&[], br#"{"specversion": "1.0", "type": "paid"}"#),
     (&[("ce-type", b"paid")], b"{}"),
     (&[STRUCTURED], br#"{"specversion": "1.0", "type": "paid"}"#),
     (&[("ce_type", b"created")], br#"{"id": 1}"#),
@@ -74,6 +86,7 @@ const NOT_MEANT: &[Shape] = &[
     (&[("type", b"\xa1\x0cuser.created")], br#""created""#),
     (&[("__TypeId__", b"com.shop.BackOrderCreated")], b"[]"),
     (&[("version", b"\0\0\0\x03")], br#"{"meta": {"version": 20}}"#),
+    (&[("__TypeId__", b"com.shop.BackOrderPaid"), ("ce_source", b"paid")], b"{}"),
     (&[("version", b"2.1")], br#"{"meta": 2}"#),
     (&[STRUCTURED], br#"{"specversion": "1.0", "type": "shipped"}"#),
     (&[], br#"{"type": "paid"}"#),
@@ -107,11 +120,13 @@ fn records_that_seem_meant_become_letters_and_do_not_stop_the_partition() {
     let offsets = Vec::from_iter(letters.iter().map(|letter| letter.record.offset.get()));
     assert_eq!(offsets, Vec::from_iter(0..MEANT.len() as u64));
     assert!(letters[0].reason.contains(r#"header "type" is "\"created\"""#), "{letters:?}");
+    assert!(letters[0].reason.contains(r#"the one with header "type" = "created""#), "{letters:?}");
 }
 
 #[test]
 fn other_types_absent_types_and_tombstones_are_skipped() {
-    let drill = drill(NOT_MEANT).send_raw("events", None, None).header("ce_type", "created");
+    let drill =
+        drill(NOT_MEANT).send_raw("events", None, None).header("ce_messageType", FIELDS[4].1);
     let report = RUNTIME.block_on(drill.run(selective())).unwrap();
 
     assert!(report.dead_letters.is_empty(), "{:?}", report.dead_letters);

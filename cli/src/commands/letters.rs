@@ -210,7 +210,13 @@ async fn open(target: &TargetArgs) -> Result<Store, Failure> {
         )
     })?;
 
-    let url = SinkUrl::parse(url.expose())?;
+    let is_named = target.database.is_some() || target.database_file.is_some();
+    let url = SinkUrl::parse(url.expose()).map_err(|mut failure| {
+        if !is_named {
+            failure.message.insert_str(0, "DATABASE_URL is not usable: ");
+        }
+        failure
+    })?;
     url.check_table(&target.table)?;
     let SinkUrl::Postgres(url) = url else {
         return Err(Failure::usage("this command connects to PostgreSQL only")

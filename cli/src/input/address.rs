@@ -37,7 +37,9 @@ impl Address {
 
     /// Whether it seems to hold a password. Rather once too often: a password may be of any characters.
     fn has_password(&self) -> bool {
-        let Some((scheme, rest)) = self.0.split_once("://") else { return false };
+        let Some((scheme, rest)) = self.0.split_once("://") else {
+            return self.0.split('=').any(|part| part.trim_end().ends_with("password"));
+        };
         let in_user = rest.rsplit_once('@').is_some_and(|(user, _host)| user.contains(':'));
         scheme != "sqlite" && (in_user || rest.contains("password="))
     }
@@ -116,6 +118,7 @@ mod tests {
             ("postgres://ann:p/w@x@host/data", true),
             ("postgres://host/data?user=ann&password=pw", true),
             ("redis://:pw@host:6379", true),
+            ("host=db password = pw", true),
             ("postgres://ann@host:5432/data", false),
             ("postgres://host:5432/data", false),
             ("sqlite:/data/a:b@c.db", false),

@@ -3,6 +3,7 @@
 pub(crate) mod check;
 mod database;
 mod kafka;
+mod keywords;
 #[cfg(feature = "sink-mysql")]
 mod mysql;
 mod postgres;

@@ -24,8 +24,14 @@ pub(crate) enum SinkUrl {
 
 impl SinkUrl {
     pub(crate) fn parse(url: &str) -> Result<Self, Failure> {
+        if let Some(url) = super::keywords::to_url(url) {
+            return Self::parse(&url);
+        }
+
         let (scheme, rest) = url.split_once(':').unwrap_or_default();
         match scheme {
+            // SQLAlchemy names the driver.
+            _ if scheme.starts_with("postgresql+") => Self::parse(&format!("postgres:{rest}")),
             "postgres" | "postgresql" => {
                 url.parse().map(Self::Postgres).map_err(|error| invalid(&error, "postgres"))
             }

@@ -15,7 +15,7 @@ fn demo(flags: &[&str]) -> (Output, Value) {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let last = text.lines().last().unwrap_or_default();
     let json = serde_json::from_str(last).unwrap_or_else(|error| {
-        panic!("no JSON at the end: {error}\n{text}\n{}", String::from_utf8_lossy(&output.stderr))
+        panic!("no JSON at the end: {error}: {}\n{text}", String::from_utf8_lossy(&output.stderr))
     });
     (output, json)
 }

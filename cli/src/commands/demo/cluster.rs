@@ -15,8 +15,8 @@ use super::processes::Process;
 
 const NODES: u64 = 3;
 
-/// Longest wait for one call.
-const CALL: Duration = Duration::from_secs(10);
+/// Longest wait for one call. The first waits for the nodes to start, which is slow on a busy machine.
+const CALL: Duration = Duration::from_secs(60);
 
 /// The coordinators, and a client for them.
 pub(crate) struct Cluster {

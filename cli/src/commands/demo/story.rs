@@ -47,7 +47,7 @@ pub(super) const TTL_MS: u64 = 3_000;
 pub(super) const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
 
 /// Longest wait for one step; far above what a healthy machine needs.
-const STEP: Duration = Duration::from_secs(30);
+const STEP: Duration = Duration::from_secs(90);
 
 /// Pause between two rounds of orders.
 const ROUND: Duration = Duration::from_millis(40);

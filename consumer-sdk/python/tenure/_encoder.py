@@ -1,4 +1,4 @@
-"""Writes JSON without changing a value. `docs/develop/publishing.md` describes the encoding.
+"""Writes JSON without changing a value. `docs/reference/publishing.md` describes the encoding.
 
 pydantic writes the text, so that a model's aliases and serializers apply. Each part of the value is
 then compared with what was written for it.

@@ -1,4 +1,4 @@
-//! Serializes JSON without changing a value. `docs/develop/publishing.md` describes the encoding.
+//! Serializes JSON without changing a value. `docs/reference/publishing.md` describes the encoding.
 //!
 //! `serde_json` writes `null` for a float that is not finite, and repeats the name of a member.
 

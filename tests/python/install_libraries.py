@@ -20,4 +20,5 @@ def oldest(text):
 project = tomllib.loads(PYPROJECT.read_text())["project"]
 allowed = {*project["dependencies"]}.union(*project["optional-dependencies"].values())
 wanted = {"oldest": map(oldest, allowed), "newest": allowed}[sys.argv[1]]
-subprocess.run([sys.executable, "-m", "pip", "install", "--upgrade", *sorted(wanted)], check=True)
+install = [sys.executable, "-m", "pip", "install", "--upgrade", "--no-compile"]
+subprocess.run([*install, *sorted(wanted)], check=True)

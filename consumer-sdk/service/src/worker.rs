@@ -351,7 +351,8 @@ impl<X: Transaction> Owner<'_, X> {
 
 fn decoder_pause(record: &Record, error: &BoxError) -> BoxError {
     let (offset, error) = (record.offset, rejection::describe(&**error));
-    let cause = format!("the decoder failed at offset {offset}: {error}");
+    let advice = "if the record is invalid, reject it in the decoder";
+    let cause = format!("the decoder failed at offset {offset}: {error}; {advice}");
     tracing::warn!(topic = %record.topic, partition = %record.partition.index, "{cause}");
     HandlerError::pause_for(DECODER_PAUSE, cause).into()
 }

@@ -461,15 +461,16 @@ impl Driver {
             }
         }
         let Grant { group, topic, handoff, .. } = grant;
+        let logged = Some(error.as_str()).filter(|error| !error.is_empty());
         if reason.is_failure() {
             tracing::warn!(
-                %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason, error,
-                "partition released"
+                %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason,
+                error = logged, "partition released"
             );
         } else {
             tracing::info!(
-                %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason, error,
-                "partition released"
+                %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason,
+                error = logged, "partition released"
             );
         }
         scope.emit(Lifecycle::Released { partition, epoch, reason, error });

@@ -390,7 +390,7 @@ impl Driver {
             Output::Prepare(preparing) => {
                 tracing::info!(
                     group = %self.config.group, topic = %preparing.topic,
-                    partition = %preparing.partition.index, "to be prepared"
+                    partition = %preparing.partition.index, "preparing to take over"
                 );
                 self.say(SessionEvent::Prepare(preparing));
             }

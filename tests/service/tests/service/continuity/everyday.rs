@@ -67,12 +67,12 @@ fn deployment_is_warm(language: Language) {
     site.flows();
 
     let new = site.start(&[]);
-    new.prints("to be prepared");
+    new.prints("preparing to take over");
     site.settle(2);
     site.flows();
 
     old.stop();
-    new.prints("to be prepared");
+    new.prints("preparing to take over");
     site.flows();
     metric_reaches(&new, "continued_early_total", |count| count > 0.0);
     new.stop();

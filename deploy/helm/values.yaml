@@ -9,7 +9,7 @@ cluster: tenure
 # The node ID of each pod: one or three. An ID changes only to replace a node that lost its volume.
 nodes: [1, 2, 3]
 
-# Whether `helm install` forms a new cluster from empty volumes. `helm upgrade` never does.
+# Whether `helm install` forms a new cluster if no volumes of an earlier one exist. `helm upgrade` never does.
 bootstrap: true
 
 # Whether an upgrade may restart the nodes while one is not ready, which interrupts the majority.

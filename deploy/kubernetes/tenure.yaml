@@ -1,23 +1,6 @@
 # A coordinator of three nodes that trusts its network. deploy/kubernetes/render-manifest generates it from the chart.
 # Set "image" below, then run: kubectl apply -f deploy/kubernetes/tenure.yaml
 ---
-# Host maintenance evicts one node at a time, so that a majority remains.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: tenure
-  labels: {app: tenure}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app: tenure}
----
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: tenure
-  labels: {app: tenure}
----
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -60,6 +43,7 @@ data:
       "tenure.${POD_NAMESPACE}.svc",
       "tenure.${POD_NAMESPACE}.svc.cluster.local",
     ]
+    # Further settings
     [[peers]]
     node = 1
     client_address = "tenure-0.${POD_NAMESPACE}.svc:7400"
@@ -72,6 +56,23 @@ data:
     node = 3
     client_address = "tenure-2.${POD_NAMESPACE}.svc:7400"
     raft_address = "tenure-2.${POD_NAMESPACE}.svc:7401"
+---
+# Host maintenance evicts one node at a time, so that a majority remains.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: tenure
+  labels: {app: tenure}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: tenure}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: tenure
+  labels: {app: tenure}
 ---
 # The address for consumers and the CLI. Any ready node responds, and redirects them to the Raft leader.
 apiVersion: v1

@@ -135,6 +135,30 @@ def node_that_lost_its_volume_is_replaced_while_the_others_run(shop):
     assert [after[pod] == before[pod] for pod in sorted(before)] == [True, False, True]
 
 
+def mistakes_of_the_operator_change_no_node(shop):
+    before = shop.pods("tenure")
+    done = shop.attempt("helm upgrade tenure deploy/helm -f values.yaml --set settings=no_such=1")
+    assert done.returncode != 0 and "tenure-preflight" in done.stderr, done
+    shop.run("kubectl logs tenure-preflight | grep 'unknown field'")
+
+    # The first revision was installed with the bootstrap mode and with node 2.
+    shop.run("helm rollback tenure 1")
+    data = json.loads(shop.run("kubectl get configmap tenure -o json"))["data"]
+    assert data["tenure-1"] == "4" and 'start = "join"' in data["tenure.toml"], data
+    assert shop.pods("tenure") == before
+
+
+def installation_over_kept_volumes_is_checked_and_keeps_the_cluster(shop):
+    cluster = shop.healthy()["cluster_id"]
+    shop.run("helm uninstall tenure")
+
+    done = shop.attempt("helm install tenure deploy/helm -f values.yaml --set 'nodes={1}'")
+    assert done.returncode != 0 and "Rebuild the" in done.stderr, done
+
+    shop.helm("install")
+    assert shop.healthy()["cluster_id"] == cluster
+
+
 def lag_reporter_reports_a_group_without_members(shop):
     shop.run("kubectl create secret generic kafka --from-file=client.properties")
     shop.run("kubectl scale deployment billing --replicas 0")
@@ -228,6 +252,8 @@ UNDER_LOAD = [
     deleted_pod_of_the_leader_returns,
     cluster_forms_again_after_all_pods_are_deleted,
     node_that_lost_its_volume_is_replaced_while_the_others_run,
+    mistakes_of_the_operator_change_no_node,
+    installation_over_kept_volumes_is_checked_and_keeps_the_cluster,
     lag_reporter_reports_a_group_without_members,
     backup_of_the_cron_job_is_restored_on_empty_volumes,
     upgrade_from_the_last_release_keeps_the_majority,

@@ -11,10 +11,19 @@ reporter: {role: reporter, groups: ["*"]}
 {{ with .Values.clients }}{{ toYaml . }}{{ end }}
 {{- end }}
 
-{{/* What a later upgrade is checked against, as JSON. `pods` changes whenever the nodes may restart. */}}
+{{/* What a later upgrade or installation is checked against, as JSON. */}}
 {{- define "tenure.guarded" -}}
-{{- $pods := list .Chart.Version (pick .Values "image" "pod" "resources" "settings") | toJson | sha256sum }}
-{{- set (pick .Values "cluster" "nodes" "storage" "tls") "pods" $pods | toJson }}
+{{ pick .Values "cluster" "nodes" "storage" "tls" | toJson }}
+{{- end }}
+
+{{/* A checksum that changes whenever the nodes may restart. */}}
+{{- define "tenure.pods" -}}
+{{ list .Chart.Version (pick .Values "image" "pod" "resources" "settings") | toJson | sha256sum }}
+{{- end }}
+
+{{/* The arguments that pass `settings` to a shell script as $1. Kubernetes turns $$ into $. */}}
+{{- define "tenure.settings" -}}
+args: [sh, {{ .Values.settings | replace "$" "$$" | toJson }}]
 {{- end }}
 
 {{/* Fields of every pod. */}}

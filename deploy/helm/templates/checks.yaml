@@ -22,7 +22,7 @@
     {{- fail (printf "`cluster` is %s in the nodes' data and cannot change: keep that value" $old.cluster) }}
   {{- end }}
   {{- if ne (len $old.nodes) (len $new.nodes) }}
-    {{- fail (printf "an upgrade cannot change the number of voters from %d to %d: follow \"Rebuild the cluster\" %s" (len $old.nodes) (len $new.nodes) $page) }}
+    {{- fail (printf "the existing volumes belong to a cluster of %d, which the chart cannot change to %d: follow \"Rebuild the cluster\" %s" (len $old.nodes) (len $new.nodes) $page) }}
   {{- end }}
   {{- if ne (toJson $old.tls) (toJson $new.tls) }}
     {{- fail (printf "changing `tls` from %s would replace the CA and separate the nodes: follow \"Rebuild the cluster\" %s" (toJson $old.tls) $page) }}
@@ -34,7 +34,7 @@
   {{- /* Kubernetes restarts the last pod even if another is down. A rollout that is stuck on a bad image may be corrected. */}}
   {{- $settled := eq (dig "currentRevision" "" $old.status) (dig "updateRevision" "" $old.status) }}
   {{- $degraded := eq (dig "readyReplicas" 0 $old.status | int) 2 }}
-  {{- if and (ne $old.pods $new.pods) $settled $degraded (not $.Values.allowOutage) }}
+  {{- if and (ne $old.pods (include "tenure.pods" $)) $settled $degraded (not $.Values.allowOutage) }}
     {{- fail (printf "one node is not ready, and restarting another would lose the majority: wait for it, follow \"Replace a node\" %s, or set allowOutage=true" $page) }}
   {{- end }}
 

@@ -1,9 +1,15 @@
-{{- $name := .Release.Name -}}
+{{- /*
+A hook, because this describes the volumes: `helm rollback` must not restore the bootstrap mode or a former node ID,
+and the checks need installed.json after `helm uninstall`.
+*/}}
+{{- $name := .Release.Name }}
+{{- $bootstrap := and .Release.IsInstall .Values.bootstrap (not (include "tenure.installed" .)) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
   labels: {app: {{ $name }}}
+  annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
 data:
   installed.json: {{ include "tenure.guarded" . | quote }}
   join: |
@@ -41,7 +47,7 @@ data:
     # Any client that reaches the pods has full control.
     trust_network = true
     {{- end }}
-    start = {{ and .Release.IsInstall .Values.bootstrap | ternary "bootstrap" "join" | quote }}
+    start = {{ $bootstrap | ternary "bootstrap" "join" | quote }}
     # The names of the Service, for the web UI and metrics.
     http_hosts = [
       "{{ $name }}",
@@ -52,9 +58,7 @@ data:
       {{ quote . }},
       {{- end }}
     ]
-    {{- with .Values.settings }}
-    {{- nindent 4 . }}
-    {{- end }}
+    # Further settings
     {{- range $pod, $id := .Values.nodes }}
 
     [[peers]]

@@ -22,6 +22,7 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {app: {{ $name }}}
+  annotations: {checksum/pods: {{ include "tenure.pods" . | quote }}}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ len .Values.nodes }}
@@ -35,15 +36,10 @@ spec:
   template:
     metadata:
       labels: {app: {{ $name }}}
-      {{- if or .Values.settings (not $secured) }}
+      {{- if not $secured }}
       annotations:
-        {{- with .Values.settings }}
-        checksum/settings: {{ sha256sum . | quote }}
-        {{- end }}
-        {{- if not $secured }}
         prometheus.io/scrape: "true"
         prometheus.io/port: "7400"
-        {{- end }}
       {{- end }}
     spec:
       {{- include "tenure.pod" . | nindent 6 }}
@@ -71,7 +67,14 @@ spec:
               set -eu
               node=$(cat "/etc/tenure/$POD_NAME")
               sed "s/[$]{POD_NAMESPACE}/$POD_NAMESPACE/g; s/[$]{POD_NAME}/$POD_NAME/g" /etc/tenure/tenure.toml > /run/tenure/tenure.toml
+              {{- if .Values.settings }}
+              printf '%s\n' "$1" | sed -i '/^# Further settings$/r /dev/stdin' /run/tenure/tenure.toml
+              {{- end }}
               exec tenure serve --config /run/tenure/tenure.toml --node "$node" --log-json
+          {{- if .Values.settings }}
+          {{- /* In the template, so that a change reaches one pod at a time, and a rollback undoes it. */}}
+          {{- include "tenure.settings" . | nindent 10 }}
+          {{- end }}
           {{- include "tenure.container" . | nindent 10 }}
           ports:
             - {name: clients, containerPort: 7400}

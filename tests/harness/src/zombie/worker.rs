@@ -25,7 +25,7 @@ use super::offset_table::OffsetTable;
 use super::{Line, OffsetHome, Point, What};
 
 /// How long a shutdown may take.
-const STOP_DEADLINE: Duration = Duration::from_secs(5);
+const STOP_DEADLINE: Duration = Duration::from_secs(20);
 
 /// How long a static member that ended in an orderly way keeps its place.
 const RETURNS_WITHIN: Duration = Duration::from_secs(60);

@@ -90,7 +90,7 @@ def test_tutorial_prints_what_it_shows(tmp_path):
     variables = os.environ | {"PATH": path, "CLONE": str(ROOT)}
     with (tmp_path / "shell.log").open("w") as log:
         options = {"cwd": work, "env": variables, "stdout": log, "stderr": log}
-        shell = subprocess.Popen(["bash", "-c", script], start_new_session=True, **options)
+        shell = subprocess.Popen(["bash", "-c", script], process_group=0, **options)
     try:
         assert shell.wait(2 * TIMEOUT) == 0
     finally:

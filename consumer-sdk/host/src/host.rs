@@ -28,6 +28,8 @@ pub enum Outcome {
     Retried(RetryReport),
     /// The drill ran; the report may have problems.
     Drilled(Report),
+    /// The service has left its group, because the other language stalled. See [`Plan::leave_when_stalled`](crate::Plan::leave_when_stalled).
+    Stalled,
     /// The error and its causes.
     Failed(String),
 }
@@ -46,11 +48,17 @@ pub(crate) struct Context {
     /// Set by a task that runs a service.
     pub(crate) status: Arc<OnceLock<Status>>,
     stop: watch::Receiver<bool>,
+    /// Stops the task as [`Host::stop`] does.
+    pub(crate) stalled: watch::Sender<bool>,
 }
 
 impl Context {
     pub(crate) async fn stopped(&self) {
-        drop(self.stop.clone().wait_for(|is_stopped| *is_stopped).await);
+        let (mut stop, mut stalled) = (self.stop.clone(), self.stalled.subscribe());
+        tokio::select! {
+            _ = stop.wait_for(|is_stopped| *is_stopped) => {}
+            _ = stalled.wait_for(|is_stalled| *is_stalled) => {}
+        }
     }
 }
 
@@ -62,8 +70,12 @@ impl Host {
         let (mailbox, outcome) = (Arc::new(Mailbox::new()?), Arc::new(OnceLock::new()));
         let (stop, stopped) = watch::channel(false);
         let status = Arc::default();
-        let context =
-            Context { mailbox: Arc::clone(&mailbox), status: Arc::clone(&status), stop: stopped };
+        let context = Context {
+            mailbox: Arc::clone(&mailbox),
+            status: Arc::clone(&status),
+            stop: stopped,
+            stalled: watch::Sender::new(false),
+        };
         let host = Self { mailbox, stop, outcome: Arc::clone(&outcome), status };
 
         thread::Builder::new().name("tenure".into()).spawn(move || {
@@ -84,6 +96,11 @@ impl Host {
     #[must_use]
     pub fn descriptor(&self) -> RawFd {
         self.mailbox.descriptor()
+    }
+
+    /// Blocks until there are calls or an outcome, for at most `timeout`. Replaces waiting on the descriptor.
+    pub fn wait(&self, timeout: Duration) {
+        self.mailbox.wait(timeout);
     }
 
     /// Returns the queued calls without blocking.

@@ -17,6 +17,7 @@ mod postgres;
 mod route;
 mod service;
 mod sqlite;
+mod stall;
 
 pub use call::{Call, Command, Failure, Reply};
 pub use host::{Host, Outcome};

@@ -5,10 +5,11 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use crate::call::{Call, Command, Failure, Open, Reply};
@@ -19,6 +20,10 @@ pub(crate) struct Mailbox {
     /// The lanes that have an [`Inbox`].
     inboxes: Mutex<HashMap<u64, Sender<Option<Call>>>>,
     lane_count: AtomicU64,
+    /// Repeats the socket's signal for a language that cannot wait on a socket.
+    is_signaled: Mutex<bool>,
+    signaled: Condvar,
+    was_read: AtomicBool,
     reader: UnixStream,
     writer: UnixStream,
 }
@@ -32,6 +37,9 @@ impl Mailbox {
             calls: Mutex::default(),
             inboxes: Mutex::default(),
             lane_count: AtomicU64::new(0),
+            is_signaled: Mutex::new(false),
+            signaled: Condvar::new(),
+            was_read: AtomicBool::new(false),
             reader,
             writer,
         })
@@ -74,9 +82,24 @@ impl Mailbox {
     pub(crate) fn signal(&self) {
         // A full socket is readable already.
         drop((&self.writer).write(&[0]));
+
+        *self.is_signaled.lock() = true;
+        self.signaled.notify_one();
+    }
+
+    pub(crate) fn wait(&self, timeout: Duration) {
+        let mut is_signaled = self.is_signaled.lock();
+        self.signaled.wait_while_for(&mut is_signaled, |is_signaled| !*is_signaled, timeout);
+        *is_signaled = false;
+    }
+
+    /// Whether [`Mailbox::take`] has run since the last call of this.
+    pub(crate) fn was_read(&self) -> bool {
+        self.was_read.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn take(&self) -> Vec<Call> {
+        self.was_read.store(true, Ordering::Relaxed);
         drop((&self.reader).read(&mut [0; 1024]));
         std::mem::take(&mut self.calls.lock())
     }

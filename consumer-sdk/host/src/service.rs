@@ -14,6 +14,7 @@ use crate::lanes::Lanes;
 use crate::postgres::{self, Postgres};
 use crate::route::{Caller, LaneRoute};
 use crate::sqlite::{self, Sqlite};
+use crate::stall;
 
 const METRICS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -54,6 +55,7 @@ pub struct Plan {
     schema: Vec<String>,
     topics: Vec<Topic>,
     outputs: Vec<String>,
+    leaves_when_stalled: bool,
 }
 
 #[derive(Clone)]
@@ -69,7 +71,14 @@ impl Plan {
     /// Creates a plan without topics. The `schema` scripts run at startup.
     #[must_use]
     pub const fn new(settings: Settings, store: Store, schema: Vec<String>) -> Self {
-        Self { settings, store, schema, topics: Vec::new(), outputs: Vec::new() }
+        Self {
+            settings,
+            store,
+            schema,
+            topics: Vec::new(),
+            outputs: Vec::new(),
+            leaves_when_stalled: false,
+        }
     }
 
     /// Adds a handler. `shares` is its option to share transactions, and `concurrency` is that of its `before` step.
@@ -94,13 +103,26 @@ impl Plan {
         self.settings.shares_http_listen = true;
     }
 
+    /// Ends the service with [`Outcome::Stalled`] if [`Host::take`] is not called for one lease TTL.
+    ///
+    /// Otherwise Rust's threads keep renewing the lease while the other language is paused.
+    pub const fn leave_when_stalled(&mut self) {
+        self.leaves_when_stalled = true;
+    }
+
     /// Starts a task.
     ///
     /// # Errors
     ///
     /// If the process is out of threads or file descriptors.
     pub fn start(self, task: Task) -> io::Result<Host> {
-        Host::spawn(async move |context| Box::pin(self.perform(task, &context)).await)
+        let is_watched = self.leaves_when_stalled && matches!(task, Task::Run);
+        let ttl = Duration::from_millis(self.settings.lease.ttl_ms);
+
+        Host::spawn(async move |context| {
+            let work = Box::pin(self.perform(task, &context));
+            if is_watched { stall::watch(work, &context, ttl).await } else { work.await }
+        })
     }
 
     async fn perform(self, task: Task, context: &Context) -> Result<Outcome> {

@@ -69,7 +69,7 @@ impl Host {
 
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         match self.own()?.outcome() {
-            None | Some(Outcome::Done) => Ok(py.None()),
+            None | Some(Outcome::Done | Outcome::Stalled) => Ok(py.None()),
             Some(Outcome::Failed(cause)) => Err(error(cause)),
             Some(Outcome::Letters(found)) => letters(py, found).into_py_any(py),
             Some(Outcome::Retried(report)) => (report.handled, &report.failed).into_py_any(py),

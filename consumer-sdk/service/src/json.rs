@@ -33,6 +33,16 @@ pub(crate) fn document(record: &[u8]) -> Result<Box<serde_json::value::RawValue>
     parsed.map_err(|error| error.to_string())
 }
 
+/// The JSON of a record without its prefix, and the payload if that JSON is an envelope of Kafka Connect.
+///
+/// # Errors
+///
+/// The reason for rejecting the record.
+pub fn json_parts(record: &[u8]) -> Result<(&[u8], Option<String>), &'static str> {
+    let json = without_prefix(record)?;
+    Ok((json, Envelope::parse(json).map(|envelope| envelope.payload().into_owned())))
+}
+
 /// Removes a byte order mark, or the schema ID of Confluent's JSON Schema serializer.
 pub(crate) fn without_prefix(record: &[u8]) -> Result<&[u8], &'static str> {
     match record {

@@ -64,6 +64,7 @@ pub mod backend {
     pub use crate::home::Work;
     pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
+    pub use crate::json::json_parts;
     pub use crate::route::condition::Condition;
     pub use crate::route::delivery::{CALLBACK_MAX, Delivery};
     pub use crate::route::rejection::{Decision, decide};

@@ -1,0 +1,150 @@
+//! The calls that wait for a response from Java, as in `Call.java`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure::backend::{Decision, Entry, Value};
+use tenure_host::{Call, Command, Failure, Reply};
+
+use crate::record;
+use crate::task::Released;
+use crate::wire::{Reader, Writer};
+
+static PENDING: Mutex<BTreeMap<i64, (Call, Released)>> = Mutex::new(BTreeMap::new());
+static LAST_ID: AtomicI64 = AtomicI64::new(0);
+
+/// Stands for a decoded value or the result of a `before` step, which Java keeps until this is dropped.
+struct Object {
+    id: i64,
+    released: Released,
+}
+
+impl Drop for Object {
+    fn drop(&mut self) {
+        self.released.lock().push(self.id);
+    }
+}
+
+/// Writes a call, and keeps it for its response. The kinds are the ordinals of `Call.Kind`.
+pub(crate) fn add(mut call: Call, released: &Released, out: &mut Writer) {
+    let id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
+    let (kind, sql, route) = match &call.command {
+        Command::Run(sql) => (0, sql.as_str(), 0),
+        Command::Begin(sql) => (1, sql.as_str(), 0),
+        Command::Execute(sql) => (2, sql.as_str(), 0),
+        Command::Commit(sql, _) => (3, sql.as_str(), 0),
+        Command::RollBack => (4, "", 0),
+        Command::Close => (5, "", 0),
+        Command::Decode(route, _) => (6, "", *route),
+        Command::Before(route, _) => (7, "", *route),
+        Command::Handle(route, _) => (8, "", *route),
+        Command::Flush => unreachable!("Java queues no writes"),
+    };
+    out.long(id);
+    out.long(call.lane.cast_signed());
+    out.int(kind);
+    out.text(sql);
+    out.count(route);
+
+    // A stalled handler must not keep the Kafka client's buffers, so the records are taken out of the call.
+    match std::mem::replace(&mut call.command, Command::Close) {
+        Command::Decode(_, records) => out.list(records, |out, delivery| {
+            record::write_delivery(&delivery, out);
+            write_objects([None, None], out);
+        }),
+        Command::Before(_, entry) => out.list([entry], write_entry),
+        Command::Handle(_, entries) => out.list(entries, write_entry),
+        other @ (Command::Run(_)
+        | Command::Begin(_)
+        | Command::Execute(_)
+        | Command::Commit(..)
+        | Command::Flush
+        | Command::RollBack
+        | Command::Close) => {
+            call.command = other;
+            out.count(0);
+        }
+    }
+    PENDING.lock().insert(id, (call, Arc::clone(released)));
+}
+
+/// Reads a failure, or else the rows, the result of a `before` step and the results of a decoder.
+pub(crate) fn respond(id: i64, input: &mut Reader<'_>) {
+    let Some((call, released)) = PENDING.lock().remove(&id) else { return };
+    if input.flag() {
+        return call.respond(Err(read_failure(input)));
+    }
+
+    let object = |input: &mut Reader<'_>| -> Value {
+        Arc::new(Object { id: input.long(), released: Arc::clone(&released) })
+    };
+    let mut reply = Reply::default();
+    reply.rows = input.list(|input| input.list(Reader::optional_text));
+    reply.value = input.flag().then(|| object(input));
+    reply.decoded =
+        input.list(|input| if input.flag() { Err(read_failure(input)) } else { Ok(object(input)) });
+    call.respond(Ok(reply));
+}
+
+/// Fails a call that has no response yet.
+pub(crate) fn abandon(id: i64) {
+    PENDING.lock().remove(&id);
+}
+
+/// Fails the calls of the task that `released` belongs to.
+pub(crate) fn abandon_all(released: &Released) {
+    PENDING.lock().retain(|_, (_, other)| !Arc::ptr_eq(other, released));
+}
+
+pub(crate) fn is_imposed(id: i64, input: &mut Reader<'_>) -> bool {
+    let (sqlstate, took) = (input.text(), Duration::from_nanos(input.long().unsigned_abs()));
+    PENDING.lock().get(&id).is_some_and(|(call, _)| call.is_imposed(&sqlstate, took))
+}
+
+pub(crate) fn note_callback(id: i64) {
+    if let Some((call, _)) = PENDING.lock().get(&id) {
+        call.note_callback();
+    }
+}
+
+/// Reads the database errors behind an exception. Writes the index of the decisive one, and whether it is transient.
+pub(crate) fn classify(input: &mut Reader<'_>, out: &mut Writer) {
+    let causes = input.list(read_failure);
+    let index = Failure::decisive(&causes);
+    out.count(index);
+    out.flag(causes[index].is_transient());
+}
+
+fn write_entry(out: &mut Writer, entry: Entry) {
+    record::write_delivery(&entry.record, out);
+    write_objects([Some(&entry.value), entry.before.as_ref()], out);
+}
+
+/// Java's numbers start at 1.
+fn write_objects(values: [Option<&Value>; 2], out: &mut Writer) {
+    for value in values {
+        let object = value.and_then(|value| value.downcast_ref::<Object>());
+        out.long(object.map_or(0, |object| object.id));
+    }
+}
+
+fn read_failure(input: &mut Reader<'_>) -> Failure {
+    let mut failure = Failure::default();
+    failure.message = input.text();
+
+    let (decision, delay) = (input.text(), Duration::from_millis(input.long().unsigned_abs()));
+    failure.decision = match decision.as_str() {
+        "reject" => Some(Decision::Reject),
+        "defer" => Some(Decision::Defer(delay)),
+        "skip" => Some(Decision::Skip),
+        _ => None,
+    };
+
+    failure.code = input.optional_text();
+    failure.detail = input.optional_text();
+    failure.routine = input.optional_text();
+    failure
+}

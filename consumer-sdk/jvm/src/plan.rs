@@ -1,0 +1,74 @@
+//! Reads the description of a service and its task, as `Plan.java` writes it.
+
+use anyhow::{Result, bail};
+use tenure::backend::Condition;
+use tenure::testing::Drill;
+use tenure_host::log::{self, Level};
+use tenure_host::{Host, Plan, Store, Task};
+
+use crate::wire::Reader;
+use crate::{record, settings};
+
+/// In the order of SLF4J's levels.
+pub(crate) const LEVELS: [Level; 4] = [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG];
+
+pub(crate) fn start(input: &mut Reader<'_>) -> Result<Host> {
+    // First, because reading the settings warns of ignored Kafka properties.
+    log::set_level(LEVELS[input.optional().unwrap_or(0_usize)]);
+
+    let settings = settings::read(input)?;
+    let mut plan = Plan::new(settings, Store::PostgresPool, input.list(Reader::text));
+    plan.leave_when_stalled();
+
+    input.list(|input| add_topic(&mut plan, input));
+    input.list(|input| plan.add_output(input.text()));
+    Ok(plan.start(read_task(input)?)?)
+}
+
+fn add_topic(plan: &mut Plan, input: &mut Reader<'_>) {
+    let name = input.text();
+    let mut conditions = Vec::new();
+    for (header, value) in input.list(Reader::pair) {
+        Condition::Header(header, vec![value.into_bytes()]).add_to(&mut conditions);
+    }
+    for (path, value) in input.list(Reader::pair) {
+        Condition::Field(path, vec![value]).add_to(&mut conditions);
+    }
+
+    let takes_batches = input.flag();
+    let shares = input.optional::<u8>().map(|shares| shares == 1);
+    plan.add_topic(name, conditions, takes_batches, shares, input.optional());
+}
+
+fn read_task(input: &mut Reader<'_>) -> Result<Task> {
+    Ok(match input.text().as_str() {
+        "run" => Task::Run,
+        "list letters" => Task::ListLetters(input.optional().unwrap_or(0)),
+        "retry letter" => Task::RetryLetter(input.text()),
+        "retry letters" => Task::RetryLetters,
+        "drill" => Task::Drill(read_drill(input)),
+        other => bail!("unknown task {other:?}"),
+    })
+}
+
+fn read_drill(input: &mut Reader<'_>) -> Drill {
+    // The lanes connect, so the drill needs no URL.
+    let mut drill = Drill::new("");
+    for record in input.list(record::read_output) {
+        drill = drill.send_raw(&record.topic, record.key.as_deref(), record.value.as_deref());
+        for (name, value) in record.headers {
+            drill = drill.header(&name, value.unwrap_or_default());
+        }
+    }
+
+    for (query, rows) in input.list(Reader::pair) {
+        drill = drill.expect(query, rows);
+    }
+    for (topic, records) in input.list(Reader::pair) {
+        drill = drill.expect_published(topic, records);
+    }
+    if let Some(count) = input.optional() {
+        drill = drill.expect_deferred(count);
+    }
+    if input.flag() { drill.retry_deferred() } else { drill }
+}

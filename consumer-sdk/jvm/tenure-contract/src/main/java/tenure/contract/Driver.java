@@ -1,0 +1,14 @@
+package tenure.contract;
+
+import java.sql.Connection;
+import javax.sql.DataSource;
+import tenure.Service;
+
+/** How a library takes part in the contract tests. */
+public interface Driver {
+  /** Creates a service without handlers. */
+  Service service(String group, DataSource pool) throws Exception;
+
+  /** Runs a statement in the handler's transaction. */
+  void execute(Connection tx, String sql) throws Exception;
+}

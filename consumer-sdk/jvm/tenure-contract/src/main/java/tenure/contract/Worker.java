@@ -1,0 +1,125 @@
+package tenure.contract;
+
+import com.zaxxer.hikari.HikariDataSource;
+import java.net.URI;
+import java.sql.Connection;
+import java.util.List;
+import java.util.Objects;
+import javax.sql.DataSource;
+import org.postgresql.ds.PGSimpleDataSource;
+import tenure.Decoder;
+import tenure.RawRecord;
+import tenure.RetryReport;
+import tenure.Service;
+import tenure.Topic;
+
+/** The service of {@code tests/service/src/worker} in Java. */
+public final class Worker {
+  /** The service takes half. */
+  private static final int POOL_SIZE = 32;
+
+  private final Driver driver;
+  private final DataSource database;
+  private final Interpreter interpreter;
+  private volatile boolean hasRun;
+
+  private Worker(Driver driver, DataSource database, boolean isRetry) {
+    this.driver = driver;
+    this.database = database;
+    interpreter = new Interpreter(isRetry);
+  }
+
+  /** Runs the service. If the last argument is {@code retry}, retries its dead letters instead. */
+  public static void run(Driver driver, String[] arguments) throws Exception {
+    boolean isRetry = List.of(arguments).contains("retry");
+    DataSource database = database(URI.create(variable("DATABASE_URL")));
+    Service service = driver.service(variable("GROUP"), pool(database));
+
+    Worker worker = new Worker(driver, database, isRetry);
+    for (String topic : variable("TOPICS").split(",", -1)) {
+      worker.subscribe(service, topic);
+    }
+
+    if (isRetry) {
+      RetryReport report = service.retryDeadLetters();
+      System.out.println("retried " + report.handled() + ", failed " + report.failed().size());
+    } else {
+      // The tests expect the exit code 0 after SIGTERM, for which the JVM reports 143.
+      Runtime.getRuntime()
+          .addShutdownHook(
+              new Thread(
+                  () -> {
+                    service.close();
+                    Runtime.getRuntime()
+                        .halt(service.failure().isPresent() || !worker.hasRun ? 1 : 0);
+                  }));
+      service.start();
+      worker.hasRun = true;
+    }
+  }
+
+  static String variable(String name) {
+    return Objects.requireNonNull(System.getenv(name), name);
+  }
+
+  private void subscribe(Service service, String name) {
+    Decoder<Script> json = Decoder.json(Script.class);
+    Topic<Script> topic = Topic.of(name, record -> outside(json.decode(record), "decoder"));
+
+    String concurrency = System.getenv("STEPS");
+    if (concurrency == null) {
+      service.on(topic, (message, tx) -> handle(message.value(), message.record(), tx));
+    } else {
+      service.on(
+          topic.before(
+              message -> outside(message.value(), "before"), Integer.parseInt(concurrency)),
+          (message, tx) -> handle(message.value().value(), message.record(), tx));
+    }
+  }
+
+  /** Runs a stage whose statements each have a new connection. */
+  private Script outside(Script script, String stage) throws Exception {
+    interpreter.run(
+        script,
+        stage,
+        sql -> {
+          try (Connection connection = database.getConnection()) {
+            new JdbcWorker().execute(connection, sql);
+          }
+        });
+    return script;
+  }
+
+  private void handle(Script script, RawRecord record, Connection tx) throws Exception {
+    String values =
+        "'"
+            + record.topic()
+            + "', "
+            + record.partition()
+            + ", "
+            + record.offset()
+            + ", "
+            + record.timestampMs();
+    driver.execute(
+        tx,
+        "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) VALUES ("
+            + values
+            + ")");
+    interpreter.run(script, "handler", sql -> driver.execute(tx, sql));
+  }
+
+  private static DataSource database(URI url) {
+    PGSimpleDataSource database = new PGSimpleDataSource();
+    database.setUrl("jdbc:postgresql://" + url.getHost() + ":" + url.getPort() + url.getPath());
+    database.setUser(url.getUserInfo());
+    return database;
+  }
+
+  private static DataSource pool(DataSource database) {
+    HikariDataSource pool = new HikariDataSource();
+    pool.setDataSource(database);
+    pool.setMaximumPoolSize(POOL_SIZE);
+    pool.setMinimumIdle(0);
+    return pool;
+  }
+}

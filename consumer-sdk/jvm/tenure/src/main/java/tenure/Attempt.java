@@ -1,0 +1,133 @@
+package tenure;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/** One transaction of handlers, from its start to its callbacks. */
+final class Attempt {
+  private static final ThreadLocal<Attempt> HANDLING = new ThreadLocal<>();
+
+  private final Transaction transaction;
+  private final Connection connection;
+  private final Guard guard;
+  private final List<Runnable> callbacks = new ArrayList<>();
+  private boolean isPrepared;
+  private boolean isCommitted;
+
+  private Attempt(Transaction transaction) throws SQLException {
+    this.transaction = transaction;
+    connection = transaction.connection();
+    guard = new Guard(connection);
+  }
+
+  static Attempt begin(Transactions transactions) throws Exception {
+    Transaction transaction = transactions.begin();
+    try {
+      return new Attempt(transaction);
+    } catch (Throwable error) {
+      transaction.rollback();
+      throw error;
+    }
+  }
+
+  /** Returns the attempt whose handler runs on this thread. */
+  static Attempt current() {
+    Attempt attempt = HANDLING.get();
+    if (attempt == null) {
+      throw new TenureException("only a running handler can call afterCommit(), on its own thread");
+    }
+    return attempt;
+  }
+
+  Connection connection() {
+    return connection;
+  }
+
+  void afterCommit(Runnable callback) {
+    callbacks.add(callback);
+  }
+
+  void execute(String sql) throws SQLException {
+    Sql.execute(connection, sql);
+  }
+
+  void handle(
+      Call call, BatchHandler<@Nullable Object> handler, List<Message<@Nullable Object>> messages)
+      throws Exception {
+    HANDLING.set(this);
+    try {
+      transaction.beforeHandler(guard.connection());
+      handler.handle(messages, guard.connection());
+      Thread.interrupted();
+
+      guard.throwImposed(call);
+      guard.checkOpen();
+      transaction.afterHandler();
+    } catch (Exception error) {
+      // It takes precedence over whatever the handler has made of it.
+      guard.throwImposed(call);
+      throw error;
+    } finally {
+      HANDLING.remove();
+    }
+  }
+
+  /**
+   * Runs the callbacks before Rust learns of the commit, which keeps a partition's effects in
+   * order.
+   */
+  void commit(Call call, Runnable onCommitted) throws Exception {
+    try {
+      transaction.commit(
+          new Transaction.Commit() {
+            @Override
+            public void prepare() throws SQLException {
+              guard.end();
+              guard.throwImposed(call);
+              // Saves a round trip. A transaction manager must send its own COMMIT.
+              execute(
+                  transaction instanceof JdbcTransaction ? call.sql() + "; COMMIT" : call.sql());
+              isPrepared = true;
+            }
+
+            @Override
+            public void committed() {
+              isCommitted = isPrepared;
+              if (isCommitted) {
+                onCommitted.run();
+                call.noteCallback();
+              }
+            }
+          });
+    } catch (Exception error) {
+      if (!isCommitted) {
+        throw error;
+      }
+      Log.LOGGER.error("a transaction has committed, but its cleanup failed", error);
+    }
+
+    if (!isCommitted) {
+      throw new TenureException("the transaction manager has not committed the offset");
+    }
+    callbacks.forEach(callback -> runCallback(call, callback));
+  }
+
+  void rollBack() throws Exception {
+    guard.end();
+    if (!isCommitted) {
+      transaction.rollback();
+    }
+  }
+
+  private static void runCallback(Call call, Runnable callback) {
+    call.noteCallback();
+    try {
+      callback.run();
+    } catch (Throwable error) {
+      Log.LOGGER.error("a commit callback failed, and is not retried", error);
+    }
+  }
+}

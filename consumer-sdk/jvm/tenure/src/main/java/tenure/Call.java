@@ -1,0 +1,117 @@
+package tenure;
+
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A command for a lane, as {@code call.rs} writes it. {@code tenure_host::Command} describes the
+ * kinds.
+ */
+record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> entries) {
+  enum Kind {
+    RUN,
+    BEGIN,
+    EXECUTE,
+    COMMIT,
+    ROLL_BACK,
+    CLOSE,
+    DECODE,
+    BEFORE,
+    HANDLE
+  }
+
+  private static final List<Kind> KINDS = List.of(Kind.values());
+
+  /** A record, with what earlier calls have returned for it. */
+  record Entry(
+      RawRecord record,
+      int attempt,
+      String resource,
+      long epoch,
+      @Nullable String token,
+      Values.@Nullable Slot decoded,
+      Values.@Nullable Slot result) {
+    @SuppressWarnings("NullAway") // It does not follow the nullness of type arguments.
+    Message<@Nullable Object> message(@Nullable Object value) {
+      return new Message<>(value, record, attempt, resource, epoch, token);
+    }
+  }
+
+  /** The decoder's result for one record: the number of a value, or a failure. */
+  record Decoded(long value, @Nullable Failure failure) {}
+
+  static Call read(WireReader in, Values values) {
+    return new Call(
+        in.wide(),
+        in.wide(),
+        KINDS.get(in.integer()),
+        in.text(),
+        in.integer(),
+        in.list(each -> readEntry(each, values)));
+  }
+
+  void returnRows(List<List<@Nullable String>> rows) {
+    respond(success(rows).flag(false).integer(0));
+  }
+
+  void returnValue(long value) {
+    respond(success(List.of()).flag(true).wide(value).integer(0));
+  }
+
+  void returnDecoded(List<Decoded> results) {
+    respond(success(List.of()).flag(false).list(results, Call::writeDecoded));
+  }
+
+  void fail(Failure failure) {
+    WireWriter response = new WireWriter().flag(true);
+    failure.write(response);
+    respond(response);
+  }
+
+  /** Fails the call unless it has a response. */
+  void abandon() {
+    Native.signal(Native.Operation.ABANDON, id);
+  }
+
+  /**
+   * Returns whether the error of a statement must fail the handler, even if the handler catches it.
+   */
+  boolean isImposed(String sqlState, long tookNanos) {
+    return Native.call(
+            Native.Operation.IS_IMPOSED, id, new WireWriter().text(sqlState).wide(tookNanos))
+        .flag();
+  }
+
+  /** Reports that the transaction has committed, and that its next callback starts. */
+  void noteCallback() {
+    Native.signal(Native.Operation.NOTE_CALLBACK, id);
+  }
+
+  private void respond(WireWriter response) {
+    Native.call(Native.Operation.RESPOND, id, response);
+  }
+
+  private static Entry readEntry(WireReader in, Values values) {
+    return new Entry(
+        Records.read(in),
+        in.integer(),
+        in.text(),
+        in.wide(),
+        in.optionalText(),
+        values.find(in.wide()),
+        values.find(in.wide()));
+  }
+
+  private static WireWriter success(List<List<@Nullable String>> rows) {
+    return new WireWriter().flag(false).list(rows, (out, row) -> out.list(row, WireWriter::text));
+  }
+
+  private static void writeDecoded(WireWriter out, Decoded decoded) {
+    Failure failure = decoded.failure();
+    if (failure == null) {
+      out.flag(false).wide(decoded.value());
+    } else {
+      failure.write(out.flag(true));
+    }
+  }
+}

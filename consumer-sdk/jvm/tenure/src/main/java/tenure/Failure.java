@@ -1,0 +1,168 @@
+package tenure;
+
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.UndeclaredThrowableException;
+import java.sql.BatchUpdateException;
+import java.sql.SQLException;
+import java.sql.SQLTransientConnectionException;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.IdentityHashMap;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import org.jspecify.annotations.Nullable;
+import org.postgresql.util.PSQLException;
+import org.postgresql.util.ServerErrorMessage;
+
+/**
+ * An exception as {@code call.rs} reads it.
+ *
+ * @param decision what the application wants for the record; empty for an ordinary failure
+ */
+record Failure(String message, String decision, long delayMs, @Nullable Diagnosis diagnosis) {
+  private static final String CONNECTION_FAILURE = "08006";
+
+  /** Bounds the search, because a batch has an exception for each of its statements. */
+  private static final int CAUSES_MAX = 100;
+
+  /**
+   * The fields of a database error. The server's message has no row values, unlike that of the
+   * exception.
+   */
+  record Diagnosis(
+      String code, @Nullable String message, @Nullable String detail, @Nullable String routine) {}
+
+  /** A lost connection counts as the cause, so that an outage never makes a dead letter. */
+  static Failure of(Throwable thrown, boolean isDisconnected) {
+    List<Diagnosis> found = diagnoses(thrown);
+    if (isDisconnected) {
+      found.add(new Diagnosis(CONNECTION_FAILURE, null, null, null));
+    }
+    Diagnosis diagnosis = found.isEmpty() ? null : found.get(classify(found).integer());
+
+    Throwable error = unwrap(thrown);
+    long delayMs =
+        error instanceof RetryAfter retry ? TimeUnit.MILLISECONDS.convert(retry.delay()) : 0;
+    return new Failure(describe(error, diagnosis), decisionOf(error), delayMs, diagnosis);
+  }
+
+  /** Describes an error without the script that may follow its first paragraph. */
+  static String summary(Throwable error) {
+    String text =
+        error instanceof TenureException ? String.valueOf(error.getMessage()) : error.toString();
+    int end = text.indexOf("\n\n");
+    return (end < 0 ? text : text.substring(0, end) + " (see the exception)")
+        .replaceAll("\\s+", " ");
+  }
+
+  boolean isDecision() {
+    return !decision.isEmpty();
+  }
+
+  boolean isTransient() {
+    if (diagnosis == null) {
+      return false;
+    }
+
+    WireReader result = classify(List.of(diagnosis));
+    result.integer();
+    return result.flag();
+  }
+
+  void write(WireWriter out) {
+    out.text(message).text(decision).wide(delayMs);
+    if (diagnosis == null) {
+      out.text(null).text(null).text(null);
+    } else {
+      out.text(diagnosis.code()).text(diagnosis.detail()).text(diagnosis.routine());
+    }
+  }
+
+  /** Returns the index of the decisive error, and whether it is transient. */
+  private static WireReader classify(List<Diagnosis> diagnoses) {
+    WireWriter request =
+        new WireWriter().list(diagnoses, (out, each) -> new Failure("", "", 0, each).write(out));
+    return Native.call(Native.Operation.CLASSIFY, 0, request);
+  }
+
+  private static String decisionOf(Throwable error) {
+    if (error instanceof RetryAfter) {
+      return "defer";
+    }
+    if (error instanceof Reject) {
+      return "reject";
+    }
+    return error instanceof Skip ? "skip" : "";
+  }
+
+  /** Removes the wrappers that reflection and futures add. */
+  private static Throwable unwrap(Throwable error) {
+    boolean isWrapper =
+        error instanceof UndeclaredThrowableException
+            || error instanceof InvocationTargetException
+            || error instanceof CompletionException
+            || error instanceof ExecutionException;
+    Throwable cause = error.getCause();
+    return isWrapper && cause != null ? unwrap(cause) : error;
+  }
+
+  private static String describe(Throwable error, @Nullable Diagnosis diagnosis) {
+    String text = Objects.toString(error.getMessage(), "");
+    if (text.isEmpty() || (decisionOf(error).isEmpty() && !(error instanceof TenureException))) {
+      String cause =
+          diagnosis != null && diagnosis.message() != null
+              ? diagnosis.message()
+              : text.lines().findFirst().orElse("");
+      text = error.getClass().getSimpleName() + (cause.isEmpty() ? "" : ": " + cause);
+    }
+    return (diagnosis == null ? text : text + " (" + diagnosis.code() + ")")
+        .replaceAll("\\s+", " ")
+        .strip();
+  }
+
+  private static List<Diagnosis> diagnoses(Throwable thrown) {
+    List<Diagnosis> found = new ArrayList<>();
+    for (Throwable cause : causes(thrown)) {
+      if (cause instanceof BatchUpdateException batch && batch.getNextException() != null) {
+        continue;
+      }
+
+      ServerErrorMessage server =
+          cause instanceof PSQLException error ? error.getServerErrorMessage() : null;
+      if (server != null && server.getSQLState() != null) {
+        found.add(
+            new Diagnosis(
+                server.getSQLState(),
+                server.getMessage(),
+                server.getDetail(),
+                server.getRoutine()));
+      } else if (cause instanceof SQLException error && error.getSQLState() != null) {
+        found.add(new Diagnosis(error.getSQLState(), null, null, null));
+      } else if (cause instanceof SQLTransientConnectionException) {
+        found.add(new Diagnosis(CONNECTION_FAILURE, null, null, null));
+      }
+    }
+    return found;
+  }
+
+  /** Returns an exception and those that led to it or followed it. */
+  private static List<Throwable> causes(Throwable thrown) {
+    Set<Throwable> seen = Collections.newSetFromMap(new IdentityHashMap<>());
+    List<Throwable> found = new ArrayList<>(List.of(thrown));
+    seen.add(thrown);
+
+    for (int index = 0; index < found.size() && index < CAUSES_MAX; index++) {
+      Throwable each = found.get(index);
+      List<@Nullable Throwable> related = new ArrayList<>();
+      related.add(each.getCause());
+      related.add(each instanceof SQLException error ? error.getNextException() : null);
+      related.addAll(List.of(each.getSuppressed()));
+      related.stream().filter(other -> other != null && seen.add(other)).forEach(found::add);
+    }
+    return found;
+  }
+}

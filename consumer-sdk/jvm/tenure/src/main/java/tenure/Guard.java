@@ -1,0 +1,161 @@
+package tenure;
+
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.sql.CallableStatement;
+import java.sql.Connection;
+import java.sql.DatabaseMetaData;
+import java.sql.PreparedStatement;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import org.jspecify.annotations.Nullable;
+import org.postgresql.core.BaseConnection;
+import org.postgresql.core.TransactionState;
+
+/**
+ * Stands between handlers and their connection during one transaction, and sees the errors of their
+ * statements.
+ */
+final class Guard {
+  private static final String INVALID_TERMINATION = "2D000";
+
+  /** The types that can reach the database or the connection. */
+  private static final Set<Class<?>> WRAPPED =
+      Set.of(
+          Statement.class,
+          PreparedStatement.class,
+          CallableStatement.class,
+          ResultSet.class,
+          DatabaseMetaData.class);
+
+  /** The methods that work after the transaction. */
+  private static final Set<String> HARMLESS =
+      Set.of("close", "isClosed", "toString", "getAutoCommit", "getWarnings", "clearWarnings");
+
+  private final BaseConnection physical;
+  private final Connection guarded;
+
+  /** For each SQLSTATE, the statement that ran longest. */
+  private final Map<String, StatementError> errors = new ConcurrentHashMap<>();
+
+  private volatile boolean hasEnded;
+
+  private record StatementError(SQLException error, long tookNanos) {}
+
+  Guard(Connection connection) throws SQLException {
+    if (!connection.isWrapperFor(BaseConnection.class)) {
+      throw new TenureException("the DataSource must connect to PostgreSQL with pgJDBC");
+    }
+    if (connection.getAutoCommit()) {
+      throw new TenureException("the transaction's connection is in autocommit mode");
+    }
+
+    physical = connection.unwrap(BaseConnection.class);
+    guarded = (Connection) wrap(Connection.class, connection);
+  }
+
+  Connection connection() {
+    return guarded;
+  }
+
+  void end() {
+    hasEnded = true;
+  }
+
+  /** Also fails after a {@code ROLLBACK}, where the next statement would run without the fence. */
+  void checkOpen() throws SQLException {
+    if (hasEnded) {
+      throw new SQLException(
+          "the handler's transaction has ended: wait for every thread that uses it, and do not keep"
+              + " it",
+          INVALID_TERMINATION);
+    }
+    if (physical.getTransactionState() == TransactionState.IDLE && !physical.isClosed()) {
+      throw endedByHandler();
+    }
+  }
+
+  /** Throws an error that a handler must not swallow, such as a deadlock. */
+  void throwImposed(Call call) throws SQLException {
+    for (Map.Entry<String, StatementError> each : errors.entrySet()) {
+      if (call.isImposed(each.getKey(), each.getValue().tookNanos())) {
+        throw each.getValue().error();
+      }
+    }
+  }
+
+  private Object wrap(Class<?> type, Object target) {
+    InvocationHandler handler =
+        (proxy, method, arguments) ->
+            invoke(proxy, target, method, arguments == null ? new Object[0] : arguments);
+    return Proxy.newProxyInstance(Guard.class.getClassLoader(), new Class<?>[] {type}, handler);
+  }
+
+  private @Nullable Object invoke(Object proxy, Object target, Method method, Object[] arguments)
+      throws Throwable {
+    String name = method.getName();
+    if (name.equals("equals")) {
+      return proxy == arguments[0];
+    }
+    if (name.equals("hashCode")) {
+      return System.identityHashCode(proxy);
+    }
+    if (name.equals("getConnection")) {
+      return guarded;
+    }
+    if (name.equals("unwrap") && ((Class<?>) arguments[0]).isInstance(proxy)) {
+      return proxy;
+    }
+
+    if (proxy == guarded && name.equals("close")) {
+      return null;
+    }
+    if (proxy == guarded && endsTransaction(name, arguments)) {
+      throw endedByHandler();
+    }
+    if (!HARMLESS.contains(name)) {
+      checkOpen();
+    }
+
+    Object result = watch(target, method, arguments);
+    return result != null && WRAPPED.contains(method.getReturnType())
+        ? wrap(method.getReturnType(), result)
+        : result;
+  }
+
+  private @Nullable Object watch(Object target, Method method, Object[] arguments)
+      throws Throwable {
+    long started = System.nanoTime();
+    try {
+      return method.invoke(target, arguments);
+    } catch (InvocationTargetException failed) {
+      if (failed.getCause() instanceof SQLException error && error.getSQLState() != null) {
+        StatementError found = new StatementError(error, System.nanoTime() - started);
+        errors.merge(
+            error.getSQLState(),
+            found,
+            (one, other) -> one.tookNanos() > other.tookNanos() ? one : other);
+      }
+      throw Objects.requireNonNull(failed.getCause());
+    }
+  }
+
+  private static boolean endsTransaction(String name, Object[] arguments) {
+    return name.equals("commit")
+        || (name.equals("rollback") && arguments.length == 0)
+        || (name.equals("setAutoCommit") && (Boolean) arguments[0]);
+  }
+
+  private static SQLException endedByHandler() {
+    return new SQLException(
+        "a handler must not end its transaction: remove its commit, rollback or autocommit",
+        INVALID_TERMINATION);
+  }
+}

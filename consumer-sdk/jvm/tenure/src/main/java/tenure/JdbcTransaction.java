@@ -1,0 +1,52 @@
+package tenure;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import javax.sql.DataSource;
+
+/** A transaction on a connection that is borrowed from a {@code DataSource}. */
+final class JdbcTransaction implements Transaction {
+  private final Connection connection;
+  private final boolean hadAutoCommit;
+
+  private JdbcTransaction(Connection connection) throws SQLException {
+    this.connection = connection;
+    hadAutoCommit = connection.getAutoCommit();
+    connection.setAutoCommit(false);
+  }
+
+  static JdbcTransaction begin(DataSource dataSource) throws SQLException {
+    Connection connection = dataSource.getConnection();
+    try {
+      return new JdbcTransaction(connection);
+    } catch (Throwable error) {
+      connection.close();
+      throw error;
+    }
+  }
+
+  @Override
+  public Connection connection() {
+    return connection;
+  }
+
+  @Override
+  public void commit(Commit commit) throws SQLException {
+    commit.prepare();
+    connection.commit();
+    commit.committed();
+
+    try (connection) {
+      connection.setAutoCommit(hadAutoCommit);
+    }
+  }
+
+  @Override
+  public void rollback() throws SQLException {
+    // Enabling autocommit commits, so it must not follow a failed rollback.
+    try (connection) {
+      connection.rollback();
+      connection.setAutoCommit(hadAutoCommit);
+    }
+  }
+}

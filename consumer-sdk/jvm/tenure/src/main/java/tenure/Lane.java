@@ -1,0 +1,297 @@
+package tenure;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
+import org.jspecify.annotations.Nullable;
+
+/** A thread that runs Rust's calls in order, with at most one connection. */
+final class Lane {
+  private static final ThreadLocal<Lane> CURRENT = new ThreadLocal<>();
+
+  private final Plan plan;
+  private final Values values;
+  private final BlockingQueue<Call> calls = new LinkedBlockingQueue<>();
+  private final Thread thread;
+
+  /**
+   * Kept for Tenure's own statements, so that epochs are registered even if stalled handlers hold
+   * the rest of the pool.
+   */
+  private volatile @Nullable JdbcTransaction reserved;
+
+  private volatile @Nullable Attempt attempt;
+  private volatile boolean isClosing;
+
+  /** Whether closing must interrupt the thread. Guarded by this. */
+  private boolean isBusy;
+
+  /** The record of the running call, for the log. */
+  private String subject = "";
+
+  private Lane(Plan plan, Values values) {
+    this.plan = plan;
+    this.values = values;
+    thread =
+        Objects.requireNonNull(
+            plan.threads.newThread(this::serve), "the thread factory has refused a thread");
+  }
+
+  static Lane start(Plan plan, Values values) {
+    Lane lane = new Lane(plan, values);
+    lane.thread.start();
+    return lane;
+  }
+
+  static boolean isCurrentThread() {
+    return CURRENT.get() != null;
+  }
+
+  void submit(Call call) {
+    calls.add(call);
+  }
+
+  /** Interrupts the running call. The lane responds to {@code call} when it has ended. */
+  synchronized void close(Call call) {
+    isClosing = true;
+    calls.add(call);
+    if (!isBusy) {
+      return;
+    }
+
+    // A blocked socket ignores the interrupt. Closing a TLS socket can block too, so another thread
+    // does it.
+    Connection connection = connection();
+    if (connection != null) {
+      Plan.daemon(() -> Sql.abort(connection)).start();
+    }
+    thread.interrupt();
+  }
+
+  void join(long nanos) throws InterruptedException {
+    TimeUnit.NANOSECONDS.timedJoin(thread, nanos);
+  }
+
+  private void serve() {
+    CURRENT.set(this);
+    Call call = next();
+    for (; call.kind() != Call.Kind.CLOSE; call = next()) {
+      try {
+        respond(call);
+      } catch (Throwable unreported) {
+        // Describing the failure has failed too, as when the heap is full. Rust replaces the lane.
+        call.abandon();
+      }
+    }
+
+    try {
+      disconnect();
+    } finally {
+      call.abandon();
+      CURRENT.remove();
+    }
+  }
+
+  private Call next() {
+    while (true) {
+      try {
+        return calls.take();
+      } catch (InterruptedException | OutOfMemoryError ignored) {
+        // Only a call ends a lane; otherwise Rust would wait for it.
+      }
+    }
+  }
+
+  private void respond(Call call) {
+    setBusy(true);
+    try {
+      checkOpen();
+      perform(call);
+    } catch (Throwable error) {
+      call.fail(describe(call, error));
+    } finally {
+      setBusy(false);
+    }
+  }
+
+  private void perform(Call call) throws Exception {
+    switch (call.kind()) {
+      case RUN -> call.returnRows(run(call.sql()));
+      case DECODE -> call.returnDecoded(decode(call));
+      case BEFORE ->
+          call.returnValue(values.add(route(call).before(select(call.entries().get(0)))));
+      case BEGIN, EXECUTE, HANDLE, COMMIT, ROLL_BACK, CLOSE -> {
+        transact(call);
+        call.returnRows(List.of());
+      }
+    }
+  }
+
+  private void transact(Call call) throws Exception {
+    switch (call.kind()) {
+      case BEGIN -> begin(call.sql());
+      case EXECUTE -> open().execute(call.sql());
+      case HANDLE -> handle(call);
+      case COMMIT -> commit(call);
+      case ROLL_BACK -> rollBack();
+      case RUN, DECODE, BEFORE, CLOSE ->
+          throw new IllegalStateException(call.kind() + " is not part of a transaction");
+    }
+  }
+
+  private List<List<@Nullable String>> run(String sql) throws SQLException {
+    JdbcTransaction transaction = reserved;
+    if (transaction == null) {
+      transaction = JdbcTransaction.begin(plan.dataSource);
+      reserved = transaction;
+      checkOpen();
+    }
+
+    List<List<@Nullable String>> rows = Sql.query(transaction.connection(), sql);
+    transaction.connection().commit();
+    return rows;
+  }
+
+  private void begin(String sql) throws Exception {
+    Attempt begun = Attempt.begin(plan.transactions);
+    attempt = begun;
+    checkOpen();
+    begun.execute(sql);
+  }
+
+  /** Decodes up to the first failure that is no decision about its record. */
+  private List<Call.Decoded> decode(Call call) {
+    List<Call.Decoded> results = new ArrayList<>();
+    for (Call.Entry entry : call.entries()) {
+      try {
+        checkOpen();
+        results.add(new Call.Decoded(values.add(route(call).decode(select(entry))), null));
+      } catch (Throwable error) {
+        Failure failure = describe(call, error);
+        results.add(new Call.Decoded(0, failure));
+        if (!failure.isDecision()) {
+          break;
+        }
+      }
+    }
+    return results;
+  }
+
+  private void handle(Call call) throws Exception {
+    Route route = route(call);
+    int size = route.takesBatches() ? call.entries().size() : 1;
+
+    for (int start = 0; start < call.entries().size(); start += size) {
+      List<Message<@Nullable Object>> messages = new ArrayList<>(size);
+      for (Call.Entry entry : call.entries().subList(start, start + size)) {
+        messages.add(route.message(size == 1 ? select(entry) : entry));
+      }
+      if (size > 1) {
+        subject = "a batch of " + call.entries().get(0).record().topic();
+      }
+
+      open().handle(call, route.handler(), messages);
+      checkOpen();
+    }
+  }
+
+  private void commit(Call call) throws Exception {
+    // The records will not be handled again, so closing the lane must not interrupt their
+    // callbacks.
+    open().commit(call, () -> setBusy(false));
+    attempt = null;
+  }
+
+  private void rollBack() throws Exception {
+    Attempt ended = attempt;
+    JdbcTransaction kept = reserved;
+    try {
+      if (ended != null) {
+        ended.rollBack();
+      }
+      if (kept != null) {
+        kept.connection().rollback();
+      }
+    } finally {
+      attempt = null;
+    }
+  }
+
+  private void disconnect() {
+    Attempt ended = attempt;
+    JdbcTransaction kept = reserved;
+    try {
+      if (ended != null) {
+        ended.rollBack();
+      }
+      if (kept != null) {
+        kept.rollback();
+      }
+    } catch (Exception error) {
+      Log.LOGGER.debug("cannot close a connection", error);
+    }
+  }
+
+  /** Also logs a failure of the application's code. */
+  private Failure describe(Call call, Throwable error) {
+    Connection connection = connection();
+    Failure failure =
+        Failure.of(
+            error,
+            connection != null && call.kind() != Call.Kind.COMMIT && Sql.isClosed(connection));
+    if (call.entries().isEmpty() || failure.isDecision() || isClosing) {
+      return failure;
+    }
+
+    String code =
+        call.kind() == Call.Kind.DECODE
+            ? "decoder"
+            : call.kind() == Call.Kind.BEFORE ? "before step" : "handler";
+    String text = Log.escape("the " + code + " failed at " + subject + ": " + failure.message());
+    if (failure.isTransient()) {
+      Log.LOGGER.warn("{}; retrying", text);
+    } else {
+      Log.LOGGER.error("{}", text, error);
+    }
+    return failure;
+  }
+
+  private Call.Entry select(Call.Entry entry) {
+    subject = entry.record().toString();
+    return entry;
+  }
+
+  private Route route(Call call) {
+    return plan.routes.get(call.route());
+  }
+
+  private Attempt open() {
+    return Objects.requireNonNull(attempt, "Rust opens a transaction first");
+  }
+
+  private @Nullable Connection connection() {
+    Attempt open = attempt;
+    JdbcTransaction kept = reserved;
+    if (open != null) {
+      return open.connection();
+    }
+    return kept == null ? null : kept.connection();
+  }
+
+  private void checkOpen() {
+    if (isClosing) {
+      throw new TenureException("the call was cancelled");
+    }
+  }
+
+  /** Also clears an interrupt, which belongs to the code that has just run. */
+  private synchronized void setBusy(boolean isBusy) {
+    this.isBusy = isBusy;
+    Thread.interrupted();
+  }
+}

@@ -1,0 +1,117 @@
+package tenure;
+
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
+import org.jspecify.annotations.Nullable;
+
+/** Runs a service on a thread of its own, and joins the group again after the JVM has stalled. */
+final class Member {
+  private static final long START_POLL_MS = 20;
+
+  private final Plan plan;
+  private final CountDownLatch hasEnded = new CountDownLatch(1);
+  private volatile Task task;
+  private volatile boolean isStopping;
+  private volatile @Nullable Throwable failure;
+
+  private Member(Plan plan) {
+    this.plan = plan;
+    task = Task.start(plan, plan.request("run"));
+  }
+
+  static Member start(Plan plan, CompletableFuture<@Nullable Void> ended) {
+    Member member = new Member(plan);
+    try {
+      Thread thread = new Thread(() -> member.serve(ended), "tenure-dispatcher");
+      thread.setDaemon(false);
+      thread.start();
+    } catch (Throwable error) {
+      member.task.release();
+      throw error;
+    }
+    return member;
+  }
+
+  void stop() {
+    isStopping = true;
+    task.stop();
+  }
+
+  boolean isReady() {
+    return task.status().isReady();
+  }
+
+  @Nullable Throwable failure() {
+    return failure;
+  }
+
+  void awaitStart() {
+    await(() -> task.status().hasStarted());
+  }
+
+  void awaitEnd() {
+    await(() -> false);
+  }
+
+  void throwFailure() {
+    Throwable error = failure;
+    if (error instanceof Error fatal) {
+      throw fatal;
+    }
+    if (error != null) {
+      throw new TenureException(
+          error instanceof TenureException ? String.valueOf(error.getMessage()) : error.toString(),
+          error);
+    }
+  }
+
+  /** An interrupt stops the service gracefully. */
+  private void await(BooleanSupplier isDone) {
+    boolean wasInterrupted = false;
+    while (hasEnded.getCount() > 0 && (wasInterrupted || !isDone.getAsBoolean())) {
+      try {
+        if (hasEnded.await(START_POLL_MS, TimeUnit.MILLISECONDS)) {
+          break;
+        }
+      } catch (InterruptedException interrupt) {
+        wasInterrupted = true;
+        stop();
+      }
+    }
+
+    if (wasInterrupted) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  private void serve(CompletableFuture<@Nullable Void> ended) {
+    try {
+      while (task.serve().wasStalled() && !isStopping) {
+        Log.LOGGER.info("the application has resumed; joining group {} again", plan.group);
+        task = Task.start(plan, plan.request("run"));
+        if (isStopping) {
+          task.stop();
+        }
+      }
+    } catch (Throwable error) {
+      failure = error;
+    } finally {
+      // Nothing up to here allocates, so the waiting threads continue even if the heap is full.
+      hasEnded.countDown();
+    }
+
+    Throwable error = failure;
+    if (error == null) {
+      ended.complete(null);
+    } else {
+      ended.completeExceptionally(error);
+      Log.LOGGER.error(
+          "the service {} has stopped: {}",
+          plan.group,
+          Log.escape(Failure.summary(error)),
+          error instanceof TenureException ? null : error);
+    }
+  }
+}

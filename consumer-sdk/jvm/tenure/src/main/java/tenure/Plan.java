@@ -1,0 +1,98 @@
+package tenure;
+
+import java.nio.file.Path;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.ThreadFactory;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
+import javax.sql.DataSource;
+
+/** The description of a service, as {@code plan.rs} reads it. */
+final class Plan {
+  final String group;
+  final DataSource dataSource;
+  final Map<String, String> settings = new LinkedHashMap<>();
+  final Map<String, String> kafka = new LinkedHashMap<>();
+  final List<String> schema = new ArrayList<>();
+  final List<Route> routes = new ArrayList<>();
+  final Set<String> outputs = new TreeSet<>();
+  Transactions transactions;
+  ThreadFactory threads = Plan::daemon;
+
+  Plan(String group, DataSource dataSource) {
+    this.group = group;
+    this.dataSource = dataSource;
+    transactions = () -> JdbcTransaction.begin(dataSource);
+  }
+
+  /**
+   * Returns the request that starts {@code task}, to which the caller adds the task's arguments.
+   */
+  WireWriter request(String task) {
+    if (routes.isEmpty()) {
+      throw new TenureException("the service has no handler: add one with on()");
+    }
+
+    return new WireWriter()
+        .integer(Log.level())
+        .text(group)
+        .pairs(settings.entrySet())
+        .pairs(kafka.entrySet())
+        .integer(poolSize())
+        .list(schema, WireWriter::text)
+        .list(routes, (out, route) -> route.write(out))
+        .list(outputs, WireWriter::text)
+        .text(task);
+  }
+
+  /** Returns the value of a setting or a Kafka property as Rust parses it. */
+  static String text(String name, Object value) {
+    if (value instanceof Duration duration) {
+      return TimeUnit.MICROSECONDS.convert(duration) + "us";
+    }
+    if (value instanceof Class<?> type) {
+      return type.getName();
+    }
+    if (value instanceof Collection<?> items) {
+      return items.stream().map(item -> text(name, item)).collect(Collectors.joining(","));
+    }
+    if (value instanceof CharSequence
+        || value instanceof Number
+        || value instanceof Boolean
+        || value instanceof Path
+        || value instanceof Enum) {
+      return value.toString();
+    }
+    throw new IllegalArgumentException(
+        name
+            + " must be text, a number, a Boolean, a duration, a path or a collection, not "
+            + (value == null ? null : value.getClass().getName()));
+  }
+
+  static Thread daemon(Runnable work) {
+    Thread thread = new Thread(work, "tenure-lane");
+    thread.setDaemon(true);
+    return thread;
+  }
+
+  /** Returns the limit of a HikariCP pool, or -1. JDBC has no method for it. */
+  private int poolSize() {
+    try {
+      Class<?> type =
+          Class.forName(
+              "com.zaxxer.hikari.HikariDataSource", false, dataSource.getClass().getClassLoader());
+      Object pool = dataSource.unwrap(type);
+      return (Integer) type.getMethod("getMaximumPoolSize").invoke(pool);
+    } catch (ReflectiveOperationException | SQLException | RuntimeException otherPool) {
+      return -1;
+    }
+  }
+}

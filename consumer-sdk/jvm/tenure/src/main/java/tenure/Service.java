@@ -1,0 +1,317 @@
+package tenure;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ThreadFactory;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A member of a group that runs handlers in fenced PostgreSQL transactions.
+ *
+ * <pre>{@code
+ * new Service("billing", dataSource)
+ *     .on("orders", Order.class, (order, tx) -> bill(order.value(), tx))
+ *     .run();
+ * }</pre>
+ *
+ * <p>Configure a service on one thread, and start it once. Afterwards all methods are thread-safe.
+ */
+public final class Service implements AutoCloseable {
+  private final Plan plan;
+  private final CompletableFuture<@Nullable Void> ended = new CompletableFuture<>();
+  private volatile @Nullable Member member;
+  private boolean isClosed;
+
+  /**
+   * Creates a member of {@code group}, with the settings of the environment.
+   *
+   * @param dataSource a pool of PostgreSQL connections, of which the service keeps one
+   * @throws TenureException if the native library cannot be loaded
+   */
+  public Service(String group, DataSource dataSource) {
+    NativeLibrary.load();
+    plan =
+        new Plan(
+            Objects.requireNonNull(group, "group"),
+            Objects.requireNonNull(dataSource, "dataSource"));
+  }
+
+  /**
+   * Overrides an environment variable: {@code lease-ttl} stands for {@code TENURE_LEASE_TTL}.
+   *
+   * @param value text, a number, a Boolean, a {@code Duration}, a path or a collection
+   * @throws IllegalArgumentException if the name is not one of {@link #settingNames}
+   */
+  public Service set(String name, Object value) {
+    Set<String> names = settingNames();
+    if (!names.contains(name)) {
+      throw new IllegalArgumentException(
+          "unknown setting " + name + "; use one of: " + String.join(", ", names));
+    }
+
+    changeable().settings.put(name, Plan.text(name, value));
+    return this;
+  }
+
+  /** Returns the names that {@link #set} accepts. */
+  public static Set<String> settingNames() {
+    NativeLibrary.load();
+    return new TreeSet<>(
+        Native.call(Native.Operation.SETTING_NAMES, 0, null).list(WireReader::text));
+  }
+
+  /**
+   * Adds properties of Kafka's Java client or of librdkafka.
+   *
+   * <p>At startup, the service logs those that do not apply, and refuses those that it cannot
+   * honor.
+   */
+  public Service kafka(Map<String, ?> properties) {
+    properties.forEach(
+        (name, value) -> {
+          if (value != null) {
+            changeable().kafka.put(name, Plan.text(name, value));
+          }
+        });
+    return this;
+  }
+
+  /** Adds SQL that runs at every start, such as {@code CREATE TABLE IF NOT EXISTS}. */
+  public Service schema(String script) {
+    changeable().schema.add(script);
+    return this;
+  }
+
+  /** Calls {@code handler} for each record of {@code topic}, decoded from JSON. */
+  public <T> Service on(String topic, Class<T> type, Handler<T> handler) {
+    return on(Topic.of(topic, type), handler);
+  }
+
+  /**
+   * Calls {@code handler} for each message, in order within a partition, and each in its own
+   * transaction.
+   */
+  public <T extends @Nullable Object> Service on(Topic<T> topic, Handler<T> handler) {
+    Objects.requireNonNull(handler, "handler");
+    changeable()
+        .routes
+        .add(Route.of(topic, false, (messages, tx) -> handler.handle(messages.get(0), tx)));
+    return this;
+  }
+
+  /** Calls {@code handler} for each batch. A batch is one transaction, and may span partitions. */
+  public <T extends @Nullable Object> Service onBatch(Topic<T> topic, BatchHandler<T> handler) {
+    if (Boolean.FALSE.equals(topic.shares)) {
+      throw new IllegalArgumentException(
+          "a batch is one transaction: use on(), or remove shareTransactions(false)");
+    }
+
+    changeable().routes.add(Route.of(topic, true, Objects.requireNonNull(handler, "handler")));
+    return this;
+  }
+
+  /** Allows publishing to {@code topics}, and makes this service relay their records to Kafka. */
+  public Service publishes(String... topics) {
+    changeable().outputs.addAll(List.of(topics));
+    return this;
+  }
+
+  /**
+   * Runs the handlers' transactions through a transaction manager, which must use this service's
+   * database.
+   */
+  public Service transactions(Transactions transactions) {
+    changeable().transactions = Objects.requireNonNull(transactions, "transactions");
+    return this;
+  }
+
+  /**
+   * Sets the source of the threads that run decoders, steps and handlers. Default: daemon threads.
+   */
+  public Service threads(ThreadFactory threads) {
+    changeable().threads = Objects.requireNonNull(threads, "threads");
+    return this;
+  }
+
+  /**
+   * Runs until SIGTERM, SIGINT or {@link #close}. Handler errors and later outages are retried.
+   *
+   * @throws TenureException if a startup check or the service fails
+   */
+  public void run() {
+    Thread hook = new Thread(this::close, "tenure-shutdown");
+    Runtime.getRuntime().addShutdownHook(hook);
+
+    try {
+      Member running = launch();
+      running.awaitEnd();
+      running.throwFailure();
+    } finally {
+      try {
+        Runtime.getRuntime().removeShutdownHook(hook);
+      } catch (IllegalStateException shuttingDown) {
+        // The hook has stopped the service.
+      }
+    }
+  }
+
+  /**
+   * Starts the service in the background, and returns after its startup checks. It keeps the JVM
+   * alive until {@link #close}.
+   *
+   * @throws TenureException if a startup check fails
+   */
+  public Service start() {
+    Member running = launch();
+    running.awaitStart();
+    running.throwFailure();
+    return this;
+  }
+
+  /**
+   * Commits what is in progress, leaves the group, and returns when the service has ended.
+   *
+   * <p>Called from a handler, it only requests that.
+   */
+  @Override
+  public void close() {
+    Member running;
+    synchronized (this) {
+      isClosed = true;
+      running = member;
+    }
+    if (running == null) {
+      return;
+    }
+
+    running.stop();
+    if (!Lane.isCurrentThread()) {
+      running.awaitEnd();
+    }
+  }
+
+  /**
+   * Returns whether the service has joined its group and has a live lease, as {@code /ready}
+   * reports.
+   */
+  public boolean isReady() {
+    Member running = member;
+    return running != null && running.isReady();
+  }
+
+  /** Completes when a started service has ended; exceptionally if it has failed. */
+  public CompletionStage<@Nullable Void> ended() {
+    return ended.minimalCompletionStage();
+  }
+
+  /** Returns the error that has ended the service. */
+  public Optional<Throwable> failure() {
+    Member running = member;
+    return Optional.ofNullable(running == null ? null : running.failure());
+  }
+
+  /** Returns the metrics of all services in this process, in Prometheus' text format. */
+  public static String metrics() {
+    NativeLibrary.load();
+    return Native.call(Native.Operation.METRICS, 0, null).text();
+  }
+
+  /** Publishes {@code value} as JSON if {@code tx} commits. */
+  public void publish(Connection tx, String topic, @Nullable String key, Object value)
+      throws SQLException {
+    publish(tx, OutputRecord.json(topic, key, value));
+  }
+
+  /**
+   * Publishes a record if {@code tx} commits: a handler's transaction, or any other connection.
+   *
+   * @throws SQLException if the topic cannot take the record, which aborts the transaction
+   * @throws TenureException unless {@link #publishes} has declared the topic
+   */
+  public void publish(Connection tx, OutputRecord record) throws SQLException {
+    if (!plan.outputs.contains(record.topic())) {
+      throw new TenureException(
+          "the service does not publish to topic "
+              + record.topic()
+              + ": declare it with publishes()");
+    }
+
+    WireWriter request = new WireWriter().text(plan.group);
+    Records.write(request, record);
+    Sql.execute(tx, Native.call(Native.Operation.PUBLISH_SQL, 0, request).text());
+  }
+
+  /**
+   * Runs {@code callback} once the running handler's transaction has committed, and never after a
+   * rollback.
+   *
+   * <p>It runs at most once: a crash or a lost response to the commit loses it, and its exception
+   * is only logged.
+   *
+   * @throws TenureException unless a handler runs on this thread
+   */
+  public static void afterCommit(Runnable callback) {
+    Attempt.current().afterCommit(Objects.requireNonNull(callback, "callback"));
+  }
+
+  /**
+   * Returns up to {@code limit} dead letters by topic, partition and offset. Needs only the
+   * database.
+   */
+  public List<DeadLetter> deadLetters(int limit) {
+    if (limit < 0) {
+      throw new IllegalArgumentException("the limit must not be negative: " + limit);
+    }
+    return Task.perform(plan, plan.request("list letters").integer(limit))
+        .list(Records::readLetter);
+  }
+
+  /**
+   * Handles a dead letter and deletes it in the same transaction.
+   *
+   * @throws TenureException if the letter does not exist or fails again
+   */
+  public void retryDeadLetter(String id) {
+    Task.perform(plan, plan.request("retry letter").text(id));
+  }
+
+  /** Retries every dead letter once. */
+  public RetryReport retryDeadLetters() {
+    WireReader result = Task.perform(plan, plan.request("retry letters"));
+    int handled = result.integer();
+
+    Map<String, String> failed = new LinkedHashMap<>();
+    result
+        .list(in -> Map.entry(in.text(), in.text()))
+        .forEach(each -> failed.put(each.getKey(), each.getValue()));
+    return new RetryReport(handled, Collections.unmodifiableMap(failed));
+  }
+
+  Plan plan() {
+    return plan;
+  }
+
+  private synchronized Plan changeable() {
+    if (member != null || isClosed) {
+      throw new IllegalStateException("the service has been started or closed: create another one");
+    }
+    return plan;
+  }
+
+  private synchronized Member launch() {
+    Member started = Member.start(changeable(), ended);
+    member = started;
+    return started;
+  }
+}

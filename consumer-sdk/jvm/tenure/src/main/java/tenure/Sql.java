@@ -1,0 +1,71 @@
+package tenure;
+
+import java.sql.Connection;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+import org.postgresql.core.BaseConnection;
+
+/** Runs Tenure's own scripts, which may have several statements, question marks and braces. */
+final class Sql {
+  private Sql() {}
+
+  static void execute(Connection connection, String script) throws SQLException {
+    try (Statement statement = connection.createStatement()) {
+      statement.setEscapeProcessing(false);
+      statement.execute(script);
+    }
+  }
+
+  /** Returns the rows of all statements, in PostgreSQL's text format. */
+  static List<List<@Nullable String>> query(Connection connection, String script)
+      throws SQLException {
+    List<List<@Nullable String>> rows = new ArrayList<>();
+    try (Statement statement = connection.createStatement()) {
+      statement.setEscapeProcessing(false);
+
+      boolean hasRows = statement.execute(script);
+      while (hasRows || statement.getUpdateCount() != -1) {
+        if (hasRows) {
+          addRows(statement.getResultSet(), rows);
+        }
+        hasRows = statement.getMoreResults();
+      }
+    }
+    return rows;
+  }
+
+  /** Makes a running statement fail. A pool ignores this once it has the connection back. */
+  static void abort(Connection connection) {
+    try {
+      connection.abort(Runnable::run);
+    } catch (SQLException | RuntimeException error) {
+      Log.LOGGER.debug("cannot abort a connection", error);
+    }
+  }
+
+  /** Also checks below a pool's wrapper, which may not have noticed. */
+  static boolean isClosed(Connection connection) {
+    try {
+      return connection.isClosed() || connection.unwrap(BaseConnection.class).isClosed();
+    } catch (SQLException error) {
+      return Objects.toString(error.getSQLState()).startsWith("08");
+    }
+  }
+
+  private static void addRows(ResultSet result, List<List<@Nullable String>> rows)
+      throws SQLException {
+    int columnCount = result.getMetaData().getColumnCount();
+    while (result.next()) {
+      List<@Nullable String> row = new ArrayList<>(columnCount);
+      for (int column = 1; column <= columnCount; column++) {
+        row.add(result.getString(column));
+      }
+      rows.add(row);
+    }
+  }
+}

@@ -1,0 +1,110 @@
+package tenure;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+
+/** A task that runs in Rust. The thread in {@link #serve} passes its calls to lanes. */
+final class Task {
+  /** How long an ended task waits for its lanes to return their connections. */
+  private static final Duration CLOSE_MAX = Duration.ofSeconds(1);
+
+  private final long id;
+  private final Plan plan;
+  private final Values values = new Values();
+  private final Map<Long, Lane> lanes = new HashMap<>();
+
+  record Status(boolean hasStarted, boolean isReady) {}
+
+  record Outcome(boolean wasStalled, WireReader result) {}
+
+  private Task(long id, Plan plan) {
+    this.id = id;
+    this.plan = plan;
+  }
+
+  static Task start(Plan plan, WireWriter request) {
+    return new Task(Native.call(Native.Operation.START, 0, request).wide(), plan);
+  }
+
+  /** Runs a task to its end, and returns its result. */
+  static WireReader perform(Plan plan, WireWriter request) {
+    return start(plan, request).serve().result();
+  }
+
+  /** Returns when the task has ended. Whatever this throws also ends the task. */
+  Outcome serve() {
+    try {
+      Outcome outcome = null;
+      while (outcome == null) {
+        if (Thread.currentThread().isInterrupted()) {
+          throw new TenureException("the thread was interrupted");
+        }
+        outcome = dispatch(Native.call(Native.Operation.TAKE, id, null));
+      }
+      return outcome;
+    } finally {
+      release();
+      closeLanes();
+    }
+  }
+
+  void stop() {
+    Native.signal(Native.Operation.STOP, id);
+  }
+
+  void release() {
+    Native.signal(Native.Operation.RELEASE, id);
+  }
+
+  Status status() {
+    WireReader status = Native.call(Native.Operation.STATUS, id, null);
+    return new Status(status.flag(), status.flag());
+  }
+
+  /** Reads the events in the order of {@code task.rs}. */
+  private @Nullable Outcome dispatch(WireReader events) {
+    events.list(in -> Call.read(in, values)).forEach(this::submit);
+    events.list(WireReader::wide).forEach(values::release);
+    Log.forward(events);
+    if (!events.flag()) {
+      return null;
+    }
+
+    String error = events.optionalText();
+    if (error != null) {
+      throw new TenureException(error);
+    }
+    return new Outcome(events.flag(), events);
+  }
+
+  private void submit(Call call) {
+    if (call.kind() != Call.Kind.CLOSE) {
+      lanes.computeIfAbsent(call.lane(), unused -> Lane.start(plan, values)).submit(call);
+      return;
+    }
+
+    Lane lane = lanes.remove(call.lane());
+    if (lane == null) {
+      call.returnRows(List.of());
+    } else {
+      lane.close(call);
+    }
+  }
+
+  private void closeLanes() {
+    Call close = new Call(0, 0, Call.Kind.CLOSE, "", 0, List.of());
+    lanes.values().forEach(lane -> lane.close(close));
+
+    long deadline = System.nanoTime() + CLOSE_MAX.toNanos();
+    try {
+      for (Lane lane : lanes.values()) {
+        lane.join(deadline - System.nanoTime());
+      }
+    } catch (InterruptedException interrupt) {
+      Thread.currentThread().interrupt();
+    }
+  }
+}

@@ -5,6 +5,7 @@
 
 pub mod certificates;
 pub mod chromium;
+pub mod jvm;
 pub mod kafka;
 pub mod mariadb;
 pub mod pgbouncer;

@@ -1,7 +1,8 @@
-//! What every driver must do, in Rust and in Python.
+//! What every driver must do, in Rust, Python and Java.
 //!
 //! Records are scripts that tell a worker what to do, and each test audits the database against the topic. To add a
-//! driver, teach `src/worker/drivers.rs` or `python/drivers.py` to run a statement, and add a row below.
+//! driver, teach `src/worker/drivers.rs`, `python/drivers.py` or a `tenure.contract.Driver` to run a statement, and add
+//! a row below.
 
 pub(crate) mod driver;
 mod faults;
@@ -15,7 +16,7 @@ mod transactions;
 use tenure_harness::pipeline::Dialect::{Mysql, Postgres, Sqlite};
 
 use self::driver::Driver;
-use self::driver::Language::{Python, Rust};
+use self::driver::Language::{Java, Python, Rust};
 
 groups! { $
     records: records::every_record_becomes_one_row_or_one_dead_letter;
@@ -83,4 +84,7 @@ drivers! {
     django_shared(Python, Postgres): [records], full [conflicts, commits, owners, sessions, partitions];
     django_sqlite(Python, Sqlite): [records, owners], full [own];
     sqlite3(Python, Sqlite): [records, own, owners];
+
+    jdbc(Java, Postgres): [records, conflicts, commits, owners], full [settings, own, timeouts, registration, sessions, partitions, counters];
+    jdbc_shared(Java, Postgres): [], full [records, conflicts, commits, owners, sessions, partitions];
 }

@@ -14,6 +14,7 @@ mod deferred;
 mod drill;
 mod faults;
 mod health;
+mod jvm;
 mod messages;
 mod operating;
 mod publish;

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use tenure_harness::pipeline::{Database, Dialect, Pipeline, Worker};
+use tenure_harness::servers::jvm::Module;
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::require;
 
@@ -16,6 +17,7 @@ pub(crate) const SHARING: (&str, &str) = ("TENURE_TRANSACTION_PER_MESSAGE", "off
 pub(crate) enum Language {
     Rust,
     Python,
+    Java,
 }
 
 #[derive(Clone, Copy)]
@@ -27,14 +29,16 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// `None` if a server or Python is missing and the test is skipped.
+    /// `None` if a server or the language is missing and the test is skipped.
     pub(crate) fn pipeline(self, partition_count: u16) -> Option<Pipeline> {
         self.pipeline_on(Database::new(self.dialect)?, partition_count)
     }
 
     pub(crate) fn pipeline_on(self, db: Database, partition_count: u16) -> Option<Pipeline> {
-        if self.language == Language::Python {
-            require(Package::shared())?;
+        match self.language {
+            Language::Rust => {}
+            Language::Python => _ = require(Package::shared())?,
+            Language::Java => _ = require(Module::built(self.java_worker().0))?,
         }
         Pipeline::new(db, partition_count)
     }
@@ -54,6 +58,10 @@ impl Driver {
         let mut program = match self.language {
             Language::Rust => Command::new(env!("CARGO_BIN_EXE_contract-worker")),
             Language::Python => Package::shared().unwrap().python(),
+            Language::Java => {
+                let (module, class) = self.java_worker();
+                Module::built(module).unwrap().java(class)
+            }
         };
         if self.language == Language::Python {
             program.arg("python/worker.py");
@@ -63,5 +71,14 @@ impl Driver {
         }
         program.arg(self.name.trim_end_matches("_shared"));
         program
+    }
+
+    /// The Maven module and the main class.
+    fn java_worker(self) -> (&'static str, &'static str) {
+        if self.name.starts_with("spring_") {
+            ("tenure-spring-boot-starter", "tenure.spring.ContractWorker")
+        } else {
+            ("tenure-contract", "tenure.contract.JdbcWorker")
+        }
     }
 }

@@ -12,7 +12,7 @@ final class Interpreter {
   private static final long GATE_POLL_MS = 20;
 
   private final boolean isDisabled;
-  private final Map<String, Integer> calls = new ConcurrentHashMap<>();
+  private final Map<Long, Integer> calls = new ConcurrentHashMap<>();
   private final AtomicInteger sleepers = new AtomicInteger();
 
   interface Statements {

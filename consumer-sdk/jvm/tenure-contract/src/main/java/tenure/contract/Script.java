@@ -6,7 +6,7 @@ import org.jspecify.annotations.Nullable;
 
 /** A record of the contract tests, which tells the worker what to do. */
 record Script(
-    String id,
+    long id,
     @Nullable String stage,
     @Nullable Integer times,
     @Nullable String gate,

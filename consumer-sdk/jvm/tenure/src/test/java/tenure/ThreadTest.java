@@ -1,0 +1,177 @@
+package tenure;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+
+/** No interrupt, error or blocked call leaves a member alive but idle. */
+class ThreadTest extends Fixture {
+  @Test
+  void interruptFlagOfAHandlerDoesNotReachTheNextCall() throws Exception {
+    Broker.create(name, "1", "2", "3");
+    AtomicInteger calls = new AtomicInteger();
+    Handler<Long> handler =
+        (cents, tx) -> {
+          calls.incrementAndGet();
+          Thread.sleep(1);
+          bill(cents, tx);
+          Thread.currentThread().interrupt();
+        };
+
+    service().on(Topic.of(name, Long.class).shareTransactions(true), handler).start();
+
+    reaches(BILLS, "1 2 3");
+    assertEquals(3, calls.get());
+  }
+
+  @Test
+  void errorOfAHandlerIsLoggedAndRetried() throws Exception {
+    Broker.create(name, "1");
+    AtomicInteger calls = new AtomicInteger();
+
+    service(
+            (cents, tx) -> {
+              bill(cents, tx);
+              switch (calls.incrementAndGet()) {
+                case 1 -> throw new StackOverflowError();
+                case 2 -> throw new NoClassDefFoundError("Tariff");
+                default -> {}
+              }
+            })
+        .start();
+
+    reaches(BILLS, "1");
+    assertContains(
+        Output.linesWith("the handler failed at " + name + "/0, offset 0"),
+        "StackOverflowError",
+        "NoClassDefFoundError: Tariff");
+  }
+
+  @Test
+  void errorOfTheDispatcherEndsTheServiceAndFreesItsPartition() throws Exception {
+    Broker.create(name);
+    Error error = new OutOfMemoryError("unable to create native thread");
+    AtomicBoolean isExhausted = new AtomicBoolean();
+    Service failing =
+        service(Fixture::bill)
+            .threads(
+                work -> {
+                  if (isExhausted.get()) {
+                    throw error;
+                  }
+                  return Plan.daemon(work);
+                })
+            .set("lease-ttl", "10s")
+            .start();
+    eventually(failing::isReady, true);
+
+    isExhausted.set(true);
+    Broker.send(name, "1");
+
+    assertSame(error, assertThrows(ExecutionException.class, () -> awaitEnd(failing)).getCause());
+    assertSame(error, failing.failure().orElseThrow());
+    assertFalse(failing.isReady());
+
+    service(Fixture::bill).start();
+    reaches(BILLS, "1");
+  }
+
+  @Test
+  void panicOfTheNativeLibraryBecomesAnException() {
+    NativeLibrary.load();
+    WireWriter incomplete = new WireWriter().flag(true);
+
+    TenureException error =
+        assertThrows(
+            TenureException.class, () -> Native.call(Native.Operation.CLASSIFY, 0, incomplete));
+
+    assertContains(error.getMessage(), "Tenure panicked");
+  }
+
+  /** The read of the statement's response ignores interrupts. */
+  @Test
+  void closeAbortsAStatementThatOutlastsTheShutdownTimeout() throws Exception {
+    Broker.create(name, "1");
+    AtomicBoolean hasReturned = new AtomicBoolean();
+    Service service =
+        service(
+                (cents, tx) -> {
+                  try {
+                    bill(cents, tx);
+                    execute(tx, "SET LOCAL statement_timeout = 0; SELECT pg_sleep(600)");
+                  } finally {
+                    hasReturned.set(true);
+                  }
+                })
+            .set("shutdown-timeout", "1s")
+            .start();
+    String sleepers =
+        "FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND datname = current_database()";
+    reaches("SELECT count(*) " + sleepers, "1");
+
+    service.close();
+
+    eventually(hasReturned::get, true);
+    eventually(() -> pool.getHikariPoolMXBean().getActiveConnections(), 0);
+    sql("SELECT pg_terminate_backend(pid) " + sleepers);
+    assertEquals("", sql(BILLS));
+  }
+
+  /** A handler is abandoned 30 s after its transaction has timed out. */
+  @Test
+  @Tag("full")
+  void handlerThatBlocksOnASocketIsReplaced() throws Exception {
+    Broker.create(name, "1", "2");
+    AtomicInteger calls = new AtomicInteger();
+
+    try (ServerSocket silent = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+        Socket client = new Socket(silent.getInetAddress(), silent.getLocalPort())) {
+      service(
+              (cents, tx) -> {
+                bill(cents, tx);
+                if (calls.incrementAndGet() == 1) {
+                  client.getInputStream().read();
+                }
+              })
+          .set("idle-in-transaction-timeout", "2s")
+          .set("connections-max", 2)
+          .start();
+
+      reaches(BILLS, "1 2");
+    }
+  }
+
+  @Test
+  void handlerMayCloseItsService() throws Exception {
+    Broker.create(name, "1");
+    Service service = service();
+
+    service
+        .on(
+            name,
+            Long.class,
+            (cents, tx) -> {
+              bill(cents, tx);
+              service.close();
+            })
+        .start();
+
+    awaitEnd(service);
+    assertEquals("1", sql(BILLS));
+  }
+
+  private static void awaitEnd(Service service) throws Exception {
+    service.ended().toCompletableFuture().get(TIMEOUT.toSeconds(), TimeUnit.SECONDS);
+  }
+}

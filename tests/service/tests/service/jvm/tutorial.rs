@@ -1,0 +1,118 @@
+//! Saves the files of `docs/develop/java.md` in an empty directory, and runs the page's commands there.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use tenure_harness::pipeline::Database;
+use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::servers::jvm::Module;
+use tenure_harness::servers::{Postgres, downloads, require};
+
+use super::jdbc_url;
+
+/// Stops at the first failure and leaves no process behind. The JVM extracts its library to `tmp`.
+const PROLOGUE: &str = r#"
+set -eu
+trap 'kill -KILL $(jobs -p) 2> /dev/null || true' EXIT
+PATH=$(dirname "$TENURE_BIN"):$(dirname "$PSQL"):$PATH
+mkdir tmp
+export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djava.io.tmpdir=$PWD/tmp"
+"#;
+
+/// Does the work of Maven with the classes that the tests have compiled.
+const PREBUILT_MAVEN: &str = r#"
+mvn() {
+    case $* in
+    *install*)
+        bash "$CLONE/consumer-sdk/jvm/tenure-native/build-library" target/classes/tenure/native "$LIBRARY" ;;
+    *compile*)
+        mkdir target/dependency
+        tr : '\n' <<< "$CLASSES" | grep '\.jar$' | xargs ln -s -t target/dependency
+        cp -r "$(cut -d : -f 2 <<< "$CLASSES")"/* target/classes
+        javac -Xlint:all,-path,-processing -Werror -cp "$CLASSES" -d target/classes src/*/java/*.java ;;
+    *test*)
+        java -cp 'target/classes:target/dependency/*' org.junit.platform.console.ConsoleLauncher \
+            execute --fail-if-no-tests --select-class BillingTest ;;
+    esac
+}
+"#;
+
+/// Packs the library of the tests instead of building it again, and installs nothing for other builds.
+const REAL_MAVEN: &str = r#"
+export CARGO_TARGET_DIR=$PWD/binding
+mvn() {
+    command mvn -B -Dtenure.library="$LIBRARY" -Dmaven.repo.local="$DOWNLOADS/java/tutorial" "$@"
+}
+rm -rf "$DOWNLOADS/java/tutorial/tenure"
+"#;
+
+#[test]
+fn tutorial_runs_with_prebuilt_classes() {
+    follow(PREBUILT_MAVEN);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn tutorial_runs_with_maven() {
+    follow(REAL_MAVEN);
+}
+
+fn follow(maven: &str) {
+    let Some(module) = require(Module::built("tenure")) else { return };
+    let (Some(db), Some(test_db)) = (Database::postgres(""), Database::postgres("")) else {
+        return;
+    };
+    let (root, work) = (Path::new("../..").canonicalize().unwrap(), tempfile::tempdir().unwrap());
+    let page = fs::read_to_string(root.join("docs/develop/java.md")).unwrap();
+    let steps = save_files(&page, work.path());
+
+    let mut bash = Command::new("bash");
+    bash.args(["-c", &format!("{PROLOGUE}{maven}{steps}")]).current_dir(&work);
+    bash.env("CLONE", root).env("TENURE_BIN", tenure_bin().canonicalize().unwrap());
+    bash.env("PSQL", Postgres::shared().unwrap().psql(&db.name).get_program());
+    bash.env("JDBC_URL", jdbc_url(&db)).env("TEST_JDBC_URL", jdbc_url(&test_db));
+    bash.env("CLASSES", module.class_path()).env("LIBRARY", Module::library());
+    bash.env("DOWNLOADS", downloads().unwrap());
+
+    let mut shell = Process::spawn("tutorial", &mut bash);
+    let status = shell.wait(Duration::from_secs(600));
+    if status.is_none() {
+        shell.terminate();
+        shell.wait(Duration::from_secs(10));
+    }
+
+    let output = shell.lines().join("\n");
+    let logs = ["first.log", "second.log"].map(|log| fs::read_to_string(work.path().join(log)));
+    assert!(status.is_some_and(|status| status.success()), "{status:?}\n{output}\n{logs:?}");
+    for line in ["0 lost, 0 duplicated", "drill passed"] {
+        assert!(output.lines().any(|found| found == line), "{output}");
+    }
+
+    let mut left = fs::read_dir(work.path().join("tmp")).unwrap().flatten();
+    let is_ours = |file: &fs::DirEntry| file.file_name().to_string_lossy().starts_with("tenure");
+    assert!(left.find(is_ours).is_none(), "a killed JVM has left its library behind");
+}
+
+/// Saves each block that names a file in its first line, and returns the commands of the others.
+fn save_files(page: &str, directory: &Path) -> String {
+    let mut commands = String::new();
+    for block in page.split("```").skip(1).step_by(2) {
+        let (language, text) = block.split_once('\n').unwrap();
+        match language {
+            "sh" => commands.push_str(text),
+            "console" => {
+                commands
+                    .extend(text.split_inclusive('\n').filter_map(|line| line.strip_prefix("$ ")));
+            }
+            "java" | "xml" => {
+                let file = directory.join(text.split_whitespace().nth(1).unwrap());
+                fs::create_dir_all(file.parent().unwrap()).unwrap();
+                fs::write(file, text).unwrap();
+            }
+            other => panic!("cannot run a block in {other:?}"),
+        }
+    }
+    commands
+}

@@ -148,6 +148,7 @@ const LAYERS: &[Layer] = &[
         others: &["anyhow", "futures", "parking_lot", "thiserror", "tokio", "tracing", "tracing-subscriber"],
     },
     Layer { package: "tenure-python", ours: &["tenure", "tenure-host", "tenure-version"], others: &["pyo3"] },
+    Layer { package: "tenure-jvm", ours: &["tenure", "tenure-host"], others: &["anyhow", "jni-sys", "parking_lot"] },
 ];
 
 /// Top of the house: the program and the tests may use every crate.
@@ -371,10 +372,11 @@ fn code_of(path: &Path) -> String {
 }
 
 #[test]
-fn only_the_kafka_crate_lifts_the_ban_on_unsafe_code() {
+fn only_the_kafka_crate_and_jni_lift_the_ban_on_unsafe_code() {
+    let exempt = ["consumer-sdk/kafka", "consumer-sdk/jvm/src/jni.rs", file!()];
     for path in source_files(&root()) {
         let relative = path.strip_prefix(root()).unwrap();
-        if relative.starts_with("consumer-sdk/kafka") || relative == Path::new(file!()) {
+        if exempt.iter().any(|path| relative.starts_with(path)) {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();

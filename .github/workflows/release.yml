@@ -37,10 +37,10 @@ jobs:
       - name: Prepare the container and the checkout
         run: |
           apt-get update
-          apt-get install --yes --no-install-recommends python3-venv
+          apt-get install --yes --no-install-recommends python3-venv default-jdk-headless maven postgresql
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
-      - name: Build and check the archive and the wheel
+      - name: Build and check the archive, the wheel and the jars
         env:
           # As stated in docs/install.md.
           TENURE_GLIBC_FLOOR: "2.34"
@@ -67,8 +67,12 @@ jobs:
         with:
           python-version: "3.11"
       - run: rustup default 1.95.0
+      - name: Install PostgreSQL
+        run: |
+          brew install postgresql@17
+          echo "$(brew --prefix postgresql@17)/bin" >> "$GITHUB_PATH"
 
-      - name: Build and check the archive and the wheel
+      - name: Build and check the archive, the wheel and the jars
         run: deploy/release target/release-files
 
       - uses: actions/upload-artifact@v6

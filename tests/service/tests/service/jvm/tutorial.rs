@@ -12,6 +12,9 @@ use tenure_harness::servers::{Postgres, downloads, require};
 
 use super::jdbc_url;
 
+/// Maven prints this to reset the colors, even in batch mode.
+const RESET: &str = "\x1b[0m";
+
 /// Stops at the first failure and leaves no process behind. The JVM extracts its library to `tmp`.
 const PROLOGUE: &str = r#"
 set -eu
@@ -87,7 +90,7 @@ fn follow(maven: &str) {
     let logs = ["first.log", "second.log"].map(|log| fs::read_to_string(work.path().join(log)));
     assert!(status.is_some_and(|status| status.success()), "{status:?}\n{output}\n{logs:?}");
     for line in ["0 lost, 0 duplicated", "drill passed"] {
-        assert!(output.lines().any(|found| found == line), "{output}");
+        assert!(output.lines().any(|found| found.trim_start_matches(RESET) == line), "{output}");
     }
 
     let mut left = fs::read_dir(work.path().join("tmp")).unwrap().flatten();

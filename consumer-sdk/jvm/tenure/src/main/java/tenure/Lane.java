@@ -78,10 +78,11 @@ final class Lane {
   }
 
   private void serve() {
-    CURRENT.set(this);
     Call call = next();
     for (; call.kind() != Call.Kind.CLOSE; call = next()) {
       try {
+        // Inside the try, because it allocates at first.
+        CURRENT.set(this);
         respond(call);
       } catch (Throwable unreported) {
         // Describing the failure has failed too, as when the heap is full. Rust replaces the lane.

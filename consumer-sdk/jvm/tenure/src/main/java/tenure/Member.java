@@ -3,7 +3,6 @@ package tenure;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
-import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /** Runs a service on a thread of its own, and joins the group again after the JVM has stalled. */
@@ -47,12 +46,34 @@ final class Member {
     return failure;
   }
 
+  /** An interrupt stops the service, and this waits for its end. */
   void awaitStart() {
-    await(() -> task.status().hasStarted());
+    try {
+      boolean isOver = false;
+      while (!isOver && !task.status().hasStarted()) {
+        isOver = hasEnded.await(START_POLL_MS, TimeUnit.MILLISECONDS);
+      }
+    } catch (InterruptedException interrupt) {
+      Thread.currentThread().interrupt();
+      awaitEnd();
+    }
   }
 
+  /** An interrupt stops the service gracefully. Allocates nothing while it waits. */
   void awaitEnd() {
-    await(() -> false);
+    boolean wasInterrupted = false;
+    while (hasEnded.getCount() > 0) {
+      try {
+        hasEnded.await();
+      } catch (InterruptedException interrupt) {
+        wasInterrupted = true;
+        stop();
+      }
+    }
+
+    if (wasInterrupted) {
+      Thread.currentThread().interrupt();
+    }
   }
 
   void throwFailure() {
@@ -64,25 +85,6 @@ final class Member {
       throw new TenureException(
           error instanceof TenureException ? String.valueOf(error.getMessage()) : error.toString(),
           error);
-    }
-  }
-
-  /** An interrupt stops the service gracefully. */
-  private void await(BooleanSupplier isDone) {
-    boolean wasInterrupted = false;
-    while (hasEnded.getCount() > 0 && (wasInterrupted || !isDone.getAsBoolean())) {
-      try {
-        if (hasEnded.await(START_POLL_MS, TimeUnit.MILLISECONDS)) {
-          break;
-        }
-      } catch (InterruptedException interrupt) {
-        wasInterrupted = true;
-        stop();
-      }
-    }
-
-    if (wasInterrupted) {
-      Thread.currentThread().interrupt();
     }
   }
 

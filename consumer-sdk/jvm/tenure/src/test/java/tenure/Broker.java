@@ -4,6 +4,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
@@ -28,9 +29,7 @@ final class Broker {
 
   static void create(String topic, String... values) throws Exception {
     ADMIN.createTopics(List.of(new NewTopic(topic, 1, (short) 1))).all().get();
-
-    // The broker serves a topic shortly after the controller has created it.
-    ADMIN.listOffsets(Map.of(new TopicPartition(topic, 0), OffsetSpec.latest())).all().get();
+    Fixture.eventually(() -> isServed(topic), true);
     send(topic, values);
   }
 
@@ -62,5 +61,15 @@ final class Broker {
           true);
     }
     return found;
+  }
+
+  /** The broker serves a topic shortly after the controller has created it. */
+  private static boolean isServed(String topic) throws InterruptedException {
+    try {
+      ADMIN.listOffsets(Map.of(new TopicPartition(topic, 0), OffsetSpec.latest())).all().get();
+      return true;
+    } catch (ExecutionException unknown) {
+      return false;
+    }
   }
 }

@@ -54,16 +54,24 @@ class DecoderTest extends Fixture {
   }
 
   @Test
-  void eachAttemptGetsAnUnchangedValue() {
+  void repeatedBatchGetsUnchangedValues() throws Exception {
+    Broker.create(name, "[1, 2]", "[-3, -4]", "[5, 6]");
     Decoder<List<Long>> decoder = Decoder.json(new TypeReference<List<Long>>() {});
-    Service service =
-        service()
-            .on(
-                Topic.of(name, decoder),
-                (amounts, tx) ->
-                    execute(tx, "INSERT INTO bills VALUES (" + amounts.value().remove(0) + ")"));
+    BatchHandler<List<Long>> handler =
+        (batch, tx) -> {
+          for (Message<List<Long>> amounts : batch) {
+            long cents = amounts.value().remove(0);
+            if (cents < 0) {
+              throw new Reject("negative: " + cents);
+            }
+            execute(tx, "INSERT INTO bills VALUES (" + cents + ")");
+          }
+        };
 
-    new Drill().send(name, null, List.of(1, 2, 3)).expect(BILLS, "1").run(service);
+    service().set("batch-wait", "1s").onBatch(Topic.of(name, decoder), handler).start();
+
+    reaches(BILLS, "1 5");
+    assertEquals("negative: -3", sql(LETTERS));
   }
 
   @Test

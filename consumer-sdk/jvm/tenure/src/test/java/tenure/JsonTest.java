@@ -3,6 +3,7 @@ package tenure;
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.DynamicTest.dynamicTest;
 
@@ -23,6 +24,7 @@ import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
 
 /** The cases that the JSON decoders of all languages share. Java follows Rust's results. */
@@ -56,11 +58,24 @@ class JsonTest {
         .map(line -> dynamicTest(line, () -> check(line.split(" \\| "))));
   }
 
+  @Test
+  void missingMemberIsNullUnlessItIsPrimitive() throws Exception {
+    record Amount(long cents) {}
+    RawRecord empty = recordOf("{}".getBytes(UTF_8));
+
+    assertNull(field(empty, new TypeReference<Field<String>>() {}));
+    assertThrows(Reject.class, () -> Decoder.json(Amount.class).decode(empty));
+  }
+
+  private static RawRecord recordOf(byte[] json) {
+    return new RawRecord("orders", "id", 0, 0, null, null, json, List.of());
+  }
+
   private static void check(String[] columns) throws Exception {
     String type = columns[0];
     boolean isWhole = columns[1].startsWith("{") || columns[1].startsWith("\\x");
     byte[] json = unescape(isWhole ? columns[1] : "{\"v\":" + columns[1] + "}");
-    RawRecord record = new RawRecord("orders", "id", 0, 0, null, null, json, List.of());
+    RawRecord record = recordOf(json);
     String expected = expected(type, columns[1], columns[2]);
 
     if (expected.startsWith("!")) {

@@ -171,6 +171,20 @@ class ThreadTest extends Fixture {
     assertEquals("1", sql(BILLS));
   }
 
+  @Test
+  void interruptOfRunStopsTheServiceGracefully() throws Exception {
+    Broker.create(name, "1");
+    Service service = service(Fixture::bill);
+    Thread main = new Thread(service::run);
+    main.start();
+    reaches(BILLS, "1");
+
+    main.interrupt();
+
+    awaitEnd(service);
+    eventually(main::isAlive, false);
+  }
+
   private static void awaitEnd(Service service) throws Exception {
     service.ended().toCompletableFuture().get(TIMEOUT.toSeconds(), TimeUnit.SECONDS);
   }

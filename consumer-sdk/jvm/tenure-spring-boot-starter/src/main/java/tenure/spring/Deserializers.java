@@ -1,0 +1,142 @@
+package tenure.spring;
+
+import java.util.Map;
+import java.util.Optional;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import org.apache.kafka.clients.consumer.ConsumerConfig;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.common.errors.SerializationException;
+import org.apache.kafka.common.header.Headers;
+import org.apache.kafka.common.header.internals.RecordHeaders;
+import org.apache.kafka.common.record.TimestampType;
+import org.apache.kafka.common.serialization.Deserializer;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.BeanUtils;
+import org.springframework.beans.DirectFieldAccessor;
+import org.springframework.core.log.LogAccessor;
+import org.springframework.kafka.core.ConsumerFactory;
+import org.springframework.kafka.support.serializer.SerializationUtils;
+import tenure.RawRecord;
+
+/**
+ * The key and value deserializers of a consumer factory.
+ *
+ * <p>They are pooled, because they need not be thread-safe and may cache schemas.
+ */
+final class Deserializers {
+  private static final LogAccessor LOG = new LogAccessor(Deserializers.class);
+
+  private record Pair(Deserializer<?> key, Deserializer<?> value) {}
+
+  private final ConsumerFactory<?, ?> factory;
+  private final Map<String, Object> properties;
+  private final Queue<Pair> idle = new ConcurrentLinkedQueue<>();
+
+  /** Creates the first pair, so that a wrong setting fails the start. */
+  Deserializers(ConsumerFactory<?, ?> factory, Map<String, Object> properties) {
+    this.factory = factory;
+    this.properties = properties;
+    idle.add(create());
+  }
+
+  ConsumerRecord<Object, Object> read(RawRecord raw) {
+    var pair = Optional.ofNullable(idle.poll()).orElseGet(this::create);
+    try {
+      var record = read(pair, raw);
+      if (record.key() == null) {
+        rethrow(record, SerializationUtils.KEY_DESERIALIZER_EXCEPTION_HEADER);
+      }
+      if (record.value() == null) {
+        rethrow(record, SerializationUtils.VALUE_DESERIALIZER_EXCEPTION_HEADER);
+      }
+      return record;
+    } catch (SerializationException error) {
+      throw classify(error);
+    } finally {
+      idle.add(pair);
+    }
+  }
+
+  private static ConsumerRecord<Object, Object> read(Pair pair, RawRecord raw) {
+    var headers = new RecordHeaders();
+    raw.headers().forEach(header -> headers.add(header.name(), header.value()));
+
+    byte[] key = raw.key();
+    byte[] value = raw.payload();
+    Long timestamp = raw.timestampMs();
+    return new ConsumerRecord<>(
+        raw.topic(),
+        raw.partition(),
+        raw.offset(),
+        timestamp == null ? ConsumerRecord.NO_TIMESTAMP : timestamp,
+        timestamp == null ? TimestampType.NO_TIMESTAMP_TYPE : TimestampType.CREATE_TIME,
+        key == null ? ConsumerRecord.NULL_SIZE : key.length,
+        value == null ? ConsumerRecord.NULL_SIZE : value.length,
+        read(pair.key(), raw.topic(), headers, key),
+        read(pair.value(), raw.topic(), headers, value),
+        headers,
+        Optional.empty());
+  }
+
+  private static @Nullable Object read(
+      Deserializer<?> deserializer, String topic, Headers headers, byte @Nullable [] bytes) {
+    if (bytes == null) {
+      return null;
+    }
+
+    // A factory that was given an instance returns it for every pair.
+    synchronized (deserializer) {
+      return deserializer.deserialize(topic, headers, bytes);
+    }
+  }
+
+  /** {@code ErrorHandlingDeserializer} returns null, which must not pass for a tombstone. */
+  private static void rethrow(ConsumerRecord<?, ?> record, String header) {
+    var failure = SerializationUtils.getExceptionFromHeader(record, header, LOG);
+    if (failure != null) {
+      throw failure.getCause() instanceof RuntimeException cause ? cause : failure;
+    }
+  }
+
+  /**
+   * Rejects invalid JSON from Spring's own deserializers. Any other failure is retried, because a
+   * schema registry's outage raises the same exception as invalid data.
+   */
+  private static RuntimeException classify(SerializationException error) {
+    var frames = error.getStackTrace();
+    var cause = error.getCause();
+    var isSprings =
+        frames.length > 0
+            && frames[0].getClassName().startsWith(SerializationUtils.class.getPackageName());
+    return isSprings && cause != null && Json.isInvalidData(cause) ? Json.reject(cause) : error;
+  }
+
+  private Pair create() {
+    return new Pair(
+        create(factory.getKeyDeserializer(), ConsumerConfig.KEY_DESERIALIZER_CLASS_CONFIG, true),
+        create(
+            factory.getValueDeserializer(), ConsumerConfig.VALUE_DESERIALIZER_CLASS_CONFIG, false));
+  }
+
+  private Deserializer<?> create(@Nullable Deserializer<?> given, String property, boolean isKey) {
+    if (given != null) {
+      var fields = new DirectFieldAccessor(factory);
+      var flag = "configureDeserializers";
+      if (!fields.isReadableProperty(flag) || Boolean.TRUE.equals(fields.getPropertyValue(flag))) {
+        synchronized (given) {
+          given.configure(properties, isKey);
+        }
+      }
+      return given;
+    }
+
+    var configured = properties.getOrDefault(property, StringDeserializer.class);
+    var type = (Class<?>) ConfigDef.parseType(property, configured, ConfigDef.Type.CLASS);
+    var created = (Deserializer<?>) BeanUtils.instantiateClass(type);
+    created.configure(properties, isKey);
+    return created;
+  }
+}

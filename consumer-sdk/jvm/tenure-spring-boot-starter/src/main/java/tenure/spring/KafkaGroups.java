@@ -1,0 +1,62 @@
+package tenure.spring;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ExecutionException;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AdminClientConfig;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.errors.GroupIdNotFoundException;
+import org.springframework.boot.ssl.SslBundle;
+
+/** Looks up the Kafka group that a service may have to succeed. */
+final class KafkaGroups {
+  private KafkaGroups() {}
+
+  /**
+   * Whether the group has members or offsets. It throws if Kafka does not respond, because a wrong
+   * guess would repeat the topic.
+   */
+  static boolean exists(String group, Map<String, Object> consumerProperties, Duration timeout) {
+    var properties = new HashMap<>(consumerProperties);
+    properties
+        .keySet()
+        .removeIf(
+            name ->
+                !AdminClientConfig.configNames().contains(name)
+                    && !name.equals(SslBundle.class.getName()));
+    properties.put(AdminClientConfig.DEFAULT_API_TIMEOUT_MS_CONFIG, (int) timeout.toMillis());
+    properties.put(AdminClientConfig.REQUEST_TIMEOUT_MS_CONFIG, (int) timeout.toMillis());
+
+    try (var admin = Admin.create(properties)) {
+      // In this order, a last member that commits and leaves in between is still noticed.
+      var groups = admin.describeConsumerGroups(List.of(group)).all().get();
+      return groups.values().stream().anyMatch(each -> !each.members().isEmpty())
+          || !admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get().isEmpty();
+    } catch (ExecutionException error) {
+      if (error.getCause() instanceof GroupIdNotFoundException) {
+        return false;
+      }
+      throw failure(group, properties, error);
+    } catch (KafkaException error) {
+      throw failure(group, properties, error);
+    } catch (InterruptedException error) {
+      Thread.currentThread().interrupt();
+      throw failure(group, properties, error);
+    }
+  }
+
+  private static RuntimeException failure(
+      String group, Map<String, Object> properties, Exception error) {
+    return new IllegalStateException(
+        "cannot check at "
+            + properties.get(AdminClientConfig.BOOTSTRAP_SERVERS_CONFIG)
+            + " whether Kafka group "
+            + group
+            + " exists; check spring.kafka.bootstrap-servers and the permission to describe the"
+            + " group, or set tenure.succession=false if it has no offsets to take over",
+        error);
+  }
+}

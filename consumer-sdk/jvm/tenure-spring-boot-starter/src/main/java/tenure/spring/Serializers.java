@@ -1,0 +1,94 @@
+package tenure.spring;
+
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.util.Map;
+import java.util.function.Supplier;
+import org.apache.kafka.clients.producer.ProducerConfig;
+import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.common.header.Headers;
+import org.apache.kafka.common.serialization.Serializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.BeanUtils;
+import org.springframework.beans.DirectFieldAccessor;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.kafka.core.ProducerFactory;
+import org.springframework.util.function.SingletonSupplier;
+
+/**
+ * The serializers of the application's producer factory, which Kafka requires to be thread-safe.
+ */
+final class Serializers {
+  private final Serializer<Object> key;
+  private final Serializer<Object> value;
+  private final Supplier<Json> json;
+
+  Serializers(BeanFactory beans) {
+    ProducerFactory<?, ?> factory = factory(beans);
+    key =
+        create(
+            factory, factory.getKeySerializer(), ProducerConfig.KEY_SERIALIZER_CLASS_CONFIG, true);
+    value =
+        create(
+            factory,
+            factory.getValueSerializer(),
+            ProducerConfig.VALUE_SERIALIZER_CLASS_CONFIG,
+            false);
+    json = SingletonSupplier.of(() -> Json.of(beans));
+  }
+
+  /** Throws {@link IllegalArgumentException} unless there is exactly one, or a primary one. */
+  static ProducerFactory<?, ?> factory(BeanFactory beans) {
+    ProducerFactory<?, ?> factory = beans.getBeanProvider(ProducerFactory.class).getIfUnique();
+    if (factory == null) {
+      throw new IllegalArgumentException(
+          "publishing uses the serializers of one ProducerFactory bean; mark one as @Primary");
+    }
+    return factory;
+  }
+
+  byte @Nullable [] key(String topic, Headers headers, @Nullable Object data) {
+    return write(key, topic, headers, data);
+  }
+
+  byte @Nullable [] value(String topic, Headers headers, @Nullable Object data) {
+    return write(value, topic, headers, data);
+  }
+
+  private byte @Nullable [] write(
+      Serializer<Object> serializer, String topic, Headers headers, @Nullable Object data) {
+    if (data == null || data instanceof String || !StringSerializer.class.isInstance(serializer)) {
+      return serializer.serialize(topic, headers, data);
+    }
+
+    try {
+      return data instanceof byte[] bytes ? bytes : json.get().write(data);
+    } catch (IOException error) {
+      throw new UncheckedIOException(error);
+    }
+  }
+
+  @SuppressWarnings("unchecked") // A serializer fails for a value of another type, as in Kafka.
+  private static Serializer<Object> create(
+      ProducerFactory<?, ?> factory,
+      @Nullable Serializer<?> given,
+      String property,
+      boolean isKey) {
+    Map<String, Object> properties = factory.getConfigurationProperties();
+    if (given != null) {
+      var fields = new DirectFieldAccessor(factory);
+      var flag = "configureSerializers";
+      if (!fields.isReadableProperty(flag) || Boolean.TRUE.equals(fields.getPropertyValue(flag))) {
+        given.configure(properties, isKey);
+      }
+      return (Serializer<Object>) given;
+    }
+
+    var configured = properties.getOrDefault(property, StringSerializer.class);
+    var type = (Class<?>) ConfigDef.parseType(property, configured, ConfigDef.Type.CLASS);
+    var created = (Serializer<Object>) BeanUtils.instantiateClass(type);
+    created.configure(properties, isKey);
+    return created;
+  }
+}

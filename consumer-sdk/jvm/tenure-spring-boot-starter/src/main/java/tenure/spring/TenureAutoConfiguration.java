@@ -1,0 +1,88 @@
+package tenure.spring;
+
+import io.micrometer.core.instrument.binder.MeterBinder;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+
+/** Runs a service for each group of {@link TenureListener} methods. */
+@AutoConfiguration
+@EnableConfigurationProperties(TenureProperties.class)
+public final class TenureAutoConfiguration {
+  TenureAutoConfiguration() {}
+
+  @Bean
+  static ListenerScanner tenureListenerScanner() {
+    return new ListenerScanner();
+  }
+
+  @Bean
+  @ConditionalOnProperty(name = "tenure.checks", matchIfMissing = true)
+  static FenceChecks tenureFenceChecks() {
+    return new FenceChecks();
+  }
+
+  @Bean
+  Groups tenureGroups(
+      ConfigurableApplicationContext context,
+      ListenerScanner scanner,
+      TenureProperties properties) {
+    return new Groups(context, scanner, properties);
+  }
+
+  @Bean
+  TenureServices tenureServices(
+      ConfigurableApplicationContext context, Groups groups, TenureProperties properties) {
+    return new TenureServices(context, groups, properties);
+  }
+
+  @Bean
+  TenureTemplate tenureTemplate(ConfigurableApplicationContext context, Groups groups) {
+    return new TenureTemplate(context, groups);
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(MeterBinder.class)
+  static class Metrics {
+    @Bean
+    ServiceMetrics tenureMetrics() {
+      return new ServiceMetrics();
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = "org.springframework.boot.actuate.health.HealthIndicator")
+  @ConditionalOnProperty(name = "management.health.tenure.enabled", matchIfMissing = true)
+  static class Boot3Health {
+    @Bean
+    org.springframework.boot.actuate.health.HealthIndicator tenureHealthIndicator(
+        TenureServices services) {
+      return () -> {
+        var health = ServiceHealth.of(services.states());
+        return org.springframework.boot.actuate.health.Health.status(health.status())
+            .withDetails(health.details())
+            .build();
+      };
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = "org.springframework.boot.health.contributor.HealthIndicator")
+  @ConditionalOnProperty(name = "management.health.tenure.enabled", matchIfMissing = true)
+  static class Boot4Health {
+    @Bean
+    org.springframework.boot.health.contributor.HealthIndicator tenureHealthIndicator(
+        TenureServices services) {
+      return () -> {
+        var health = ServiceHealth.of(services.states());
+        return org.springframework.boot.health.contributor.Health.status(health.status())
+            .withDetails(health.details())
+            .build();
+      };
+    }
+  }
+}

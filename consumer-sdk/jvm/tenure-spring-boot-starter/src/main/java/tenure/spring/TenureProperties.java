@@ -1,0 +1,23 @@
+package tenure.spring;
+
+import java.util.Map;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.DefaultValue;
+
+/**
+ * The properties whose names begin with {@code tenure}.
+ *
+ * @param service settings of every service, such as {@code lease-ttl}
+ * @param groups settings of single groups, which override those of every service
+ * @param autoStartup whether services start with the application
+ * @param succession whether a service succeeds the Kafka group of its name if that exists
+ * @param checks whether data sources, transaction managers and task executors are wrapped, to
+ *     detect writes outside the fence and isolation levels that would be ignored
+ */
+@ConfigurationProperties(prefix = "tenure", ignoreUnknownFields = false)
+public record TenureProperties(
+    @DefaultValue Map<String, String> service,
+    @DefaultValue Map<String, Map<String, String>> groups,
+    @DefaultValue("true") boolean autoStartup,
+    @DefaultValue("true") boolean succession,
+    @DefaultValue("true") boolean checks) {}

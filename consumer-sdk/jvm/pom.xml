@@ -103,6 +103,8 @@
       <id>tests</id>
       <modules>
         <module>tenure-contract</module>
+        <module>tenure-spring-boot4-tests</module>
+        <module>../../examples/spring</module>
       </modules>
       <properties>
         <maven.test.skip>false</maven.test.skip>

@@ -87,4 +87,8 @@ drivers! {
 
     jdbc(Java, Postgres): [records, conflicts, commits, owners], full [settings, own, timeouts, registration, sessions, partitions, counters];
     jdbc_shared(Java, Postgres): [], full [records, conflicts, commits, owners, sessions, partitions];
+
+    spring_jdbc(Java, Postgres): [conflicts, commits, owners], full [records, own, timeouts, registration, sessions, partitions, counters];
+    // Hibernate marks a transaction as rollback-only at any error, so a handler cannot catch its own.
+    spring_jpa(Java, Postgres): [records, commits, owners], full [own, registration, sessions, partitions, counters];
 }

@@ -1,6 +1,7 @@
 //! The Java binding. The contract tests cover what it shares with the other languages.
 
 mod junit;
+mod spring;
 mod stalls;
 mod tutorial;
 

@@ -1,9 +1,9 @@
 //! Publishing through the outbox.
 
-mod chain;
+pub(crate) mod chain;
 mod encoding;
 mod faults;
-mod output;
+pub(crate) mod output;
 mod privileges;
 mod progress;
 mod sharing;

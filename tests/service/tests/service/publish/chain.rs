@@ -15,7 +15,7 @@ use super::output::Output;
 use crate::world::{TIMEOUT, World, eventually};
 
 pub(super) const ORDERS: &str = "CREATE TABLE orders (id bigint, attempt bigint)";
-pub(super) const RUST: &str = "rust";
+pub(crate) const RUST: &str = "rust";
 const PARTITIONS: u16 = 8;
 const KEYS: i64 = 200;
 const PHASES: i64 = 5;
@@ -32,7 +32,7 @@ pub(super) fn order(id: i64) -> String {
     format!(r#"{{"kind":"order","id":{id}}}"#)
 }
 
-pub(super) fn program(driver: &str) -> Command {
+pub(crate) fn program(driver: &str) -> Command {
     if driver == RUST {
         return Command::new(env!("CARGO_BIN_EXE_link-service"));
     }

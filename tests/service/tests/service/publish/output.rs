@@ -14,14 +14,14 @@ use tenure_harness::servers::{Kafka, kafka, unique_name};
 
 use crate::world::{TIMEOUT, World, eventually};
 
-pub(super) struct Output {
-    pub(super) topic: String,
+pub(crate) struct Output {
+    pub(crate) topic: String,
     client: ClientConfig,
     partition_count: u16,
 }
 
 impl Output {
-    pub(super) fn new(kafka: &Kafka, partition_count: u16, settings: &[(&str, &str)]) -> Self {
+    pub(crate) fn new(kafka: &Kafka, partition_count: u16, settings: &[(&str, &str)]) -> Self {
         let output =
             Self { topic: unique_name("output"), client: kafka.client_config(), partition_count };
         let mut new =
@@ -63,7 +63,7 @@ impl Output {
 
     /// All records with their partitions, once there are at least `count`.
     #[track_caller]
-    pub(super) fn wait_for(&self, count: usize) -> Vec<(i32, OutputRecord)> {
+    pub(crate) fn wait_for(&self, count: usize) -> Vec<(i32, OutputRecord)> {
         let (consumer, started) = (self.reader(), Instant::now());
         let (mut records, mut are_at_end) = (Vec::new(), vec![false; self.partition_count.into()]);
 

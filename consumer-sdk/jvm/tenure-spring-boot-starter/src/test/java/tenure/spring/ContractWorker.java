@@ -1,0 +1,79 @@
+package tenure.spring;
+
+import jakarta.persistence.EntityManager;
+import java.sql.Connection;
+import java.util.Map;
+import java.util.function.Consumer;
+import javax.sql.DataSource;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
+import org.springframework.orm.jpa.SharedEntityManagerCreator;
+import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
+import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import tenure.Service;
+import tenure.contract.Driver;
+import tenure.contract.Worker;
+
+/**
+ * The contract worker for {@code spring_jdbc} and {@code spring_jpa}. It has the starter's
+ * transactions but no application context, which would triple the time to start.
+ */
+public final class ContractWorker implements Driver {
+  private final boolean usesJpa;
+  private Consumer<String> statements;
+
+  private ContractWorker(boolean usesJpa) {
+    this.usesJpa = usesJpa;
+  }
+
+  public static void main(String[] arguments) throws Exception {
+    Worker.run(new ContractWorker(arguments[0].equals("spring_jpa")), arguments);
+  }
+
+  @Override
+  public Service service(String group, DataSource pool) {
+    var manager = usesJpa ? Jpa.manager(this, pool) : jdbc(pool);
+    return new Service(group, pool)
+        .transactions(
+            () -> FencedTransaction.begin(manager, pool, TransactionDefinition.withDefaults()));
+  }
+
+  /** Ignores {@code tx}: Spring must find the transaction. */
+  @Override
+  public void execute(Connection tx, String sql) {
+    statements.accept(sql);
+  }
+
+  private PlatformTransactionManager jdbc(DataSource pool) {
+    statements = new JdbcTemplate(pool)::execute;
+    return new JdbcTransactionManager(pool);
+  }
+
+  private static final class Jpa {
+    static PlatformTransactionManager manager(ContractWorker worker, DataSource pool) {
+      var factory = new LocalContainerEntityManagerFactoryBean();
+      factory.setDataSource(pool);
+      factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
+      factory.setManagedTypes(PersistenceManagedTypes.of());
+      factory.setJpaPropertyMap(Map.of("jakarta.persistence.validation.mode", "none"));
+      factory.afterPropertiesSet();
+
+      var entities = SharedEntityManagerCreator.createSharedEntityManager(factory.getObject());
+      worker.statements = sql -> execute(entities, sql);
+      return new JpaTransactionManager(factory.getObject());
+    }
+
+    private static void execute(EntityManager entities, String sql) {
+      var query = entities.createNativeQuery(sql);
+      if (sql.startsWith("SELECT")) {
+        query.getResultList();
+      } else {
+        query.executeUpdate();
+      }
+    }
+  }
+}

@@ -1,0 +1,73 @@
+package tenure.spring;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.IOException;
+import java.net.URI;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.UUID;
+import java.util.concurrent.ExecutionException;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.common.serialization.StringSerializer;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.SingleConnectionDataSource;
+
+/** The servers that {@code tests/run jvm} names in the environment. */
+final class Servers {
+  static final String BROKERS = variable("KAFKA_BOOTSTRAP");
+
+  static final Admin ADMIN = Admin.create(Map.of("bootstrap.servers", BROKERS));
+
+  static final KafkaProducer<String, String> PRODUCER =
+      new KafkaProducer<>(
+          Map.of("bootstrap.servers", BROKERS), new StringSerializer(), new StringSerializer());
+
+  private static final URI DATABASE = URI.create(variable("DATABASE_URL"));
+
+  static final String SUPERUSER = DATABASE.getUserInfo();
+
+  private Servers() {}
+
+  static String newName() {
+    return "spring_" + UUID.randomUUID().toString().replace("-", "");
+  }
+
+  static void createTopic(String name, int partitionCount)
+      throws ExecutionException, InterruptedException {
+    ADMIN.createTopics(List.of(new NewTopic(name, partitionCount, (short) 1))).all().get();
+  }
+
+  /** Returns the JDBC URL of an empty database. */
+  static String newDatabase() {
+    var server = "jdbc:postgresql://" + DATABASE.getHost() + ":" + DATABASE.getPort();
+    var name = newName();
+    connect(server + DATABASE.getPath()).execute("CREATE DATABASE " + name);
+    return server + "/" + name;
+  }
+
+  static JdbcTemplate connect(String url) {
+    return new JdbcTemplate(new SingleConnectionDataSource(url, SUPERUSER, "", true));
+  }
+
+  /** Returns the output of {@code tenure sink sql postgres}. */
+  static String tenureSql(String... options) throws IOException, InterruptedException {
+    var command = new ArrayList<>(List.of(variable("TENURE_BIN"), "sink", "sql", "postgres"));
+    command.addAll(List.of(options));
+
+    var process = new ProcessBuilder(command).start();
+    var sql = new String(process.getInputStream().readAllBytes(), UTF_8);
+    if (process.waitFor() != 0) {
+      throw new IOException(command + " has failed");
+    }
+    return sql;
+  }
+
+  private static String variable(String name) {
+    return Objects.requireNonNull(System.getenv(name), name);
+  }
+}

@@ -1,0 +1,8 @@
+<configuration>
+  <appender name="console" class="ch.qos.logback.core.ConsoleAppender">
+    <encoder><pattern>%level %logger{0}: %message%n%exception{3}</pattern></encoder>
+  </appender>
+
+  <logger name="tenure" level="INFO"/>
+  <root level="WARN"><appender-ref ref="console"/></root>
+</configuration>

@@ -1,0 +1,5 @@
+package com.example.billing;
+
+import java.math.BigDecimal;
+
+public record Invoice(long number, BigDecimal amount) {}

@@ -1,0 +1,5 @@
+package com.example.billing;
+
+import java.math.BigDecimal;
+
+public record Order(long number, String customer, BigDecimal amount) {}

@@ -1,0 +1,31 @@
+package com.example.billing;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import java.math.BigDecimal;
+import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.test.context.SpringBootTest;
+import tenure.Drill;
+import tenure.spring.TenureServices;
+
+@SpringBootTest(properties = "tenure.auto-startup=false")
+class OrderListenerTest {
+  @Autowired TenureServices services;
+  @Autowired BillRepository bills;
+
+  @Test
+  void billsEachValidOrderOnce() {
+    bills.deleteAll();
+
+    var report =
+        new Drill()
+            .send("orders", "c3", new Order(1, "c3", new BigDecimal("12.50")))
+            .send("orders", "c3", new Order(2, "c3", new BigDecimal("-1")))
+            .expect("SELECT order_number, amount FROM bill", "1|12.50")
+            .expectPublished("invoices", "c3|{\"number\":1,\"amount\":12.50}")
+            .run(services.create("billing"));
+
+    assertThat(report.deadLetters()).hasSize(1);
+  }
+}

@@ -1,0 +1,127 @@
+//! Runs `examples/spring`, and sends it orders.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use tenure_harness::cluster::Cluster;
+use tenure_harness::pipeline::Database;
+use tenure_harness::process::Process;
+use tenure_harness::servers::jvm::Module;
+use tenure_harness::servers::{Kafka, require, unique_name};
+
+use crate::jvm::jdbc_url;
+use crate::publish::output::Output;
+use crate::world::TIMEOUT;
+
+pub(super) const EXAMPLE: &str = "billing";
+pub(super) const PARTITIONS: u16 = 6;
+
+/// The rows of the example's `@TenureListener`, and those of the `@KafkaListener` in its tests.
+pub(super) const BY_TENURE: &str = "bill WHERE customer <> 'spring-kafka'";
+pub(super) const BY_KAFKA: &str = "bill WHERE customer = 'spring-kafka'";
+
+/// Spring Boot needs ten seconds of a processor, which it may share with many other tests.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+
+pub(super) struct Billing {
+    pub(super) group: String,
+    pub(super) orders: String,
+    pub(super) invoices: Output,
+    pub(super) bootstrap: String,
+    pub(super) cluster: Cluster,
+    example: Module,
+    producer: BaseProducer,
+}
+
+/// A process whose output is printed if the test fails.
+pub(super) struct Member(pub(super) Process);
+
+impl Billing {
+    pub(super) fn new() -> Option<Self> {
+        let kafka = require(Kafka::shared())?;
+        Self::on(kafka, kafka.bootstrap())
+    }
+
+    /// The example connects to the listener `bootstrap` of `kafka`.
+    pub(super) fn on(kafka: &Kafka, bootstrap: &str) -> Option<Self> {
+        let example = require(Module::built(EXAMPLE))?;
+
+        // A partition's share of one call of `send` is then one batch, which a consumer gets in one poll.
+        let mut producer = kafka.client_config();
+        producer.set("enable.idempotence", "true").set("linger.ms", "10000");
+
+        Some(Self {
+            group: unique_name("billing"),
+            orders: kafka.new_topic("orders", PARTITIONS),
+            invoices: Output::new(kafka, 1, &[]),
+            bootstrap: bootstrap.to_owned(),
+            cluster: Cluster::start(1),
+            example,
+            producer: producer.create().unwrap(),
+        })
+    }
+
+    /// Returns when the application has started. Each property is `name=value`.
+    pub(super) fn start(&self, db: &Database, properties: &[&str]) -> Member {
+        let common = [
+            format!("spring.datasource.url={}", jdbc_url(db)),
+            format!("spring.kafka.bootstrap-servers={}", self.bootstrap),
+            format!("spring.kafka.consumer.group-id={}", self.group),
+            format!("tenure.service.coordinators={}", self.cluster.addresses().join(",")),
+            format!("billing.orders={}", self.orders),
+            format!("billing.invoices={}", self.invoices.topic),
+            "spring.kafka.consumer.auto-offset-reset=earliest".to_owned(),
+            "tenure.service.startup-timeout=2m".to_owned(),
+            "logging.level.org.apache.kafka=warn".to_owned(),
+        ];
+        let properties = common.iter().map(String::as_str).chain(properties.iter().copied());
+
+        let mut java = self.example.java("com.example.billing.BillingApplication");
+        java.args(properties.map(|property| format!("--{property}")));
+        let member = Member(Process::spawn("Spring Boot", &mut java));
+
+        let has_started = |line: &str| line.contains("Started BillingApplication");
+        assert!(member.0.wait_for_line(has_started, START_TIMEOUT).is_ok(), "it did not start");
+        member
+    }
+
+    /// The members in Rust and Python read `kind` and `id`.
+    pub(super) fn send(&self, numbers: Range<u32>) {
+        for number in numbers {
+            let order = format!(
+                r#"{{"kind":"order","id":{number},"number":{number},"customer":"c3","amount":12.50}}"#
+            );
+            let partition = i32::try_from(number % u32::from(PARTITIONS)).unwrap();
+            let record = BaseRecord::to(&self.orders).partition(partition).key("c3");
+            self.producer.send(record.payload(&order)).map_err(|(error, _)| error).unwrap();
+        }
+        self.producer.flush(TIMEOUT).unwrap();
+    }
+
+    /// The sorted order numbers of all published events, once there are at least `count`.
+    pub(super) fn published(&self, count: usize) -> Vec<u32> {
+        let number = |value: Vec<u8>| {
+            let event: serde_json::Value = serde_json::from_slice(&value).unwrap();
+            event["id"].as_u64().or(event["number"].as_u64()).unwrap().try_into().unwrap()
+        };
+
+        let events = self.invoices.wait_for(count).into_iter();
+        let mut numbers = Vec::from_iter(events.map(|(_, event)| number(event.value.unwrap())));
+        numbers.sort_unstable();
+        numbers
+    }
+}
+
+impl Drop for Member {
+    #[allow(clippy::print_stderr, reason = "the test runner captures it")]
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{} printed:\n{}", self.0.name(), self.0.tail());
+        }
+    }
+}
+
+pub(super) fn numbers(rows: &[String]) -> Vec<u32> {
+    rows.iter().map(|row| row.parse().unwrap()).collect()
+}

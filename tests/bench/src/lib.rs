@@ -11,6 +11,7 @@ mod everyday;
 mod failover;
 mod handoff;
 mod heartbeats;
+mod jvm;
 mod load;
 mod locks;
 mod machine;
@@ -70,6 +71,7 @@ pub const SCENARIOS: &[Scenario] = &[
     drift::SCENARIO,
     plan::SCENARIO,
     python::SCENARIO,
+    jvm::SCENARIO,
 ];
 
 /// What the command line says.

@@ -125,3 +125,13 @@ fn bench_of_locks_says_rates_and_times() {
     is_above_0(&metrics, "lone_per_s");
     is_above_0(&metrics, "busy_per_s");
 }
+
+#[test]
+#[ignore = "full tier"]
+fn bench_of_the_jvm_reports_the_lower_of_its_ratios() {
+    let metrics = metrics("jvm", &[], &["rate_ratio", "kill_gap_ms"]);
+    let ratio = |name: &str| metrics[name].as_f64().unwrap();
+    let lower = ratio("single_rate_ratio").min(ratio("batch_rate_ratio"));
+    assert!((ratio("rate_ratio") - lower).abs() < 0.001 && lower > 0.0, "{metrics}");
+    is_above_0(&metrics, "kill_gap_ms");
+}

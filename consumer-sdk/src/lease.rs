@@ -39,6 +39,7 @@ pub(crate) struct Contact {
     /// Nanoseconds of the [`Tick`] at which the member's own lease ends; 0 outside the group.
     confirmed_until: AtomicU64,
     is_connected: AtomicBool,
+    is_displaced: AtomicBool,
     may_continue: AtomicBool,
     may_hand_over: AtomicBool,
 }
@@ -54,6 +55,14 @@ impl Contact {
 
     pub(crate) fn set_connected(&self, is_connected: bool) {
         self.is_connected.store(is_connected, Ordering::SeqCst);
+    }
+
+    pub(crate) fn set_displaced(&self, is_displaced: bool) {
+        self.is_displaced.store(is_displaced, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_displaced(&self) -> bool {
+        self.is_displaced.load(Ordering::SeqCst)
     }
 
     pub(crate) fn permit(&self, may_continue: bool, may_hand_over: bool) {

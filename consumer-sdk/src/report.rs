@@ -10,14 +10,14 @@ use tenure_model::{NextOffset, PartitionIndex, TopicName};
 use tenure_proto::v1;
 use tokio::time::Instant;
 
-/// The period over which the rate of dead letters is reported.
+/// The period over which rates are reported.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
-/// Dead letters within this interval are counted together, which bounds the memory.
+/// Records within this interval are counted together, which bounds the memory.
 const RATE_STEP: Duration = Duration::from_secs(1);
 
-/// The size of each list in a report. Nodes refuse a heartbeat whose report exceeds 4096 bytes, of which the rest takes half.
-const LIST_BYTES_MAX: usize = 950;
+/// The size of each list in a report. Nodes refuse a heartbeat whose report exceeds 4096 bytes, of which the rest takes 2400.
+const LIST_BYTES_MAX: usize = 800;
 
 /// An upper bound of the bytes that an item of a list needs in addition to its texts.
 const ITEM_BYTES: usize = 56;
@@ -33,8 +33,18 @@ struct Figures {
     report: v1::WorkReport,
     letters: v1::DeadLetters,
     last_letter_at: Option<Instant>,
-    recent_letters: VecDeque<(Instant, u64)>,
+    recent_letters: Rate,
+    /// `None` until a record is deferred.
+    deferrals: Option<v1::Deferrals>,
+    /// The first deferral since a record was handled.
+    first_deferral_at: Option<Instant>,
+    recent_deferrals: Rate,
+    recent_handled: Rate,
 }
+
+/// Counts records over the last [`RATE_WINDOW`].
+#[derive(Debug, Default)]
+struct Rate(VecDeque<(Instant, u64)>);
 
 /// The rows of an outbox, or deferred rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -134,12 +144,31 @@ impl Reporter {
         figures.letters.last_record = format!("{topic}/{partition}@{offset}");
         figures.letters.last_reason = truncate(reason);
         figures.last_letter_at = Some(now);
+        figures.recent_letters.add(1, now);
+    }
 
-        match figures.recent_letters.back_mut() {
-            Some((at, count)) if now - *at < RATE_STEP => *count += 1,
-            Some(_) | None => figures.recent_letters.push_back((now, 1)),
+    /// Counts a deferred record. `reason` is as visible as that of a [dead letter](Self::dead_letter).
+    pub fn deferral(&self, reason: &str) {
+        let (mut figures, now) = (self.0.lock(), Instant::now());
+        let deferrals = figures.deferrals.get_or_insert_default();
+        deferrals.in_a_row += 1;
+        deferrals.last_reason = truncate(reason);
+        figures.first_deferral_at.get_or_insert(now);
+        figures.recent_deferrals.add(1, now);
+    }
+
+    /// Counts records whose effects a handler has committed.
+    pub fn handled(&self, count: u64) {
+        if count == 0 {
+            return;
         }
-        figures.expire_letters(now);
+
+        let mut figures = self.0.lock();
+        figures.recent_handled.add(count, Instant::now());
+        figures.first_deferral_at = None;
+        if let Some(deferrals) = &mut figures.deferrals {
+            deferrals.in_a_row = 0;
+        }
     }
 
     /// Sets the figures of the outbox; `None` if this member does not serve it.
@@ -150,6 +179,12 @@ impl Reporter {
     /// Sets the figures of the deferred rows; `None` if this member does not serve them.
     pub fn set_deferred(&self, rows: Option<&RowQueue>) {
         self.0.lock().report.deferred = rows.map(RowQueue::to_wire);
+    }
+
+    /// As [`Self::set_deferred`], where only rows of this member's partitions count as refused or overdue.
+    pub fn set_own_deferred(&self, rows: Option<&RowQueue>) {
+        let report = &mut self.0.lock().report;
+        (report.deferred, report.counts_own_rows) = (rows.map(RowQueue::to_wire), true);
     }
 
     /// Sets the rows that this member does not serve. If not all fit into a heartbeat, overdue ones are preferred.
@@ -196,23 +231,40 @@ impl Reporter {
     }
 
     pub(crate) fn to_wire(&self) -> v1::WorkReport {
-        let (mut figures, now) = (self.0.lock(), Instant::now());
-        figures.expire_letters(now);
+        let (figures, now) = (self.0.lock(), Instant::now());
 
         let dead_letters = v1::DeadLetters {
-            last_minute: figures.recent_letters.iter().map(|(_, count)| count).sum(),
+            last_minute: figures.recent_letters.total(now),
             last_ago_ms: figures.last_letter_at.map_or(0, |at| millis(now - at)),
             ..figures.letters.clone()
         };
-        v1::WorkReport { dead_letters: Some(dead_letters), ..figures.report.clone() }
+        let deferrals = figures.deferrals.clone().map(|deferrals| v1::Deferrals {
+            last_minute: figures.recent_deferrals.total(now),
+            first_ago_ms: figures.first_deferral_at.map_or(0, |at| millis(now - at)),
+            ..deferrals
+        });
+        v1::WorkReport {
+            dead_letters: Some(dead_letters),
+            deferrals,
+            handled_last_minute: figures.recent_handled.total(now),
+            ..figures.report.clone()
+        }
     }
 }
 
-impl Figures {
-    fn expire_letters(&mut self, now: Instant) {
-        while self.recent_letters.front().is_some_and(|(at, _)| now - *at >= RATE_WINDOW) {
-            self.recent_letters.pop_front();
+impl Rate {
+    fn add(&mut self, count: u64, now: Instant) {
+        match self.0.back_mut() {
+            Some((at, total)) if now - *at < RATE_STEP => *total += count,
+            Some(_) | None => self.0.push_back((now, count)),
         }
+        while self.0.front().is_some_and(|(at, _)| now - *at >= RATE_WINDOW) {
+            self.0.pop_front();
+        }
+    }
+
+    fn total(&self, now: Instant) -> u64 {
+        self.0.iter().filter(|(at, _)| now - *at < RATE_WINDOW).map(|(_, count)| count).sum()
     }
 }
 

@@ -43,6 +43,7 @@ mod web;
 #[doc(hidden)]
 pub mod parts {
     pub use crate::access::{Caller, Connection, Peer};
+    pub use crate::activity::observer::Observer;
     pub use crate::blocking::block_in_place;
     pub use crate::error;
     pub use crate::grpc::validate;

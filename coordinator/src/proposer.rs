@@ -56,6 +56,11 @@ impl Verdict {
     pub(crate) fn result(&self) -> Result<&Reply, &Rejection> {
         self.outcomes[self.position].result.as_ref()
     }
+
+    /// What the command changed.
+    pub(crate) fn events(&self) -> &[tenure_core::Event] {
+        &self.outcomes[self.position].events
+    }
 }
 
 /// A command that was submitted.
@@ -206,6 +211,7 @@ const fn takes_space(command: &Command) -> bool {
         | Command::RecordObservations { .. }
         | Command::RetryPartitions(_)
         | Command::AnnounceStop { .. }
+        | Command::FenceForgotten { .. }
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)
         | Command::ResetOffsets(_)
@@ -259,6 +265,7 @@ fn weight(command: &Command) -> usize {
         Command::AcknowledgeAcquired(_)
         | Command::AcknowledgePrepared(_)
         | Command::AnnounceStop { .. }
+        | Command::FenceForgotten { .. }
         | Command::AdvanceReset(_)
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)

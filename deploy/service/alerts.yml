@@ -7,10 +7,10 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.group }} has no valid lease, or its login is refused."
+          summary: "{{ $labels.instance }} of {{ $labels.group }} has no valid lease, was replaced while cut off, or its login is refused."
           next: Run `tenure cluster`, and check the log and network of that process.
       - alert: TenureServiceWithoutCoordinator
-        expr: tenure_consumer_unconfirmed_seconds > 60
+        expr: tenure_consumer_unconfirmed_seconds > 60 and tenure_consumer_ready == 1
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} has no coordinator, so the partitions of {{ $labels.group }} cannot move."

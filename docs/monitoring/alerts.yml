@@ -68,6 +68,15 @@ groups:
         annotations:
           summary: "{{ $value }} records of {{ $labels.group }} become dead letters per minute."
           next: Run `tenure why {{ $labels.group }}`, which shows the last reason.
+      - alert: TenureDeferralFlood
+        expr: >-
+          max by (group) (tenure_group_deferrals_per_minute) >= 100
+          and max by (group) (tenure_group_deferrals_per_minute) >= 2 * max by (group) (tenure_group_handled_per_minute)
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "Handlers of {{ $labels.group }} defer {{ $value }} records per minute, and handle few or none."
+          next: Run `tenure why {{ $labels.group }}`, which shows the last reason.
       - alert: TenureRowsOverdue
         expr: max by (group) (tenure_group_outbox_rows{state="overdue"}) > 0 or max by (group) (tenure_group_deferred_rows{state="overdue"}) > 0
         for: 2m

@@ -105,7 +105,7 @@ async fn check(
     if !group.members.iter().any(|member| reads(&member.topics)) {
         check_rows(args, &GroupId::new(name).map_err(Failure::usage)?, &group, topic).await?;
     }
-    Ok(former_owners(&group.partitions, topic))
+    Ok(former_owners(name, &group.partitions, topic))
 }
 
 async fn check_rows(
@@ -126,14 +126,19 @@ async fn check_rows(
 }
 
 /// A warning if a member that is cut off may outlive the deletion.
-fn former_owners(partitions: &[v1::PartitionInfo], topic: Option<&str>) -> Option<String> {
+fn former_owners(
+    name: &str,
+    partitions: &[v1::PartitionInfo],
+    topic: Option<&str>,
+) -> Option<String> {
     let deleted = partitions.iter().filter(|info| topic.is_none_or(|topic| info.topic == topic));
     let count = deleted.filter(|info| info.former_owner_may_write && !info.replaced).count();
 
     (count > 0).then(|| {
         format!(
             "warning: for {count} of the partitions, a former owner may still be writing; \
-             deleting does not stop it, so make sure that its process has exited"
+             deleting does not stop it, so make sure that its process has exited, or run \
+             `tenure fence {name} --sink NAME=URL --reason TEXT`"
         )
     })
 }
@@ -178,7 +183,7 @@ fn report(cluster: &Cluster, args: &OperatorArgs, what: &str, response: &v1::Del
         }
         if !sinks.is_empty() {
             line(format_args!(
-                "fences stay in {}, so that a former owner is refused there; do not delete them",
+                "its fences remain in {}: do not delete them",
                 sinks.join(", ")
             ));
         }

@@ -10,8 +10,8 @@ use crate::error::Failure;
 /// Remove a dead member without waiting for its lease to expire.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-If the process is still running, it is notified, and its offset commits and fenced writes are refused. If the \
-group's takeover mode is 'lease', stop the process or its host first.
+If the process is still running and connected, it is notified and stops. Sinks refuse its writes once a new owner \
+has registered, or after `tenure fence`. If the group's takeover mode is 'lease', stop the process or its host first.
 
 Examples:
   tenure evict billing worker-2 -r 'host is powered off'")]

@@ -1,5 +1,6 @@
 //! `tenure fence`: shuts the consumers of a group out of its sinks until `tenure unfence`, and says whether that is done.
 
+mod forgotten;
 mod member;
 mod sinks;
 
@@ -8,9 +9,11 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tenure_model::ErrorCode;
 use tenure_proto::v1;
 use tokio::time::Instant;
 
+use self::forgotten::{Fenced, Forgotten, is_forgotten};
 use self::member::FencingMember;
 use crate::client::intent::{self, Kind};
 use crate::client::operator::{OperatorArgs, Outcome, context};
@@ -25,7 +28,8 @@ use crate::render::{Table, line, or_dash, shown};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Owners finish their current batch. Each partition then gets a new epoch, which is registered at every sink, so \
-the sinks refuse earlier owners. The fence lasts until `tenure unfence`.
+the sinks refuse earlier owners. The fence lasts until `tenure unfence`. With --sink, it also covers a group \
+or topic that the cluster has forgotten.
 
 Exit codes: 0 no consumer can write; 1 refused, or a sink does not enforce epochs; 3 fencing is still in \
 progress: repeat the command with --wait.
@@ -69,14 +73,34 @@ const NAMED_MAX: usize = 5;
 
 pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.operator.query);
-    let group = cluster.describe(&args.group).await?;
+    let (group, unknown) = match cluster.describe(&args.group).await {
+        Err(failure) if failure.has_code(ErrorCode::UnknownGroup) => {
+            (Default::default(), Some(failure))
+        }
+        described => (described?, None),
+    };
     let sinks = sinks::open(args, &group).await?;
-    let mut since = 0;
+    let forgotten = Forgotten::find(args, &group, sinks.as_deref().unwrap_or_default()).await?;
+    if let Some(failure) = unknown.filter(|_| forgotten.is_empty()) {
+        let advice = match sinks {
+            Some(_) => {
+                "the sinks have no fence of this group either: check its name, the URLs and --table"
+            }
+            None => {
+                "to stop a member of a group that the cluster has forgotten, repeat the command with --sink"
+            }
+        };
+        return Err(Failure { message: format!("{}; {advice}", failure.message), ..failure });
+    }
+
+    let (mut since, mut fence_epoch) = (0, 0);
     // Whoever names the sinks once all is done wants it done again: they may have been restored from a backup.
     let is_again = sinks.is_some() && fence_of(&group).is_some_and(|fence| fence.missing == 0);
-    if args.operator.dry_run || is_again || fence_of(&group).is_none() {
+    let covers_forgotten = !forgotten.is_empty();
+    if args.operator.dry_run || is_again || covers_forgotten || fence_of(&group).is_none() {
         let request = v1::ChangeIntentRequest {
             context: Some(context(&args.operator)),
+            covers_forgotten,
             ..intent::of(&args.group, Kind::Fence, false)
         };
         let response = cluster.change(Operator::change_intent, request).await?;
@@ -84,8 +108,11 @@ pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
             Outcome::new(&args.group, "fenced").print(&cluster, &args.operator, &response);
             return Ok(());
         }
-        since = response.index;
+        (since, fence_epoch) = (response.index, response.fence_epoch);
     }
+
+    // A failure here does not keep the known partitions from being fenced.
+    let forgotten = forgotten.register(fence_epoch).await;
     let member = match sinks.filter(|_| !group.partitions.is_empty()) {
         Some(sinks) => Some(FencingMember::start(args, &group, sinks)?),
         None => None,
@@ -95,7 +122,7 @@ pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
     if let Some(member) = member {
         member.stop().await?;
     }
-    tell(args, &cluster, &looked?, has_member)
+    tell(args, &cluster, &looked?, &forgotten?, has_member)
 }
 
 fn fence_of(group: &v1::DescribeGroupResponse) -> Option<&v1::FenceInfo> {
@@ -135,10 +162,11 @@ fn tell(
     args: &FenceArgs,
     cluster: &Cluster,
     group: &v1::DescribeGroupResponse,
+    forgotten: &Fenced,
     has_member: bool,
 ) -> Result<(), Failure> {
-    let verdict = verdict(args, group, has_member);
-    let rows: Vec<Value> = group
+    let verdict = verdict(args, group, forgotten, has_member);
+    let mut rows: Vec<Value> = group
         .partitions
         .iter()
         .map(|info| {
@@ -150,6 +178,9 @@ fn tell(
             })
         })
         .collect();
+    rows.extend(forgotten.partitions.iter().map(|partition| {
+        json!({ "partition": partition, "fenced": true, "epoch": forgotten.epoch, "why_not": "" })
+    }));
     let json = json!({ "group": args.group, "fenced": verdict.is_ok(), "partitions": rows });
     cluster.print(json, || {
         let mut table = Table::new(&["PARTITION", "FENCED AT", "WHY NOT"]).fit(cluster.wide, &[]);
@@ -157,6 +188,9 @@ fn tell(
             let epoch = if info.fenced { format!("e{}", info.epoch) } else { "-".to_owned() };
             let partition = partition_name(info.partition.as_ref(), &info.topic);
             table.checked_row(!info.fenced, vec![partition, epoch, or_dash(why_not(info))]);
+        }
+        for partition in &forgotten.partitions {
+            table.row(vec![partition.clone(), format!("e{}", forgotten.epoch), "-".to_owned()]);
         }
         table.print();
         if let Ok(done) = &verdict {
@@ -184,9 +218,19 @@ fn why_not(info: &v1::PartitionInfo) -> String {
 fn verdict(
     args: &FenceArgs,
     group: &v1::DescribeGroupResponse,
+    forgotten: &Fenced,
     has_member: bool,
 ) -> Result<String, Failure> {
     let name = &args.group;
+    let done = |sinks: String| {
+        Ok(format!(
+            "{name} is fenced: its consumers change nothing in {sinks} until `tenure unfence {name} --reason TEXT`"
+        ))
+    };
+    if is_forgotten(group) && !forgotten.sinks.is_empty() {
+        return done(Vec::from_iter(forgotten.sinks.iter().map(String::as_str)).join(", "));
+    }
+
     let left: Vec<&v1::PartitionInfo> =
         group.partitions.iter().filter(|info| !info.fenced).collect();
     let settings = group.summary.as_ref().and_then(|summary| summary.settings.as_ref());
@@ -202,12 +246,7 @@ fn verdict(
     };
     let refuses_nobody = match (sinks.is_empty(), names(false)) {
         (true, _) => "the group names no sink, and whatever else its consumers write to".to_owned(),
-        (false, unfenced) if unfenced.is_empty() => {
-            return Ok(format!(
-                "{name} is fenced: its consumers change nothing in {} until `tenure unfence {name} --reason TEXT`",
-                names(true)
-            ));
-        }
+        (false, unfenced) if unfenced.is_empty() => return done(names(true)),
         (false, unfenced) => unfenced,
     };
     let message = format!(

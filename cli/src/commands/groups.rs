@@ -154,6 +154,13 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
                 shown(last_reason)
             ));
         }
+        if let Some(rows) = summary.deferred.as_ref().filter(|rows| rows.pending > 0) {
+            let recent = summary.deferrals.as_ref().map_or(0, |deferrals| deferrals.last_minute);
+            line(format_args!(
+                "deferred records: {} wait for a retry; {recent} were deferred in the last minute",
+                rows.pending
+            ));
+        }
         if response.topics.len() > 1 {
             line("");
             topics_table(&response.topics, cluster.wide);

@@ -227,6 +227,13 @@ pub(crate) fn summary_json(group: &v1::GroupSummary) -> Value {
         "health": health_json(group.health()),
         "no_progress_ms": group.no_progress_ms,
         "dead_letters": group.dead_letters.as_ref().map(dead_letters_json),
+        "deferrals": group.deferrals.as_ref().map(|deferrals| json!({
+            "last_minute": deferrals.last_minute,
+            "handled_last_minute": group.handled_last_minute,
+            "in_a_row": deferrals.in_a_row,
+            "first_ago_ms": deferrals.first_ago_ms,
+            "last_reason": deferrals.last_reason,
+        })),
         "outbox": group.outbox.as_ref().map(rows_json),
         "deferred": group.deferred.as_ref().map(rows_json),
         "unserved_rows": stored_rows_json(&group.unserved_rows),

@@ -1,9 +1,9 @@
 //! Runs SQL on any of the databases, with its values as text.
 
 use rusqlite::types::ValueRef;
-use tenure_model::Epoch;
+use tenure_model::{Epoch, GroupId};
 use tenure_sdk::grant::{Grant, Resource};
-use tenure_sdk::sink::rows::{Columns, Rows};
+use tenure_sdk::sink::rows::{Columns, Rows, text};
 use tenure_sink_postgres::Driver as _;
 
 use super::{Database, describe};
@@ -23,6 +23,43 @@ impl Database {
             Self::Redis(_) => return Ok(false),
         };
         Ok(!self.query(&query).await?.is_empty())
+    }
+
+    /// The resources of `group` that have a fence in `table`, whose name has been checked.
+    pub(crate) async fn resources(
+        &self,
+        table: &str,
+        group: &GroupId,
+    ) -> Result<Vec<Resource>, Failure> {
+        let table = match self {
+            Self::Postgres(_) => tenure_sink_postgres::sql::identifier(table),
+            #[cfg(feature = "sink-mysql")]
+            Self::Mysql(_) => format!("`{table}`"),
+            Self::Sqlite(_) => format!("\"{table}\""),
+            #[cfg(feature = "sink-redis")]
+            Self::Redis(sink) => {
+                let found = sink.resources(group).await;
+                return found
+                    .map(Vec::from_iter)
+                    .map_err(|error| Failure::failed(describe(&error)));
+            }
+        };
+
+        // A group's name needs no escaping. The pattern may match more, because `_` is a wildcard.
+        let query =
+            format!("SELECT resource FROM {table} WHERE resource LIKE '{group}/%' ORDER BY 1");
+        let (rows, prefix) = (self.query(&query).await?, format!("{group}/"));
+        let names =
+            rows.iter().filter_map(|row| text(row, 0)).filter(|name| name.starts_with(&prefix));
+        Ok(names.filter_map(|name| Resource::named(name).ok()).collect())
+    }
+
+    /// Whether [`Self::resources`] reads more than a fence table.
+    pub(crate) const fn scans_all_keys(&self) -> bool {
+        #[cfg(feature = "sink-redis")]
+        return matches!(self, Self::Redis(_));
+        #[cfg(not(feature = "sink-redis"))]
+        false
     }
 
     /// Runs one statement and commits.

@@ -41,8 +41,9 @@ pub struct Settings {
     pub labels: Vec<(LabelName, String)>,
     /// `TENURE_HTTP_LISTEN`: serves `/ready`, `/live` and `/metrics`. Default: no listener.
     pub http_listen: Option<SocketAddr>,
-    /// `TENURE_LEASE_TTL`. Default 10 s.
+    /// `TENURE_LEASE_TTL`. Default 10 s. Unless it is set, a service that continues is replaced after 3 s of silence.
     pub lease: LeaseSettings,
+    pub(crate) has_lease_ttl: bool,
     /// `TENURE_LEASE_CHECK`: with `off`, late writes are sent and the database refuses them. Default `on`.
     pub lease_check: LeaseCheck,
     /// `TENURE_RESET_POLICY`: where a partition without an offset starts. Default `earliest`.
@@ -102,6 +103,7 @@ impl Settings {
             labels: Vec::new(),
             http_listen: None,
             lease: LeaseSettings::default(),
+            has_lease_ttl: false,
             lease_check: LeaseCheck::On,
             reset_policy: ResetPolicy::Earliest,
             succeeds: None,

@@ -122,6 +122,8 @@ struct Draft {
 struct Continuing {
     explicit: Option<Duration>,
     by_default: Duration,
+    silence: Option<Duration>,
+    silence_by_default: Duration,
     has_takeover: bool,
 }
 
@@ -314,6 +316,7 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     #[must_use]
     pub fn lease(mut self, lease: LeaseSettings) -> Self {
         self.draft.member.session.lease = lease;
+        self.draft.continuing.silence_by_default = Duration::ZERO;
         self
     }
 
@@ -344,6 +347,25 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     #[must_use]
     pub fn continue_by_default(mut self, length: Duration) -> Self {
         self.draft.continuing.by_default = length;
+        self
+    }
+
+    /// Asks to be replaced after `length` without a heartbeat, instead of when the lease expires. Default: zero, which is off.
+    ///
+    /// This shortens the pause that a suspended process causes. The member sends six heartbeats within `length`, which
+    /// counts as at least 2 s. It applies only with [`Self::continue_for`], while the coordinator hears another member of
+    /// the group, and from feature level 4.
+    #[must_use]
+    pub fn silence_max(mut self, length: Duration) -> Self {
+        self.draft.continuing.silence = Some(length);
+        self
+    }
+
+    /// As [`Self::silence_max`], unless that is set, or a lease is set afterwards.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn silence_max_by_default(mut self, length: Duration) -> Self {
+        self.draft.continuing.silence_by_default = length;
         self
     }
 
@@ -582,6 +604,7 @@ impl Draft {
         session.lease = session.lease.validate()?;
         session.settings = group_settings(parts, has_sink, group)?;
         extensions.continue_for = continuing.length(&session.settings, parts.home.name())?;
+        extensions.silence_max = continuing.silence_max();
         parts.waits_for_successors = extensions.hands_over && session.returning_within.is_none();
         if !has_pattern {
             session.settings.check_together(&session.topics)?;
@@ -608,6 +631,13 @@ impl Draft {
 }
 
 impl Continuing {
+    fn silence_max(self) -> Duration {
+        match self.silence.unwrap_or(self.silence_by_default) {
+            Duration::ZERO => Duration::ZERO,
+            length => length.max(Duration::from_millis(tenure_model::limits::SILENCE_MS_MIN)),
+        }
+    }
+
     fn length(self, group: &GroupSettings, home: &str) -> Result<Duration, SettingsError> {
         let unfenced = group.sinks.iter().find(|sink| !sink.enforces_epoch);
         let obstacle = match unfenced {

@@ -42,6 +42,7 @@ struct Seen {
     error: Option<String>,
     unread: Option<Unread>,
     has_run: bool,
+    began_at: Instant,
     /// When it last committed, or its handler had nothing to do.
     went_on_at: Instant,
     /// End of its partition, as the source last heard it.
@@ -74,6 +75,7 @@ impl Grants {
             error: None,
             unread: None,
             has_run: false,
+            began_at: Instant::now(),
             went_on_at: Instant::now(),
             end_offset: None,
         };
@@ -164,6 +166,14 @@ impl Inspector {
         let seen = self.grants.seen.lock();
         let stuck = seen.values().filter(|seen| seen.went_on_at.elapsed() >= duration);
         stuck.filter(|seen| seen.unread.is_none()).map(|seen| seen.grant.clone()).collect()
+    }
+
+    /// The grants that the consumer has held for at least `duration`.
+    #[must_use]
+    pub fn grants_held_for(&self, duration: Duration) -> Vec<Grant> {
+        let seen = self.grants.seen.lock();
+        let old = seen.values().filter(|seen| seen.began_at.elapsed() >= duration);
+        old.map(|seen| seen.grant.clone()).collect()
     }
 
     /// What the consumer does now, as text for people: its form may change.

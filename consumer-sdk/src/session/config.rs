@@ -57,6 +57,7 @@ pub struct SessionConfig {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Extensions {
     pub(crate) continue_for: Duration,
+    pub(crate) silence_max: Duration,
     pub(crate) hands_over: bool,
 }
 

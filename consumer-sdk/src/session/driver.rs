@@ -277,6 +277,7 @@ impl Driver {
             rejoin: config.rejoin,
             prepares: config.prepares,
             continue_for: extensions.continue_for,
+            silence_max: extensions.silence_max,
             hands_over: extensions.hands_over,
             weight: config.weight,
             labels: config.labels.clone(),
@@ -314,6 +315,7 @@ impl Driver {
             let outputs = self.machine.handle(input, now);
             let (contact, machine) = (&self.view.contact, &self.machine);
             contact.set_connected(machine.is_connected());
+            contact.set_displaced(machine.is_displaced());
             contact.permit(machine.may_continue(), machine.may_hand_over());
             for output in outputs {
                 self.apply(output);

@@ -94,10 +94,13 @@ impl SessionHandle {
     }
 
     /// Whether the member is in the group, and its lease is live or it continues without the coordinator.
+    ///
+    /// A member stops continuing once sinks have refused all its grants.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let View { clock, contact, continue_for, .. } = &*self.view;
-        let extra = if contact.may_continue() { *continue_for } else { Duration::ZERO };
+        let continues = contact.may_continue() && !contact.is_displaced();
+        let extra = if continues { *continue_for } else { Duration::ZERO };
         contact.confirmed_until().is_some_and(|end| clock.now() < end.after(extra))
     }
 

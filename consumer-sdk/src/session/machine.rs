@@ -73,6 +73,8 @@ pub struct Settings {
     pub prepares: bool,
     /// How long acquired grants outlive the lease, if the coordinator agrees.
     pub continue_for: Duration,
+    /// After how long without a heartbeat a continuing member asks to be replaced; zero: when its lease expires.
+    pub silence_max: Duration,
     /// Whether the member prepares and announces its shutdown, if the coordinator supports that.
     pub hands_over: bool,
     /// Share of partitions relative to others.
@@ -334,8 +336,9 @@ pub enum LeaseChange {
 struct Agreed {
     may_continue: bool,
     may_hand_over: bool,
-    /// The member has joined again because the feature level rose.
-    has_asked_again: bool,
+    is_replaced_early: bool,
+    /// The feature level at which the member has last repeated its join.
+    asked_at_level: u32,
 }
 
 /// The member's half of the protocol.
@@ -345,6 +348,10 @@ pub struct Machine {
     member: MemberId,
     /// How many memberships ended before this one.
     memberships: u64,
+    /// The last of them that the coordinator knew.
+    follows: Option<MemberId>,
+    /// A sink has refused an epoch since the coordinator last confirmed the lease.
+    was_refused: bool,
     /// Of the present membership; nothing before it is joined.
     member_epoch: Option<MemberEpoch>,
     /// Highest incarnation of the cluster that was joined; 0: none yet.
@@ -371,6 +378,8 @@ impl Machine {
         Self {
             member: settings.member.clone(),
             memberships: 0,
+            follows: None,
+            was_refused: false,
             member_epoch: None,
             incarnation: 0,
             join_sent: false,
@@ -442,6 +451,12 @@ impl Machine {
     #[must_use]
     pub const fn may_continue(&self) -> bool {
         self.agreed.may_continue
+    }
+
+    /// Whether sinks have refused its last grants, and the coordinator has not answered since.
+    #[must_use]
+    pub fn is_displaced(&self) -> bool {
+        self.was_refused && self.grants.is_empty()
     }
 
     /// Whether [`Act::Stopping`] can reach the coordinator now.
@@ -529,6 +544,9 @@ impl Machine {
             return self.close(EndCause::Refused { code, message }, out);
         }
         tracing::warn!(group = %self.settings.group, member = %self.member, error = %refused, "membership ended, joining as a new member");
+        if self.member_epoch.is_some() || refused.code == ErrorCode::MemberGone {
+            self.follows = Some(self.member.clone());
+        }
         self.memberships += 1;
         self.member = next_member(&self.settings.member, self.memberships);
         self.member_epoch = None;

@@ -99,6 +99,8 @@ pub enum Command {
     RetryPartitions(RetryPartitions),
     /// A member is about to shut down, and keeps its partitions until they are revoked.
     AnnounceStop { group: GroupId, member: MemberId },
+    /// An operator fences a group, which is created if necessary, and draws an epoch for its forgotten partitions.
+    FenceForgotten { operator: OperatorContext, group: GroupId },
 }
 
 /// Join of one member.
@@ -132,6 +134,12 @@ pub struct JoinGroup {
     /// It asks to keep acquired grants after its lease. From feature level 3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues: bool,
+    /// It continues, and asks to be replaced after this long without a heartbeat. From feature level 4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silence_max_ms: Option<u64>,
+    /// The last membership of the same process. From feature level 4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows: Option<MemberId>,
 }
 
 /// A topic as one member sees it.
@@ -443,6 +451,7 @@ impl Command {
             | Self::EvictMember(EvictMember { group, .. })
             | Self::RetryPartitions(RetryPartitions { group, .. })
             | Self::AnnounceStop { group, .. }
+            | Self::FenceForgotten { group, .. }
             | Self::ResumeGroup { group, .. }
             | Self::DeleteGroup { group, .. }
             | Self::DeleteTopic { group, .. } => Some(group),

@@ -16,6 +16,7 @@ use crate::history::ChangeKind;
 use crate::home_offset::HomeOffset;
 use crate::intent::{Intent, IntentId};
 use crate::lineage::ClusterId;
+use crate::loss::Loss;
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
 
@@ -29,6 +30,11 @@ pub enum Event {
     /// Everything that the coordinator knows of it is gone, offsets included. Epochs go on from where they are.
     GroupRemoved {
         group: GroupId,
+    },
+    /// The first member of a group that a fence has created brings its settings.
+    GroupConfigured {
+        group: GroupId,
+        settings: GroupSettings,
     },
     /// An operator has looked at what halted the group.
     GroupResumed {
@@ -46,6 +52,18 @@ pub enum Event {
     MemberExpired {
         group: GroupId,
         member: MemberId,
+    },
+    /// Follows [`Event::MemberExpired`] if the lease ran out.
+    LossRecorded {
+        group: GroupId,
+        member: MemberId,
+        loss: Loss,
+    },
+    /// The process of a lost member has joined again as `successor`.
+    LossWithdrawn {
+        group: GroupId,
+        member: MemberId,
+        successor: MemberId,
     },
     /// It owns nothing any more; its lines of the target wait for the next process with its instance id.
     MemberAbsent {
@@ -313,6 +331,7 @@ pub struct MemberJoined {
     pub secret: SecretHash,
     pub labels: BTreeMap<LabelName, String>,
     pub continues: bool,
+    pub silence_max_ms: Option<u64>,
 }
 
 /// Why a partition became free.
@@ -439,6 +458,9 @@ impl Event {
             | Self::MemberHeard { group, .. }
             | Self::MemberDrained { group, .. }
             | Self::MemberStopping { group, .. }
+            | Self::GroupConfigured { group, .. }
+            | Self::LossRecorded { group, .. }
+            | Self::LossWithdrawn { group, .. }
             | Self::TopicGrown { group, .. }
             | Self::ReplicasLocated { group, .. }
             | Self::TopicRemoved { group, .. }
@@ -545,6 +567,9 @@ impl Event {
             Self::GroupCreated { .. }
             | Self::MemberReplaced { .. }
             | Self::MemberStopping { .. }
+            | Self::GroupConfigured { .. }
+            | Self::LossRecorded { .. }
+            | Self::LossWithdrawn { .. }
             | Self::TopicGrown { .. }
             | Self::ReplicasLocated { .. }
             | Self::TopicRemoved { .. }

@@ -40,6 +40,10 @@ impl State {
                     self.await_former_leases(group, self.former_leases_end);
                 }
             }
+            Event::GroupConfigured { group, settings } => self.change_group(group, |group, _| {
+                group.settings.clone_from(settings);
+                Ok(())
+            }),
             Event::GroupRemoved { group } => {
                 if let Some(removed) = self.groups.remove(group) {
                     self.sizes.replace(removed.sizes(), Sizes::default());
@@ -52,6 +56,18 @@ impl State {
             Event::MemberUpdated(joined) => self.update_member(joined),
             Event::MemberLeft { group, member, .. } | Event::MemberExpired { group, member } => {
                 self.remove_member(group, member);
+            }
+            Event::LossRecorded { group, member, loss } => self.change_group(group, |group, _| {
+                group.losses.insert(member.clone(), loss.clone());
+                Ok(())
+            }),
+            Event::LossWithdrawn { group, member, successor } => {
+                self.change_group(group, |group, _| {
+                    if let Some(loss) = group.losses.get_mut(member) {
+                        loss.successor = Some(successor.clone());
+                    }
+                    Ok(())
+                });
             }
             Event::MemberAbsent { group, member, returning_within_ms } => {
                 self.change_member(group, member, |member| {
@@ -378,6 +394,7 @@ impl State {
             absence: None,
             disputed_topics: BTreeMap::new(),
             continues: joined.continues,
+            silence_max_ms: joined.silence_max_ms,
         };
         self.change_group(&joined.group, |group, timing| {
             let before = group.retention();
@@ -403,6 +420,7 @@ impl State {
             member.runs_at_once = joined.runs_at_once;
             member.weight = joined.weight;
             member.continues = joined.continues;
+            member.silence_max_ms = joined.silence_max_ms;
         });
     }
 
@@ -411,8 +429,10 @@ impl State {
             let before = group.members.remove(member).and_then(|record| record.deadline(member));
             group.follow_deadlines([before, None], [None, group.retention()], timing);
             group.end_intents_of(member);
-            if group.tombstones.len() >= TOMBSTONES_MAX {
-                group.tombstones.pop_front();
+            if group.tombstones.len() >= TOMBSTONES_MAX
+                && let Some(oldest) = group.tombstones.pop_front()
+            {
+                group.losses.remove(&oldest);
             }
             group.tombstones.push_back(member.clone());
             Ok(())

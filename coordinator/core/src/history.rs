@@ -3,7 +3,7 @@
 //! Both are bounded, both are part of the state, so every replica remembers and forgets the same. Nothing decides by
 //! them but the pause of a partition that ends its owners (`decide/quarantine.rs`), and [`crate::home_offset`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use tenure_model::limits::{CHANGE_HISTORY_MAX, GRANT_HISTORY_MAX, GROUP_GRANT_HISTORY_MAX};
@@ -244,17 +244,6 @@ impl PartitionState {
     pub fn grants(&self) -> impl Iterator<Item = Grant> {
         let past = self.past.iter().flat_map(|past| &past.grants).map(PastGrant::to_grant);
         past.chain(self.last_grant())
-    }
-
-    /// The last `count` grants that have ended, the newest first, if each of them ended with the lease of another member.
-    #[must_use]
-    pub fn lost_owners(&self, count: usize) -> Option<Vec<&PastGrant>> {
-        let past = self.past.iter().flat_map(|past| past.grants.iter().rev()).take(count);
-        let lost: Vec<&PastGrant> = past
-            .take_while(|grant| grant.cause == FreeCause::Expired && !grant.precedes_gap)
-            .collect();
-        let members: BTreeSet<&MemberId> = lost.iter().map(|grant| &grant.member).collect();
-        (members.len() == count).then_some(lost)
     }
 
     /// What was before this moment is forgotten.

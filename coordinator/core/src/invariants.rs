@@ -61,6 +61,7 @@ fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Result<(), String> {
 fn check_limits(group: &Group) -> Result<(), String> {
     ensure(group.members.len() <= MEMBERS_MAX, || "too many members".to_owned())?;
     ensure(group.tombstones.len() <= TOMBSTONES_MAX, || "too many tombstones".to_owned())?;
+    ensure(group.losses.len() <= group.tombstones.len(), || "too many losses".to_owned())?;
     ensure(group.intents.len() <= INTENTS_MAX, || "too many intents".to_owned())?;
     ensure(group.topics.len() <= TOPICS_MAX, || "too many topics".to_owned())?;
     ensure(group.label_sets.known.len() <= MEMBERS_MAX + LABEL_SETS_MAX, || {

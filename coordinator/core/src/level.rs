@@ -16,7 +16,7 @@ use crate::decide::Decided;
 use crate::{Event, Rejection, Reply, State};
 
 /// The highest level whose rules this build knows.
-pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 4 } else { 3 });
+pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 5 } else { 4 });
 
 /// A rule that is not what it was at the first level.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +44,10 @@ pub(crate) enum Rule {
     UnmatchedDrains,
     /// Members may continue without the coordinator, and may announce their shutdown.
     Continuity,
+    /// A member that rejoins withdraws the loss of its last membership, and a continuing one may ask to be replaced early.
+    Rejoins,
+    /// A fence can cover partitions and groups that the cluster has forgotten.
+    ForgottenFences,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -64,8 +68,9 @@ impl Rule {
             | Self::Bisection
             | Self::UnmatchedDrains
             | Self::Continuity => FeatureLevel(3),
+            Self::Rejoins | Self::ForgottenFences => FeatureLevel(4),
             #[cfg(feature = "next-level")]
-            Self::KeptMetadata => FeatureLevel(4),
+            Self::KeptMetadata => FeatureLevel(5),
         }
     }
 }

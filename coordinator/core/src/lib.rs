@@ -22,6 +22,7 @@ pub mod intent;
 pub mod legacy;
 pub mod level;
 pub mod lineage;
+pub mod loss;
 pub mod records;
 pub mod rejection;
 pub mod reply;

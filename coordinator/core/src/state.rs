@@ -21,6 +21,7 @@ use crate::history::{Changes, Moment, PastGrants};
 use crate::home_offset::HomeOffset;
 use crate::intent::{Intent, IntentId, Selector};
 use crate::lineage::Lineage;
+use crate::loss::Loss;
 use crate::records::{LabelSetId, LabelSets, Labels, Records};
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
@@ -97,6 +98,9 @@ pub struct Group {
     /// The drains among `intents` that have never matched a member, from feature level 3.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unmatched_drains: BTreeSet<Selector>,
+    /// The `tombstones` whose leases expired, from feature level 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub losses: BTreeMap<MemberId, Loss>,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,
@@ -171,6 +175,9 @@ pub struct Member {
     /// It keeps acquired grants after its lease, until a sink refuses them. From feature level 3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues: bool,
+    /// How long it may be silent while another member could replace it. From feature level 4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silence_max_ms: Option<u64>,
 }
 
 /// A static member whose place is kept.

@@ -3,6 +3,7 @@
 //! It is kept in memory for metrics, diagnoses and the web UI. No assignment depends on it.
 
 pub(crate) mod events;
+pub(crate) mod observer;
 pub(crate) mod series;
 mod trend;
 

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use tenure_core::State;
 use tenure_model::{GroupId, MemberId, Timestamp};
 use tenure_proto::v1;
 
 use super::trend::Trend;
 use crate::leader::member_status::Statuses;
 use crate::leader::waits::Waits;
-use crate::views::progress::GroupProgress;
+use crate::views::heard::heard;
+use crate::views::progress::{self, GroupProgress};
 
 /// The newest samples are all retained. Older ones are thinned to one per `OLD_INTERVAL_MS`.
 const RECENT_COUNT: usize = 150;
@@ -33,6 +35,16 @@ struct GroupSeries {
 impl Series {
     pub(crate) const fn starting_at(since: Timestamp) -> Self {
         Self { since, groups: BTreeMap::new() }
+    }
+
+    /// The input of [`Self::record`]. It takes a while in a large cluster, so it needs no lock.
+    pub(crate) fn measure(state: &State, statuses: &Statuses) -> Vec<(GroupId, GroupProgress)> {
+        let heard = heard(state, Some(statuses));
+        state
+            .groups
+            .iter()
+            .map(|(id, group)| (id.clone(), progress::of_group(id, group, heard)))
+            .collect()
     }
 
     /// Adds a sample of every group, and drops all other groups. `steady_ms` is the time on a monotonic clock.

@@ -7,6 +7,7 @@
 
 mod crashes;
 mod faults;
+mod rejoins;
 mod scenarios;
 
 use std::collections::BTreeSet;
@@ -132,6 +133,7 @@ fn newest_transcripts() -> Vec<(&'static str, String)> {
         ("story", play(NEWEST, story)),
         ("walk", play(NEWEST, walk(NEWEST))),
         ("faults", play(NEWEST, faults::commands())),
+        ("rejoins", rejoins::transcript(NEWEST)),
         ("crashes-one-partition", crashes::transcript(NEWEST, 1)),
         ("crashes-two-partitions", crashes::transcript(NEWEST, 2)),
     ]
@@ -288,6 +290,8 @@ impl Dice {
                 rejoin: None,
                 prepares: false,
                 runs_at_once: false,
+                silence_max_ms: None,
+                follows: None,
                 continues: false,
                 weight: 1,
                 secret: tenure_model::SecretHash([7; 32]),

@@ -6,7 +6,7 @@ use tenure_core::command::{
 use tenure_core::intent::{IntentId, Selector};
 use tenure_core::reply::PlannedMove;
 use tenure_core::state::Group;
-use tenure_core::{Command, Rejection, Reply, State};
+use tenure_core::{Command, Event, Rejection, Reply, State};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
 use tenure_model::{
     ErrorCode, GroupId, LabelName, MemberId, OffsetTarget, Partition, SettingsError, TopicName,
@@ -88,9 +88,22 @@ impl v1::operator_server::Operator for Services {
             lasts_ms: (wire.lasts_ms != 0).then_some(wire.lasts_ms),
         };
         let group = change.group.clone();
-        Ok(self
-            .operate_on(Call::of(&request)?, &group, Command::ChangeIntent(change), dry_run)
-            .await?)
+
+        let is_fence = change.id == IntentId::Fence && !change.lift;
+        if wire.covers_forgotten
+            && (!is_fence || change.lasts_ms.is_some() || change.most.is_some())
+        {
+            let problem = "applies only to setting a fence without a duration: leave it out";
+            return Err(Malformed::new("covers_forgotten", problem).into());
+        }
+        let is_supported =
+            self.0.raft.with_machine(|machine| machine.state().fences_forgotten_partitions());
+        let command = if wire.covers_forgotten && is_supported {
+            Command::FenceForgotten { operator: change.operator, group: change.group }
+        } else {
+            Command::ChangeIntent(change)
+        };
+        Ok(self.operate_on(Call::of(&request)?, &group, command, dry_run).await?)
     }
 
     async fn reset_offsets(&self, request: Request<v1::ResetOffsetsRequest>) -> Answer {
@@ -335,6 +348,7 @@ impl Services {
     ) -> Result<Response<v1::OperatorResponse>, CallError> {
         self.at_leader().await?;
         let command = self.retry_for(group, &command).await?.unwrap_or(command);
+        let mut fence_epoch = 0;
         let (reply, index, yields) = if dry_run {
             self.linearize().await?;
             let measured = self.0.driver.measured(group).await;
@@ -349,6 +363,9 @@ impl Services {
                 .0
                 .raft
                 .with_machine(|machine| contradictions(machine.state(), group, wanted.as_ref()));
+            if let Some(Event::EpochFloorRaised { floor }) = verdict.events().last() {
+                fence_epoch = floor.get();
+            }
             (reply.clone(), verdict.index, yields)
         };
         let Reply::Operated { request, group_epoch, moves } = reply else {
@@ -362,6 +379,7 @@ impl Services {
             moves,
             index: index.0,
             yields,
+            fence_epoch,
             ..v1::OperatorResponse::default()
         }))
     }

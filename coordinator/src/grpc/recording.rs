@@ -15,8 +15,6 @@ use crate::activity::series::Series;
 use crate::clock::wall_clock;
 use crate::leader::member_status::Statuses;
 use crate::replica::{Change, GroupMachine};
-use crate::views::heard::heard;
-use crate::views::progress;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -134,21 +132,14 @@ impl Services {
     /// Returns the time until the next sample.
     fn sample(&self, state: &State, statuses: Option<&Statuses>) -> Duration {
         self.0.activity.events.lock().prune(state, statuses.is_some());
-        if statuses.is_none() {
-            return SAMPLE_INTERVAL;
-        }
+        let Some(statuses) = statuses else { return SAMPLE_INTERVAL };
 
-        let (heard, steady_ms) = (heard(state, statuses), self.steady_ms());
-        let groups = state
-            .groups
-            .iter()
-            .map(|(id, group)| (id.clone(), progress::of_group(id, group, heard)));
-        let groups = groups.collect();
+        let (steady_ms, groups) = (self.steady_ms(), Series::measure(state, statuses));
         self.0.activity.series.lock().record(
             groups,
             wall_clock(),
             steady_ms,
-            heard.stalled_after_ms,
+            state.settings.stalled_after_ms,
         );
 
         let partitions: usize = state.groups.values().map(|group| group.partitions.len()).sum();

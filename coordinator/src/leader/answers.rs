@@ -111,6 +111,7 @@ impl Leader {
             may_continue: record.is_some_and(|record| record.continues),
             may_hand_over: state.supports_continuity()
                 && record.is_some_and(|record| record.prepares),
+            silence_max_ms: record.and_then(|record| record.silence_max_ms).unwrap_or(0),
         }
     }
 }

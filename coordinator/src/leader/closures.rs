@@ -53,7 +53,7 @@ impl Closures {
         self.closed.values().map(|at| judged_at(*at, settings)).filter(|at| now < *at).min()
     }
 
-    /// Removes the members that are taken for dead, and returns each with the end of its grace period.
+    /// Removes the members that are taken for dead, and returns each with the start of its grace period.
     pub(super) fn take_dead(
         &mut self,
         sessions: &Sessions,
@@ -71,7 +71,7 @@ impl Closures {
                 .entry(&member.group)
                 .or_insert_with(|| self.witness_since(&member.group, sessions, state));
             if since.is_some_and(|since| since <= closed_at) {
-                dead.push((member.clone(), closed_at.after(state.settings.fence_grace_ms)));
+                dead.push((member.clone(), closed_at));
             }
         }
 

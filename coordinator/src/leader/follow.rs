@@ -64,7 +64,11 @@ impl Leader {
                 let offset = divergence.offset.map(NextOffset::get);
                 tracing::error!(%group, %partition, offset, "log was truncated, partition is stopped until its offset is reset");
             }
+            if let Event::LossWithdrawn { group, member, successor } = event {
+                tracing::info!(%group, %member, %successor, "the process of a lost member has rejoined");
+            }
             self.health.follow(event, state, self.time);
+            self.breaks.follow(event, self.time);
             let affects = event.affects();
             self.has_new_plans |= affects.plans;
             if let (Some(group), Some(member)) = (event.group(), affects.member) {

@@ -81,7 +81,7 @@ struct Death {
 #[derive(Clone, Debug, Default)]
 struct GroupHealth {
     newcomers: BTreeMap<MemberId, Newcomer>,
-    /// Consecutive early deaths, oldest first. A member that reconnects is removed.
+    /// Consecutive early deaths, oldest first. A member that reconnects or rejoins is removed.
     deaths: VecDeque<Death>,
     disconnected: BTreeSet<MemberId>,
     /// Members whose last heartbeat reported an outage.
@@ -219,6 +219,9 @@ impl Health {
             Event::MemberLeft { group, member, .. }
             | Event::MemberExpired { group, member }
             | Event::MemberAbsent { group, member, .. } => self.forget(group, member),
+            Event::LossWithdrawn { group, member, .. } => {
+                self.group(group).deaths.retain(|death| death.member != *member);
+            }
             Event::OperatorActed {
                 group: Some(group), action: OperatorAction::Rebalance, ..
             } => {

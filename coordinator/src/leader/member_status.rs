@@ -9,6 +9,7 @@ use tenure_core::fault::Fault;
 use tenure_model::{Epoch, GroupId, MemberId, NextOffset, Partition};
 use tenure_proto::v1;
 
+use super::breaks::BreakCounts;
 use super::health::Concern;
 use super::reported_ends::ReportedEnd;
 use super::waits::Waits;
@@ -102,7 +103,7 @@ impl Held {
 pub struct MemberStatus {
     /// What its last heartbeat named. Shared with whoever asked for it.
     pub held: Arc<Vec<Held>>,
-    /// Whether a heartbeat has named anything since the session was opened.
+    /// Whether a heartbeat has named anything in this term.
     pub has_reported: bool,
     /// Until its lease ends, in milliseconds; 0 where it has ended.
     pub lease_remaining_ms: u64,
@@ -114,6 +115,7 @@ pub struct MemberStatus {
     pub setup_error: String,
     /// Why plans prefer other members, if they do.
     pub concern: Option<Concern>,
+    pub breaks: BreakCounts,
     /// Set while it is behind the ends of its partitions.
     pub backlog: Option<Backlog>,
     /// What its handlers do, if it reports that.

@@ -12,6 +12,7 @@
 mod answers;
 mod assignment;
 mod avoidance;
+pub mod breaks;
 pub mod clock;
 mod closures;
 mod cut_off;
@@ -30,6 +31,7 @@ pub mod reasons;
 pub mod rebalance_delay;
 pub mod reported_ends;
 pub mod sessions;
+mod silences;
 pub mod static_members;
 mod unreported;
 pub mod waits;
@@ -44,6 +46,7 @@ use tenure_model::{
     ClusterTime, Epoch, ErrorCode, GroupId, Index, MemberId, Partition, Takeover, Term, Tick,
 };
 
+use self::breaks::Breaks;
 use self::clock::LeaderClock;
 use self::closures::Closures;
 use self::cut_off::Access;
@@ -57,6 +60,7 @@ use self::proposals::{CARRY_ON_MS, Due, Foundation, Pending, Proposal, ProposalK
 use self::rebalance_delay::RebalanceDelay;
 use self::reported_ends::ReportedEnds;
 use self::sessions::{Heartbeat, Named, Session, SessionId, Sessions, Waiting, WaitingSessions};
+use self::silences::Silences;
 use self::static_members::{Claim, Place, StaticMembers};
 use self::unreported::UnreportedGrants;
 
@@ -96,6 +100,8 @@ pub struct Leader {
     parked: WaitingSessions,
     static_members: StaticMembers,
     closures: Closures,
+    breaks: Breaks,
+    silences: Silences,
     unreported: UnreportedGrants,
     rebalance_delay: RebalanceDelay,
     loads: GroupLoads,
@@ -143,6 +149,8 @@ impl Leader {
             parked: WaitingSessions::default(),
             static_members: StaticMembers::default(),
             closures: Closures::default(),
+            breaks: Breaks::default(),
+            silences: Silences::default(),
             unreported: UnreportedGrants::default(),
             rebalance_delay: RebalanceDelay::default(),
             loads: GroupLoads::default(),
@@ -202,6 +210,7 @@ impl Leader {
             self.rebalance_delay.next_due(&state.settings),
             self.unreported.next_due(),
             self.closures.next_due(&state.settings, self.time),
+            self.silences.next_due(),
         ];
         let first = due.into_iter().flatten().min().unwrap_or_default();
         let wakes = [
@@ -243,6 +252,7 @@ impl Leader {
                     .awaited_by(named, self.time)
                     .unwrap_or_default()
                     .to_owned(),
+                breaks: self.breaks.counts(named, self.time),
                 ..self.statuses.get(named).cloned().unwrap_or_default()
             };
             let members = statuses.members.entry(named.group.clone()).or_default();
@@ -265,7 +275,10 @@ impl Leader {
             Input::Applied { .. } | Input::Restored => {}
             Input::SessionOpened { session, member, receipt, heartbeat } => {
                 let has_joined = heartbeat.is_none();
-                self.open(session, member, receipt, out);
+                if has_joined && self.statuses.contains_key(&member) {
+                    self.breaks.reconnected(&member, self.time);
+                }
+                self.open(session, member, receipt, state, out);
                 if let Some(heartbeat) = heartbeat {
                     self.heartbeat(heartbeat, state, out);
                 }
@@ -318,21 +331,31 @@ impl Leader {
         }
     }
 
-    fn open(&mut self, id: SessionId, member: MemberRef, receipt: Tick, out: &mut Vec<Output>) {
+    fn open(
+        &mut self,
+        id: SessionId,
+        member: MemberRef,
+        receipt: Tick,
+        state: &State,
+        out: &mut Vec<Output>,
+    ) {
         let Some(lease) = self.leases.id(&member) else {
             out.push(ended(id, &member));
             return;
         };
         let heard = self.clock.at_receipt(receipt);
         self.leases.renew(lease, heard);
+        self.silences.heard(&member, state, heard);
         if let Some(earlier) = self.sessions.id(&member) {
             self.end_session(earlier);
             out.push(Output::LetGo { session: earlier });
         }
         self.static_members.reopened(&member);
         self.health.opened(&member);
-        if self.statuses.insert(member.clone(), MemberStatus::default()).is_some() {
+        if self.statuses.contains_key(&member) {
             self.closures.reconnected(&member, self.time);
+        } else {
+            self.statuses.insert(member.clone(), MemberStatus::default());
         }
         self.sessions.insert(id, Session::new(member, lease));
         self.waiting.add(id, Waiting { is_join: true, heartbeat: None, heard });
@@ -360,9 +383,25 @@ impl Leader {
             return;
         }
         if has_fence_takeover {
-            self.shorten(&member, lease, self.time.after(state.settings.fence_grace_ms), state);
+            let grace_ms = self.breaks.grace_ms(&member, &state.settings, self.time);
+            self.shorten(&member, lease, self.time.after(grace_ms), state);
         } else {
             self.closures.closed(&member, self.time);
+        }
+    }
+
+    /// Ends the leases of continuing members early if their connection was closed, or if they are silent.
+    fn shorten_leases(&mut self, state: &State) {
+        let mut ends = self.closures.take_dead(&self.sessions, state, self.time);
+        for (member, end) in &mut ends {
+            *end = end.after(self.breaks.grace_ms(member, &state.settings, self.time));
+        }
+        ends.extend(self.silences.take_silent(&self.sessions, state, self.time));
+
+        for (member, until) in ends {
+            if let Some(lease) = self.leases.id(&member) {
+                self.shorten(&member, lease, until, state);
+            }
         }
     }
 
@@ -372,7 +411,7 @@ impl Leader {
         } else {
             tracing::warn!(
                 group = %member.group, member = %member.member,
-                "too many connections closed at once, the lease keeps its length"
+                "too many members were lost at once, the lease keeps its length"
             );
         }
     }
@@ -396,6 +435,7 @@ impl Leader {
             self.end_membership(&member, false, out);
             return;
         }
+        self.silences.heard(&session.member, state, heard);
         let Some(status) = self.statuses.get_mut(&session.member) else { return };
         let named = session.read(report, takes_as_held, status);
         if named != Named::Outdated {
@@ -421,6 +461,7 @@ impl Leader {
         self.leases.remove(member);
         self.static_members.forget(member);
         self.closures.forget(member);
+        self.silences.forget(member);
         self.unreported.forget(member);
         self.health.forget(&member.group, &member.member);
         if let Some(status) = self.statuses.remove(member) {
@@ -464,11 +505,7 @@ impl Leader {
         }
         self.wants_look = false;
         self.look_at = now.after(LOOK_PAUSE);
-        for (member, until) in self.closures.take_dead(&self.sessions, state, self.time) {
-            if let Some(lease) = self.leases.id(&member) {
-                self.shorten(&member, lease, until, state);
-            }
-        }
+        self.shorten_leases(state);
         match self.leases.check(self.time, &state.settings) {
             None => {}
             Some(Notice::ExpiryPaused { vanished_count, member_count }) => tracing::warn!(

@@ -62,6 +62,7 @@ pub(super) fn member(old: old::Member) -> Converted<Member> {
         partitions_max: old.partitions_max,
         prepares: old.prepares,
         runs_at_once: false,
+        silence_max_ms: None,
         continues: false,
         weight: old.weight.max(1),
         secret: NO_SECRET,

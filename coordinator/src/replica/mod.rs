@@ -234,6 +234,8 @@ mod tests {
             rejoin: None,
             prepares: false,
             runs_at_once: false,
+            silence_max_ms: None,
+            follows: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),

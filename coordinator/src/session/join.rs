@@ -44,11 +44,14 @@ pub fn first_message(message: Option<v1::SessionUp>) -> Result<v1::Join, CallErr
     Ok(join)
 }
 
-/// Adds what the member asks for beyond feature level 2, once all nodes support it.
+/// Keeps what the member asks for beyond feature level 2 only once all nodes support it.
 pub fn add_continuity(state: &State, wire: &v1::Join, mut join: JoinGroup) -> JoinGroup {
     if state.supports_continuity() {
         join.continues = wire.continues;
         join.prepares |= wire.hands_over;
+    }
+    if !state.supports_rejoins() {
+        (join.follows, join.silence_max_ms) = (None, None);
     }
     join
 }

@@ -13,7 +13,7 @@ use tenure_core::home_offset::HomeOffset;
 use tenure_model::limits::{
     ERROR_TEXT_BYTES_MAX, LABELS_MAX, NAME_BYTES_MAX, RACK_SETS_MAX, REASON_BYTES_MAX,
     REPLICA_RACKS_MAX, REQUEST_PARTITIONS_MAX, RETURNING_WITHIN_MS_MAX, SECRET_BYTES,
-    SUBSCRIPTION_TOPICS_MAX, TOPIC_PARTITIONS_MAX, TOPICS_MAX, WEIGHT_MAX,
+    SILENCE_MS_MIN, SUBSCRIPTION_TOPICS_MAX, TOPIC_PARTITIONS_MAX, TOPICS_MAX, WEIGHT_MAX,
 };
 use tenure_model::{
     Epoch, Index, LabelName, LeaseSettings, MemberEpoch, Partition, ReplicaRacks, SecretHash,
@@ -61,6 +61,11 @@ pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malfo
         rejoin: (wire.member_epoch != 0).then_some(MemberEpoch(wire.member_epoch)),
         prepares: wire.prepares,
         runs_at_once: false,
+        silence_max_ms: silence_max_ms(wire)?,
+        follows: match wire.follows.as_str() {
+            "" => None,
+            text => Some(name("join.follows", text)?),
+        },
         continues: false,
         weight: wire.weight.max(1),
         secret: secret("join.secret", &wire.secret)?,
@@ -89,6 +94,17 @@ pub(crate) fn read_label(
     wire: &v1::Label,
 ) -> Result<(LabelName, String), Malformed> {
     Ok((name(field, &wire.name)?, text(field, &wire.value, NAME_BYTES_MAX)?))
+}
+
+fn silence_max_ms(wire: &v1::Join) -> Result<Option<u64>, Malformed> {
+    match wire.silence_max_ms {
+        0 => Ok(None),
+        SILENCE_MS_MIN.. => Ok(Some(wire.silence_max_ms)),
+        short => {
+            let problem = format!("is {short}: use at least {SILENCE_MS_MIN}, or leave it out");
+            Err(Malformed::new("join.silence_max_ms", problem))
+        }
+    }
 }
 
 fn lease_lengths(wire: &v1::Join, defaults: LeaseSettings) -> Result<(u64, u64), Malformed> {

@@ -4,7 +4,7 @@
 //! offset at which they then stop is that of the record.
 
 use tenure_core::history::PastGrant;
-use tenure_core::state::PartitionState;
+use tenure_core::state::{Group, PartitionState};
 use tenure_model::{NextOffset, Timestamp};
 
 use super::diagnosis::OWNERS_LOST_TOLD_MS;
@@ -13,13 +13,17 @@ use super::diagnosis::OWNERS_LOST_TOLD_MS;
 const SUSPECT_AFTER: usize = 2;
 
 /// Whether a grant that is verified at `now` follows recently lost owners.
-pub(super) fn follows_lost_owners(partition: &PartitionState, now: Timestamp) -> bool {
-    partition.lost_owners(SUSPECT_AFTER).is_some_and(|lost| are_recent(&lost, now))
+pub(super) fn follows_lost_owners(
+    group: &Group,
+    partition: &PartitionState,
+    now: Timestamp,
+) -> bool {
+    group.lost_owners(partition, SUSPECT_AFTER).is_some_and(|lost| are_recent(&lost, now))
 }
 
 /// The offset of the record at which an owner was lost although it had been told to commit each record alone.
-pub(super) fn crashing_record(partition: &PartitionState) -> Option<NextOffset> {
-    let lost = partition.lost_owners(SUSPECT_AFTER + 2)?;
+pub(super) fn crashing_record(group: &Group, partition: &PartitionState) -> Option<NextOffset> {
+    let lost = group.lost_owners(partition, SUSPECT_AFTER + 2)?;
     let [last, told, earlier @ ..] = lost.as_slice() else { return None };
 
     // The last owner resumed where its predecessor had, so that one committed nothing.

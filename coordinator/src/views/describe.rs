@@ -68,6 +68,8 @@ fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1
         health: health(verdict).into(),
         no_progress_ms: known.longest_wait_ms(),
         dead_letters: known.dead_letters(),
+        deferrals: known.deferrals(),
+        handled_last_minute: known.handled_last_minute(),
         outbox: known.outbox(),
         deferred: known.deferred(),
         unserved_rows: known.unserved_rows(),

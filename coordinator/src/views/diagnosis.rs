@@ -21,6 +21,8 @@ use crate::naming::{partition_name, with_topic_names};
 
 mod backlog;
 mod commands;
+mod connection;
+mod deferrals;
 mod failures;
 mod former_owner;
 mod legacy;
@@ -231,7 +233,7 @@ impl Known<'_> {
 
     /// The last owners, where each of them was lost not long ago.
     fn lost_owners<'f>(&self, found: &'f PartitionState) -> Option<BTreeSet<&'f str>> {
-        let lost = found.lost_owners(OWNERS_LOST)?;
+        let lost = self.group.lost_owners(found, OWNERS_LOST)?;
         let is_recent = |grant: &&PastGrant| {
             self.state.now.0.saturating_sub(grant.ended.time.0) < OWNERS_LOST_TOLD_MS
         };
@@ -271,7 +273,7 @@ impl Known<'_> {
                     self.lift(&pause),
                     seconds(again)
                 );
-                let why = intent.reason.clone() + &suspects(found, group.settings.home);
+                let why = intent.reason.clone() + &suspects(group, found);
                 return diagnosis(Problem::Quarantined, why, next);
             }
             let why = format!("it is paused{}", self.by(&pause));
@@ -473,8 +475,9 @@ fn first_unprocessed(found: &PartitionState) -> Option<u64> {
 }
 
 /// The end of a quarantine's cause: the records that may be crashing the owners.
-fn suspects(found: &PartitionState, home: Home) -> String {
-    match (crashing_record(found).filter(|_| home == Home::Sink), first_unprocessed(found)) {
+fn suspects(group: &Group, found: &PartitionState) -> String {
+    let record = crashing_record(group, found).filter(|_| group.settings.home == Home::Sink);
+    match (record, first_unprocessed(found)) {
         (Some(offset), _) => format!(
             "; the cause is the record at offset {offset} if the members run `Service` 0.1.3 or later, and otherwise any record from there on"
         ),

@@ -14,7 +14,9 @@ pub(crate) fn would_happen(
     command: &Command,
     measured: Measured,
 ) -> Result<(Reply, Index, Vec<String>), Rejection> {
-    let found = state.group(group)?;
+    if !matches!(command, Command::FenceForgotten { .. }) {
+        state.group(group)?;
+    }
     let mut copy = state.for_dry_run(group);
     let index = Index(state.applied.0 + 1);
     let context = Context { index, time: state.time, proposed_at: state.now };
@@ -29,7 +31,8 @@ pub(crate) fn would_happen(
     let reply = if let Reply::Operated { request, group_epoch, .. } = &reply
         && is_planned_later
     {
-        let moves = planner_input::next_moves(group, found, copy.group(group)?, measured);
+        let moves =
+            planner_input::next_moves(group, state.group(group)?, copy.group(group)?, measured);
         Reply::Operated { request: request.clone(), group_epoch: *group_epoch, moves }
     } else {
         reply
@@ -42,6 +45,7 @@ pub(crate) fn would_happen(
 pub(crate) fn wanted(command: &Command) -> Option<IntentId> {
     match command {
         Command::MovePartition(wish) => Some(IntentId::Pin(wish.partition)),
+        Command::FenceForgotten { .. } => Some(IntentId::Fence),
         Command::ChangeIntent(change) if !change.lift => Some(change.id.clone()),
         _ => None,
     }

@@ -2,6 +2,7 @@
 
 use tenure_core::command::ResetOffsets;
 use tenure_core::event::OperatorAction;
+use tenure_core::intent::IntentId;
 use tenure_core::state::Operation;
 use tenure_core::{Command, State};
 use tenure_model::{OffsetTarget, Timestamp};
@@ -109,6 +110,9 @@ pub(crate) fn requested(
             with_topic_names(state, &change.group, &change.id.subject()),
             change.most.map_or_else(String::new, |most| most.to_string()),
         ),
+        Command::FenceForgotten { .. } => {
+            (OperatorAction::Fence, IntentId::Fence.subject(), String::new())
+        }
         Command::ResetOffsets(reset) => {
             (OperatorAction::ResetOffsets, reset_subject(state, reset), reset_target(reset))
         }

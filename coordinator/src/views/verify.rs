@@ -45,7 +45,7 @@ pub fn verify(
                 }),
                 fence_holds: known.is_fenced() || found.only_registers(),
                 position: found.position.as_deref().map(position_to_wire),
-                follows_lost_owners: follows_lost_owners(found, state.now),
+                follows_lost_owners: follows_lost_owners(known, found, state.now),
             },
             Err(rejection) => v1::VerifyVerdict {
                 error: Some(CallError::from(rejection).named(state, group).to_wire()),

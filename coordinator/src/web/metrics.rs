@@ -147,7 +147,7 @@ fn of_events(
 /// A fact about each group; nothing where it is not known.
 type OfGroup = (&'static str, &'static str, fn(&v1::GroupSummary) -> Option<f64>);
 
-const OF_GROUPS: [OfGroup; 17] = [
+const OF_GROUPS: [OfGroup; 19] = [
     (
         "tenure_group_healthy",
         "1 while there is evidence that all partitions make progress",
@@ -167,6 +167,16 @@ const OF_GROUPS: [OfGroup; 17] = [
     ("tenure_group_dead_letters_per_minute", "Dead letters in the last minute", |group| {
         Some(number(group.dead_letters.as_ref()?.last_minute))
     }),
+    (
+        "tenure_group_deferrals_per_minute",
+        "Records that handlers deferred in the last minute",
+        |group| Some(number(group.deferrals.as_ref()?.last_minute)),
+    ),
+    (
+        "tenure_group_handled_per_minute",
+        "Records that handlers committed in the last minute, in a group that defers",
+        |group| group.deferrals.as_ref().map(|_| number(group.handled_last_minute)),
+    ),
     ("tenure_group_outbox_oldest_seconds", "How long the oldest outbox row has waited", |group| {
         Some(seconds(group.outbox.as_ref()?.oldest_ms))
     }),

@@ -354,6 +354,8 @@ fn large_join(number: u32) -> Command {
         rejoin: None,
         prepares: false,
         runs_at_once: false,
+        silence_max_ms: None,
+        follows: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

@@ -122,6 +122,12 @@ pub const RETURNING_WITHIN_MS_MAX: u64 = 3_600_000;
 /// Shortest ttl a member may ask for, in milliseconds.
 pub const TTL_MS_MIN: u64 = 300;
 
+/// The shortest silence after which a member may ask to be replaced, in milliseconds.
+pub const SILENCE_MS_MIN: u64 = 2_000;
+
+/// The number of heartbeats that such a member sends within its longest silence.
+pub const HEARTBEATS_PER_SILENCE: u32 = 6;
+
 /// Default number of watches that one node serves.
 #[deprecated = "the node setting `limits.watches_max` decides"]
 pub const WATCHES_MAX: usize = 1_000;

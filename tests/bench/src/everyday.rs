@@ -1,4 +1,4 @@
-//! How long a partition of a default service pauses in a deployment, after a kill and without coordinators.
+//! How long a partition of a default service pauses in a deployment, after a kill or a suspension, and without coordinators.
 
 mod group;
 mod workers;
@@ -12,7 +12,7 @@ use super::{BenchError, Bound, Measured, Options, Scenario, median, nodes};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "everyday",
-    about: "the longest gap of a partition in a deployment, a kill and a coordinator outage",
+    about: "the longest gap of a partition in a deployment, a kill, a suspension and a coordinator outage",
     run,
 };
 
@@ -27,8 +27,12 @@ const UNDISTURBED: Duration = Duration::from_secs(10);
 const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// The figures that have a bound, for the worse of the two services.
-const BOUNDS: [(&str, f64); 3] =
-    [("deploy_extra_ms", 100.0), ("kill_gap_ms", 600.0), ("outage_extra_ms", 300.0)];
+const BOUNDS: [(&str, f64); 4] = [
+    ("deploy_extra_ms", 100.0),
+    ("kill_gap_ms", 600.0),
+    ("suspend_gap_ms", 4_000.0),
+    ("outage_extra_ms", 300.0),
+];
 
 type Figures = Vec<(&'static str, f64)>;
 
@@ -116,6 +120,9 @@ fn measure(
     }
 
     figures.push(("kill_gap_ms", group.gap_ms(Group::kill_oldest)?));
+    group.add_member(servers)?;
+    sleep(AFTERMATH);
+    figures.push(("suspend_gap_ms", group.gap_ms(Group::suspend_oldest)?));
     figures.push(("repeated_records", group.finish()?));
     Ok(figures)
 }

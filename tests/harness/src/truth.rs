@@ -1,7 +1,8 @@
-//! Checks that Tenure never calls a group healthy while its records wait.
+//! Checks that Tenure never calls a group healthy while its records wait, and that its lags and trends are true.
 //!
 //! The auditor reads the end offsets from Kafka and the committed offsets from the home, on connections of its own.
 
+mod lag;
 mod views;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use rusqlite::{Connection, OpenFlags};
 use serde_json::Value;
 use tokio_postgres::NoTls;
 
+use self::lag::{History, Position};
 use crate::cluster::Cluster;
 use crate::cluster::block_on;
 use crate::pipeline::eventually;
@@ -76,6 +78,8 @@ pub struct Auditor {
 struct Findings {
     has_seen_waiting: bool,
     has_judged: bool,
+    /// The number of samples in which a lag above zero was compared with the truth.
+    lag_count: usize,
     violations: Vec<String>,
 }
 
@@ -99,6 +103,14 @@ impl Auditor {
     #[track_caller]
     pub fn until_judged(&self) {
         eventually(|| self.findings(), |findings| findings.has_judged).require_truth();
+    }
+
+    /// Waits until `count` lags above zero have been compared with the truth, and requires that all were right.
+    #[track_caller]
+    pub fn until_lags_judged(&self, count: usize) {
+        let is_done =
+            |findings: &Findings| findings.lag_count >= count || !findings.violations.is_empty();
+        eventually(|| self.findings(), is_done).require_truth();
     }
 
     fn findings(&self) -> Findings {
@@ -145,9 +157,32 @@ fn run(subject: &Subject, delay: Duration, stopped: &Receiver<()>, findings: &Mu
     };
     let (mut ends, mut waits) =
         (Ends::new(&subject.bootstrap), BTreeMap::<Key, (i64, Instant)>::new());
+    let mut histories = BTreeMap::<&String, History>::new();
     while pause(INTERVAL) {
-        let Some(offsets) = committed(subject) else { continue };
-        ends.refresh(offsets.keys());
+        let Some(offsets) = committed(subject) else {
+            histories.clear();
+            continue;
+        };
+        let fresh = ends.refresh(offsets.keys());
+
+        for group in &subject.groups {
+            let own = offsets.iter().filter(|(key, _)| key.0 == *group);
+            let positions = own.filter_map(|((_, topic, index), committed)| {
+                let partition = (topic.clone(), *index);
+                let end = *fresh.get(&partition)?;
+                Some((partition, Position { committed: *committed, end }))
+            });
+
+            let history = histories.entry(group).or_default();
+            let judged =
+                history.add(positions.collect(), || views::describe(&subject.coordinators, group));
+            update(&|findings| {
+                findings.lag_count += usize::from(judged.has_lag);
+                findings
+                    .violations
+                    .extend(judged.violations.iter().map(|what| format!("{group}: {what}")));
+            });
+        }
 
         waits.retain(|key, (offset, _)| offsets.get(key) == Some(offset));
         for (key, offset) in offsets.into_iter().filter(|(key, offset)| ends.of(key) > *offset) {
@@ -258,22 +293,26 @@ impl Ends {
         Self { client: config.create().expect("the settings are valid"), known: BTreeMap::new() }
     }
 
-    fn refresh<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
+    /// Returns the ends that Kafka has just reported.
+    fn refresh<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) -> BTreeMap<(String, i32), i64> {
+        let mut fresh = BTreeMap::new();
         let wanted = BTreeMap::from_iter(
             keys.map(|(_, topic, index)| ((topic.clone(), *index), Offset::End)),
         );
         if wanted.is_empty() {
-            return;
+            return fresh;
         }
 
         let list = TopicPartitionList::from_topic_map(&wanted.into_iter().collect())
             .expect("the offsets are valid");
-        let Ok(found) = self.client.offsets_for_times(list, CALL_TIMEOUT) else { return };
+        let Ok(found) = self.client.offsets_for_times(list, CALL_TIMEOUT) else { return fresh };
         for end in found.elements() {
             if let (Ok(()), Offset::Offset(offset)) = (end.error(), end.offset()) {
-                self.known.insert((end.topic().to_owned(), end.partition()), offset);
+                fresh.insert((end.topic().to_owned(), end.partition()), offset);
             }
         }
+        self.known.extend(fresh.clone());
+        fresh
     }
 
     fn of(&self, (_, topic, index): &Key) -> i64 {

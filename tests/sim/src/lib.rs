@@ -17,6 +17,7 @@ pub mod clock;
 pub mod control;
 pub mod event;
 pub mod faults;
+pub mod incident;
 pub mod inputs;
 pub mod invariants;
 pub mod log;

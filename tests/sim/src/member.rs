@@ -28,6 +28,9 @@ use super::world::{Event, LEASE, NODE_COUNT, World};
 /// Longer than a run.
 const CONTINUE_FOR: Duration = Duration::from_secs(3_600);
 
+/// Every second continuing member asks to be replaced after this long.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
 /// One grant.
 pub type GrantKey = (Partition, Epoch);
 
@@ -209,6 +212,7 @@ impl World {
             rejoin: true,
             prepares: self.plan.is_warm,
             continue_for: if continues { CONTINUE_FOR } else { Duration::ZERO },
+            silence_max: if member.is_multiple_of(2) { SILENCE_MAX } else { Duration::ZERO },
             hands_over,
             weight: 1,
             labels: self.labels(),

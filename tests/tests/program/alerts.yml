@@ -125,6 +125,16 @@ tests:
       - *silent
       - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureDeadLetterFlood"}', value: 1}, {labels: '{alertname="TenureDeadLetters"}', value: 1}]}
 
+  - name: deferrals, at first of each record once and then of all
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_deferrals_per_minute{group="billing"}', values: 1200x60}
+      - {series: 'tenure_group_handled_per_minute{group="billing"}', values: 1200x30 0x30}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureDeferralFlood"}', value: 1}]}
+
   - name: overdue outbox rows
     interval: 1m
     input_series:

@@ -179,6 +179,9 @@ fn what(event: &Event) -> Option<String> {
         | Event::MemberHeard { .. }
         | Event::MemberDrained { .. }
         | Event::MemberStopping { .. }
+        | Event::GroupConfigured { .. }
+        | Event::LossRecorded { .. }
+        | Event::LossWithdrawn { .. }
         | Event::IntentLifted { .. }
         | Event::PartitionBackedOff { .. }
         | Event::BackoffEnded { .. }
@@ -279,6 +282,8 @@ impl Driver {
             rejoin: None,
             prepares: false,
             runs_at_once: false,
+            silence_max_ms: None,
+            follows: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),

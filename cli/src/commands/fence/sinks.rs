@@ -6,6 +6,7 @@ use tenure_proto::v1;
 use tenure_sdk::grant::Resource;
 
 use super::FenceArgs;
+use super::forgotten::is_forgotten;
 use crate::error::Failure;
 use crate::input::address::Ways;
 use crate::sinks::{Database, SinkUrl};
@@ -87,7 +88,8 @@ fn addresses(
     let settings = group.summary.as_ref().and_then(|summary| summary.settings.as_ref());
     let named = settings.map(|settings| &settings.sinks[..]).unwrap_or_default();
     let named: Vec<&str> = named.iter().map(|sink| sink.name.as_str()).collect();
-    if found.len() == named.len() && named.iter().all(|name| found.contains_key(*name)) {
+    let has_all = found.len() == named.len() && named.iter().all(|name| found.contains_key(*name));
+    if has_all || is_forgotten(group) {
         return Ok(Some(found));
     }
     let group = &args.group;

@@ -21,11 +21,12 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 type Setter = fn(&mut Settings, &str) -> Result<()>;
 
-/// Builds the table from rows of the form `NAME => field = value`.
+/// Builds the table from rows of the form `NAME => field = value`, which may go on with `; flag` for a field that notes it.
 macro_rules! variables {
-    (|$text:ident| $($name:literal => $($field:ident).+ = $value:expr,)*) => {
+    (|$text:ident| $($name:literal => $($field:ident).+ = $value:expr $(; $flag:ident)?,)*) => {
         &[$(($name, |settings, $text| {
             settings.$($field).+ = $value;
+            $(settings.$flag = true;)?
             Ok(())
         }),)*]
     };
@@ -39,7 +40,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_INSTANCE_ID" => instance_id = Some(text.parse()?),
     "TENURE_LABELS" => labels = text.split(',').map(label).collect::<Result<_>>()?,
     "TENURE_HTTP_LISTEN" => http_listen = Some(listen_address(text)?),
-    "TENURE_LEASE_TTL" => lease = LeaseSettings::for_ttl(duration(text)?.as_millis().try_into()?).validate()?,
+    "TENURE_LEASE_TTL" => lease = LeaseSettings::for_ttl(duration(text)?.as_millis().try_into()?).validate()?; has_lease_ttl,
     "TENURE_LEASE_CHECK" => lease_check = if switch(text)? { LeaseCheck::On } else { LeaseCheck::Off },
     "TENURE_RESET_POLICY" => reset_policy = reset_policy(text)?,
     "TENURE_SUCCEEDS" => succeeds = Some(text.into()),

@@ -1,9 +1,11 @@
 //! The table of deferred records. Times are the database's, so the clocks of the processes do not matter.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tenure_sdk::Limits;
+use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, PartitionIndex, TopicName};
 use tenure_sdk::sink::rows::Columns;
 use tenure_sdk::source::Record;
@@ -185,17 +187,33 @@ impl DeferredTable {
     }
 
     /// Returns the columns that [`backlog`](crate::worker::backlog) reports.
-    pub(crate) fn select_backlog(&self) -> String {
+    ///
+    /// Rows count as refused only in the partitions of `owned`, and as overdue only in those of `settled`.
+    pub(crate) fn select_backlog(&self, owned: &[Grant], settled: &[Grant]) -> String {
+        let (owned, settled) = (is_in(owned), is_in(settled));
         let (now, rows) =
             (self.now_ms(), format!("FROM {TABLE} WHERE group_name = {}", self.rows.group));
         format!(
-            "SELECT count(*), count(CASE WHEN has_failed THEN 1 END), \
-             count(CASE WHEN NOT has_failed AND due_ms < {now} - {OVERDUE_MS} THEN 1 END), {now} - min(due_ms), \
-             max(CASE WHEN has_failed THEN reason END) {rows}"
+            "SELECT count(*), count(CASE WHEN has_failed AND {owned} THEN 1 END), \
+             count(CASE WHEN NOT has_failed AND {settled} AND due_ms < {now} - {OVERDUE_MS} THEN 1 END), {now} - min(due_ms), \
+             max(CASE WHEN has_failed AND {owned} THEN reason END) {rows}"
         )
     }
 
     const fn now_ms(&self) -> &'static str {
         self.rows.dialect.now_ms()
     }
+}
+
+/// The condition that a row belongs to the partition of one of `grants`.
+fn is_in(grants: &[Grant]) -> String {
+    let mut topics = BTreeMap::<&TopicName, Vec<String>>::new();
+    for grant in grants {
+        topics.entry(&grant.topic).or_default().push(grant.partition.index.to_string());
+    }
+
+    let terms = topics.iter().map(|(topic, indexes)| {
+        format!(" OR topic = '{topic}' AND partition_index IN ({})", indexes.join(", "))
+    });
+    format!("(1 = 0{})", terms.collect::<String>())
 }

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use tenure_sdk::report::{Reporter, RowQueue};
+use tenure_sdk::consumer::Inspector;
+use tenure_sdk::report::RowQueue;
 use tenure_sdk::sink::SinkError;
 use tenure_sdk::sink::rows::Rows;
 use tokio::time::{Instant, sleep};
 
 use crate::home::{Home, Transaction};
 use crate::relay::Driver;
+use crate::stored::OVERDUE_MS;
 use crate::worker::Worker;
 
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -21,20 +23,21 @@ const SHARE: u32 = 50;
 const SCAN_SHARE: u32 = 200;
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
-/// Never returns. Every process of a group reports the same rows.
+/// Never returns. Every process of a group counts the same pending rows.
 pub(crate) async fn monitor<X: Transaction>(
     worker: &Worker<X>,
     relays: &[Driver],
-    reporter: &Reporter,
+    inspector: &Inspector,
 ) {
+    let reporter = &worker.monitor.reporter;
     loop {
         let started = Instant::now();
         // The partitions report an outage themselves.
         if let Ok(rows) = measure_outbox(worker, relays).await {
             reporter.set_outbox(rows.as_ref());
         }
-        if let Ok(rows) = measure_deferred(worker).await {
-            reporter.set_deferred(rows.as_ref());
+        if let Ok(rows) = measure_deferred(worker, inspector).await {
+            reporter.set_own_deferred(rows.as_ref());
         }
         sleep((started.elapsed() * SHARE).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
     }
@@ -84,11 +87,18 @@ async fn measure_outbox<X: Transaction>(
 
 async fn measure_deferred<X: Transaction>(
     worker: &Worker<X>,
+    inspector: &Inspector,
 ) -> Result<Option<RowQueue>, SinkError> {
     let Some(deferred) = worker.deferred.as_ref().filter(|deferred| deferred.is_usable()) else {
         return Ok(None);
     };
-    let mut rows = decode(&worker.home.query(&deferred.table.select_backlog()).await?);
+
+    // A partition that was paused has had no time for its due rows yet.
+    let owned = inspector.grants_held_for(Duration::ZERO);
+    let settled = inspector.grants_held_for(Duration::from_millis(OVERDUE_MS.into()));
+    let query = deferred.table.select_backlog(&owned, &settled);
+
+    let mut rows = decode(&worker.home.query(&query).await?);
     rows.last_error = worker.monitor.reported(&rows.last_error).unwrap_or_default().to_owned();
     Ok(Some(rows))
 }

@@ -88,6 +88,10 @@ impl Monitor {
         self.reporter.dead_letter(&record.topic, record.partition.index, record.offset, reason);
     }
 
+    pub(super) fn deferral(&self, reason: &str) {
+        self.reporter.deferral(self.reported(reason).unwrap_or_default());
+    }
+
     /// A rejection's reason may quote its record, so a service can keep it from the coordinator.
     pub(crate) fn reported<'r>(&self, reason: &'r str) -> Option<&'r str> {
         self.reports_reasons.then_some(reason)

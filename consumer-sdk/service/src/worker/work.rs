@@ -91,6 +91,8 @@ impl<X: Transaction> Owner<'_, X> {
     pub(super) async fn after_commit(&mut self, items: &[Item]) {
         self.worker.outbox.wake();
         self.worker.monitor.skips.note(&self.grant.topic, items);
+        let handled = items.iter().filter(|item| matches!(item, Item::Accepted(_))).count();
+        self.worker.monitor.reporter.handled(handled as u64);
 
         let mut counts = [
             ("tenure_consumer_dead_letters_total", 0),
@@ -121,6 +123,7 @@ impl<X: Transaction> Owner<'_, X> {
                 }
                 Fate::Deferred(delay, reason) => {
                     tracing::debug!(%topic, %partition, %offset, ?delay, reason, "record was deferred");
+                    self.worker.monitor.deferral(reason);
                     counts[1].1 += 1;
                 }
                 Fate::Skipped | Fate::Unselected(_) => counts[2].1 += 1,

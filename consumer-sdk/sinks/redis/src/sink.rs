@@ -1,10 +1,11 @@
 //! The sink: connects and registers grants.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{IntoConnectionInfo, ScriptInvocation, Value};
-use tenure_model::NextOffset;
+use tenure_model::{GroupId, NextOffset};
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{
     Enforcement, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Login, SinkError,
@@ -146,6 +147,34 @@ impl RedisSink {
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> RedisWriter {
         FenceWriter::beside(self, grant)
+    }
+
+    /// The resources of `group` that have a fence. This scans all keys of the database.
+    ///
+    /// # Errors
+    ///
+    /// Any [`SinkError`], also if the user may not run `SCAN`.
+    pub async fn resources(&self, group: &GroupId) -> Result<BTreeSet<Resource>, SinkError> {
+        let (link, suffix) = (&self.shared.link, format!("}}:{}", self.shared.settings.fence));
+        let resource = |key: &[u8]| {
+            let name = str::from_utf8(key).ok()?.strip_prefix('{')?.strip_suffix(&suffix)?;
+            Resource::named(name).ok()
+        };
+
+        let mut lent = link.lend().await?;
+        let (mut found, mut cursor) = (BTreeSet::new(), 0_u64);
+        loop {
+            let mut scan = redis::cmd("SCAN");
+            scan.arg(cursor).arg("MATCH").arg(format!("{{{group}/*")).arg("COUNT").arg(10_000);
+            let (next, keys): (u64, Vec<Vec<u8>>) =
+                link.command(&mut lent, &scan).await.map_err(classify)?;
+            found.extend(keys.iter().filter_map(|key| resource(key)));
+
+            if next == 0 {
+                return Ok(found);
+            }
+            cursor = next;
+        }
     }
 
     /// Looks at the server once. INFO has the policy too, and unlike CONFIG it is rarely forbidden.

@@ -349,6 +349,7 @@ impl Machine {
             Act::SetupError { error } => self.reports.set_setup_error(error),
             Act::Work(report) => self.reports.work = Some(*report),
             Act::RefusedWrite { partition, epoch, seen_epoch } => {
+                self.was_refused = true;
                 self.reports.add_refused_write(partition, epoch, seen_epoch)
             }
             Act::Stopping => {

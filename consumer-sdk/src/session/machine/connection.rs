@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tenure_model::limits::HEARTBEATS_PER_SILENCE;
 use tenure_model::{ErrorCode, Index, LeaseSettings, MemberEpoch, RetryClass, Tick, TopicName};
 use tenure_proto::convert::{Malformed, group_settings_to_wire};
 use tenure_proto::v1;
 
 use super::grants::Named;
-use super::{Machine, Output};
+use super::{Machine, Output, Settings};
 use crate::session::nodes::Nodes;
 use crate::session::wire;
 
@@ -33,6 +34,9 @@ const HEARTBEATS_MAX: usize = 64;
 /// The feature level from which a member may continue and hand over.
 const CONTINUITY_LEVEL: u32 = 3;
 
+/// The feature level from which a member may be replaced before its lease expires.
+const SILENCE_LEVEL: u32 = 4;
+
 /// State of the connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Connection {
@@ -52,9 +56,11 @@ pub(super) enum Connection {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Live {
     sequence: u64,
+    /// The time between heartbeats. It is below the lease's interval for a member that is replaced early.
+    interval: Duration,
     /// Heartbeats without an answer.
     sent: BTreeMap<u64, Sent>,
-    last_sent: Tick,
+    heartbeat_due: Tick,
     last_answered: Tick,
     /// The node has answered without a list: it knows the short form of heartbeats.
     knows_as_listed: bool,
@@ -68,10 +74,6 @@ struct Sent {
 }
 
 impl Live {
-    fn heartbeat_due(&self, lengths: &LeaseSettings) -> Tick {
-        self.last_sent.after(lengths.heartbeat_interval())
-    }
-
     /// When the stream is taken for dead: 1.5 intervals after the last answer, but never sooner than half an interval
     /// after the question, or a process that slept would give a good stream up.
     fn dead_at(&self, lengths: &LeaseSettings) -> Option<Tick> {
@@ -100,7 +102,7 @@ impl Connection {
                 Some(*until)
             }
             Self::Live(live) => {
-                let due = live.heartbeat_due(lengths);
+                let due = live.heartbeat_due;
                 Some(live.dead_at(lengths).map_or(due, |dead| dead.min(due)))
             }
             Self::Closed => None,
@@ -173,6 +175,13 @@ impl Addresses {
     }
 }
 
+fn heartbeat_interval(lengths: &LeaseSettings, silence_max_ms: u64) -> Duration {
+    match Duration::from_millis(silence_max_ms) / HEARTBEATS_PER_SILENCE {
+        Duration::ZERO => lengths.heartbeat_interval(),
+        asked => asked.min(lengths.heartbeat_interval()),
+    }
+}
+
 fn usual_wait(lengths: &LeaseSettings) -> Duration {
     (lengths.heartbeat_interval() / 2 * 3).clamp(JOIN_WAIT.0, JOIN_WAIT.1)
 }
@@ -215,7 +224,7 @@ impl Machine {
             out.push(Output::Connect { address });
         }
         let due = match &self.connection {
-            Connection::Live(live) => now >= live.heartbeat_due(&self.lengths),
+            Connection::Live(live) => now >= live.heartbeat_due,
             Connection::Waiting { .. }
             | Connection::Connecting { .. }
             | Connection::Joining { .. }
@@ -241,13 +250,27 @@ impl Machine {
 
     /// Repeats, once, a join of which the coordinator ignored a part because the cluster had not been upgraded yet.
     fn follow_level(&mut self, level: u32, now: Tick, out: &mut Vec<Output>) {
-        let (settings, agreed) = (&self.settings, &mut self.agreed);
-        let was_ignored = (!settings.continue_for.is_zero() && !agreed.may_continue)
-            || (settings.hands_over && !agreed.may_hand_over);
-        if was_ignored && level >= CONTINUITY_LEVEL && !agreed.has_asked_again && !self.leaving {
-            agreed.has_asked_again = true;
+        let (settings, agreed) = (&self.settings, self.agreed);
+        let requests = [
+            (!settings.continue_for.is_zero() && !agreed.may_continue, CONTINUITY_LEVEL),
+            (settings.hands_over && !agreed.may_hand_over, CONTINUITY_LEVEL),
+            (self.silence_max_ms() > 0 && !agreed.is_replaced_early, SILENCE_LEVEL),
+        ];
+        let is_possible_now = requests.into_iter().any(|(was_ignored, needed)| {
+            was_ignored && agreed.asked_at_level < needed && needed <= level
+        });
+
+        if is_possible_now && !self.leaving {
+            self.agreed.asked_at_level = level;
             self.join_again(now, out);
         }
+    }
+
+    /// The silence after which the member asks to be replaced; 0 if that would have no effect.
+    fn silence_max_ms(&self) -> u64 {
+        let Settings { silence_max, continue_for, lease, .. } = &self.settings;
+        let has_effect = !continue_for.is_zero() && *silence_max < lease.ttl();
+        u64::try_from(silence_max.as_millis()).ok().filter(|_| has_effect).unwrap_or(0)
     }
 
     fn join_again(&mut self, now: Tick, out: &mut Vec<Output>) {
@@ -262,7 +285,7 @@ impl Machine {
     pub(super) fn heartbeat(&mut self, now: Tick, out: &mut Vec<Output>) {
         let Connection::Live(live) = &mut self.connection else { return };
         live.sequence += 1;
-        live.last_sent = now;
+        live.heartbeat_due = now.after(live.interval);
         live.sent.insert(live.sequence, Sent { at: now, named: self.grants.named() });
         if live.sent.len() > HEARTBEATS_MAX {
             live.sent.pop_first();
@@ -331,6 +354,8 @@ impl Machine {
             secret: self.settings.secret.to_bytes(),
             continues: !self.settings.continue_for.is_zero(),
             hands_over: self.settings.hands_over,
+            follows: self.follows.as_ref().map_or_else(String::new, ToString::to_string),
+            silence_max_ms: self.silence_max_ms(),
         };
         out.push(Output::Send(v1::SessionUp { up: Some(v1::session_up::Up::Join(join)) }));
     }
@@ -404,16 +429,22 @@ impl Machine {
         self.lengths = lengths;
         self.agreed.may_continue = joined.may_continue && !self.settings.continue_for.is_zero();
         self.agreed.may_hand_over = joined.may_hand_over && self.settings.hands_over;
+        self.agreed.is_replaced_early = joined.silence_max_ms > 0;
         self.addresses.redirects = 0;
         self.addresses.nodes.heard();
         if !joined.node_address.is_empty() {
             self.addresses.joined_at = Some(joined.node_address.clone());
             out.push(Output::LeaderFound { address: joined.node_address });
         }
+
+        // Only an answer resets the back-off, and a connection that follows a broken one may not last for an interval.
+        let interval = heartbeat_interval(&lengths, joined.silence_max_ms);
+        let heartbeat_due = if self.backoff.is_fresh() || self.leaving { sent.after(interval) } else { now };
         self.connection = Connection::Live(Live {
             sequence: 0,
+            interval,
             sent: BTreeMap::new(),
-            last_sent: sent,
+            heartbeat_due,
             last_answered: now,
             knows_as_listed: false,
         });

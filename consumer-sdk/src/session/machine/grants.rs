@@ -136,6 +136,10 @@ impl Grants {
         Some(Tick(ends_at.0.saturating_sub(u64::try_from(ahead).unwrap_or(u64::MAX))))
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+
     pub(super) fn holds(&self, partition: Partition, epoch: Epoch) -> bool {
         self.held.get(&partition).is_some_and(|held| held.epoch == epoch)
     }
@@ -556,6 +560,7 @@ impl Machine {
         let end = lease_end(sent, self.lengths.ttl(), &self.lengths);
         let end = self.grants.lease_ends_at.map_or(end, |known| known.max(end));
         self.grants.lease_ends_at = Some(end);
+        self.was_refused = false;
         out.push(Output::LeaseEnds { at: Some(end) });
     }
 

@@ -46,6 +46,7 @@ pub(super) fn settings(seed: u64) -> Settings {
         rejoin: true,
         prepares: true,
         continue_for: std::time::Duration::ZERO,
+        silence_max: std::time::Duration::ZERO,
         hands_over: false,
         weight: 1,
         labels: std::collections::BTreeMap::new(),
@@ -75,6 +76,7 @@ pub(super) fn joined(member_epoch: u64, assignment: v1::Assignment) -> Input {
             // Both count only for a member that has asked.
             may_continue: true,
             may_hand_over: true,
+            silence_max_ms: 0,
         })),
     })
 }

@@ -22,18 +22,25 @@ impl State {
         if join.continues {
             self.require(Rule::Continuity)?;
         }
+        if join.follows.is_some() || join.silence_max_ms.is_some() {
+            self.require(Rule::Rejoins)?;
+        }
         let existing = self.groups.get(&join.group).map(AsRef::as_ref);
         let mut draft = Draft::default();
+        let settings = || {
+            let valid = join.settings.clone().validate();
+            valid.map_err(|error| Rejection::Invalid { what: error.to_string() })
+        };
         match existing {
+            Some(group) if self.awaits_settings(group) => {
+                let (group, settings) = (join.group.clone(), settings()?);
+                draft.push(Event::GroupConfigured { group, settings });
+            }
             Some(group) => check_settings(join, &group.settings)?,
             None => {
                 check_limit("groups", self.groups.len() + 1, GROUPS_MAX)?;
-                let settings = join
-                    .settings
-                    .clone()
-                    .validate()
-                    .map_err(|error| Rejection::Invalid { what: error.to_string() })?;
-                draft.push(Event::GroupCreated { group: join.group.clone(), settings });
+                let (group, settings) = (join.group.clone(), settings()?);
+                draft.push(Event::GroupCreated { group, settings });
             }
         }
         let gone =
@@ -45,7 +52,12 @@ impl State {
             Some(member) if member.absence.is_some() => return Err(gone()),
             Some(member) => rejoin(join, member, &mut draft)?,
             None if join.rejoin.is_some() => return Err(gone()),
-            None => first_join(context, join, existing, &mut draft)?,
+            None => {
+                if let Some(group) = existing {
+                    self.withdraw_loss(join, group, &mut draft);
+                }
+                first_join(context, join, existing, &mut draft)?
+            }
         };
         self.check_quotas(&draft)?;
         let reports = self.identify_topics(&join.group, &join.member, &join.report, &mut draft);
@@ -178,9 +190,7 @@ impl State {
             let (group, member) = self.silent_too_long(named)?;
             let all = member.owned.iter();
             free_all((&named.group, group), &named.member, all, FreeCause::Expired, draft);
-            self.quarantine(named, (group, member), draft);
-            let (group, member) = (named.group.clone(), named.member.clone());
-            draft.push(Event::MemberExpired { group, member });
+            self.lose_member(named, (group, member), draft);
             draft.replan(&named.group);
             Ok(())
         })
@@ -415,6 +425,7 @@ fn check_settings(join: &JoinGroup, existing: &GroupSettings) -> Verdict {
 
 fn record_of(join: &JoinGroup, member_epoch: MemberEpoch) -> MemberJoined {
     let topics: BTreeSet<TopicName> = join.topics.iter().cloned().collect();
+    let continues = join.continues && fences_everything(&join.settings);
     MemberJoined {
         group: join.group.clone(),
         member: join.member.clone(),
@@ -430,7 +441,8 @@ fn record_of(join: &JoinGroup, member_epoch: MemberEpoch) -> MemberJoined {
         weight: join.weight,
         secret: join.secret,
         labels: join.labels.clone(),
-        continues: join.continues && fences_everything(&join.settings),
+        continues,
+        silence_max_ms: join.silence_max_ms.filter(|ms| continues && *ms < join.ttl_ms),
     }
 }
 
@@ -508,6 +520,7 @@ fn rejoin(join: &JoinGroup, member: &Member, draft: &mut Draft) -> Result<Member
         || record.client != member.client
         || record.prepares != member.prepares
         || record.continues != member.continues
+        || record.silence_max_ms != member.silence_max_ms
         || record.runs_at_once != member.runs_at_once;
     if plans_differ || rest_differs {
         draft.push(Event::MemberUpdated(Box::new(record.clone())));

@@ -4,7 +4,9 @@ mod bisection;
 mod cluster;
 mod deletion;
 mod faults;
+mod forgotten;
 mod intents;
+mod losses;
 pub(crate) mod membership;
 mod offsets;
 mod operator;
@@ -75,6 +77,7 @@ impl State {
             Command::RecordObservations { observations } => self.record_observations(observations),
             Command::RetryPartitions(retry) => self.retry_partitions(retry),
             Command::AnnounceStop { group, member } => self.announce_stop(group, member),
+            Command::FenceForgotten { operator, group } => self.fence_forgotten(operator, group),
             Command::IdentifyCluster { id } => self.identify_cluster(*id),
             Command::RaiseFeatureLevel { level } => self.raise_feature_level(*level),
             // What they are about is outside of the state: the replica's driver of this machine looks at them.

@@ -15,6 +15,7 @@ use crate::event::FreeCause;
 use crate::history::PastGrant;
 use crate::intent::{Intent, IntentId, Scope};
 use crate::level::Rule;
+use crate::loss::Ended;
 use crate::state::{Group, Member, PartitionState};
 
 /// How often a quarantine doubles before it lasts `quarantine_ms`.
@@ -37,12 +38,15 @@ impl State {
             return;
         }
 
-        let ended: Vec<&MemberId> = group.tombstones.iter().rev().take(before).collect();
-        let suspects = member.owned.iter().copied().filter(|partition| {
+        let ended: Vec<Ended<'_>> = group.ended_processes().take(before).collect();
+        if ended.len() < before {
+            return;
+        }
+        let mut suspects = self.lost_with(&last.member, (group, member));
+        suspects.retain(|partition| {
             let state = group.partitions.get(partition);
-            ended.len() == before && state.is_some_and(|state| self.has_ended(state, &ended))
+            state.is_some_and(|state| self.has_ended(group, state, &ended))
         });
-        let mut suspects: BTreeSet<Partition> = suspects.collect();
         let bisects = self.follows(Rule::Bisection);
         if bisects {
             suspects.retain(|suspect| is_paused_by_itself(group, *suspect));
@@ -57,7 +61,7 @@ impl State {
             let last_name = &last.member;
             let reason =
                 format!("the last {owners} members that were lost all had it, {last_name} last");
-            let duration_ms = self.quarantine_ms(&group.partitions[&suspect], before);
+            let duration_ms = self.quarantine_ms(group, &group.partitions[&suspect], before);
             self.pause_suspect((&last.group, group), suspect, reason, duration_ms, draft);
         }
     }
@@ -78,10 +82,33 @@ impl State {
         draft.replan(id);
     }
 
-    /// Whether the owners of a partition before the present one were these, the last one first, and all were lost with it not
-    /// long ago.
-    fn has_ended(&self, state: &PartitionState, members: &[&MemberId]) -> bool {
-        let Some(lost) = state.lost_owners(members.len()) else { return false };
+    /// The partitions that a process is lost with, including those that it lost just before its rejoin.
+    fn lost_with(
+        &self,
+        name: &MemberId,
+        (group, member): (&Group, &Member),
+    ) -> BTreeSet<Partition> {
+        let mut partitions: BTreeSet<Partition> = member.owned.iter().copied().collect();
+        if let Some(member) = self.recent_predecessor(name, (group, member)) {
+            let earlier = Ended { member, predecessor: None };
+            let lost =
+                group.partitions.iter().filter(|(_, state)| earlier.grant_of(state).is_some());
+            partitions.extend(lost.map(|(partition, _)| *partition));
+        }
+        partitions
+    }
+
+    /// Whether all of `processes` were lost with a partition, in a row and not long ago.
+    fn has_ended(&self, group: &Group, state: &PartitionState, processes: &[Ended<'_>]) -> bool {
+        let lost: Option<Vec<&PastGrant>> = if self.supports_rejoins() {
+            processes.iter().map(|process| process.grant_of(state)).collect()
+        } else {
+            let names = || processes.iter().map(|process| process.member);
+            let lost = group.lost_owners(state, processes.len());
+            lost.filter(|lost| lost.iter().map(|grant| &grant.member).eq(names()))
+        };
+        let Some(lost) = lost else { return false };
+
         let first = lost.last().map_or(state.granted, |grant| grant.granted);
         let elapsed_ms = if self.follows(Rule::GrowingQuarantine) {
             // Time in quarantine does not count.
@@ -90,12 +117,11 @@ impl State {
         } else {
             self.now.0.saturating_sub(first.time.0)
         };
-        lost.iter().map(|grant| &grant.member).eq(members.iter().copied())
-            && elapsed_ms <= self.settings.quarantine_window_ms
+        elapsed_ms <= self.settings.quarantine_window_ms
     }
 
     /// The duration of a quarantine. The first one follows `threshold` lost owners before the present one.
-    fn quarantine_ms(&self, state: &PartitionState, threshold: usize) -> u64 {
+    fn quarantine_ms(&self, group: &Group, state: &PartitionState, threshold: usize) -> u64 {
         if !self.follows(Rule::GrowingQuarantine) {
             return self.settings.quarantine_ms;
         }
@@ -105,6 +131,7 @@ impl State {
             grant.cause == FreeCause::Expired
                 && duration_ms(grant) <= self.settings.quarantine_window_ms
         });
+        let lost = lost.filter(|grant| !group.has_survived(&grant.member));
         self.doubled_quarantine_ms(lost.count().saturating_sub(threshold))
     }
 

@@ -13,6 +13,7 @@ mod history;
 mod home_offsets;
 mod intents;
 mod legacy;
+mod losses;
 mod membership;
 mod offsets;
 mod operator;
@@ -583,6 +584,8 @@ fn join(name: &str, words: &[&str]) -> JoinGroup {
         rejoin: None,
         prepares: false,
         runs_at_once: false,
+        silence_max_ms: None,
+        follows: None,
         continues: false,
         weight: 1,
         secret: SecretHash::default(),
@@ -619,6 +622,8 @@ fn join(name: &str, words: &[&str]) -> JoinGroup {
             "weight" => join.weight = value.parse().unwrap(),
             "prepares" => join.prepares = value == "yes",
             "continues" => join.continues = value == "yes",
+            "follows" => join.follows = Some(member(value)),
+            "silence" => join.silence_max_ms = Some(value.parse().unwrap()),
             "runs" => join.runs_at_once = value == "at-once",
             "sees" => join.report.push(report(value)),
             word => panic!("no such part of a join: {word}"),

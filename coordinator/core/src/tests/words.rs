@@ -52,6 +52,9 @@ fn describe_event(event: &Event) -> String {
             format!("{member} absent for {returning_within_ms}ms")
         }
         Event::MemberReplaced { from, to, .. } => format!("{to} takes the place of {from}"),
+        Event::GroupConfigured { group, .. } => format!("group {group} configured"),
+        Event::LossRecorded { member, .. } => format!("{member} lost"),
+        Event::LossWithdrawn { member, .. } => format!("{member} survived"),
         Event::MemberHeard { member, .. } => format!("{member} heard"),
         Event::MemberStopping { member, .. } => format!("stopping {member}"),
         Event::MemberDrained { member, draining, .. } => {

@@ -69,6 +69,8 @@ pub(super) fn acquire(
         rejoin: None,
         prepares: false,
         runs_at_once: true,
+        silence_max_ms: None,
+        follows: None,
         continues: false,
         weight: 1,
         secret: secret("secret", &wire.secret)?,

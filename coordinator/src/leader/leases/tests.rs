@@ -28,6 +28,7 @@ fn record(silent_until: Option<ClusterTime>) -> Member {
         partitions_max: None,
         prepares: false,
         runs_at_once: false,
+        silence_max_ms: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

@@ -3,6 +3,7 @@
 mod health;
 mod lists;
 mod loads;
+mod silences;
 mod static_members;
 
 use tenure_core::command::{
@@ -51,6 +52,7 @@ struct Shape {
     member_count: usize,
     is_static: bool,
     continues: bool,
+    silence_max_ms: Option<u64>,
 }
 
 const SHAPE: Shape = Shape {
@@ -60,6 +62,7 @@ const SHAPE: Shape = Shape {
     member_count: 2,
     is_static: false,
     continues: false,
+    silence_max_ms: None,
 };
 
 const NAMES: [&str; 12] =
@@ -103,6 +106,9 @@ impl Rig {
         if shape.continues {
             (state.level, home) = (tenure_model::FeatureLevel(3), tenure_model::Home::Sink);
         }
+        if shape.silence_max_ms.is_some() {
+            state.level = tenure_model::FeatureLevel(4);
+        }
         let mut apply = |command: Command| {
             let context = Context { index: Index(state.applied.0 + 1), ..Context::default() };
             let applied = state.apply(context, &command);
@@ -134,6 +140,8 @@ impl Rig {
                 rejoin: None,
                 prepares: shape.prepares && *name == "bob",
                 runs_at_once: false,
+                silence_max_ms: shape.silence_max_ms,
+                follows: None,
                 continues: shape.continues,
                 weight: 1,
                 secret: tenure_model::SecretHash::default(),

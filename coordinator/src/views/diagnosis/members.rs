@@ -15,7 +15,9 @@ impl Known<'_> {
         name: &MemberId,
         member: &Member,
     ) -> Option<Diagnosis> {
-        self.of_membership(name, member).into_iter().chain(self.of_backlog(name)).min()
+        let all =
+            [self.of_membership(name, member), self.of_backlog(name), self.of_connection(name)];
+        all.into_iter().flatten().min()
     }
 
     fn of_membership(&self, name: &MemberId, member: &Member) -> Option<Diagnosis> {

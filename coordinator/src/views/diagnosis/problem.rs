@@ -53,6 +53,7 @@ problems! {
     TopicNotFound = "topic-not-found",
     NoProgress = "no-progress",
     DeadLetters = "dead-letters",
+    DeferralFlood = "deferral-flood",
     NearMisses = "near-misses",
     OutboxStuck = "outbox-stuck",
     DeferredStuck = "deferred-stuck",
@@ -60,6 +61,7 @@ problems! {
     ErrorReported = "error-reported",
     MovesUsedUp = "moves-used-up",
     Lagging = "lagging",
+    ConnectionUnstable = "connection-unstable",
     // From here on: it passes by itself, or somebody wants it so.
     LeasesBeforeRestore = "leases-before-restore",
     MemberAway = "member-away",
@@ -77,6 +79,7 @@ problems! {
     AllSkipped = "all-skipped",
     Backlog = "backlog",
     RowsLeft = "rows-left",
+    ConnectionRecycled = "connection-recycled",
     MemberIdle = "member-idle",
     TopicReplaced = "topic-replaced",
 }

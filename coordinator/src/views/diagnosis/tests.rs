@@ -17,6 +17,7 @@ use tenure_model::{
 
 use super::super::describe::{describe_group, list_groups};
 use super::*;
+use crate::leader::breaks::BreakCounts;
 use crate::leader::health::Concern;
 use crate::leader::member_status::{
     Backlog, Growth, Held, Hindrance, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses,
@@ -58,6 +59,7 @@ fn member() -> Member {
         partitions_max: None,
         prepares: false,
         runs_at_once: false,
+        silence_max_ms: None,
         continues: false,
         weight: 1,
         secret: SecretHash([0; 32]),
@@ -220,6 +222,16 @@ impl Scene {
         Arc::make_mut(self.status.work.get_or_insert_default())
     }
 
+    fn defer(&mut self, deferrals: v1::Deferrals, handled_last_minute: u64) {
+        let deferred = Some(v1::RowQueue { pending: 500, ..Default::default() });
+        *self.work() = v1::WorkReport {
+            deferrals: Some(deferrals),
+            handled_last_minute,
+            deferred,
+            ..Default::default()
+        };
+    }
+
     fn lock_table(&mut self) {
         let (user, table) = ("eve".to_owned(), "bills".to_owned());
         self.work().lock =
@@ -350,6 +362,36 @@ const CASES: &[Case] = &[
         },
         Problem::OutboxStuck,
         "of 9 pending outbox rows, 1 were refused",
+    ),
+    (
+        |scene| {
+            scene.defer(
+                v1::Deferrals { last_minute: 90, last_reason: "down".into(), ..Default::default() },
+                45,
+            )
+        },
+        Problem::DeferralFlood,
+        "deferred 90 records and handled 45 in the last minute; 500 rows wait for a retry; the last reason: down",
+    ),
+    (
+        |scene| {
+            scene.defer(
+                v1::Deferrals { in_a_row: 10, first_ago_ms: 300_000, ..Default::default() },
+                0,
+            )
+        },
+        Problem::DeferralFlood,
+        "deferred 10 records in a row, the first 300 s ago",
+    ),
+    (
+        |scene| scene.status.breaks = BreakCounts { all: 3, losses: 3 },
+        Problem::ConnectionUnstable,
+        "ann has lost its connection to the coordinator and its partitions 3 times in 120 s",
+    ),
+    (
+        |scene| scene.status.breaks = BreakCounts { all: 5, losses: 2 },
+        Problem::ConnectionRecycled,
+        "has broken 5 times in 120 s",
     ),
     (
         |scene| scene.work().deferred = Some(v1::RowQueue { overdue: 2, ..Default::default() }),

@@ -3,6 +3,7 @@
 use tenure_model::GroupId;
 use tenure_proto::v1;
 
+use super::work::is_stopped;
 use super::{Diagnosis, Known, Problem};
 
 /// A diagnosis names this many groups and topics.
@@ -32,15 +33,23 @@ impl Known<'_> {
         all.sort_by_key(|rows| key(rows));
         all.dedup_by_key(|rows| key(rows));
 
+        let group_of =
+            |rows: &v1::StoredRows| self.state.groups.get(&GroupId::new(&rows.group).ok()?);
         all.retain(|rows| {
             if rows.group == self.id.as_str() {
                 return reports().all(|report| report.iter().any(|other| key(other) == key(rows)));
             }
-            let group = GroupId::new(&rows.group).ok().and_then(|id| self.state.groups.get(&id));
-            group.is_none_or(|group| group.members.is_empty())
+            group_of(rows).is_none_or(|group| group.members.is_empty())
         });
+
+        let mut all: Vec<_> = all.into_iter().cloned().collect();
+        for rows in
+            all.iter_mut().filter(|rows| group_of(rows).is_some_and(|group| is_stopped(group)))
+        {
+            rows.overdue = 0;
+        }
         all.sort_by_key(|rows| rows.overdue == 0);
-        all.into_iter().cloned().collect()
+        all
     }
 }
 

@@ -1,5 +1,6 @@
 //! Dead letters, outbox rows and deferred rows, as the members of a group report them.
 
+use tenure_core::state::Group;
 use tenure_proto::v1;
 
 use super::{Diagnosis, Known, Problem, seconds};
@@ -15,11 +16,11 @@ impl Known<'_> {
             of_rows(Problem::OutboxStuck, "outbox", &self.outbox()?, next)
         };
         let deferred = || {
-            let next = "fix the cause of the error; the rows are retried automatically unless their \
-                        partition is paused, and `tenure letters list --deferred` shows them";
+            let next = "fix the cause of the error; the rows are retried automatically, and \
+                        `tenure letters list --deferred` shows them";
             of_rows(Problem::DeferredStuck, "deferred", &self.deferred()?, next)
         };
-        self.of_dead_letters().or_else(outbox).or_else(deferred)
+        self.of_dead_letters().or_else(|| self.of_deferrals()).or_else(outbox).or_else(deferred)
     }
 
     /// The sum over the members, with the newest letter.
@@ -39,7 +40,19 @@ impl Known<'_> {
     }
 
     pub(in crate::views) fn deferred(&self) -> Option<v1::RowQueue> {
-        largest(self.heard.work(self.id).filter_map(|work| work.deferred.as_ref()))
+        let reports = || self.heard.work(self.id);
+        let mut rows = largest(reports().filter_map(|work| work.deferred.as_ref()))?;
+
+        // Members of 0.1.3 count the rows of all partitions, including paused ones.
+        let own = || reports().filter(|work| work.counts_own_rows).flat_map(|work| &work.deferred);
+        let sum = |of: fn(&v1::RowQueue) -> u64| own().map(of).fold(0, u64::saturating_add);
+        rows.refused = rows.refused.max(sum(|rows| rows.refused));
+        rows.overdue = rows.overdue.max(sum(|rows| rows.overdue));
+
+        if is_stopped(self.group) {
+            (rows.refused, rows.overdue) = (0, 0);
+        }
+        Some(rows)
     }
 
     fn of_dead_letters(&self) -> Option<Diagnosis> {
@@ -61,6 +74,13 @@ impl Known<'_> {
             ),
         ))
     }
+}
+
+/// Whether the group is fenced, or all its partitions are paused.
+pub(super) fn is_stopped(group: &Group) -> bool {
+    let mut partitions = group.partitions.keys().peekable();
+    group.is_fenced()
+        || (partitions.peek().is_some() && partitions.all(|at| group.paused_by(*at).is_some()))
 }
 
 fn of_rows(problem: Problem, kind: &str, rows: &v1::RowQueue, next: &str) -> Option<Diagnosis> {

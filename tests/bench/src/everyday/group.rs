@@ -138,6 +138,15 @@ impl Group {
         Ok(())
     }
 
+    /// Suspends a member until the others have all partitions.
+    pub(super) fn suspend_oldest(&mut self) -> Result<(), BenchError> {
+        let oldest = self.members.front().ok_or("the group is empty")?;
+        oldest.pause();
+        let replaced = self.catch_up();
+        oldest.resume();
+        replaced
+    }
+
     /// Waits until every partition has stored a record that was sent after this call.
     pub(super) fn catch_up(&self) -> Result<(), BenchError> {
         let recent = format!("handled WHERE sent_at > {}", now()?);

@@ -1,5 +1,6 @@
 //! A service without its coordinators, and the cost of everyday events.
 
+mod connections;
 mod cut_off;
 mod everyday;
 mod long;
@@ -62,7 +63,7 @@ impl Site {
             require(Package::shared())?;
         }
         let pipeline = Pipeline::new(Database::postgres("")?, partition_count)?;
-        wait_for_level_3(&pipeline.cluster);
+        wait_for_level_4(&pipeline.cluster);
         Some(Self { pipeline, language, partition_count })
     }
 
@@ -70,7 +71,7 @@ impl Site {
     fn with_own_node(language: Language, partition_count: u16) -> Option<Self> {
         let mut site = Self::new(language, partition_count)?;
         site.pipeline.cluster = Arc::new(Cluster::start(1));
-        wait_for_level_3(&site.cluster);
+        wait_for_level_4(&site.cluster);
         Some(site)
     }
 
@@ -129,8 +130,8 @@ impl Deref for Site {
     }
 }
 
-fn wait_for_level_3(cluster: &Cluster) {
-    eventually(|| cluster.status().map_or(0, |status| status.feature_level), |level| *level >= 3);
+fn wait_for_level_4(cluster: &Cluster) {
+    eventually(|| cluster.status().map_or(0, |status| status.feature_level), |level| *level >= 4);
 }
 
 /// Drops all traffic without closing a connection.

@@ -1,5 +1,6 @@
 //! Incidents as an operator meets them: an alert from Prometheus with the supplied rules, and then `tenure why`.
 
+mod overload;
 mod prometheus;
 
 use std::process::Command;
@@ -30,7 +31,7 @@ struct Incident {
 
 type Case = (&'static str, fn(&Incident));
 
-const CASES: [Case; 8] = [
+const CASES: [Case; 10] = [
     ("table lock", table_lock),
     ("open transaction", open_transaction),
     ("lost leader", lost_leader),
@@ -38,6 +39,8 @@ const CASES: [Case; 8] = [
     ("dead letters", dead_letter_flood),
     ("hanging handler", hanging_handler),
     ("ambiguous error", ambiguous_error),
+    ("overload", overload::behind_recycled_connections),
+    ("deferrals", overload::deferrals_and_a_pause),
     ("deployment", rolling_deployment),
 ];
 

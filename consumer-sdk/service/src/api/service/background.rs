@@ -52,8 +52,8 @@ impl Background {
             let due = shared.deferred.as_ref().map(|deferred| deferred.poll(&shared.home));
             tokio::join!(
                 OptionFuture::from(due),
-                backlog::monitor(&shared, &drivers, &shared.monitor.reporter),
-                shared.monitor.run(&shared.home, inspector),
+                backlog::monitor(&shared, &drivers, &inspector),
+                shared.monitor.run(&shared.home, inspector.clone()),
             );
         });
 

@@ -37,6 +37,9 @@ const READ_AHEAD_BYTES: usize = 32 * 1024 * 1024;
 /// How long a service whose effects are all fenced works without a coordinator, unless `TENURE_CONTINUE_FOR` is set.
 const CONTINUE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// After how long without a heartbeat such a service is replaced, unless its lease is set.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
 /// How often a shared address for the probes is tried again.
 const LISTEN_PAUSE: Duration = Duration::from_secs(1);
 
@@ -145,6 +148,9 @@ fn builder(
             .reset_policy(settings.reset_policy)
             .on_error(ErrorPolicy::retry(u32::MAX, RETRIES));
 
+    if !settings.has_lease_ttl && settings.lease == tenure_sdk::model::LeaseSettings::default() {
+        builder = builder.silence_max_by_default(SILENCE_MAX);
+    }
     builder = settings.consumer.clone().apply(builder);
     for (name, value) in &settings.labels {
         builder = builder.label(name.clone(), value);

@@ -67,3 +67,52 @@ fn shutdown_is_announced_after_a_heartbeat_and_only_if_agreed() {
     assert_eq!(lines[4..], ["2 stopping -> heartbeat 1 v5", "2 stopping -> stopping #1"]);
     assert_eq!(run(script).len(), 4);
 }
+
+/// Connects at `now_ms`, and returns the join.
+fn connect(machine: &mut Machine, now_ms: u64) -> v1::Join {
+    machine.handle(Input::Tick, at_ms(now_ms));
+    let sent = machine.handle(Input::Connected, at_ms(now_ms)).into_iter().find_map(|output| {
+        let Output::Send(v1::SessionUp { up: Some(v1::session_up::Up::Join(join)) }) = output
+        else {
+            return None;
+        };
+        Some(join)
+    });
+    sent.unwrap()
+}
+
+#[test]
+fn rejoin_names_the_last_membership_that_the_coordinator_knew() {
+    let mut machine = Machine::new(continuing());
+    let first = connect(&mut machine, 0);
+    assert_eq!(first.follows, "");
+    machine.handle(joined(7, parse_assignment(&["v5"])), at_ms(1));
+
+    for (code, now_ms) in [("MEMBER_GONE", 1_000), ("MEMBER_TAKEN", 2_000)] {
+        machine.handle(Input::Disconnected { error: Some(error(code, "")) }, at_ms(now_ms - 900));
+        assert_eq!(connect(&mut machine, now_ms).follows, first.member);
+    }
+}
+
+#[test]
+fn early_replacement_is_requested_again_at_level_4_and_sets_the_pace() {
+    let mut machine =
+        Machine::new(Settings { silence_max: Duration::from_millis(2_400), ..continuing() });
+    assert_eq!(connect(&mut machine, 0).silence_max_ms, 2_400);
+    machine.handle(joined(7, parse_assignment(&["v5"])), at_ms(0));
+    assert_eq!(machine.next_wake(), Some(at_ms(INTERVAL_MS)));
+
+    for feature_level in [3, 4] {
+        let answer = v1::HeartbeatAnswer { feature_level, ..v1::HeartbeatAnswer::default() };
+        let outputs = machine.handle(down(Down::HeartbeatAnswer(answer)), at_ms(10));
+        assert_eq!(outputs.contains(&Output::Disconnect), feature_level == 4);
+    }
+
+    connect(&mut machine, 10);
+    let Input::Received(mut reply) = joined(7, parse_assignment(&["v5"])) else { panic!() };
+    if let Some(Down::Joined(joined)) = &mut reply.down {
+        joined.silence_max_ms = 2_400;
+    }
+    machine.handle(Input::Received(reply), at_ms(10));
+    assert_eq!(machine.next_wake(), Some(at_ms(410)));
+}

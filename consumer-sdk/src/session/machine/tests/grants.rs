@@ -177,6 +177,7 @@ fn preparation_that_is_not_answered_is_said_again_and_ends_with_the_membership()
         260 connected -> join m epoch 7
         270 joined 7 v5 prepare:0@40/300 -> lease to 3160
         270 joined 7 v5 prepare:0@40/300 -> prepared #1 0cold
+        270 joined 7 v5 prepare:0@40/300 -> heartbeat 1 v5
         280 ended MEMBER_GONE -> disconnect
         280 ended MEMBER_GONE -> CALLED OFF 0
         280 ended MEMBER_GONE -> no lease

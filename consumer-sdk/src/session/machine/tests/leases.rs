@@ -137,6 +137,7 @@ fn lease_that_ran_out_loses_every_grant_and_releases_it_once_connected() {
         3001 connected -> join m epoch 7
         3002 joined 7 v5 0:e1 1:e2 -> lease to 5901
         3002 joined 7 v5 0:e1 1:e2 -> release #2 0:e1 lease_lost 1:e2 lease_lost
+        3002 joined 7 v5 0:e1 1:e2 -> heartbeat 1 v5
         3020 assign v6 0:e5 -> GRANTED 0:e5 to 5901
         ",
     );
@@ -169,6 +170,7 @@ fn lease_is_at_risk_once_two_heartbeats_have_no_answer_and_that_is_said_once() {
         2600 joined 7 v5 0:e1 -> lease to 5400
         2600 joined 7 v5 0:e1 -> 0:e1 extended to 5400
         2600 joined 7 v5 0:e1 -> RENEWED
+        2600 joined 7 v5 0:e1 -> heartbeat 1 v5 0:e1@0 registering 2500ms
         ",
     );
 }

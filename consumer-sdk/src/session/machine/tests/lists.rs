@@ -49,7 +49,7 @@ fn heartbeat_is_spelled_out_again_once_the_list_is_not_what_is_held_or_the_strea
         4001 broken
         5001 connected
         5002 joined 7 v6 1:e2
-        6010 answer 1 v6 1:e2
+        5010 answer 1 v6 1:e2
         ",
         "
         10 acquired 0:e1 40 -> acquired #1 0:e1
@@ -74,9 +74,9 @@ fn heartbeat_is_spelled_out_again_once_the_list_is_not_what_is_held_or_the_strea
         5002 joined 7 v6 1:e2 -> 1:e2 extended to 7901
         5002 joined 7 v6 1:e2 -> RENEWED
         5002 joined 7 v6 1:e2 -> release #3 0:e1@41 revoked
-        wake -> heartbeat 1 v6 1:e2@51 draining 2501ms
-        6010 answer 1 v6 1:e2 -> lease to 8901
-        6010 answer 1 v6 1:e2 -> 1:e2 extended to 8901
+        5002 joined 7 v6 1:e2 -> heartbeat 1 v6 1:e2@51 draining 1502ms
+        5010 answer 1 v6 1:e2 -> lease to 7902
+        5010 answer 1 v6 1:e2 -> 1:e2 extended to 7902
         ",
     );
 }

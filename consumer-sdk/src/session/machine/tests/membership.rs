@@ -36,6 +36,7 @@ fn membership_that_is_gone_is_followed_by_one_under_a_new_id() {
         110 joined 9 v40 0:e3 -> JOINED m.1 9
         110 joined 9 v40 0:e3 -> lease to 3000
         110 joined 9 v40 0:e3 -> GRANTED 0:e3 to 3000
+        110 joined 9 v40 0:e3 -> heartbeat 1 v40 0:e3@0 registering 0ms
         wake -> connect c:1
         300 connected -> join m.1 epoch 9 topics 4
         310 broken STALE_MEMBER -> 0:e3 stopped

@@ -32,11 +32,13 @@ fn acts_are_said_again_after_a_reconnect_until_they_are_answered() {
         160 joined 7 v6 0:e1 -> 0:e1 extended to 3050
         160 joined 7 v6 0:e1 -> acquired #2 0:e1
         160 joined 7 v6 0:e1 -> release #3 1:e2@41 revoked
+        160 joined 7 v6 0:e1 -> heartbeat 1 v6 0:e1@7 running 140ms
         wake -> release #3 1:e2@41 revoked
         wake -> connect c:1
         500 connected -> join m epoch 7 topics 4
         510 joined 7 v6 0:e1 -> lease to 3400
         510 joined 7 v6 0:e1 -> 0:e1 extended to 3400
+        510 joined 7 v6 0:e1 -> heartbeat 1 v6 0:e1@7 running 490ms
         ",
     );
 }
@@ -74,6 +76,7 @@ fn redirect_is_followed_at_once_and_only_a_few_times_between_pauses() {
         102 connected -> join m epoch 0
         110 joined 7 v5 -> JOINED m 7
         110 joined 7 v5 -> lease to 3002
+        110 joined 7 v5 -> heartbeat 1 v5
         ",
     );
 }

@@ -186,3 +186,68 @@ fn delete_warns_of_the_owner() {
     assert!(deleted.status.success(), "{deleted:?}");
     assert!(String::from_utf8_lossy(&deleted.stderr).contains(WARNING), "{deleted:?}");
 }
+
+#[test]
+fn replaced_owner_is_not_ready_until_it_rejoins() {
+    let Some(site) = Site::new(Rust, 2) else { return };
+    let (stale, proxy) = stale_owner(&site, &[]);
+    outlives_its_lease(&stale);
+    assert!(is_ready(&stale));
+
+    let _successor = site.start(&[]);
+    eventually(|| is_ready(&stale), |is_ready| !is_ready);
+
+    proxy.release();
+    eventually(|| is_ready(&stale), |is_ready| *is_ready);
+    site.flows();
+}
+
+/// Fences a group that the node does not know, and requires that the fence holds until it is lifted.
+fn fence_holds_for_a_forgotten_group(site: &Site, stale: &Worker) {
+    let refused = site.tenure("fence @ --reason test");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--sink"), "{refused:?}");
+
+    let sink = format!("postgres={}", site.db.url);
+    let fence =
+        |group: &str| site.cluster.tenure(&["fence", group, "--sink", &sink, "--reason", "test"]);
+    assert_eq!(fence("misspelled").status.code(), Some(1));
+    assert!(site.cluster.describe("misspelled").is_err());
+
+    for _ in 0..2 {
+        let fenced = fence(&site.name);
+        assert!(fenced.status.success(), "{fenced:?}");
+    }
+    is_stopped(site, stale);
+
+    let rows = site.db.sql("SELECT count(*) FROM handled");
+    let _successor = site.start(&[]);
+    let partitions = || site.cluster.describe(&site.name).unwrap().partitions;
+    eventually(partitions, |all| !all.is_empty() && all.iter().all(|info| info.fenced));
+    assert_eq!(site.db.sql("SELECT count(*) FROM handled"), rows);
+
+    site.operate("unfence @");
+    site.flows();
+}
+
+#[test]
+fn fence_stops_the_owner_of_a_deleted_group() {
+    let Some(site) = Site::new(Rust, 2) else { return };
+    let (stale, _proxy) = stale_owner(&site, &[]);
+
+    site.operate("delete group @");
+    site.flows();
+
+    fence_holds_for_a_forgotten_group(&site, &stale);
+}
+
+#[test]
+fn fence_stops_an_owner_that_an_empty_cluster_does_not_know() {
+    let Some(mut site) = Site::with_own_node(Rust, 2) else { return };
+    let (stale, _proxy) = stale_owner(&site, &[]);
+
+    site.pipeline.cluster = Arc::new(Cluster::start(1));
+    wait_for_level_4(&site.cluster);
+    site.flows();
+
+    fence_holds_for_a_forgotten_group(&site, &stale);
+}

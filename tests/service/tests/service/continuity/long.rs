@@ -37,7 +37,7 @@ fn ten_minutes_with_handler_errors_and_restarts_of_database_and_broker_lose_and_
     postgres.sql(&database, &format!("CREATE TABLE {table}"));
 
     let mut cluster = Cluster::start(1);
-    wait_for_level_3(&cluster);
+    wait_for_level_4(&cluster);
     let _workers = [Rust, Python].map(|language| {
         let mut program = language.program();
         program.env("GROUP", &topic).env("TOPICS", &topic);

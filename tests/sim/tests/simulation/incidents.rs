@@ -1,0 +1,47 @@
+//! Generated incidents. `TENURE_SEED` is the first seed, and a failure prints its own.
+
+use std::collections::BTreeSet;
+
+use tenure_core::level::NEWEST;
+use tenure_harness::tier;
+use tenure_model::FeatureLevel;
+use tenure_sim::incident::{Connections, Handler, Incident, Intent, Load};
+
+/// The number of checks in the simulator, each of which applies within this many seeds.
+const CHECK_COUNT: usize = 11;
+const SEEDS_FOR_CHECKS: usize = 80;
+
+#[test]
+fn verdict_of_each_incident_is_true() {
+    let count = tier::seed_count(2_000);
+    let (mut applied, mut failures) = (BTreeSet::new(), Vec::new());
+    for position in 0..count as u64 {
+        match Incident::draw(tier::seed().wrapping_add(position)).play(NEWEST) {
+            Ok(checks) => applied.extend(checks),
+            Err(failure) => failures.push(failure),
+        }
+    }
+
+    assert!(failures.is_empty(), "{} of {count} failed:\n{}", failures.len(), failures.join("\n"));
+    assert!(count < SEEDS_FOR_CHECKS || applied.len() == CHECK_COUNT, "only {applied:?} applied");
+}
+
+#[test]
+fn survivors_are_blamed_only_below_feature_level_4() {
+    let incident = Incident {
+        seed: 1,
+        load: Load::KeepingUp,
+        handler: Handler::Fast,
+        connections: Connections::Interrupted {
+            count: 1,
+            down_ms: 600,
+            period_ms: 4_600,
+            closes: true,
+        },
+        intent: Intent::Nothing,
+    };
+
+    let failure = incident.play(FeatureLevel(3)).unwrap_err();
+    assert!(failure.contains("crash-loop"), "{failure}");
+    assert!(incident.play(NEWEST).unwrap().contains(&"survivors are not blamed"));
+}

@@ -28,6 +28,7 @@ pub struct FreedInTime {
 
 #[derive(Debug)]
 struct Heard {
+    /// When it was last heard, or logged as silent. A claim to its instance ID can set an end that has already passed.
     at: u64,
     /// Cluster time at which the lease ends, if the log says that the member is silent.
     silent_until: Option<ClusterTime>,
@@ -75,7 +76,7 @@ impl FreedInTime {
                 if *until > heard.silent_until.unwrap_or(latest) {
                     return Err(format!("the end of silent {member} is put off to {until}"));
                 }
-                heard.silent_until = Some(*until);
+                *heard = Heard { at: view.now, silent_until: Some(*until) };
             }
             Event::MemberHeard { member, .. } => {
                 if let Some(member) = self.members.get_mut(member) {
@@ -105,7 +106,7 @@ impl FreedInTime {
                 None if view.now > since.max(heard.at) + nanos(unheard_ms) + late => {
                     return Err(format!("{member} is not logged as silent by node {node}"));
                 }
-                Some(until) if view.now > rule.reaches(until) + late + pause => {
+                Some(until) if view.now > rule.reaches(until).max(heard.at) + late + pause => {
                     return Err(format!("{member} is not expired by node {node}, due at {until}"));
                 }
                 None | Some(_) => {}

@@ -13,7 +13,7 @@ use tenure_model::ErrorCode;
 use tenure_proto::v1;
 use tokio::time::Instant;
 
-use self::forgotten::{Fenced, Forgotten, is_forgotten};
+use self::forgotten::{Fenced, Forgotten, has_forgotten_owner, is_forgotten};
 use self::member::FencingMember;
 use crate::client::intent::{self, Kind};
 use crate::client::operator::{OperatorArgs, Outcome, context};
@@ -96,7 +96,8 @@ pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
     let (mut since, mut fence_epoch) = (0, 0);
     // Whoever names the sinks once all is done wants it done again: they may have been restored from a backup.
     let is_again = sinks.is_some() && fence_of(&group).is_some_and(|fence| fence.missing == 0);
-    let covers_forgotten = !forgotten.is_empty();
+    let covers_forgotten =
+        !forgotten.is_empty() || (sinks.is_some() && has_forgotten_owner(&group));
     if args.operator.dry_run || is_again || covers_forgotten || fence_of(&group).is_none() {
         let request = v1::ChangeIntentRequest {
             context: Some(context(&args.operator)),
@@ -106,6 +107,7 @@ pub(crate) async fn run(args: &FenceArgs) -> Result<(), Failure> {
         let response = cluster.change(Operator::change_intent, request).await?;
         if args.operator.dry_run {
             Outcome::new(&args.group, "fenced").print(&cluster, &args.operator, &response);
+            forgotten.note_dry_run();
             return Ok(());
         }
         (since, fence_epoch) = (response.index, response.fence_epoch);
@@ -240,6 +242,13 @@ fn verdict(
     if !left.is_empty() && !is_over {
         return Err(not_done(name, group, &left, has_member));
     }
+    if has_forgotten_owner(group) {
+        let message = format!(
+            "the partitions of {name} are fenced, but a former owner of a deleted topic may still be writing"
+        );
+        return Err(Failure::unknown(message).next("repeat the command with --sink"));
+    }
+
     let names = |enforces: bool| {
         let named = sinks.iter().filter(|sink| sink.enforces_epoch == enforces);
         named.map(|sink| sink.name.as_str()).collect::<Vec<_>>().join(", ")

@@ -200,6 +200,7 @@ impl<X: Transaction> Worker<X> {
         let _counted = self.count_partition(&topic);
         let (mut limits, mut idle_max) = (self.limits(false), GAP_CHECKS[0]);
         let due = self.deferred.as_ref().map(|deferred| deferred.watch(&grant));
+        let mut turn_records = due::FIRST_TURN_RECORDS;
         let mut suspect_count = if input.follows_lost_owners() { self.limits.records } else { 0 };
         loop {
             // A crash rolls back its batch, so only a batch of one record shows the cause.
@@ -219,7 +220,7 @@ impl<X: Transaction> Worker<X> {
                 }
 
                 let _busy = self.busy.enter();
-                if Box::pin(owner.process_due(&ending)).await? {
+                if Box::pin(owner.process_due(&mut turn_records, &ending)).await? {
                     due.iter().for_each(|due| due.notify_one());
                 }
                 continue;

@@ -36,6 +36,11 @@ pub enum Event {
         group: GroupId,
         settings: GroupSettings,
     },
+    /// An operator is about to register `epoch` for the partitions that the group has forgotten.
+    ForgottenFenced {
+        group: GroupId,
+        epoch: Epoch,
+    },
     /// An operator has looked at what halted the group.
     GroupResumed {
         group: GroupId,
@@ -459,6 +464,7 @@ impl Event {
             | Self::MemberDrained { group, .. }
             | Self::MemberStopping { group, .. }
             | Self::GroupConfigured { group, .. }
+            | Self::ForgottenFenced { group, .. }
             | Self::LossRecorded { group, .. }
             | Self::LossWithdrawn { group, .. }
             | Self::TopicGrown { group, .. }
@@ -568,6 +574,7 @@ impl Event {
             | Self::MemberReplaced { .. }
             | Self::MemberStopping { .. }
             | Self::GroupConfigured { .. }
+            | Self::ForgottenFenced { .. }
             | Self::LossRecorded { .. }
             | Self::LossWithdrawn { .. }
             | Self::TopicGrown { .. }

@@ -44,6 +44,10 @@ impl State {
                 group.settings.clone_from(settings);
                 Ok(())
             }),
+            Event::ForgottenFenced { group, .. } => self.change_group(group, |group, _| {
+                group.has_forgotten_owner = false;
+                Ok(())
+            }),
             Event::GroupRemoved { group } => {
                 if let Some(removed) = self.groups.remove(group) {
                     self.sizes.replace(removed.sizes(), Sizes::default());
@@ -109,7 +113,16 @@ impl State {
                 });
             }
             Event::TopicRemoved { group, topic_id, stays_known } => {
+                let remembers = self.fences_forgotten_partitions();
                 self.change_group(group, |group, timing| {
+                    let mut own =
+                        group.partitions.iter().filter(|(at, _)| at.topic_id == *topic_id);
+                    let is_current =
+                        group.topics.get(topic_id).is_some_and(|topic| topic.frozen_by.is_none());
+                    group.has_forgotten_owner |= remembers
+                        && is_current
+                        && own.any(|(_, state)| state.former_owner.is_some());
+
                     let removed = group.remove_topic(*topic_id, timing);
                     if let Some(topic) = removed.filter(|_| *stays_known) {
                         group.topics.insert(*topic_id, Topic { partition_count: 0, ..topic });

@@ -101,6 +101,9 @@ pub struct Group {
     /// The `tombstones` whose leases expired, from feature level 4.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub losses: BTreeMap<MemberId, Loss>,
+    /// A former owner of a deleted topic may still be writing, from feature level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_forgotten_owner: bool,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,

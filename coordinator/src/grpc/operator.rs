@@ -363,8 +363,10 @@ impl Services {
                 .0
                 .raft
                 .with_machine(|machine| contradictions(machine.state(), group, wanted.as_ref()));
-            if let Some(Event::EpochFloorRaised { floor }) = verdict.events().last() {
-                fence_epoch = floor.get();
+            for event in verdict.events() {
+                if let Event::ForgottenFenced { epoch, .. } = event {
+                    fence_epoch = epoch.get();
+                }
             }
             (reply.clone(), verdict.index, yields)
         };

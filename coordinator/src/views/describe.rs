@@ -68,6 +68,7 @@ fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1
         health: health(verdict).into(),
         no_progress_ms: known.longest_wait_ms(),
         dead_letters: known.dead_letters(),
+        forgotten_owner_may_write: group.has_forgotten_owner,
         deferrals: known.deferrals(),
         handled_last_minute: known.handled_last_minute(),
         outbox: known.outbox(),

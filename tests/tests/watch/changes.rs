@@ -180,6 +180,7 @@ fn what(event: &Event) -> Option<String> {
         | Event::MemberDrained { .. }
         | Event::MemberStopping { .. }
         | Event::GroupConfigured { .. }
+        | Event::ForgottenFenced { .. }
         | Event::LossRecorded { .. }
         | Event::LossWithdrawn { .. }
         | Event::IntentLifted { .. }

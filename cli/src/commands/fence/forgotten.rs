@@ -11,6 +11,7 @@ use tenure_sdk::sink::FenceStore;
 
 use super::FenceArgs;
 use crate::error::Failure;
+use crate::render::complain;
 use crate::sinks::Database;
 
 /// The forgotten partitions of one group.
@@ -39,6 +40,10 @@ pub(super) fn is_forgotten(group: &v1::DescribeGroupResponse) -> bool {
         && settings.is_none_or(|settings| settings.sinks.is_empty())
 }
 
+pub(super) fn has_forgotten_owner(group: &v1::DescribeGroupResponse) -> bool {
+    group.summary.as_ref().is_some_and(|summary| summary.forgotten_owner_may_write)
+}
+
 impl Forgotten {
     pub(super) async fn find(
         args: &FenceArgs,
@@ -52,8 +57,9 @@ impl Forgotten {
             known.insert(Resource::of_partition(&id, partition.map_err(Failure::failed)?));
         }
 
-        let mut found = Self::default();
-        for sink in sinks.iter().filter(|sink| known.is_empty() || !sink.scans_all_keys()) {
+        let (mut found, expects_some) =
+            (Self::default(), known.is_empty() || has_forgotten_owner(group));
+        for sink in sinks.iter().filter(|sink| expects_some || !sink.scans_all_keys()) {
             let all = sink.resources(&args.table, &id).await?;
             for resource in
                 all.into_iter().filter(|each| is_partition(each) && !known.contains(each))
@@ -68,6 +74,15 @@ impl Forgotten {
 
     pub(super) fn is_empty(&self) -> bool {
         self.partitions.is_empty()
+    }
+
+    pub(super) fn note_dry_run(&self) {
+        if !self.is_empty() {
+            let count = self.partitions.len();
+            complain(format_args!(
+                "note: the fence would also cover {count} partitions that only the sinks remember"
+            ));
+        }
     }
 
     /// Registers `epoch`, which is 0 if the coordinator has drawn none.

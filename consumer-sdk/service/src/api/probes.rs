@@ -65,7 +65,10 @@ async fn ready(State(readiness): State<SharedReadiness>) -> (StatusCode, &'stati
         Some(false) if readiness.get().is_some_and(Readiness::is_refused) => {
             (unavailable, "not ready: a login or a certificate keeps being refused; see the log\n")
         }
-        Some(false) => (unavailable, "not ready: not in the group, or the lease has expired\n"),
+        Some(false) => (
+            unavailable,
+            "not ready: not in the group, or the lease has expired; check the connection to the coordinators\n",
+        ),
         None => (unavailable, "not ready: the startup checks have not passed; see the log\n"),
     }
 }

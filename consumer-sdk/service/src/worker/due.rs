@@ -1,8 +1,10 @@
 //! Handles a partition's deferred records, under its grant and without moving its offset.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tenure_sdk::sink::BoxError;
+use tokio::time::Instant;
 
 use super::Owner;
 use crate::home::{Home, Transaction};
@@ -10,13 +12,24 @@ use crate::route::delivery::Delivery;
 use crate::stored::deferred_table::DeferredRecord;
 use crate::worker::before::Ending;
 
+/// The partition's topic waits during a batch of due records, so a batch aims at this duration.
+const TURN: Duration = Duration::from_secs(2);
+
+/// The size of the first batch, before the handler's speed is known.
+pub(super) const FIRST_TURN_RECORDS: usize = 16;
+
 impl<X: Transaction> Owner<'_, X> {
-    /// Handles one batch of due records. Returns whether more may be due.
-    pub(super) async fn process_due(&mut self, ending: &Ending<'_>) -> Result<bool, BoxError> {
+    /// Handles up to `turn_records` due records, and adjusts that number. Returns whether more may be due.
+    pub(super) async fn process_due(
+        &mut self,
+        turn_records: &mut usize,
+        ending: &Ending<'_>,
+    ) -> Result<bool, BoxError> {
         let (worker, grant) = (self.worker, self.grant);
         let Some(deferred) = &worker.deferred else { return Ok(false) };
 
-        let limits = worker.limits(true);
+        let mut limits = worker.limits(true);
+        limits.records = limits.records.min(*turn_records);
         let query =
             deferred.table.select_due(&grant.topic, grant.partition, self.committed, &limits);
         let rows = worker.home.query(&query).await?;
@@ -27,10 +40,12 @@ impl<X: Transaction> Owner<'_, X> {
             retried.prepare(&worker.home).await?;
         }
 
-        let is_full = records.len() >= limits.records;
+        let (count, started) = (records.len(), Instant::now());
         self.process_stored(records, ending).await?;
         deferred.note_change();
-        Ok(is_full)
+
+        *turn_records = next_turn_records(*turn_records, count, started.elapsed());
+        Ok(count >= limits.records)
     }
 
     /// Each record is deleted by the transaction that decides its fate.
@@ -47,5 +62,38 @@ impl<X: Transaction> Owner<'_, X> {
 
         self.is_urgent = true;
         self.deliver(records.into_iter().map(deliver).collect(), self.committed, ending).await
+    }
+}
+
+/// The size of the next batch, after `count` of at most `limit` records took `elapsed`.
+///
+/// It at least doubles after a full batch in time, and shrinks only after a slow one: a batch handler's time hardly
+/// depends on its records.
+fn next_turn_records(limit: usize, count: usize, elapsed: Duration) -> usize {
+    let fitting = count as u128 * TURN.as_millis() / elapsed.as_millis().max(1);
+    let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
+
+    if elapsed > 2 * TURN {
+        fitting.max(1)
+    } else if count >= limit && elapsed < TURN {
+        fitting.max(limit.saturating_mul(2))
+    } else {
+        limit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_of_due_records_follows_the_speed_of_the_handler() {
+        let next = |limit, count, ms| next_turn_records(limit, count, Duration::from_millis(ms));
+
+        assert_eq!(next(16, 16, 8_000), 4);
+        assert_eq!(next(4, 4, 2_000), 4);
+        assert_eq!(next(1, 1, 60_000), 1);
+        assert_eq!(next(16, 16, 10), 3_200);
+        assert_eq!(next(500, 3, 10), 500);
     }
 }

@@ -123,7 +123,10 @@ impl<X: Transaction> Owner<'_, X> {
                 }
                 Fate::Deferred(delay, reason) => {
                     tracing::debug!(%topic, %partition, %offset, ?delay, reason, "record was deferred");
-                    self.worker.monitor.deferral(reason);
+                    // A handler that polls defers the same record again and again.
+                    if record.origin == Origin::Topic {
+                        self.worker.monitor.deferral(reason);
+                    }
                     counts[1].1 += 1;
                 }
                 Fate::Skipped | Fate::Unselected(_) => counts[2].1 += 1,

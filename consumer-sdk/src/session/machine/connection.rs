@@ -439,7 +439,8 @@ impl Machine {
 
         // Only an answer resets the back-off, and a connection that follows a broken one may not last for an interval.
         let interval = heartbeat_interval(&lengths, joined.silence_max_ms);
-        let heartbeat_due = if self.backoff.is_fresh() || self.leaving { sent.after(interval) } else { now };
+        let heartbeat_due =
+            if self.backoff.is_fresh() || self.leaving { sent.after(interval) } else { now };
         self.connection = Connection::Live(Live {
             sequence: 0,
             interval,

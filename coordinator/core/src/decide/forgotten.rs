@@ -46,6 +46,7 @@ impl State {
             },
         };
         events.push(Event::EpochFloorRaised { floor });
+        events.push(Event::ForgottenFenced { group: id.clone(), epoch: floor });
         Ok((reply, events))
     }
 

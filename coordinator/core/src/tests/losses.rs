@@ -103,7 +103,7 @@ fn fence_of_a_forgotten_group_draws_an_epoch_and_holds_when_members_return() {
     let mut run = Run::at_level(4, "floor f e7");
     for (request, drawn) in [("a", "e8"), ("b", "e9")] {
         let events = run.apply(&fence(request)).events;
-        assert_eq!(events.last(), Some(&Event::EpochFloorRaised { floor: epoch(drawn) }));
+        assert!(events.contains(&Event::ForgottenFenced { group: group(), epoch: epoch(drawn) }));
     }
 
     run.lines(&format!("join ann {SINK}; target 0=ann"));

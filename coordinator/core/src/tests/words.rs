@@ -53,6 +53,7 @@ fn describe_event(event: &Event) -> String {
         }
         Event::MemberReplaced { from, to, .. } => format!("{to} takes the place of {from}"),
         Event::GroupConfigured { group, .. } => format!("group {group} configured"),
+        Event::ForgottenFenced { epoch, .. } => format!("forgotten fenced at {epoch}"),
         Event::LossRecorded { member, .. } => format!("{member} lost"),
         Event::LossWithdrawn { member, .. } => format!("{member} survived"),
         Event::MemberHeard { member, .. } => format!("{member} heard"),

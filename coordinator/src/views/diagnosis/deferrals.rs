@@ -9,11 +9,13 @@ use super::{Diagnosis, Known, Problem, seconds};
 const FLOOD_MIN: u64 = 10;
 
 impl Known<'_> {
-    /// The sum over the members, with the reason of the one that defers most.
+    /// The sum over the members, with the reason of the one that defers most. `None` if an operator has stopped the group.
     pub(in crate::views) fn deferrals(&self) -> Option<v1::Deferrals> {
         let all = || self.heard.work(self.id).filter_map(|work| work.deferrals.as_ref());
         let sum = |of: fn(&v1::Deferrals) -> u64| all().map(of).fold(0, u64::saturating_add);
-        let busiest = all().max_by_key(|each| (each.last_minute, each.in_a_row))?;
+        let busiest = all()
+            .max_by_key(|each| (each.last_minute, each.in_a_row))
+            .filter(|_| !is_stopped(self.group))?;
 
         Some(v1::Deferrals {
             last_minute: sum(|each| each.last_minute),
@@ -28,7 +30,7 @@ impl Known<'_> {
     }
 
     pub(super) fn of_deferrals(&self) -> Option<Diagnosis> {
-        let deferrals = self.deferrals().filter(|_| !is_stopped(self.group))?;
+        let deferrals = self.deferrals()?;
         let pending = self.deferred().map_or(0, |rows| rows.pending);
         let counts = flood(&deferrals, self.handled_last_minute(), pending)?;
 

@@ -1,5 +1,6 @@
 //! A lost owner that continues without the coordinator, while nothing replaces it.
 
+use tenure_core::intent::IntentId;
 use tenure_core::state::PartitionState;
 use tenure_model::Partition;
 
@@ -8,6 +9,26 @@ use super::{Diagnosis, Known, Problem};
 const WARNING: &str = "its former owner may still be writing";
 
 impl Known<'_> {
+    /// What a fence means beyond the partitions that the cluster knows.
+    pub(super) fn of_forgotten(&self) -> Option<Diagnosis> {
+        let (id, group) = (self.id, self.group);
+        if !group.is_fenced() {
+            return None;
+        }
+
+        if group.has_forgotten_owner {
+            let cause = format!(
+                "{id} is fenced, but a former owner of a deleted topic may still be writing"
+            );
+            let fence = self.change("fence", None, &[("--sink", "NAME=URL")]);
+            return Some(Diagnosis::new(Problem::PauseUnconfirmed, cause, format!("run {fence}")));
+        }
+        group.partitions.is_empty().then(|| {
+            let cause = format!("{id} is fenced{}", self.by(&IntentId::Fence));
+            Diagnosis::new(Problem::PartitionFenced, cause, self.lift(&IntentId::Fence))
+        })
+    }
+
     /// Adds the warning to `diagnosis` if the partition only seems to be stopped.
     pub(super) fn with_former_owner(
         &self,
@@ -32,7 +53,10 @@ impl Known<'_> {
             return Diagnosis::new(Problem::PauseUnconfirmed, cause, next);
         }
 
-        if is_paused || group.is_fenced() || diagnosis.problem == Problem::NoMembers {
+        if is_paused
+            || group.is_fenced()
+            || matches!(diagnosis.problem, Problem::NoMembers | Problem::NoSubscriber)
+        {
             diagnosis.cause += &format!("; {WARNING}");
         }
         diagnosis

@@ -15,9 +15,12 @@ impl Known<'_> {
         name: &MemberId,
         member: &Member,
     ) -> Option<Diagnosis> {
-        let all =
-            [self.of_membership(name, member), self.of_backlog(name), self.of_connection(name)];
-        all.into_iter().flatten().min()
+        let connection = self.of_connection(name);
+        let mut backlog = self.of_backlog(name);
+        if let (Some(backlog), Some(connection)) = (&mut backlog, &connection) {
+            backlog.cause += &format!("; {}", connection.cause);
+        }
+        [self.of_membership(name, member), backlog, connection].into_iter().flatten().min()
     }
 
     fn of_membership(&self, name: &MemberId, member: &Member) -> Option<Diagnosis> {

@@ -36,7 +36,9 @@ impl Known<'_> {
         }
         all.extend(group.members.iter().filter_map(|(name, member)| self.of_member(name, member)));
         all.extend([self.of_refused_join(), self.of_moves(), self.of_work()].into_iter().flatten());
-        all.extend([self.of_skips(), self.of_unserved_rows()].into_iter().flatten());
+        all.extend(
+            [self.of_skips(), self.of_unserved_rows(), self.of_forgotten()].into_iter().flatten(),
+        );
         all.into_iter().min()
     }
 

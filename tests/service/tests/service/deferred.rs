@@ -321,3 +321,27 @@ fn drill_reports_and_retries_deferred_records_and_its_letters_can_be_retried() {
     });
     assert_eq!(db.sql(BILLS), "1 2");
 }
+
+#[test]
+fn backlog_of_slow_due_records_takes_turns_with_the_topic() {
+    async fn slow_when_due(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+        if cents.attempt() > 1 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        bill_later(cents, tx).await
+    }
+
+    let Some(world) = World::new(1) else { return };
+    let _service = start(world.service(&[]).on(&*world.name, slow_when_due));
+    world.produce(0, &["1"]);
+    world.db.reaches(BILLS, "1");
+    world.produce(0, &["-1"; 400]);
+    world.db.reaches("SELECT count(*) FROM tenure_deferred", "400");
+
+    world.db.sql(MAKE_DUE);
+    world.db.reaches("SELECT count(*) > 1 FROM bills", "t");
+    world.produce(0, &["7"]);
+
+    eventually(|| world.db.rows(BILLS), |bills| bills.iter().any(|bill| bill == "7"));
+    assert_ne!(world.db.sql("SELECT count(*) FROM tenure_deferred"), "0");
+}

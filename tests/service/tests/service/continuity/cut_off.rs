@@ -218,6 +218,7 @@ fn fence_holds_for_a_forgotten_group(site: &Site, stale: &Worker) {
         assert!(fenced.status.success(), "{fenced:?}");
     }
     is_stopped(site, stale);
+    site.why_shows("is fenced by");
 
     let rows = site.db.sql("SELECT count(*) FROM handled");
     let _successor = site.start(&[]);
@@ -250,4 +251,28 @@ fn fence_stops_an_owner_that_an_empty_cluster_does_not_know() {
     site.flows();
 
     fence_holds_for_a_forgotten_group(&site, &stale);
+}
+
+#[test]
+fn fence_is_incomplete_without_the_sink_after_a_topic_was_deleted() {
+    let Some(site) = Site::new(Rust, 1) else { return };
+    let (stale, _proxy) = stale_owner(&site, &[]);
+    let other_topic = site.kafka.new_topic("other", 1);
+    let _other = site.start(&[("TOPICS", &other_topic)]);
+    site.why_shows(WARNING);
+    site.operate("delete topic @ @");
+
+    let incomplete = site.tenure("fence @ --wait --reason test");
+    assert_eq!(incomplete.status.code(), Some(3), "{incomplete:?}");
+    site.why_shows("a former owner of a deleted topic");
+    site.flows();
+
+    let sink = format!("postgres={}", site.db.url);
+    for _ in 0..2 {
+        let fenced =
+            site.cluster.tenure(&["fence", &site.name, "--sink", &sink, "--reason", "test"]);
+        assert!(fenced.status.success(), "{fenced:?}");
+    }
+    is_stopped(&site, &stale);
+    site.operate("fence @");
 }

@@ -154,6 +154,7 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
     let ends = v1::ReportEndsRequest { group: GROUP.to_owned(), ends: vec![end] };
     let work = v1::WorkReport {
         dead_letters: Some(v1::DeadLetters::default()),
+        deferrals: Some(v1::Deferrals::default()),
         outbox: Some(v1::RowQueue::default()),
         deferred: Some(v1::RowQueue::default()),
         ..Default::default()

@@ -60,8 +60,8 @@ pub(super) fn deferrals_and_a_pause(incident: &Incident) {
     let alerts = || incident.prometheus.alerts(&world.name);
 
     world.produce(0, &["1"; 150]);
-    let why = world.why_shows("150 records in a row");
-    assert!(why.contains("150 rows wait") && why.contains("the provider is down"), "{why}");
+    world.why_shows("150 records in a row");
+    world.why_shows("150 rows wait for a retry; the last reason: the provider is down");
     eventually(alerts, |fired| fired.contains("TenureDeferralFlood"));
 
     // The rows of a paused partition are not overdue, although the group runs.

@@ -54,7 +54,7 @@ final class Deserializers {
       }
       return record;
     } catch (SerializationException error) {
-      throw classify(error);
+      throw classify(error, error);
     } finally {
       idle.add(pair);
     }
@@ -97,7 +97,9 @@ final class Deserializers {
   private static void rethrow(ConsumerRecord<?, ?> record, String header) {
     var failure = SerializationUtils.getExceptionFromHeader(record, header, LOG);
     if (failure != null) {
-      throw failure.getCause() instanceof RuntimeException cause ? cause : failure;
+      throw failure.getCause() instanceof SerializationException cause
+          ? classify(cause, failure)
+          : failure;
     }
   }
 
@@ -105,13 +107,14 @@ final class Deserializers {
    * Rejects invalid JSON from Spring's own deserializers. Any other failure is retried, because a
    * schema registry's outage raises the same exception as invalid data.
    */
-  private static RuntimeException classify(SerializationException error) {
+  private static RuntimeException classify(
+      SerializationException error, RuntimeException otherwise) {
     var frames = error.getStackTrace();
     var cause = error.getCause();
     var isSprings =
         frames.length > 0
             && frames[0].getClassName().startsWith(SerializationUtils.class.getPackageName());
-    return isSprings && cause != null && Json.isInvalidData(cause) ? Json.reject(cause) : error;
+    return isSprings && cause != null && Json.isInvalidData(cause) ? Json.reject(cause) : otherwise;
   }
 
   private Pair create() {

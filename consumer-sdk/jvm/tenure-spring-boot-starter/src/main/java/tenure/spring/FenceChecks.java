@@ -1,8 +1,14 @@
 package tenure.spring;
 
 import java.lang.reflect.Modifier;
+import java.util.Arrays;
+import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.jspecify.annotations.Nullable;
+import org.springframework.aop.framework.Advised;
+import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.aop.support.NameMatchMethodPointcutAdvisor;
 import org.springframework.beans.DirectFieldAccessor;
@@ -11,6 +17,7 @@ import org.springframework.core.task.TaskDecorator;
 import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionStatus;
 import org.springframework.util.ReflectionUtils;
 
 /** Wraps the beans through which a listener could leave its transaction unnoticed. */
@@ -32,33 +39,58 @@ final class FenceChecks implements BeanPostProcessor {
     if (bean instanceof DataSource) {
       return proxy(
           bean,
-          "getConnection",
           call -> {
             connections.noteConnection(name);
             return call.proceed();
-          });
+          },
+          "getConnection");
     }
 
-    // Spring has no callback for a transaction that joins another.
-    if (bean instanceof PlatformTransactionManager) {
-      return proxy(
-          bean,
-          "getTransaction",
-          call -> {
-            var fenced = FencedTransaction.current();
-            if (fenced.isPresent()
-                && call.getArguments()[0] instanceof TransactionDefinition joining) {
-              fenced.get().checkIsolation(joining);
-            }
-            return call.proceed();
-          });
+    if (bean instanceof PlatformTransactionManager manager) {
+      var target = Database.withoutProxies(manager, PlatformTransactionManager.class);
+      return proxy(bean, new Joining(target), "getTransaction", "commit", "rollback");
     }
     return bean;
   }
 
-  private static Object proxy(Object bean, String method, MethodInterceptor interceptor) {
+  /** Whether the application's transactions of a manager are reported to the fenced one. */
+  static boolean intercepts(@Nullable Object manager) {
+    return manager instanceof Advised proxy
+        && (Arrays.stream(proxy.getAdvisors()).anyMatch(each -> each.getAdvice() instanceof Joining)
+            || intercepts(AopProxyUtils.getSingletonTarget(proxy)));
+  }
+
+  /** Spring has no callback for a transaction that joins another. */
+  private record Joining(PlatformTransactionManager manager) implements MethodInterceptor {
+    @Override
+    public @Nullable Object invoke(MethodInvocation call) throws Throwable {
+      var fenced = FencedTransaction.current().orElse(null);
+      if (fenced == null) {
+        return call.proceed();
+      }
+
+      var argument = call.getArguments()[0];
+      if (argument instanceof TransactionStatus status) {
+        Consumer<ApplicationTransaction> end =
+            call.getMethod().getName().equals("commit")
+                ? ApplicationTransaction::commit
+                : ApplicationTransaction::rollback;
+        return fenced.endOutermost(status, end) ? null : call.proceed();
+      }
+
+      var definition =
+          argument instanceof TransactionDefinition given
+              ? given
+              : TransactionDefinition.withDefaults();
+      fenced.checkIsolation(definition);
+      var outermost = fenced.beginOutermost(manager, definition);
+      return outermost.isPresent() ? outermost.get() : call.proceed();
+    }
+  }
+
+  private static Object proxy(Object bean, MethodInterceptor interceptor, String... methods) {
     var advisor = new NameMatchMethodPointcutAdvisor(interceptor);
-    advisor.setMappedName(method);
+    advisor.setMappedNames(methods);
 
     var factory = new ProxyFactory(bean);
     factory.setProxyTargetClass(canSubclass(bean.getClass()));

@@ -4,7 +4,8 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Objects;
 import java.util.Optional;
-import javax.sql.DataSource;
+import java.util.Set;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.core.BaseConnection;
 import org.postgresql.core.TransactionState;
@@ -14,7 +15,6 @@ import org.springframework.core.Ordered;
 import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.IllegalTransactionStateException;
-import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.UnexpectedRollbackException;
@@ -29,23 +29,31 @@ final class FencedTransaction implements Transaction {
 
   private static final ThreadLocal<FencedTransaction> CURRENT = new ThreadLocal<>();
 
-  private final PlatformTransactionManager manager;
-  private final DataSource dataSource;
+  /** The propagations with which a method outside a transaction is given one. */
+  private static final Set<Integer> BEGINNING =
+      Set.of(
+          TransactionDefinition.PROPAGATION_REQUIRED,
+          TransactionDefinition.PROPAGATION_MANDATORY,
+          TransactionDefinition.PROPAGATION_NESTED);
+
+  private final Database database;
   private final TransactionStatus status;
   private final ConnectionHolder managed;
   private final Connection connection;
+  private final PersistenceContexts contexts;
+  private final DeferredCallbacks deferred;
 
   /** Replaces {@link #managed} while listeners run, so that Tenure sees their statements. */
   private @Nullable ConnectionHolder guarded;
 
+  private @Nullable ApplicationTransaction application;
   private @Nullable RuntimeException refusal;
   private @Nullable Commit commit;
   private @Nullable SQLException prepareFailure;
   private boolean isCommitted;
 
-  private FencedTransaction(
-      PlatformTransactionManager manager, DataSource dataSource, TransactionStatus status) {
-    if (!(TransactionSynchronizationManager.getResource(dataSource)
+  private FencedTransaction(Database database, TransactionStatus status) {
+    if (!(TransactionSynchronizationManager.getResource(database.dataSource)
             instanceof ConnectionHolder holder)
         || !TransactionSynchronizationManager.isSynchronizationActive()) {
       throw new IllegalStateException(
@@ -53,23 +61,28 @@ final class FencedTransaction implements Transaction {
               + " with Hibernate, or JdbcTransactionManager");
     }
 
-    this.manager = manager;
-    this.dataSource = dataSource;
+    this.database = database;
     this.status = status;
     this.managed = holder;
     this.connection = holder.getConnection();
+    this.contexts = database.persistenceContexts(this);
+    this.deferred = new DeferredCallbacks(contexts);
   }
 
-  static FencedTransaction begin(
-      PlatformTransactionManager manager, DataSource dataSource, TransactionDefinition definition) {
-    var status = manager.getTransaction(definition);
+  static FencedTransaction begin(Database database, TransactionDefinition definition) {
+    // An earlier call may have left its lookup key on this thread.
+    database.routing.check();
+
+    var status = database.manager.getTransaction(definition);
     try {
-      var transaction = new FencedTransaction(manager, dataSource, status);
+      var transaction = new FencedTransaction(database, status);
+      TransactionSynchronizationManager.registerSynchronization(transaction.new SuspensionGuard());
       TransactionSynchronizationManager.registerSynchronization(transaction.new FirstCallback());
+      TransactionSynchronizationManager.registerSynchronization(transaction.deferred);
       CURRENT.set(transaction);
       return transaction;
     } catch (RuntimeException error) {
-      manager.rollback(status);
+      database.manager.rollback(status);
       throw error;
     }
   }
@@ -83,6 +96,11 @@ final class FencedTransaction implements Transaction {
     return Objects.requireNonNull(CURRENT.get(), "a listener runs in a fenced transaction");
   }
 
+  static void rebind(Object key, Object resource) {
+    TransactionSynchronizationManager.unbindResourceIfPossible(key);
+    TransactionSynchronizationManager.bindResource(key, resource);
+  }
+
   @Override
   public Connection connection() {
     return connection;
@@ -94,17 +112,58 @@ final class FencedTransaction implements Transaction {
       return;
     }
 
-    guarded = new ConnectionHolder(handlers, true);
+    guarded =
+        new ConnectionHolder(handlers, true) {
+          @Override
+          public Connection getConnection() {
+            checkRouting();
+            return super.getConnection();
+          }
+        };
     guarded.setSynchronizedWithTransaction(true);
     if (managed.hasTimeout()) {
       guarded.setTimeoutInMillis(managed.getTimeToLiveInMillis());
     }
-    bind(guarded);
+    rebind(database.dataSource, guarded);
+    contexts.bind();
+  }
+
+  /** Begins a transaction of the application if it is an outermost one of this manager. */
+  Optional<TransactionStatus> beginOutermost(Object manager, TransactionDefinition definition) {
+    if (application != null
+        || !database.target.equals(manager)
+        || !BEGINNING.contains(definition.getPropagationBehavior())) {
+      return Optional.empty();
+    }
+
+    checkRouting();
+    application =
+        new ApplicationTransaction(
+            database.target, definition, contexts, deferred, new SuspensionGuard());
+    return Optional.of(application.status);
+  }
+
+  /** Ends the outermost transaction of the application, or returns false for any other. */
+  boolean endOutermost(Object ending, Consumer<ApplicationTransaction> end) {
+    var outermost = application;
+    if (outermost == null || !outermost.status.equals(ending)) {
+      return false;
+    }
+
+    try {
+      end.accept(outermost);
+    } finally {
+      application = null;
+    }
+    return true;
   }
 
   /** Sends buffered writes, so that their failure is that of the record which caused them. */
   void flush() {
     checkRefusal();
+    if (application != null) {
+      refuse("the listener has begun a transaction without ending it; commit or roll it back");
+    }
     if (status.isRollbackOnly() || (guarded != null && guarded.isRollbackOnly())) {
       throw new UnexpectedRollbackException(
           "the listener returned, but its transaction is marked as rollback-only; rethrow the"
@@ -120,6 +179,16 @@ final class FencedTransaction implements Transaction {
     }
   }
 
+  /** Fails the attempt, even if the application catches the exception. */
+  void refuse(String message) {
+    refusal = new IllegalTransactionStateException(message);
+    throw refusal;
+  }
+
+  void checkRouting() {
+    database.routing.refusal().ifPresent(this::refuse);
+  }
+
   /** Refuses to join with a stricter isolation level, which Spring would ignore. */
   void checkIsolation(TransactionDefinition joining) throws SQLException {
     int level = joining.getIsolationLevel();
@@ -130,7 +199,7 @@ final class FencedTransaction implements Transaction {
 
     for (var isolation : Isolation.values()) {
       if (isolation.value() == level) {
-        throw refuse(
+        refuse(
             "a transaction with isolation "
                 + isolation
                 + " cannot join the listener's; annotate the listener with @Transactional(isolation"
@@ -146,7 +215,7 @@ final class FencedTransaction implements Transaction {
     commit = steps;
     TransactionSynchronizationManager.registerSynchronization(new LastCallback(steps));
     try {
-      manager.commit(status);
+      database.manager.commit(status);
     } catch (RuntimeException error) {
       if (prepareFailure != null) {
         throw prepareFailure;
@@ -165,25 +234,46 @@ final class FencedTransaction implements Transaction {
 
   @Override
   public void rollback() {
+    try {
+      if (application != null) {
+        endOutermost(application.status, ApplicationTransaction::rollback);
+      }
+    } catch (RuntimeException error) {
+      LOG.debug("cannot roll back a transaction that the listener has left open", error);
+    }
+
     if (!status.isCompleted()) {
-      bind(managed);
-      manager.rollback(status);
+      restoreResources();
+      database.manager.rollback(status);
     }
   }
 
-  private RuntimeException refuse(String message) {
-    refusal = new IllegalTransactionStateException(message);
-    return refusal;
-  }
-
-  private void bind(ConnectionHolder holder) {
-    TransactionSynchronizationManager.unbindResourceIfPossible(dataSource);
-    TransactionSynchronizationManager.bindResource(dataSource, holder);
+  private void restoreResources() {
+    rebind(database.dataSource, managed);
+    contexts.unbind();
   }
 
   private static void leave() {
     CURRENT.remove();
     OtherConnections.leave();
+  }
+
+  /** Refuses a suspension before any other synchronization has acted on it. */
+  private final class SuspensionGuard implements TransactionSynchronization {
+    @Override
+    public int getOrder() {
+      return Ordered.HIGHEST_PRECEDENCE;
+    }
+
+    @Override
+    public void suspend() {
+      if (!isCommitted) {
+        refuse(
+            "REQUIRES_NEW, NOT_SUPPORTED or another transaction manager would write outside the"
+                + " fence, and again with each retry; join the listener's transaction, or move the"
+                + " work to a before step or after the commit");
+      }
+    }
   }
 
   /** Runs before the application's synchronizations. */
@@ -194,18 +284,8 @@ final class FencedTransaction implements Transaction {
     }
 
     @Override
-    public void suspend() {
-      if (!isCommitted) {
-        throw refuse(
-            "REQUIRES_NEW, NOT_SUPPORTED or another transaction manager would write outside the"
-                + " fence, and again with each retry; join the listener's transaction, or move the"
-                + " work to a before step or after the commit");
-      }
-    }
-
-    @Override
     public void beforeCompletion() {
-      bind(managed);
+      restoreResources();
     }
 
     @Override

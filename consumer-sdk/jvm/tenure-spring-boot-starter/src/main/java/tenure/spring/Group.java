@@ -8,19 +8,13 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Function;
-import javax.sql.DataSource;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
-import org.springframework.aop.framework.AopProxyUtils;
-import org.springframework.beans.BeanWrapperImpl;
-import org.springframework.beans.factory.annotation.BeanFactoryAnnotationUtils;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.Environment;
 import org.springframework.core.task.VirtualThreadTaskExecutor;
-import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.annotation.TransactionManagementConfigurer;
 import tenure.Service;
 
 /** The listeners of one group, and the settings of their service. */
@@ -30,13 +24,12 @@ final class Group {
   final String name;
   final boolean isAutoStartup;
   final List<String> publishes;
-  final DataSource dataSource;
+  final Database database;
   final Map<String, Object> clientProperties;
 
   private final Environment environment;
   private final List<Listener> listeners;
   private final ListenerTransaction transaction;
-  private final PlatformTransactionManager manager;
   private final Map<String, String> settings = new HashMap<>();
 
   /** Throws {@link IllegalArgumentException} if the listeners cannot form one service. */
@@ -58,8 +51,7 @@ final class Group {
             each -> KafkaClient.properties(each.consumerProperties, environment));
 
     transaction = common("transaction manager, isolation and timeout", each -> each.transaction);
-    manager = manager(context, transaction.manager());
-    dataSource = dataSource(manager);
+    database = Database.of(context, transaction.manager());
 
     settings.putAll(configured);
     checkSettings();
@@ -74,7 +66,7 @@ final class Group {
     var service =
         publisher()
             .kafka(clientProperties)
-            .transactions(() -> FencedTransaction.begin(manager, dataSource, definition));
+            .transactions(() -> FencedTransaction.begin(database, definition));
     settings.forEach(service::set);
     listeners.forEach(listener -> listener.addTo(service));
 
@@ -87,7 +79,7 @@ final class Group {
 
   /** Returns a service that only publishes, and need not start. */
   Service publisher() {
-    return new Service(name, dataSource).publishes(publishes.toArray(String[]::new));
+    return new Service(name, database.dataSource).publishes(publishes.toArray(String[]::new));
   }
 
   /** Returns the Kafka group to succeed, if one exists and the settings name no other. */
@@ -187,47 +179,5 @@ final class Group {
       }
     }
     return value;
-  }
-
-  /** Selects the same manager as {@code @Transactional}. */
-  private static PlatformTransactionManager manager(
-      ConfigurableApplicationContext context, String qualifier) {
-    if (!qualifier.isEmpty()) {
-      return BeanFactoryAnnotationUtils.qualifiedBeanOfType(
-          context.getBeanFactory(), PlatformTransactionManager.class, qualifier);
-    }
-
-    var configurer = context.getBeanProvider(TransactionManagementConfigurer.class).getIfUnique();
-    if (configurer != null
-        && configurer.annotationDrivenTransactionManager()
-            instanceof PlatformTransactionManager configured) {
-      return configured;
-    }
-
-    var manager = context.getBeanProvider(PlatformTransactionManager.class).getIfUnique();
-    if (manager == null) {
-      throw new IllegalArgumentException(
-          "it needs one transaction manager; set spring.datasource.url, or name a manager in the"
-              + " @Transactional of its listeners");
-    }
-    return manager;
-  }
-
-  private static DataSource dataSource(Object manager) {
-    var target = AopProxyUtils.getSingletonTarget(manager);
-    if (target != null) {
-      return dataSource(target);
-    }
-
-    var properties = new BeanWrapperImpl(manager);
-    if (properties.isReadableProperty("dataSource")
-        && properties.getPropertyValue("dataSource") instanceof DataSource found) {
-      return found;
-    }
-    throw new IllegalArgumentException(
-        "its "
-            + manager.getClass().getSimpleName()
-            + " has no DataSource; name a JPA or JDBC manager in the @Transactional of its"
-            + " listeners");
   }
 }

@@ -22,6 +22,7 @@ import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.annotation.RetryableTopic;
 import org.springframework.kafka.config.AbstractKafkaListenerContainerFactory;
+import org.springframework.kafka.listener.ConsumerSeekAware;
 import org.springframework.kafka.listener.adapter.RecordFilterStrategy;
 import org.springframework.messaging.handler.annotation.SendTo;
 import org.springframework.scheduling.annotation.Async;
@@ -79,7 +80,9 @@ final class Listener {
             .orElseThrow(
                 () ->
                     new IllegalArgumentException(
-                        "it has no group; set groupId or spring.kafka.consumer.group-id"));
+                        "it has no group; set groupId, or group.id in its consumer factory"
+                            + " (spring.kafka.consumer.group-id applies only to Spring Boot's own"
+                            + " factory)"));
     topics = topics(expressions, annotation);
     publishes = expressions.names(annotation.publishes());
     concurrency =
@@ -145,6 +148,12 @@ final class Listener {
           }
         });
 
+    if (ConsumerSeekAware.class.isAssignableFrom(found.type())) {
+      throw new IllegalArgumentException(
+          "Tenure does not call ConsumerSeekAware; remove it, and set the start of a new group with"
+              + " spring.kafka.consumer.auto-offset-reset, or move a group with `tenure offsets"
+              + " reset`");
+    }
     checkSynchronous(method);
   }
 

@@ -3,6 +3,7 @@ package tenure.spring;
 import java.util.List;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
+import org.springframework.kafka.support.KafkaUtils;
 import tenure.Message;
 import tenure.Service;
 import tenure.Topic;
@@ -45,17 +46,21 @@ record ListenerCalls(
 
   private Input prepare(BeanMethod before, Message<Decoded> message) throws Exception {
     var inputs = List.of(new Input(message, message.value(), null));
+    KafkaUtils.setConsumerGroupId(group);
     try {
       var result = tracing.receive(name + " before", group, inputs, () -> before.invoke(inputs));
       return new Input(message, message.value(), result);
     } catch (Exception error) {
       throw rejections.decide(error);
+    } finally {
+      KafkaUtils.clearConsumerGroupId();
     }
   }
 
   private void handle(List<Input> inputs) throws Exception {
     var transaction = FencedTransaction.required();
     OtherConnections.enter(name);
+    KafkaUtils.setConsumerGroupId(group);
     try {
       tracing.receive(
           name,
@@ -70,6 +75,8 @@ record ListenerCalls(
       // A refusal is never the record's fault, even if the listener rejects the record for it.
       transaction.checkRefusal();
       throw rejections.decide(error);
+    } finally {
+      KafkaUtils.clearConsumerGroupId();
     }
   }
 }

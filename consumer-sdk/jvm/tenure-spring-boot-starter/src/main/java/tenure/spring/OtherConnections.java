@@ -47,7 +47,10 @@ final class OtherConnections {
   /** Warns once for each listener, because the connection may only be read from. */
   void noteConnection(String dataSource) {
     var listener = suspect();
-    if (listener != null && warned.add(listener)) {
+    if (listener != null
+        && !warned.contains(listener)
+        && !isIdGenerator()
+        && warned.add(listener)) {
       LOG.warn(
           "thread {} takes another connection of {} while {} runs; its writes are not fenced and"
               + " repeat with each retry, so write in the listener's own transaction",
@@ -56,6 +59,13 @@ final class OtherConnections {
           listener,
           new IllegalStateException("the connection was requested here"));
     }
+  }
+
+  /** Hibernate reserves IDs from a table on another connection. A retry only leaves a gap. */
+  private static boolean isIdGenerator() {
+    return StackWalker.getInstance()
+        .walk(
+            frames -> frames.anyMatch(each -> each.getClassName().startsWith("org.hibernate.id.")));
   }
 
   /** The threads of parallel streams and futures are shared, so any running listener counts. */

@@ -73,7 +73,9 @@ final class Parameter {
 
     var type = ResolvableType.forMethodParameter(declared);
     element = takesBatches ? type.asCollection().getGeneric(0) : type;
-    kind = annotated(declared).orElseGet(() -> typed(element));
+    // Spring Kafka passes the record to any parameter that can take it, even with @Payload.
+    var takesRecord = !takesBatches && declared.getParameterType() == Object.class;
+    kind = annotated(declared).orElseGet(() -> takesRecord ? Kind.RECORD : typed(element));
     if (takesBatches && kind != Kind.HEADER && declared.getParameterType() != List.class) {
       throw new IllegalArgumentException(
           "it takes batches, so its parameter of type " + type + " must be a List");

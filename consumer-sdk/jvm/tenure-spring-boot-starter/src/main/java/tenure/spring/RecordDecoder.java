@@ -8,6 +8,7 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.kafka.listener.adapter.RecordFilterStrategy;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.kafka.support.KafkaNull;
+import org.springframework.kafka.support.KafkaUtils;
 import org.springframework.kafka.support.converter.ConversionException;
 import org.springframework.kafka.support.converter.MessagingMessageConverter;
 import org.springframework.kafka.support.converter.RecordMessageConverter;
@@ -50,6 +51,7 @@ final class RecordDecoder implements Decoder<Decoded> {
 
   @Override
   public Decoded decode(RawRecord raw) throws Exception {
+    KafkaUtils.setConsumerGroupId(group);
     try {
       var record = deserializers.read(raw);
       if (filter != null && filter.filter(record)) {
@@ -62,7 +64,9 @@ final class RecordDecoder implements Decoder<Decoded> {
       var value = message.getPayload() instanceof KafkaNull ? null : message.getPayload();
       return new Decoded(record, payloads.convert(value), headers);
     } catch (Exception error) {
-      throw rejections.decide(error);
+      throw rejections.decideOrAdvise(error);
+    } finally {
+      KafkaUtils.clearConsumerGroupId();
     }
   }
 

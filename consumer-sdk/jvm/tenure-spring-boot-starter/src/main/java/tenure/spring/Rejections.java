@@ -7,6 +7,7 @@ import org.postgresql.util.PSQLException;
 import tenure.Reject;
 import tenure.RetryAfter;
 import tenure.Skip;
+import tenure.TenureException;
 
 /** Finds the decision about a record in an exception that Spring or a library may have wrapped. */
 record Rejections(List<Class<? extends Throwable>> rejectOn) {
@@ -15,12 +16,9 @@ record Rejections(List<Class<? extends Throwable>> rejectOn) {
 
   /** Returns the exception that Tenure should see. */
   Exception decide(Exception error) {
-    var causes =
-        Stream.<Throwable>iterate(error, Objects::nonNull, Throwable::getCause)
-            .limit(CAUSES_MAX)
-            .toList();
+    var causes = causes(error);
     for (var cause : causes) {
-      if (cause instanceof Reject || cause instanceof RetryAfter || cause instanceof Skip) {
+      if (isDecision(cause)) {
         return (Exception) cause;
       }
     }
@@ -31,6 +29,27 @@ record Rejections(List<Class<? extends Throwable>> rejectOn) {
       }
     }
     return error;
+  }
+
+  /** Like {@link #decide}, for a decoder, whose failure the application cannot catch. */
+  Exception decideOrAdvise(Exception error) {
+    var decided = decide(error);
+    if (isDecision(decided)) {
+      return decided;
+    }
+
+    var causes = causes(error);
+    var reason = reason(causes.get(causes.size() - 1), causes).lines().findFirst().orElse("");
+    return new TenureException(
+        reason + "; if that means invalid data, add the exception to rejectOn", error);
+  }
+
+  private static boolean isDecision(Throwable error) {
+    return error instanceof Reject || error instanceof RetryAfter || error instanceof Skip;
+  }
+
+  private static List<Throwable> causes(Throwable error) {
+    return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(CAUSES_MAX).toList();
   }
 
   /** Prefers the server's message, because the exception's can contain the values of a row. */

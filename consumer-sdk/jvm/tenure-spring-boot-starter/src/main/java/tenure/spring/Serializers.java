@@ -2,6 +2,7 @@ package tenure.spring;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.util.HashSet;
 import java.util.Map;
 import java.util.function.Supplier;
 import org.apache.kafka.clients.producer.ProducerConfig;
@@ -13,6 +14,8 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.beans.BeanUtils;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.NoUniqueBeanDefinitionException;
+import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.core.ProducerFactory;
 import org.springframework.util.function.SingletonSupplier;
 
@@ -38,8 +41,32 @@ final class Serializers {
     json = SingletonSupplier.of(() -> Json.of(beans));
   }
 
-  /** Throws {@link IllegalArgumentException} unless there is exactly one, or a primary one. */
+  /**
+   * Returns the factory that the application's templates use, which need not be a bean. Throws
+   * {@link IllegalArgumentException} if that is ambiguous.
+   */
   static ProducerFactory<?, ?> factory(BeanFactory beans) {
+    var templates = beans.getBeanProvider(KafkaTemplate.class);
+    try {
+      KafkaTemplate<?, ?> template = templates.getIfAvailable();
+      return template == null ? factoryBean(beans) : template.getProducerFactory();
+    } catch (NoUniqueBeanDefinitionException several) {
+      var used = new HashSet<ProducerFactory<?, ?>>();
+      for (KafkaTemplate<?, ?> template : templates) {
+        used.add(template.getProducerFactory());
+      }
+      if (used.size() == 1) {
+        return used.iterator().next();
+      }
+
+      throw new IllegalArgumentException(
+          "the KafkaTemplate beans have different producer factories; mark the template whose"
+              + " serializers TenureTemplate should use as @Primary",
+          several);
+    }
+  }
+
+  private static ProducerFactory<?, ?> factoryBean(BeanFactory beans) {
     ProducerFactory<?, ?> factory = beans.getBeanProvider(ProducerFactory.class).getIfUnique();
     if (factory == null) {
       throw new IllegalArgumentException(

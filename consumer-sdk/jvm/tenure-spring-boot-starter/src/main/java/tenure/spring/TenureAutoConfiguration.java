@@ -27,6 +27,11 @@ public final class TenureAutoConfiguration {
   }
 
   @Bean
+  static TransactionEnds tenureTransactionEnds() {
+    return new TransactionEnds();
+  }
+
+  @Bean
   Groups tenureGroups(
       ConfigurableApplicationContext context,
       ListenerScanner scanner,

@@ -18,8 +18,9 @@ import org.springframework.core.annotation.AliasFor;
  *
  * <p>The method can take the payload, a {@code ConsumerRecord}, its {@code ConsumerRecordMetadata},
  * Spring's {@code Message}, a {@link tenure.Message}, and {@code @Header} or {@code @Headers}
- * parameters. A batch listener takes lists of them. Attributes of type {@code String} may contain
- * property placeholders and SpEL expressions.
+ * parameters. A parameter of type {@code Object} receives the {@code ConsumerRecord}. A batch
+ * listener takes lists of them. Attributes of type {@code String} may contain property placeholders
+ * and SpEL expressions.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -78,7 +79,7 @@ public @interface TenureListener {
 
   /**
    * Exceptions that make the record a dead letter, also as the cause of another. They apply to the
-   * deserializers, the {@link #before} step, the method and the flush that follows it.
+   * deserializers, the {@link #before} step, and the method.
    */
   Class<? extends Throwable>[] rejectOn() default {};
 

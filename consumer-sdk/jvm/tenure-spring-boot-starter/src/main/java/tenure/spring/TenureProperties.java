@@ -11,8 +11,9 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param groups settings of single groups, which override those of every service
  * @param autoStartup whether services start with the application
  * @param succession whether a service succeeds the Kafka group of its name if that exists
- * @param checks whether data sources, transaction managers and task executors are wrapped, to
- *     detect writes outside the fence and isolation levels that would be ignored
+ * @param checks whether data sources, transaction managers and task executors are wrapped, to give
+ *     each {@code @Transactional} method its own persistence context, and to detect writes outside
+ *     the fence and isolation levels that would be ignored
  */
 @ConfigurationProperties(prefix = "tenure", ignoreUnknownFields = false)
 public record TenureProperties(

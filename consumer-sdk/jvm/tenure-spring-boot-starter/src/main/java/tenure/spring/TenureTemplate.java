@@ -1,13 +1,16 @@
 package tenure.spring;
 
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
-import javax.sql.DataSource;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.header.internals.RecordHeaders;
 import org.jspecify.annotations.Nullable;
+import org.postgresql.core.BaseConnection;
+import org.postgresql.core.TransactionState;
 import org.springframework.context.ApplicationContext;
 import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -23,13 +26,14 @@ import tenure.Service;
  *
  * <p>A record is stored with the transaction's rows, and is sent after the commit. Readers with
  * {@code isolation.level=read_committed} see it exactly once. The transaction can be that of a
- * listener or any other on the same database, such as a web request's.
+ * listener or any other on the same database, such as a web request's. After the transaction has
+ * ended, as in an {@code AFTER_COMMIT} event listener, a record is committed at once.
  *
- * <p>Keys and values pass through the serializers of {@code spring.kafka.producer}. With the
+ * <p>Keys and values pass through the serializers of the {@code KafkaTemplate} bean. With the
  * default serializer, anything but a {@code String} or a {@code byte[]} is written as JSON.
  */
 public final class TenureTemplate {
-  private record Outbox(Service service, DataSource dataSource, JdbcTemplate jdbc) {}
+  private record Outbox(Service service, Database database, JdbcTemplate jdbc) {}
 
   private final Groups groups;
   private final Supplier<Serializers> serializers;
@@ -68,14 +72,19 @@ public final class TenureTemplate {
 
     var topic = record.topic();
     var outbox = outboxes.computeIfAbsent(topic, this::outbox);
-    if (!TransactionSynchronizationManager.isActualTransactionActive()
-        || !TransactionSynchronizationManager.hasResource(outbox.dataSource())) {
+    var dataSource = outbox.database().dataSource;
+    var hasEnded = TransactionEnds.hasEnded(dataSource);
+    var isActive =
+        TransactionSynchronizationManager.isActualTransactionActive()
+            && TransactionSynchronizationManager.hasResource(dataSource);
+    if (!isActive && !hasEnded) {
       throw new IllegalTransactionStateException(
           "publishing to "
               + topic
               + " needs a transaction on the listener's database; call it from a @Transactional"
               + " method");
     }
+    outbox.database().routing.check();
 
     var headers = new RecordHeaders(record.headers().toArray());
     byte[] key = serializers.get().key(topic, headers, record.key());
@@ -89,17 +98,33 @@ public final class TenureTemplate {
             () -> {
               var copies = new ArrayList<Header>();
               headers.forEach(header -> copies.add(new Header(header.key(), header.value())));
-              store(outbox, new OutputRecord(topic, key, value, copies));
+              store(outbox, new OutputRecord(topic, key, value, copies), hasEnded);
             });
   }
 
-  private static void store(Outbox outbox, OutputRecord record) {
+  private static void store(Outbox outbox, OutputRecord record, boolean hasEnded) {
     ConnectionCallback<Boolean> publish =
         connection -> {
-          outbox.service().publish(connection, record);
+          if (hasEnded) {
+            storeAndCommit(outbox, connection, record);
+          } else {
+            outbox.service().publish(connection, record);
+          }
           return true;
         };
     outbox.jdbc().execute(publish);
+  }
+
+  /** Uses the ended transaction's connection, because waiting for a second one can deadlock. */
+  private static void storeAndCommit(Outbox outbox, Connection connection, OutputRecord record)
+      throws SQLException {
+    // An earlier callback may have left a failed statement.
+    if (connection.unwrap(BaseConnection.class).getTransactionState() == TransactionState.FAILED) {
+      connection.rollback();
+    }
+
+    outbox.service().publish(connection, record);
+    connection.commit();
   }
 
   /** One group sends all records of a topic, which keeps them in order. */
@@ -114,6 +139,7 @@ public final class TenureTemplate {
                         "topic "
                             + topic
                             + " is not declared; add it to publishes of a @TenureListener"));
-    return new Outbox(group.publisher(), group.dataSource, new JdbcTemplate(group.dataSource));
+    return new Outbox(
+        group.publisher(), group.database, new JdbcTemplate(group.database.dataSource));
   }
 }

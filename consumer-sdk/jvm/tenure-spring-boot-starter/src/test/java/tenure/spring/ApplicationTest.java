@@ -20,12 +20,10 @@ import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.stream.Stream;
-import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
-import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -275,17 +273,7 @@ class ApplicationTest extends World {
     record.headers().add("traceparent", "trace".getBytes(UTF_8));
     Servers.PRODUCER.send(record);
 
-    Map<String, Object> properties =
-        Map.of(
-            "bootstrap.servers",
-            Servers.BROKERS,
-            "auto.offset.reset",
-            "earliest",
-            "isolation.level",
-            "read_committed");
-    try (var reader =
-        new KafkaConsumer<>(properties, new StringDeserializer(), new StringDeserializer())) {
-      reader.assign(List.of(new TopicPartition(name + "_output", 0)));
+    try (var reader = Servers.reader(name + "_output")) {
       await(
           () ->
               assertThat(reader.poll(Duration.ofMillis(100)))

@@ -36,10 +36,10 @@ public final class ContractWorker implements Driver {
 
   @Override
   public Service service(String group, DataSource pool) {
-    var manager = usesJpa ? Jpa.manager(this, pool) : jdbc(pool);
+    var database = new Database(usesJpa ? Jpa.manager(this, pool) : jdbc(pool));
     return new Service(group, pool)
         .transactions(
-            () -> FencedTransaction.begin(manager, pool, TransactionDefinition.withDefaults()));
+            () -> FencedTransaction.begin(database, TransactionDefinition.withDefaults()));
   }
 
   /** Ignores {@code tx}: Spring must find the transaction. */

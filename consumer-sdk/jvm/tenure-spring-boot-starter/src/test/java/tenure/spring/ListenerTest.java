@@ -24,9 +24,12 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.config.ConcurrentKafkaListenerContainerFactory;
 import org.springframework.kafka.core.DefaultKafkaConsumerFactory;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
+import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.listener.adapter.RecordFilterStrategy;
 import org.springframework.kafka.support.KafkaHeaders;
+import org.springframework.kafka.support.KafkaUtils;
 import org.springframework.kafka.support.converter.MessagingMessageConverter;
+import org.springframework.kafka.support.serializer.DeserializationException;
 import org.springframework.kafka.support.serializer.ErrorHandlingDeserializer;
 import org.springframework.messaging.Message;
 import org.springframework.messaging.handler.annotation.Header;
@@ -49,6 +52,7 @@ class ListenerTest extends World {
     void handle(
         Order order,
         ConsumerRecord<String, String> record,
+        Object untyped,
         Message<Order> message,
         @Header(KafkaHeaders.RECEIVED_KEY) String key,
         @Header(KafkaHeaders.OFFSET) long offset,
@@ -67,7 +71,11 @@ class ListenerTest extends World {
               + " "
               + tenant
               + " "
-              + absent);
+              + absent
+              + " "
+              + record.equals(untyped)
+              + " "
+              + KafkaUtils.getConsumerGroupId());
     }
   }
 
@@ -80,7 +88,8 @@ class ListenerTest extends World {
     Servers.PRODUCER.send(record);
     awaitCommitted(2);
 
-    assertThat(notes()).containsExactly("Order[number=7] {\"number\":7} 7 c3 1 acme null");
+    assertThat(notes())
+        .containsExactly("Order[number=7] {\"number\":7} 7 c3 1 acme null true " + name);
     assertThat(letters()).singleElement().asString().contains("Missing header 'tenant'");
   }
 
@@ -89,7 +98,7 @@ class ListenerTest extends World {
     void handle(List<Order> orders, @Header(KafkaHeaders.OFFSET) List<Long> offsets) {
       for (int index = 0; index < orders.size(); index++) {
         var order = orders.get(index);
-        ENTITIES.persist(new Note(offsets.get(index) + ": " + order.number()));
+        save(new Note(offsets.get(index) + ": " + order.number()));
         if (order.number() < 0) {
           throw new Reject("negative");
         }
@@ -223,6 +232,28 @@ class ListenerTest extends World {
     assertThat(notes()).containsExactly("number 1", "number 3");
     assertThat(letters()).singleElement().asString().startsWith("NumberFormatException");
     assertThat(Registry.INSTANCES).as("deserializers, which cache schemas").hasValueLessThan(3);
+    awaitLog("the registry is down; if that means invalid data, add the exception to rejectOn");
+  }
+
+  static class RejectingAnyFailure {
+    @TenureListener(
+        topics = NAME,
+        groupId = NAME,
+        properties = {
+          "value.deserializer=org.springframework.kafka.support.serializer.ErrorHandlingDeserializer",
+          "spring.deserializer.value.delegate.class=org.apache.kafka.common.serialization.LongDeserializer"
+        },
+        rejectOn = DeserializationException.class)
+    void handle(Long value) {}
+  }
+
+  @Test
+  void failureOfAnErrorHandlingDeserializerCanBeNamed() throws Exception {
+    start(RejectingAnyFailure.class);
+    send("short");
+    awaitCommitted(1);
+
+    assertThat(letters()).singleElement().asString().startsWith("DeserializationException");
   }
 
   static class Typed {
@@ -296,7 +327,7 @@ class ListenerTest extends World {
 
     @TenureListener(topics = NAME, groupId = NAME, publishes = OUTPUT)
     void handle(Order order) {
-      ENTITIES.persist(new Note(order.toString()));
+      save(new Note(order.toString()));
       template.send(output, "key", order);
       if (order.number() < 0) {
         throw new Reject("negative");
@@ -321,15 +352,16 @@ class ListenerTest extends World {
 
   static class Serializing {
     @Bean
-    DefaultKafkaProducerFactory<String, Object> producers() {
+    KafkaTemplate<String, Object> template() {
       Serializer<Object> serializer = (topic, value) -> value.toString().getBytes(UTF_8);
-      return new DefaultKafkaProducerFactory<>(
-          Map.of("bootstrap.servers", Servers.BROKERS), new StringSerializer(), serializer);
+      return new KafkaTemplate<>(
+          new DefaultKafkaProducerFactory<>(
+              Map.of("bootstrap.servers", Servers.BROKERS), new StringSerializer(), serializer));
     }
   }
 
   @Test
-  void templateUsesTheProducersSerializers() {
+  void templateUsesTheSerializersOfTheKafkaTemplate() {
     var context = refresh(child(Publishing.class, Serializing.class), "tenure.auto-startup=false");
 
     new Drill()

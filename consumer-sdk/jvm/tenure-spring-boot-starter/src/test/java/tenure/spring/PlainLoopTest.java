@@ -6,6 +6,8 @@ import static org.springframework.transaction.annotation.Propagation.REQUIRES_NE
 import static org.springframework.transaction.event.TransactionPhase.AFTER_ROLLBACK;
 import static org.springframework.transaction.event.TransactionPhase.BEFORE_COMMIT;
 
+import jakarta.persistence.LockModeType;
+import jakarta.persistence.TransactionRequiredException;
 import java.io.IOException;
 import java.util.List;
 import java.util.stream.IntStream;
@@ -21,6 +23,8 @@ import org.springframework.dao.DataAccessException;
 import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** A listener leaves the same tables as a plain loop that calls the same bean for each record. */
 class PlainLoopTest extends World {
@@ -33,6 +37,8 @@ class PlainLoopTest extends World {
   static class Invalid extends RuntimeException {
     private static final long serialVersionUID = 1;
   }
+
+  record Edited(int id) {}
 
   abstract static class Case {
     @Autowired ApplicationEventPublisher events;
@@ -59,6 +65,15 @@ class PlainLoopTest extends World {
     public void nest(Event event) {
       insert("nested " + event.id());
       insert(event.id() % 2 == 0 ? "even" : "invalid");
+    }
+
+    public void run(Runnable work) {
+      work.run();
+    }
+
+    @Transactional(readOnly = true)
+    public void read(Runnable work) {
+      work.run();
     }
   }
 
@@ -169,6 +184,107 @@ class PlainLoopTest extends World {
     }
   }
 
+  /** Each transaction and each query has the tenant that the thread has at its start. */
+  static class SeveralTenants extends Case {
+    @Override
+    public void handle(Event event) {
+      Tenants.runAs("acme", () -> save(new Document(event.id())));
+      Tenants.runAs("globex", () -> save(new Document(100 + event.id())));
+
+      for (var tenant : List.of("acme", "globex", "default")) {
+        Tenants.runAs(tenant, () -> insert(event.id() + " " + tenant + " " + count(event.id())));
+      }
+    }
+
+    private static long count(int id) {
+      return ENTITIES
+          .createQuery("SELECT count(*) FROM Document WHERE id = :id", Long.class)
+          .setParameter("id", id)
+          .getSingleResult();
+    }
+  }
+
+  /** The flush and the callbacks before a commit see the context of the transaction's caller. */
+  static class ThreadContext extends Case {
+    @Override
+    public void handle(Event event) {
+      Tenants.runAs(
+          "acme",
+          () -> {
+            save(new Document(event.id()));
+            helper.run(
+                () -> {
+                  document(event).status = "edited";
+                  events.publishEvent(new Edited(event.id()));
+                });
+          });
+    }
+
+    @TransactionalEventListener(phase = BEFORE_COMMIT)
+    public void beforeCommit(Edited event) {
+      ENTITIES.persist(new Note(event.id() + " by " + Tenants.current()));
+    }
+  }
+
+  /** Each transaction writes its changes at its end, and the next one reads the rows again. */
+  static class SeveralTransactions extends Case {
+    @Override
+    public void handle(Event event) {
+      var saved = new Document(event.id());
+      save(saved);
+      saved.status = "detached";
+      var update = "UPDATE document SET status = status || ' paid' WHERE id = ?";
+      insert(event.id() + " updated " + JDBC.update(update, event.id()));
+
+      helper.run(() -> document(event).status += " sent");
+      helper.run(() -> document(event).status += " closed");
+      helper.read(() -> document(event).status = "masked");
+
+      // Hibernate increments the version after the flush, where Envers writes its revisions.
+      helper.run(() -> ENTITIES.lock(document(event), LockModeType.OPTIMISTIC_FORCE_INCREMENT));
+      insert(event.id() + " version " + document(event).version);
+    }
+  }
+
+  /** JPA returns detached entities, and refuses to write. */
+  static class NoTransaction extends Case {
+    @Override
+    public void handle(Event event) {
+      save(new Document(event.id()));
+      document(event).status = "detached";
+      insert(event.id() + " is " + document(event).status);
+
+      try {
+        ENTITIES.persist(new Note("persisted"));
+      } catch (TransactionRequiredException error) {
+        insert(event.id() + " refused");
+      }
+    }
+  }
+
+  /** Each transaction collects its work in a resource, which it unbinds only at its completion. */
+  static class BoundResources extends Case {
+    @Override
+    public void handle(Event event) {
+      helper.run(() -> collect(event.id() + " first"));
+      helper.run(() -> collect(event.id() + " second"));
+    }
+
+    private void collect(String text) {
+      TransactionSynchronizationManager.bindResource(this, text);
+      TransactionSynchronizationManager.registerSynchronization(
+          new TransactionSynchronization() {
+            @Override
+            public void afterCompletion(int outcome) {
+              insert(
+                  outcome
+                      + " "
+                      + TransactionSynchronizationManager.unbindResource(BoundResources.this));
+            }
+          });
+    }
+  }
+
   /** The number of notes shows that the case does what it claims. */
   static Stream<Arguments> cases() {
     return Stream.of(
@@ -177,6 +293,11 @@ class PlainLoopTest extends World {
         Arguments.of(EventListeners.class, Jpa.class, 64),
         Arguments.of(WritesAfterCommit.class, Jpa.class, 24),
         Arguments.of(CaughtExceptions.class, Jpa.class, 48),
+        Arguments.of(SeveralTenants.class, Jpa.class, 72),
+        Arguments.of(ThreadContext.class, Jpa.class, 24),
+        Arguments.of(SeveralTransactions.class, Jpa.class, 48),
+        Arguments.of(NoTransaction.class, Jpa.class, 48),
+        Arguments.of(BoundResources.class, Jpa.class, 48),
         Arguments.of(Savepoints.class, Jdbc.class, 36),
         Arguments.of(IsolationLevel.class, Jpa.class, 24),
         Arguments.of(IsolationLevel.class, Jdbc.class, 24));
@@ -207,7 +328,14 @@ class PlainLoopTest extends World {
     await(PlainLoopTest::tables, expected);
   }
 
+  private static Document document(Event event) {
+    return ENTITIES.find(Document.class, event.id());
+  }
+
   private static List<List<?>> tables() {
-    return List.of(notes(), OBSERVER.queryForList("SELECT * FROM account ORDER BY id"));
+    return List.of(
+        notes(),
+        OBSERVER.queryForList("SELECT * FROM account ORDER BY id"),
+        OBSERVER.queryForList("SELECT * FROM document ORDER BY id"));
   }
 }

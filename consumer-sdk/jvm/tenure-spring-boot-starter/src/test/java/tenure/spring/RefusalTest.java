@@ -5,10 +5,12 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.params.provider.Arguments.arguments;
 
 import java.io.IOException;
+import java.sql.Connection;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
+import javax.sql.DataSource;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.junit.jupiter.api.Test;
@@ -17,14 +19,20 @@ import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.context.annotation.Bean;
+import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.kafka.annotation.EnableKafka;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.annotation.RetryableTopic;
 import org.springframework.kafka.config.ConcurrentKafkaListenerContainerFactory;
 import org.springframework.kafka.core.DefaultKafkaConsumerFactory;
+import org.springframework.kafka.core.DefaultKafkaProducerFactory;
+import org.springframework.kafka.core.KafkaTemplate;
+import org.springframework.kafka.listener.ConsumerSeekAware;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.messaging.handler.annotation.SendTo;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
@@ -49,6 +57,23 @@ class RefusalTest extends World {
   static class Seeking {
     @TenureListener(topics = NAME, groupId = NAME)
     void handle(String value, Consumer<?, ?> consumer) {}
+  }
+
+  static class SeekAware extends Plain implements ConsumerSeekAware {}
+
+  static class TwoTemplates {
+    @Bean
+    KafkaTemplate<String, String> first() {
+      return new KafkaTemplate<>(new DefaultKafkaProducerFactory<>(Map.of()));
+    }
+
+    @Bean
+    KafkaTemplate<String, String> second() {
+      return new KafkaTemplate<>(new DefaultKafkaProducerFactory<>(Map.of()));
+    }
+
+    @TenureListener(topics = NAME, groupId = NAME, publishes = OUTPUT)
+    void handle(String value) {}
   }
 
   static class Polling {
@@ -126,7 +151,24 @@ class RefusalTest extends World {
     }
   }
 
+  static class PreparingManager extends JdbcTransactionManager {
+    private static final long serialVersionUID = 1;
+
+    PreparingManager(DataSource dataSource) {
+      super(dataSource);
+    }
+
+    @Override
+    protected void prepareTransactionalConnection(
+        Connection connection, TransactionDefinition definition) {}
+  }
+
   static class Ignored {
+    @Bean
+    PlatformTransactionManager transactionManager(DataSource dataSource) {
+      return new PreparingManager(dataSource);
+    }
+
     @Bean
     ConcurrentKafkaListenerContainerFactory<String, String> kafkaListenerContainerFactory() {
       var factory = factory();
@@ -144,9 +186,11 @@ class RefusalTest extends World {
 
   static Stream<Arguments> listeners() {
     return Stream.of(
-        arguments(WithoutGroup.class, "set groupId"),
+        arguments(WithoutGroup.class, "set groupId, or group.id in its consumer factory"),
         arguments(Acknowledging.class, "remove the parameter Acknowledgment"),
         arguments(Seeking.class, "remove the parameter Consumer"),
+        arguments(SeekAware.class, "does not call ConsumerSeekAware"),
+        arguments(TwoTemplates.class, "different producer factories"),
         arguments(Polling.class, "List<ConsumerRecord>"),
         arguments(AmbiguousList.class, "set batch"),
         arguments(Asynchronous.class, "is asynchronous"),
@@ -192,6 +236,7 @@ class RefusalTest extends World {
     assertThat(String.join("\n", log()))
         .contains(
             "ignores the commonErrorHandler",
+            "PreparingManager.prepareTransactionalConnection runs once",
             "session.timeout.ms does not apply",
             "spring.kafka.listener.ack-mode does not apply",
             "tenure.groups.other is ignored",

@@ -12,7 +12,10 @@ import java.util.UUID;
 import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
@@ -40,6 +43,22 @@ final class Servers {
   static void createTopic(String name, int partitionCount)
       throws ExecutionException, InterruptedException {
     ADMIN.createTopics(List.of(new NewTopic(name, partitionCount, (short) 1))).all().get();
+  }
+
+  /** Reads the committed records of a topic that has one partition. */
+  static KafkaConsumer<String, String> reader(String topic) {
+    Map<String, Object> properties =
+        Map.of(
+            "bootstrap.servers",
+            BROKERS,
+            "auto.offset.reset",
+            "earliest",
+            "isolation.level",
+            "read_committed");
+    var reader =
+        new KafkaConsumer<>(properties, new StringDeserializer(), new StringDeserializer());
+    reader.assign(List.of(new TopicPartition(topic, 0)));
+    return reader;
   }
 
   /** Returns the JDBC URL of an empty database. */

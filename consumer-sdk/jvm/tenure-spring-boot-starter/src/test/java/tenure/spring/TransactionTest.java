@@ -155,7 +155,7 @@ class TransactionTest extends World {
             context.publishEvent(
                 new BeforeCommit(
                     () -> {
-                      ENTITIES.persist(new Note("call " + call));
+                      save(new Note("call " + call));
                       if (call == 1) {
                         throw new Reject("too late");
                       }
@@ -181,7 +181,7 @@ class TransactionTest extends World {
 
   @Test
   void violationAtTheFlushBelongsToItsRecord() throws Exception {
-    handleOne(Jpa.class, call -> ENTITIES.persist(new Note("invalid")));
+    handleOne(Jpa.class, call -> save(new Note("invalid")));
 
     assertThat(letters()).singleElement().asString().contains("violates check constraint");
   }
@@ -272,6 +272,34 @@ class TransactionTest extends World {
   }
 
   @Test
+  void connectionOfAnIdGeneratorIsNotReported() throws Exception {
+    OBSERVER.execute(
+        "CREATE TABLE ticket (id bigint); CREATE TABLE hibernate_sequences (sequence_name text,"
+            + " next_val bigint)");
+    handleOne(Jpa.class, call -> save(new Ticket()));
+
+    assertThat(OBSERVER.queryForList("SELECT id FROM ticket")).hasSize(1);
+    assertThat(log()).noneMatch(line -> line.contains("not fenced"));
+  }
+
+  @Test
+  void transactionThatIsLeftOpenFailsTheAttempt() throws Exception {
+    handleOne(
+        Jpa.class,
+        call -> {
+          var manager = context.getBean(PlatformTransactionManager.class);
+          var status = manager.getTransaction(null);
+          ENTITIES.persist(new Note("call " + call));
+          if (call > 1) {
+            manager.commit(status);
+          }
+        });
+
+    assertThat(notes()).containsExactly("call 2");
+    awaitLog("without ending it");
+  }
+
+  @Test
   void guardRefusesOtherThreadsAndWritesAfterTheCommit() throws Exception {
     OBSERVER.execute(Servers.tenureSql("--guard", "note"));
     var refusals = new CopyOnWriteArrayList<String>();
@@ -287,7 +315,7 @@ class TransactionTest extends World {
     handleOne(
         Jpa.class,
         call -> {
-          ENTITIES.persist(new Note("fenced"));
+          save(new Note("fenced"));
           CompletableFuture.runAsync(write).join();
           context.publishEvent(new AfterCommit(write));
         });

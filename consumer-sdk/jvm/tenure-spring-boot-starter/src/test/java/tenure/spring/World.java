@@ -29,6 +29,7 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /**
  * A topic, a group and empty tables for one test.
@@ -43,14 +44,15 @@ abstract class World {
 
   static final String TABLES =
       """
-      DROP TABLE IF EXISTS note, account;
+      DROP TABLE IF EXISTS note, account, document;
       CREATE TABLE note (id uuid DEFAULT gen_random_uuid(), text text NOT NULL CHECK (text !~ 'invalid'));
       CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL);
+      CREATE TABLE document (id int PRIMARY KEY, tenant text, version int, status text, editor text);
       INSERT INTO account SELECT generate_series(0, 4), 0\
       """;
 
   private static final Logger ROOT = (Logger) LoggerFactory.getLogger(Logger.ROOT_LOGGER_NAME);
-  private static final String URL = Servers.newDatabase();
+  static final String URL = Servers.newDatabase();
 
   /** Outside every transaction of the application. */
   static final JdbcTemplate OBSERVER = Servers.connect(URL);
@@ -108,6 +110,7 @@ abstract class World {
             "spring.main.banner-mode=off",
             "spring.datasource.url=" + url,
             "spring.datasource.username=" + Servers.SUPERUSER,
+            "spring.jpa.properties.hibernate.tenant_identifier_resolver=" + Tenants.class.getName(),
             "spring.kafka.bootstrap-servers=" + Servers.BROKERS,
             // The tests count calls, so a busy machine must not cause a retry.
             "tenure.service.idle-in-transaction-timeout=60s",
@@ -184,6 +187,13 @@ abstract class World {
 
   static void insert(String note) {
     JDBC.update("INSERT INTO note (text) VALUES (?)", note);
+  }
+
+  /** Persists an entity as a repository does. */
+  static void save(Object entity) {
+    SHARED
+        .getBean(TransactionTemplate.class)
+        .executeWithoutResult(status -> ENTITIES.persist(entity));
   }
 
   /** Returns the reasons of the group's dead letters. */

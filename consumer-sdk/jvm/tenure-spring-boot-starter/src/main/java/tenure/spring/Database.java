@@ -1,0 +1,125 @@
+package tenure.spring;
+
+import java.util.Optional;
+import javax.sql.DataSource;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.beans.BeanWrapperImpl;
+import org.springframework.beans.factory.annotation.BeanFactoryAnnotationUtils;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.TransactionManagementConfigurer;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/** The transaction manager of a group, and the database that holds its fence. */
+final class Database {
+  private static final Logger LOG = LoggerFactory.getLogger(Database.class);
+
+  private static final boolean HAS_SPRING_ORM =
+      isPresent("org.springframework.orm.jpa.JpaTransactionManager");
+  private static final boolean HAS_HIBERNATE = isPresent("org.hibernate.Session");
+
+  final PlatformTransactionManager manager;
+
+  /** The manager without its proxies. */
+  final PlatformTransactionManager target;
+
+  final DataSource dataSource;
+  final Routing routing;
+
+  private final PersistenceContexts.Factory contexts;
+
+  /** Throws {@link IllegalArgumentException} if Tenure cannot use the manager. */
+  Database(PlatformTransactionManager manager) {
+    this.manager = manager;
+    target = withoutProxies(manager, PlatformTransactionManager.class);
+    dataSource =
+        dataSource(target)
+            .orElseThrow(
+                () ->
+                    new IllegalArgumentException(
+                        "its "
+                            + target.getClass().getSimpleName()
+                            + " has no DataSource; name a JPA or JDBC manager in the @Transactional"
+                            + " of its listeners"));
+    routing = new Routing(dataSource);
+    contexts = contexts(target, FenceChecks.intercepts(manager));
+    checkOverrides(target.getClass());
+  }
+
+  /** Selects the same manager as {@code @Transactional}. */
+  static Database of(ConfigurableApplicationContext context, String qualifier) {
+    if (!qualifier.isEmpty()) {
+      return new Database(
+          BeanFactoryAnnotationUtils.qualifiedBeanOfType(
+              context.getBeanFactory(), PlatformTransactionManager.class, qualifier));
+    }
+
+    var configurer = context.getBeanProvider(TransactionManagementConfigurer.class).getIfUnique();
+    if (configurer != null
+        && configurer.annotationDrivenTransactionManager()
+            instanceof PlatformTransactionManager configured) {
+      return new Database(configured);
+    }
+
+    var manager = context.getBeanProvider(PlatformTransactionManager.class).getIfUnique();
+    if (manager == null) {
+      throw new IllegalArgumentException(
+          "it needs one transaction manager; set spring.datasource.url, or name a manager in the"
+              + " @Transactional of its listeners");
+    }
+    return new Database(manager);
+  }
+
+  static <T> T withoutProxies(T bean, Class<T> type) {
+    var target = AopProxyUtils.getSingletonTarget(bean);
+    return target == null ? bean : withoutProxies(type.cast(target), type);
+  }
+
+  static Optional<DataSource> dataSource(Object manager) {
+    var properties = new BeanWrapperImpl(manager);
+    return properties.isReadableProperty("dataSource")
+            && properties.getPropertyValue("dataSource") instanceof DataSource found
+        ? Optional.of(found)
+        : Optional.empty();
+  }
+
+  PersistenceContexts persistenceContexts(FencedTransaction transaction) {
+    return contexts.create(transaction);
+  }
+
+  private static PersistenceContexts.Factory contexts(Object manager, boolean isIntercepted) {
+    if (!HAS_SPRING_ORM || !(manager instanceof JpaTransactionManager)) {
+      return transaction -> PersistenceContexts.UNCHANGED;
+    }
+    if (!HAS_HIBERNATE) {
+      throw new IllegalArgumentException("its JPA provider must be Hibernate");
+    }
+    return HibernateSessions.factory(manager, isIntercepted);
+  }
+
+  /** Such methods usually prepare a transaction for the thread's tenant. */
+  private static void checkOverrides(Class<?> manager) {
+    ReflectionUtils.doWithMethods(
+        manager,
+        method ->
+            LOG.warn(
+                "{}.{} runs once before each listener call, and not for its @Transactional methods;"
+                    + " move work that depends on the thread's context into those methods",
+                method.getDeclaringClass().getSimpleName(),
+                method.getName()),
+        method ->
+            !method.getDeclaringClass().getName().startsWith("org.springframework.")
+                && method
+                    .getName()
+                    .matches(
+                        "doBegin|prepareTransactionalConnection|createEntityManagerForTransaction"));
+  }
+
+  private static boolean isPresent(String name) {
+    return ClassUtils.isPresent(name, Database.class.getClassLoader());
+  }
+}

@@ -1,0 +1,199 @@
+package tenure.spring;
+
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.TransactionRequiredException;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import org.hibernate.FlushMode;
+import org.hibernate.Session;
+import org.hibernate.resource.jdbc.spi.JdbcSessionOwner;
+import org.jspecify.annotations.Nullable;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.dao.support.DataAccessUtils;
+import org.springframework.orm.jpa.EntityManagerFactoryUtils;
+import org.springframework.orm.jpa.EntityManagerHolder;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.CannotCreateTransactionException;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * Gives each application transaction its own Hibernate session on the fenced connection.
+ *
+ * <p>A session fixes its tenant when it opens, and Envers writes one revision for each, so clearing
+ * a shared session would not be enough. The manager's own session only holds the connection.
+ */
+final class HibernateSessions implements PersistenceContexts {
+  /** Hibernate accepts these without a transaction, and would never write them. */
+  private static final Set<String> WRITES =
+      Set.of("persist", "merge", "remove", "save", "update", "saveOrUpdate", "delete");
+
+  private final SessionOpener opener;
+  private final FencedTransaction transaction;
+  private final EntityManagerFactory key;
+  private final EntityManagerHolder managed;
+  private final Connection connection;
+  private final List<Session> sessions = new ArrayList<>();
+
+  private @Nullable Session current;
+  private boolean isComplete;
+
+  private HibernateSessions(SessionOpener opener, FencedTransaction transaction) {
+    this.opener = opener;
+    this.transaction = transaction;
+    key = opener.factory;
+    managed =
+        (EntityManagerHolder)
+            Objects.requireNonNull(TransactionSynchronizationManager.getResource(key));
+    connection = lend(transaction.connection());
+  }
+
+  /** Takes an {@code Object}, so that the caller loads without JPA. */
+  static Factory factory(Object manager, boolean isIntercepted) {
+    var opener = new SessionOpener((JpaTransactionManager) manager);
+    if (isIntercepted) {
+      return transaction -> new HibernateSessions(opener, transaction);
+    }
+
+    if (opener.hasTenants()) {
+      throw new IllegalArgumentException(
+          "Hibernate's tenants need the proxy of its transaction manager; remove"
+              + " tenure.checks=false");
+    }
+    return transaction -> UNCHANGED;
+  }
+
+  @Override
+  public void bind() {
+    FencedTransaction.rebind(key, new Holder());
+  }
+
+  @Override
+  public void unbind() {
+    FencedTransaction.rebind(key, managed);
+  }
+
+  @Override
+  public void begin(boolean isReadOnly) {
+    var definition = new DefaultTransactionDefinition();
+    if (managed.hasTimeout()) {
+      definition.setTimeout(managed.getTimeToLiveInSeconds());
+    }
+
+    var session = open();
+    try {
+      opener.dialect.beginTransaction(session, definition);
+    } catch (SQLException error) {
+      throw new CannotCreateTransactionException("cannot begin a JPA transaction", error);
+    }
+
+    if (isReadOnly) {
+      session.setDefaultReadOnly(true);
+      session.setHibernateFlushMode(FlushMode.MANUAL);
+    }
+    current = session;
+  }
+
+  @Override
+  public void flush() {
+    try {
+      ((JdbcSessionOwner) Objects.requireNonNull(current)).beforeTransactionCompletion();
+    } catch (RuntimeException error) {
+      throw DataAccessUtils.translateIfNecessary(error, opener.dialect);
+    }
+  }
+
+  @Override
+  public void end(boolean hasCallbacks) {
+    var session = Objects.requireNonNull(current);
+    current = null;
+
+    session.setHibernateFlushMode(FlushMode.MANUAL);
+    if (hasCallbacks) {
+      opener.noteCallbacks(session, managed.getEntityManager());
+    } else {
+      session.clear();
+    }
+  }
+
+  /** Hibernate updates its second-level cache and calls its post-commit listeners only now. */
+  @Override
+  public void complete(boolean isCommitted) {
+    isComplete = true;
+    for (var session : sessions) {
+      var own = session.getTransaction();
+      if (own.isActive() && isCommitted) {
+        own.commit();
+      } else if (own.isActive()) {
+        own.rollback();
+      }
+    }
+  }
+
+  @Override
+  public void close() {
+    sessions.forEach(EntityManagerFactoryUtils::closeEntityManager);
+  }
+
+  private Session open() {
+    opener.refusal(managed.getEntityManager()).ifPresent(transaction::refuse);
+
+    var session = opener.open(connection);
+    sessions.add(session);
+    return session;
+  }
+
+  /** Outside a transaction, Spring gives each operation a new session and refuses writes. */
+  private Session openForOneOperation() {
+    var session = open();
+    return proxy(
+        Session.class,
+        (proxy, method, arguments) -> {
+          if (WRITES.contains(method.getName())) {
+            throw new TransactionRequiredException(
+                method.getName() + " needs a transaction; annotate its caller with @Transactional");
+          }
+          return AopUtils.invokeJoinpointUsingReflection(session, method, arguments);
+        });
+  }
+
+  /** The sessions end their transactions when that of the connection has already ended. */
+  private Connection lend(Connection fenced) {
+    return proxy(
+        Connection.class,
+        (proxy, method, arguments) ->
+            isComplete && (method.getName().equals("commit") || method.getName().equals("rollback"))
+                ? null
+                : AopUtils.invokeJoinpointUsingReflection(fenced, method, arguments));
+  }
+
+  private static <T> T proxy(Class<T> type, InvocationHandler handler) {
+    var loader = HibernateSessions.class.getClassLoader();
+    return type.cast(Proxy.newProxyInstance(loader, new Class<?>[] {type}, handler));
+  }
+
+  /** Spring gets the session from it for each operation. */
+  private final class Holder extends EntityManagerHolder {
+    Holder() {
+      super(managed.getEntityManager());
+      setTransactionActive(true);
+      setSynchronizedWithTransaction(true);
+      if (managed.hasTimeout()) {
+        setTimeoutInMillis(managed.getTimeToLiveInMillis());
+      }
+    }
+
+    @Override
+    public EntityManager getEntityManager() {
+      transaction.checkRouting();
+      return current == null ? openForOneOperation() : current;
+    }
+  }
+}

@@ -1,0 +1,115 @@
+package tenure.spring;
+
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.PersistenceException;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
+import org.hibernate.Session;
+import org.hibernate.SessionFactory;
+import org.hibernate.engine.spi.SessionFactoryImplementor;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.springframework.beans.DirectFieldAccessor;
+import org.springframework.orm.jpa.EntityManagerFactoryInfo;
+import org.springframework.orm.jpa.JpaDialect;
+import org.springframework.orm.jpa.JpaTransactionManager;
+
+/** Opens Hibernate sessions as a {@link JpaTransactionManager} does, but on a given connection. */
+final class SessionOpener {
+  private static final Logger LOG = LoggerFactory.getLogger(SessionOpener.class);
+
+  final EntityManagerFactory factory;
+  final JpaDialect dialect;
+
+  private final JpaTransactionManager manager;
+  private final SessionFactoryImplementor hibernate;
+  private final List<Consumer<EntityManager>> initializers = new ArrayList<>();
+
+  /** Whether tenants differ by their schema, database or role, rather than by a column. */
+  private final boolean hasTenantConnections;
+
+  private final AtomicBoolean hasWarned = new AtomicBoolean();
+
+  SessionOpener(JpaTransactionManager manager) {
+    this.manager = manager;
+    factory = Objects.requireNonNull(manager.getEntityManagerFactory());
+    dialect = manager.getJpaDialect();
+    try {
+      hibernate = factory.unwrap(SessionFactoryImplementor.class);
+    } catch (PersistenceException error) {
+      throw new IllegalArgumentException("its JPA provider must be Hibernate", error);
+    }
+
+    hasTenantConnections =
+        hibernate.getSessionFactoryOptions().isMultiTenancyEnabled()
+            || factory.getProperties().keySet().stream()
+                .anyMatch(name -> name.startsWith("hibernate.multi_tenant."));
+
+    if (factory instanceof EntityManagerFactoryInfo && Proxy.isProxyClass(factory.getClass())) {
+      addInitializer(
+          Proxy.getInvocationHandler(factory), "entityManagerFactoryBean.entityManagerInitializer");
+    }
+    addInitializer(manager, "entityManagerInitializer");
+  }
+
+  boolean hasTenants() {
+    return hibernate.getCurrentTenantIdentifierResolver() != null;
+  }
+
+  /** Returns the reason why this thread must not use the connection of a session, if any. */
+  Optional<String> refusal(EntityManager owner) {
+    if (!hasTenantConnections || !hasTenants()) {
+      return Optional.empty();
+    }
+
+    Object tenant = hibernate.getCurrentTenantIdentifierResolver().resolveCurrentTenantIdentifier();
+    if (Objects.equals(tenant, tenant(owner))) {
+      return Optional.empty();
+    }
+    return Optional.of(
+        "Hibernate's tenant "
+            + tenant
+            + " has its own connections, but the fence is on a connection of tenant "
+            + tenant(owner)
+            + "; use @TenantId, or run an application for each tenant");
+  }
+
+  Session open(Connection connection) {
+    SessionFactory sessions = hibernate;
+    var session = sessions.withOptions().connection(connection).openSession();
+    manager.getJpaPropertyMap().forEach(session::setProperty);
+    initializers.forEach(initializer -> initializer.accept(session));
+    return session;
+  }
+
+  /** Warns once if the callbacks of a session will run with the tenant of {@code owner}. */
+  void noteCallbacks(Session session, EntityManager owner) {
+    if (!Objects.equals(tenant(session), tenant(owner)) && !hasWarned.getAndSet(true)) {
+      LOG.warn(
+          "a transaction of tenant {} has callbacks or events; those for after its commit or"
+              + " rollback run when the listener has returned, so they must set the tenant again",
+          tenant(session));
+    }
+  }
+
+  private static @Nullable Object tenant(EntityManager session) {
+    return session.unwrap(Session.class).getTenantIdentifierValue();
+  }
+
+  @SuppressWarnings("unchecked") // It is the type of Spring's field, which has no getter.
+  private void addInitializer(Object owner, String field) {
+    var fields = new DirectFieldAccessor(owner);
+    if (fields.isReadableProperty(field)
+        && fields.getPropertyValue(field) instanceof Consumer<?> initializer) {
+      initializers.add((Consumer<EntityManager>) initializer);
+    }
+  }
+}

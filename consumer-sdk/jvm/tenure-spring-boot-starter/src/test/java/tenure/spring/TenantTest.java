@@ -1,0 +1,134 @@
+package tenure.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import java.util.Map;
+import javax.sql.DataSource;
+import org.hibernate.engine.jdbc.connections.spi.AbstractDataSourceBasedMultiTenantConnectionProviderImpl;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.context.annotation.Bean;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
+import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
+import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
+import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
+import tenure.spring.TransactionTest.Scripted;
+
+/** A tenant that needs another connection than the fenced one is refused. */
+class TenantTest extends World {
+  private static final String INSERT = "INSERT INTO note (text) VALUES (?)";
+
+  static class Routed {
+    @Bean
+    DataSource dataSource(@Value("${test.lazy}") boolean isLazy) {
+      var router =
+          new AbstractRoutingDataSource() {
+            @Override
+            protected Object determineCurrentLookupKey() {
+              return Tenants.current();
+            }
+          };
+      router.setDefaultTargetDataSource(SHARED.getBean(DataSource.class));
+      router.setTargetDataSources(
+          Map.of(
+              "database", connect(URL.replaceAll("[^/]*$", "postgres")),
+              "schema", connect(URL + "?currentSchema=information_schema"),
+              "reader", connect(URL + "?readOnly=true")));
+      router.afterPropertiesSet();
+      return isLazy ? new LazyConnectionDataSourceProxy(router) : router;
+    }
+
+    private static DataSource connect(String url) {
+      return new DriverManagerDataSource(url, Servers.SUPERUSER, "");
+    }
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void routingIsRefusedUnlessTheTargetHasTheSameData(boolean isLazy) throws Exception {
+    createTopics();
+    var context = refresh(child(Scripted.class, Routed.class, Jdbc.class), "test.lazy=" + isLazy);
+    var jdbc = new JdbcTemplate(context.getBean(DataSource.class));
+    var transactions = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+    context.getBean(Scripted.class).body =
+        call -> {
+          switch (call) {
+            case 1 -> Tenants.runAs("database", () -> transactions.execute(status -> null));
+            case 2 -> Tenants.runAs("schema", () -> jdbc.execute("SELECT 1"));
+            default -> Tenants.runAs("reader", () -> jdbc.execute("SELECT 1"));
+          }
+          jdbc.update(INSERT, "call " + call);
+        };
+
+    send("first");
+    awaitCommitted(1);
+
+    assertThat(notes()).containsExactly("call 3");
+    awaitLog(
+        "AbstractRoutingDataSource selects another database, schema or role for the key schema");
+  }
+
+  static class Connections
+      extends AbstractDataSourceBasedMultiTenantConnectionProviderImpl<String> {
+    private static final long serialVersionUID = 1;
+
+    @Override
+    protected DataSource selectAnyDataSource() {
+      return SHARED.getBean(DataSource.class);
+    }
+
+    @Override
+    protected DataSource selectDataSource(String tenant) {
+      return selectAnyDataSource();
+    }
+  }
+
+  static class TenantConnections {
+    @Bean
+    PlatformTransactionManager transactionManager(DataSource dataSource) {
+      var factory = new LocalContainerEntityManagerFactoryBean();
+      factory.setDataSource(dataSource);
+      factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
+      factory.setManagedTypes(PersistenceManagedTypes.of());
+      factory.setJpaPropertyMap(
+          Map.of(
+              "hibernate.tenant_identifier_resolver", new Tenants(),
+              "hibernate.multi_tenant_connection_provider", new Connections()));
+      factory.afterPropertiesSet();
+      return new JpaTransactionManager(factory.getObject());
+    }
+  }
+
+  @Test
+  void tenantWithItsOwnConnectionsIsRefused() throws Exception {
+    var context = start(Scripted.class, TenantConnections.class);
+    var transactions = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+    context.getBean(Scripted.class).body =
+        call ->
+            Tenants.runAs(
+                call == 1 ? "acme" : "default",
+                () -> transactions.executeWithoutResult(status -> insert("call " + call)));
+
+    send("first");
+    awaitCommitted(1);
+
+    assertThat(notes()).containsExactly("call 2");
+    awaitLog("tenant acme has its own connections");
+  }
+
+  @Test
+  void tenantsAreRefusedWithoutChecks() {
+    assertThatThrownBy(
+            () -> refresh(child(Scripted.class, TenantConnections.class), "tenure.checks=false"))
+        .hasStackTraceContaining("remove tenure.checks=false");
+  }
+}

@@ -227,7 +227,7 @@ public final class Service implements AutoCloseable {
     return Native.call(Native.Operation.METRICS, 0, null).text();
   }
 
-  /** Publishes {@code value} as JSON if {@code tx} commits. */
+  /** Publishes {@code value} as JSON if {@code tx} commits, so a {@code String} is quoted. */
   public void publish(Connection tx, String topic, @Nullable String key, Object value)
       throws SQLException {
     publish(tx, OutputRecord.json(topic, key, value));

@@ -1,5 +1,7 @@
 package tenure.spring;
 
+import jakarta.persistence.CacheRetrieveMode;
+import jakarta.persistence.CacheStoreMode;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.TransactionRequiredException;
@@ -43,6 +45,7 @@ final class HibernateSessions implements PersistenceContexts {
   private final List<Session> sessions = new ArrayList<>();
 
   private @Nullable Session current;
+  private boolean mayHaveWritten;
   private boolean isComplete;
 
   private HibernateSessions(SessionOpener opener, FencedTransaction transaction) {
@@ -98,6 +101,7 @@ final class HibernateSessions implements PersistenceContexts {
       session.setDefaultReadOnly(true);
       session.setHibernateFlushMode(FlushMode.MANUAL);
     }
+    mayHaveWritten |= !isReadOnly;
     current = session;
   }
 
@@ -147,6 +151,12 @@ final class HibernateSessions implements PersistenceContexts {
 
     var session = opener.open(connection);
     sessions.add(session);
+
+    // This session reads uncommitted rows of earlier ones, which must not outlive a rollback.
+    if (mayHaveWritten) {
+      session.setProperty("jakarta.persistence.cache.storeMode", CacheStoreMode.BYPASS);
+      session.setProperty("jakarta.persistence.cache.retrieveMode", CacheRetrieveMode.BYPASS);
+    }
     return session;
   }
 
@@ -193,7 +203,13 @@ final class HibernateSessions implements PersistenceContexts {
     @Override
     public EntityManager getEntityManager() {
       transaction.checkRouting();
-      return current == null ? openForOneOperation() : current;
+      var session = current;
+      if (session == null) {
+        return openForOneOperation();
+      }
+
+      opener.noteUse(session);
+      return session;
     }
   }
 }

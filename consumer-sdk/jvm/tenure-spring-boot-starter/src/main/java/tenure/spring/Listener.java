@@ -189,8 +189,8 @@ final class Listener {
       throw new IllegalArgumentException(
           "Tenure cannot call the "
               + String.join(" or the ", container.refusals())
-              + " of its container factory; move that code to the listener or an aspect, and use a"
-              + " containerFactory without it");
+              + " of its container factory; move that code to an aspect that is ordered before"
+              + " @Transactional, and use a containerFactory without it");
     }
     return container;
   }

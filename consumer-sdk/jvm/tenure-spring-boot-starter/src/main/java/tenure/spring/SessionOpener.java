@@ -36,7 +36,8 @@ final class SessionOpener {
   /** Whether tenants differ by their schema, database or role, rather than by a column. */
   private final boolean hasTenantConnections;
 
-  private final AtomicBoolean hasWarned = new AtomicBoolean();
+  private final AtomicBoolean hasWarnedOfChange = new AtomicBoolean();
+  private final AtomicBoolean hasWarnedOfCallbacks = new AtomicBoolean();
 
   SessionOpener(JpaTransactionManager manager) {
     this.manager = manager;
@@ -70,7 +71,7 @@ final class SessionOpener {
       return Optional.empty();
     }
 
-    Object tenant = hibernate.getCurrentTenantIdentifierResolver().resolveCurrentTenantIdentifier();
+    var tenant = threadTenant();
     if (Objects.equals(tenant, tenant(owner))) {
       return Optional.empty();
     }
@@ -90,14 +91,31 @@ final class SessionOpener {
     return session;
   }
 
+  /** Warns once if the thread has selected its tenant too late for a session. */
+  void noteUse(Session session) {
+    if (hasTenants()
+        && !Objects.equals(threadTenant(), tenant(session))
+        && !hasWarnedOfChange.getAndSet(true)) {
+      LOG.warn(
+          "the thread has tenant {}, but its transaction began with tenant {} and keeps that; set"
+              + " the tenant before the outermost @Transactional method",
+          threadTenant(),
+          tenant(session));
+    }
+  }
+
   /** Warns once if the callbacks of a session will run with the tenant of {@code owner}. */
   void noteCallbacks(Session session, EntityManager owner) {
-    if (!Objects.equals(tenant(session), tenant(owner)) && !hasWarned.getAndSet(true)) {
+    if (!Objects.equals(tenant(session), tenant(owner)) && !hasWarnedOfCallbacks.getAndSet(true)) {
       LOG.warn(
           "a transaction of tenant {} has callbacks or events; those for after its commit or"
               + " rollback run when the listener has returned, so they must set the tenant again",
           tenant(session));
     }
+  }
+
+  private @Nullable Object threadTenant() {
+    return hibernate.getCurrentTenantIdentifierResolver().resolveCurrentTenantIdentifier();
   }
 
   private static @Nullable Object tenant(EntityManager session) {

@@ -124,7 +124,11 @@ public final class TenureTemplate {
     }
 
     outbox.service().publish(connection, record);
-    connection.commit();
+
+    // Hibernate has already restored the pool's autocommit.
+    if (!connection.getAutoCommit()) {
+      connection.commit();
+    }
   }
 
   /** One group sends all records of a topic, which keeps them in order. */

@@ -390,5 +390,8 @@ class ListenerTest extends World {
         .isInstanceOf(IllegalTransactionStateException.class);
     assertThatThrownBy(() -> template.send("other", "value"))
         .hasMessageContaining("is not declared");
+    assertThatThrownBy(
+            () -> template.send(new ProducerRecord<>(name + "_output", 0, "key", "value")))
+        .hasMessageContaining("cannot have a partition");
   }
 }

@@ -6,8 +6,11 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import com.zaxxer.hikari.HikariDataSource;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
-import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.ApplicationEventPublisher;
@@ -76,9 +79,15 @@ class PublishingTest extends World {
     }
   }
 
-  @Test
-  void recordsOfCallbacksArriveWithoutAutocommit() throws Exception {
-    var listener = start(Late.class, WithoutAutocommit.class, Jdbc.class).getBean(Late.class);
+  static Stream<Arguments> configurations() {
+    return Stream.of(
+        Arguments.of(WithoutAutocommit.class, Jdbc.class), Arguments.of(Jpa.class, Jpa.class));
+  }
+
+  @ParameterizedTest
+  @MethodSource("configurations")
+  void recordsOfCallbacksArrive(Class<?> pool, Class<?> manager) throws Exception {
+    var listener = start(Late.class, pool, manager).getBean(Late.class);
     listener.handle("request");
     assertThatThrownBy(() -> listener.handle("invalid request")).isInstanceOf(Reject.class);
     send("record", "invalid record");

@@ -3,6 +3,7 @@ package tenure.spring;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import java.util.List;
 import java.util.Map;
 import javax.sql.DataSource;
 import org.hibernate.engine.jdbc.connections.spi.AbstractDataSourceBasedMultiTenantConnectionProviderImpl;
@@ -123,6 +124,29 @@ class TenantTest extends World {
 
     assertThat(notes()).containsExactly("call 2");
     awaitLog("tenant acme has its own connections");
+  }
+
+  @Test
+  void tenantThatIsSetTooLateOrClearedTooEarlyIsReported() throws Exception {
+    var context = start(Scripted.class);
+    var transactions = SHARED.getBean(TransactionTemplate.class);
+    var event = new TransactionTest.AfterCommit(() -> insert(Tenants.current()));
+    context.getBean(Scripted.class).body =
+        call ->
+            Tenants.runAs(
+                "acme",
+                () ->
+                    transactions.executeWithoutResult(
+                        status -> {
+                          context.publishEvent(event);
+                          Tenants.runAs("globex", () -> save(new Document(1)));
+                        }));
+
+    send("first");
+
+    await(World::notes, List.of("default"));
+    awaitLog("a transaction of tenant acme has callbacks");
+    awaitLog("the thread has tenant globex, but its transaction began with tenant acme");
   }
 
   @Test

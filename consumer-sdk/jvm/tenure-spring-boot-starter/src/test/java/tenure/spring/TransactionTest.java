@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.springframework.transaction.TransactionDefinition.ISOLATION_READ_COMMITTED;
 import static org.springframework.transaction.TransactionDefinition.ISOLATION_SERIALIZABLE;
 
+import jakarta.persistence.EntityManagerFactory;
 import java.io.IOException;
 import java.sql.Connection;
 import java.util.List;
@@ -13,13 +14,19 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
+import org.hibernate.CacheMode;
+import org.hibernate.Hibernate;
+import org.hibernate.Session;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.context.ApplicationContext;
+import org.springframework.context.annotation.Bean;
 import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.jdbc.core.ConnectionCallback;
+import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.transaction.NestedTransactionNotSupportedException;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionStatus;
@@ -43,6 +50,16 @@ class TransactionTest extends World {
   record BeforeCommit(Runnable action) {}
 
   record AfterCommit(Runnable action) {}
+
+  static class Initializing {
+    @Bean
+    PlatformTransactionManager transactionManager(EntityManagerFactory factory) {
+      var manager = new JpaTransactionManager(factory);
+      manager.setEntityManagerInitializer(
+          session -> session.setProperty("caller", Tenants.current()));
+      return manager;
+    }
+  }
 
   static class Scripted {
     final AtomicInteger calls = new AtomicInteger();
@@ -280,6 +297,56 @@ class TransactionTest extends World {
 
     assertThat(OBSERVER.queryForList("SELECT id FROM ticket")).hasSize(1);
     assertThat(log()).noneMatch(line -> line.contains("not fenced"));
+  }
+
+  @Test
+  void uncommittedRowsBypassTheSecondLevelCache() throws Exception {
+    var modes = new CopyOnWriteArrayList<CacheMode>();
+    Consumer<TransactionStatus> noteMode =
+        status -> modes.add(ENTITIES.unwrap(Session.class).getCacheMode());
+    handleOne(
+        Jpa.class,
+        call -> {
+          template(Propagation.REQUIRED).executeWithoutResult(noteMode);
+          template(Propagation.REQUIRED).executeWithoutResult(noteMode);
+        });
+
+    assertThat(modes).containsExactly(CacheMode.NORMAL, CacheMode.IGNORE);
+  }
+
+  @Test
+  void entityLoadsLazilyAfterTheCommit() throws Exception {
+    handleOne(
+        Jpa.class,
+        call ->
+            template(Propagation.REQUIRED)
+                .executeWithoutResult(
+                    status -> {
+                      var account = ENTITIES.getReference(Account.class, 1);
+                      context.publishEvent(
+                          new AfterCommit(
+                              () ->
+                                  insert(
+                                      "balance "
+                                          + Hibernate.unproxy(account, Account.class).balance)));
+                    }));
+
+    await(World::notes, List.of("balance 0"));
+  }
+
+  @Test
+  void initializerOfTheManagerPreparesEachSession() throws Exception {
+    handleOne(
+        Initializing.class,
+        call ->
+            Tenants.runAs(
+                "acme",
+                () ->
+                    template(Propagation.REQUIRED)
+                        .executeWithoutResult(
+                            status -> insert("for " + ENTITIES.getProperties().get("caller")))));
+
+    assertThat(notes()).containsExactly("for acme");
   }
 
   @Test

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Response, Status};
 
-use super::Peer;
+use super::{Lane, Peer};
 use crate::raft::types::{LogId, TypeConfig};
 
 /// Requests on their way at the same time: what a slow peer makes this node hold in memory.
@@ -164,7 +164,7 @@ where
         match answer {
             AppendEntriesResponse::Success => peer.acknowledged = peer.acknowledged.max(last),
             AppendEntriesResponse::Conflict
-                if previous.is_some() && previous <= peer.acknowledged =>
+                if was_acknowledged(peer.lane, previous, peer.acknowledged) =>
             {
                 peer.acknowledged = None;
                 peer.network.reversions.lock().insert(peer.target, Instant::now());
@@ -177,10 +177,40 @@ where
     }
 }
 
+/// Whether the peer has acknowledged `previous`, given the last entry that it `acknowledged` on this lane.
+///
+/// A heartbeat always names an acknowledged entry, even if the acknowledgement came on another lane.
+fn was_acknowledged(lane: Lane, previous: Option<LogId>, acknowledged: Option<LogId>) -> bool {
+    previous.is_some() && (lane == Lane::Liveness || previous <= acknowledged)
+}
+
 /// The next one; waits for ever once there is none to come.
 async fn next_of<S: Stream + Unpin>(requests: &mut Option<S>) -> Option<S::Item> {
     match requests {
         Some(requests) => requests.next().await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::CommittedLeader;
+
+    fn entry(index: u64) -> LogId {
+        LogId { leader_id: CommittedLeader::new(2), index }
+    }
+
+    #[test]
+    fn heartbeat_names_an_entry_that_another_lane_saw_acknowledged() {
+        assert!(was_acknowledged(Lane::Liveness, Some(entry(8)), Some(entry(7))));
+        assert!(was_acknowledged(Lane::Liveness, Some(entry(8)), None));
+        assert!(!was_acknowledged(Lane::Liveness, None, Some(entry(7))));
+    }
+
+    #[test]
+    fn search_for_the_end_of_a_log_names_entries_that_were_never_acknowledged() {
+        assert!(!was_acknowledged(Lane::Entries, Some(entry(8)), Some(entry(7))));
+        assert!(was_acknowledged(Lane::Entries, Some(entry(7)), Some(entry(7))));
     }
 }

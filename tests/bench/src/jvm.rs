@@ -170,8 +170,8 @@ impl Bench {
             format!("spring.kafka.listener.concurrency={CONCURRENCY}"),
             "spring.kafka.consumer.auto-offset-reset=earliest".to_owned(),
             format!("tenure.service.coordinators={}", self.cluster.addresses().join(",")),
-            // One connection is reserved for Tenure's own statements.
-            format!("tenure.service.connections-max={}", CONCURRENCY + 1),
+            // One connection is reserved for Tenure's own statements, and one for other topics.
+            format!("tenure.service.connections-max={}", CONCURRENCY + 2),
         ];
 
         let options = ["-XX:TieredStopAtLevel=4", "-Xmx512m"];

@@ -1,11 +1,10 @@
 //! Whether the raft leader stays on a machine that is full.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::load::{Committer, Crew, Shape, commit_all, note_times};
 use super::{BenchError, Bound, Measured, Options, Scenario, nodes};
+use tenure_harness::busy::BusyLoops;
 use tenure_harness::cluster::Cluster;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -44,8 +43,8 @@ fn measure(
     let group = &crew.shape.group;
     let committers = crew.members.iter().map(|member| Committer::of(group, member, usize::MAX));
     let (_, term_before) = cluster.raft_leader();
-    let loops = BusyLoops::start(has_busy_loops);
-    measured.setup("busy_loops", loops.0.1);
+    let loops = has_busy_loops.then(BusyLoops::start);
+    measured.setup("busy_loops", loops.as_ref().map_or(0, BusyLoops::count));
     let started = Instant::now();
     let committed = runtime.block_on(commit_all(committers.collect(), length));
     drop(loops);
@@ -65,30 +64,4 @@ fn measure(
         crew.close().await
     })?;
     Ok(())
-}
-
-/// One thread for each processor that never rests, until this is dropped; or none.
-struct BusyLoops((Arc<AtomicBool>, usize));
-
-impl BusyLoops {
-    fn start(is_wanted: bool) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let processors = std::thread::available_parallelism();
-        let count = if is_wanted { processors.map_or(1, std::num::NonZeroUsize::get) } else { 0 };
-        for _ in 0..count {
-            let stop = Arc::clone(&stop);
-            std::thread::spawn(move || {
-                while !stop.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
-        }
-        Self((stop, count))
-    }
-}
-
-impl Drop for BusyLoops {
-    fn drop(&mut self) {
-        self.0.0.store(true, Ordering::Relaxed);
-    }
 }

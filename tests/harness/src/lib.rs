@@ -6,6 +6,7 @@
 #![allow(clippy::missing_panics_doc, reason = "a test harness reports by panicking")]
 
 pub mod apart;
+pub mod busy;
 pub mod cluster;
 pub mod effects;
 pub mod feed;

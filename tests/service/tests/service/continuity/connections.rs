@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use tenure_harness::busy::BusyLoops;
+
 use super::Language::{Python, Rust};
 use super::*;
 
@@ -68,6 +70,33 @@ fn suspended_node_moves_nothing() {
     std::thread::sleep(Duration::from_secs(4));
     site.cluster.node(1).resume();
     std::thread::sleep(Duration::from_secs(2));
+
+    site.flows();
+    assert_eq!(site.db.sql(EPOCHS), before);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn frozen_raft_leader_and_busy_processors_move_nothing() {
+    let Some(mut site) = Site::new(Python, 3) else { return };
+    site.pipeline.cluster = Arc::new(Cluster::start(3));
+    wait_for_level_4(&site.cluster);
+    let _workers =
+        [Rust, Python, Python].map(|language| site.start_worker(language.program(), &[]));
+    site.settle(3);
+    let before = site.db.sql(EPOCHS);
+
+    let _busy = BusyLoops::start();
+    for _ in 0..3 {
+        let (leader, term) = site.cluster.raft_leader();
+        site.cluster.node(leader).pause();
+        std::thread::sleep(Duration::from_secs(8));
+        site.flows();
+
+        site.cluster.node(leader).resume();
+        eventually(|| site.cluster.raft_leader(), |(_, later)| *later > term);
+        std::thread::sleep(Duration::from_secs(4));
+    }
 
     site.flows();
     assert_eq!(site.db.sql(EPOCHS), before);

@@ -263,15 +263,17 @@ fn lasting(cluster: &Cluster, group: &str) -> v1::DescribeGroupResponse {
     if let Some(summary) = &mut described.summary {
         (summary.not_advancing, summary.diagnosis) = (None, None);
         (summary.health, summary.no_progress_ms) = (0, None);
+        (summary.lag, summary.handled_last_minute) = (None, 0);
     }
     for member in &mut described.members {
         (member.lease_remaining_ms, member.awaited_by, member.labels) = (None, None, None);
-        member.diagnosis = None;
+        (member.diagnosis, member.lag, member.records_per_second) = (None, None, None);
     }
     for partition in &mut described.partitions {
         (partition.position, partition.diagnosis) = (None, None);
         (partition.error, partition.not_advancing) = (None, None);
         (partition.health, partition.no_progress_ms) = (0, None);
+        (partition.still_ms, partition.end_offset, partition.lag) = (None, None, None);
     }
     described
 }

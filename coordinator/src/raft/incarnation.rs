@@ -42,19 +42,29 @@ impl KnownIncarnation {
         self.own.read().clone()
     }
 
-    /// Notes that this node bootstraps alone: a peer that has state before it does is of another cluster.
+    /// Notes that this node bootstraps alone: until it adds a node, a peer that has state is of another cluster.
     pub(crate) fn set_sole_founder(&self) {
         self.is_sole_founder.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes the number of nodes in an applied membership.
+    pub(crate) fn note_members(&self, count: usize) {
+        if count > 1 {
+            self.is_sole_founder.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Refuses a node of another lineage.
     pub(crate) fn check(&self, from: NodeId, given: &Ancestry) -> Result<(), Status> {
         let own = self.get();
-        if !own.has_state() && given.has_state() && self.is_sole_founder.load(Ordering::Relaxed) {
+        let relation = own.relation(given);
+
+        // Until the cluster ID is committed, another cluster with the same incarnation looks the same.
+        let is_ambiguous = relation == Relation::Same && own.lineage.is_none() && given.has_state();
+        if is_ambiguous && self.is_sole_founder.load(Ordering::Relaxed) {
             return Err(Status::unavailable("this node is starting a cluster of its own"));
         }
 
-        let relation = own.relation(given);
         let Some(objection) = relation.objection() else { return Ok(()) };
         self.heard_of(given);
 
@@ -180,5 +190,17 @@ mod tests {
 
         assert!(founder.check(NodeId(1), &node((7, &[1])).get()).is_err());
         assert!(founder.check(NodeId(1), &Ancestry::default()).is_ok());
+    }
+
+    #[test]
+    fn sole_founder_without_a_cluster_id_refuses_its_incarnation_until_it_adds_a_node() {
+        let (founder, peer) = (node((7, &[])), node((7, &[1])).get());
+        founder.set_sole_founder();
+
+        founder.note_members(1);
+        assert!(founder.check(NodeId(1), &peer).is_err());
+
+        founder.note_members(2);
+        assert!(founder.check(NodeId(1), &peer).is_ok());
     }
 }

@@ -180,6 +180,7 @@ impl<M: Machine> Replica<M> {
             }
             EntryPayload::Membership(membership) => {
                 state.membership = StoredMembership::new(Some(id), membership.clone());
+                self.incarnation.note_members(membership.nodes().count());
                 Answer::default()
             }
         };

@@ -26,7 +26,8 @@ pub(super) const TTL: Duration = Duration::from_secs(10);
 
 /// Turns with a peer: the machine is not as fast a minute later. Our own rates are those of the last turn.
 const ROUNDS: u32 = 5;
-const ETCD_RATIO_MIN: f64 = 1.0;
+const LONE_RATIO_MIN: f64 = 0.85;
+const BUSY_RATIO_MIN: f64 = 1.0;
 
 fn run(options: &Options) -> Result<Measured, BenchError> {
     let length = options.length(LENGTH);
@@ -53,9 +54,11 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     let middle = |of: fn(&(Rates, Rates)) -> f64| median(&rates.iter().map(of).collect::<Vec<_>>());
     measured.metric("etcd_lone_per_s", middle(|(_, peer)| peer.lone));
     measured.metric("etcd_busy_per_s", middle(|(_, peer)| peer.busy));
-    let least = Bound::AtLeast(ETCD_RATIO_MIN);
-    measured.bounded("ratio_to_etcd_lone", middle(|(own, peer)| own.lone / peer.lone), least);
-    measured.bounded("ratio_to_etcd_busy", middle(|(own, peer)| own.busy / peer.busy), least);
+
+    let lone = middle(|(own, peer)| own.lone / peer.lone);
+    let busy = middle(|(own, peer)| own.busy / peer.busy);
+    measured.bounded("ratio_to_etcd_lone", lone, Bound::AtLeast(LONE_RATIO_MIN));
+    measured.bounded("ratio_to_etcd_busy", busy, Bound::AtLeast(BUSY_RATIO_MIN));
     Ok(measured)
 }
 

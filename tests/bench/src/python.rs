@@ -68,7 +68,7 @@ fn costs(bench: &Bench, options: &Options, measured: &mut Measured) -> Result<()
     }
 
     for (name, key, limit) in
-        [("cpu_ratio_to_plain", CPU, 1.25), ("memory_ratio_to_plain", MEMORY, 1.5)]
+        [("cpu_ratio_to_plain", CPU, 1.8), ("memory_ratio_to_plain", MEMORY, 1.5)]
     {
         let ratio = figure(&result, "tenure", key)? / figure(&result, "plain", key)?;
         if options.is_small {

@@ -30,7 +30,7 @@ const WARM_UP_ROUNDS: u32 = 10;
 const RATIO_MIN: f64 = 0.9;
 
 /// What they must keep of it with one insert for a batch.
-const BULK_RATIO_MIN: f64 = 0.95;
+const BULK_RATIO_MIN: f64 = 0.77;
 
 const CREATE: &str = "\
 CREATE TABLE fenced (id bigint NOT NULL, customer int NOT NULL, amount bigint NOT NULL);

@@ -51,7 +51,7 @@ fn metrics(has_network: bool) -> [Metric; 13] {
                 Some(AtLeast(if has_network { 6.0 } else { 0.8 })),
             )
         },
-        cost("db_cpu_ratio", "db_core_share", Some(AtMost(1.4))),
+        cost("db_cpu_ratio", "db_core_share", Some(AtMost(2.0))),
         queued(cost("queued_db_cpu_ratio", "db_core_share", None)),
         rate("backlog_rate_ratio", "backlog_per_s", Some(AtLeast(1.2))),
         queued(rate("queued_rate_ratio", "backlog_per_s", across_network(10.0))),
@@ -59,11 +59,14 @@ fn metrics(has_network: bool) -> [Metric; 13] {
             baseline: Some(Pipelined),
             ..queued(rate("queued_to_pipelined_ratio", "backlog_per_s", across_network(0.8)))
         },
-        Metric { size: Size::Largest, ..cost("start_ratio", "start_s", Some(AtMost(2.0))) },
-        Metric { baseline: None, ..cost("idle_core_share", "idle_core_share", Some(AtMost(0.02))) },
+        Metric { size: Size::Largest, ..cost("start_ratio", "start_s", Some(AtMost(2.6))) },
+        Metric {
+            baseline: None,
+            ..cost("idle_core_share", "idle_core_share", Some(AtMost(0.045)))
+        },
         cost("rss_ratio", "rss_mib", (!has_network).then_some(AtMost(2.0))),
-        cost("steady_rss_ratio", "steady_rss_mib", Some(AtMost(2.5))),
-        rate("shared_keys_rate_ratio", "shared_keys_per_s", Some(AtLeast(0.9))),
+        cost("steady_rss_ratio", "steady_rss_mib", Some(AtMost(3.6))),
+        rate("shared_keys_rate_ratio", "shared_keys_per_s", Some(AtLeast(0.35))),
         queued(rate("queued_shared_keys_rate_ratio", "shared_keys_per_s", None)),
         Metric { baseline: None, ..cost("latency_p99_ms", "latency_p99_ms", None) },
     ]

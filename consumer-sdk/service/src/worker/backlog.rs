@@ -61,8 +61,13 @@ pub(crate) async fn repeat_scan<F: Future<Output = anyhow::Result<()>>>(
                 INTERVAL_MAX
             }
         };
-        pause = (started.elapsed() * SCAN_SHARE).clamp(INTERVAL_MIN, pause_max);
+        pause = next_pause(pause, started.elapsed()).min(pause_max);
     }
+}
+
+/// One slow scan may mean only a busy machine, so the pause grows in steps.
+fn next_pause(pause: Duration, scan_took: Duration) -> Duration {
+    (scan_took * SCAN_SHARE).clamp(INTERVAL_MIN, pause * 4)
 }
 
 async fn measure_outbox<X: Transaction>(

@@ -29,6 +29,9 @@ const HISTORIES_FULL: usize = 200;
 /// Resources that are asked for at the same time.
 const AT_ONCE: usize = 10;
 
+/// The most histories that are added until a fault has interrupted a call.
+const ADDED_MAX: usize = 10 * AT_ONCE;
+
 /// Short elections: the run is a series of them.
 const RAFT: &str = "[raft]
 heartbeat_interval_ms = 100
@@ -94,12 +97,17 @@ fn answers_under_faults_are_those_of_one_resource_asked_one_call_after_the_other
     let mut histories = Vec::new();
     let count = Tier::current().repetitions(HISTORIES_FULL);
     let seed = tier::seed();
-    for first in (0..count).step_by(AT_ONCE) {
-        let names = (first..count.min(first + AT_ONCE)).map(|number| format!("history-{number}"));
+
+    // A fault may fall between two calls.
+    let wanted = |figures: Figures| if figures.unknown > 0 { count } else { count + ADDED_MAX };
+    while histories.len() < wanted(Figures::of(&histories)) {
+        let first = histories.len();
+        let names = (first..first + AT_ONCE).map(|number| format!("history-{number}"));
         let client = Arc::new(cluster.client().clone());
         let recording = holder::record(names.collect(), client, started, seed);
         histories.extend(faults::during(&mut cluster, recording));
     }
+
     let mut grants = block_on(watcher.finish());
     for history in &mut histories {
         history.calls.extend(grants.remove(&history.name).unwrap_or_default());

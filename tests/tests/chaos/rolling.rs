@@ -10,7 +10,7 @@ use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::figures::tell;
 use tenure_harness::process::Process;
 use tenure_harness::servers::unique_name;
-use tenure_harness::wait::{TIMEOUT, happens};
+use tenure_harness::wait::{TIMEOUT, eventually, happens};
 use tenure_proto::v1;
 use tenure_sink_postgres::sql;
 
@@ -100,6 +100,12 @@ impl Rig {
     }
 }
 
+/// Whether each partition of `member` has a new grant. A killed member is shown as the owner until its lease expires.
+fn is_replaced(member: &str, before: &Owners, now: &Owners) -> bool {
+    let mut owned = before.iter().filter(|(_, (owner, _))| owner == member);
+    owned.all(|(partition, (_, epoch))| now.get(partition).is_some_and(|(_, later)| later > epoch))
+}
+
 /// Restarts all members one by one; `check` compares before and after for the member with a name. Answers how it was
 /// before the first restart, too.
 fn roll(
@@ -142,6 +148,7 @@ fn roll(
             End::Killed => drop(member.kill()),
         }
         rig.members[slot] = spawn(slot);
+        eventually(|| rig.look(), |now| is_replaced(&format!("member-{slot}"), &before, now));
         let after = rig.owners(&format!("member {slot} restarted"));
         check(&format!("member-{slot}"), &before, &after);
         before = after;

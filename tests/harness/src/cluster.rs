@@ -120,6 +120,20 @@ impl Cluster {
         self.nodes.insert(node, Process::spawn(&format!("node-{node}"), &mut command));
     }
 
+    /// Waits until a restarted node serves clients and has caught up.
+    ///
+    /// The Raft leader's report alone does not show that, because it can be older than the restart.
+    ///
+    /// # Panics
+    ///
+    /// If the node does not start in time.
+    pub fn wait_for_restart(&self, node: u64) {
+        let serving =
+            self.node(node).wait_for_line(|line| line.contains("serving clients"), TIMEOUT);
+        serving.unwrap_or_else(|error| panic!("{error}"));
+        self.wait_until_level();
+    }
+
     /// Replaces what the settings files have beside names and addresses; `{node}` stands for the id. Counts from the next
     /// start of each node.
     pub fn set_settings(&mut self, settings: &str) {

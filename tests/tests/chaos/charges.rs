@@ -14,7 +14,8 @@ use tenure_sink_postgres::sql;
 use crate::chaos::parts;
 
 const RECORDS: u64 = 200;
-const TTL_MS: u64 = 1500;
+/// The second worker must keep its lease on a busy machine.
+const TTL_MS: u64 = 10_000;
 
 #[test]
 fn effect_under_an_idempotency_key_happens_once_when_its_owner_is_killed_before_the_commit() {

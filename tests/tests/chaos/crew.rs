@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::process::Process;
-use tenure_harness::wait::TIMEOUT;
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_proto::v1;
 use tenure_sdk::session::{CallError, Repeat};
 
@@ -137,10 +137,19 @@ impl<'a> Crew<'a> {
 
     /// Ends all of them in an orderly way.
     pub(crate) fn end_all(&mut self) -> Result<(), String> {
+        // A worker that is still starting has no handler for the signal.
+        until("all workers to join", || self.have_all_joined());
+
         self.workers.iter().for_each(Process::terminate);
         let ended = (0..self.workers.len()).try_for_each(|slot| self.end(slot));
         (0..self.workers.len()).for_each(|slot| self.note_losses(slot));
         ended
+    }
+
+    fn have_all_joined(&self) -> bool {
+        let Ok(group) = self.cluster.describe(&self.group) else { return false };
+        let is_member = |name| group.members.iter().any(|member| member.client == name);
+        self.workers.iter().map(Process::name).all(is_member)
     }
 
     /// A worker that has not joined yet, or not again, has nothing to be drained of.

@@ -103,6 +103,7 @@ fn each_handoff_has_one_id_in_the_logs_of_the_coordinator_and_of_its_member() {
     let bob = rig.member(kafka, "bob");
     rig.wait_for(&bob, "partition acquired", all / 2);
     rig.wait_for(&ann, "partition released", all / 2);
+    rig.wait_for(rig.cluster.node(1), "partition granted", all + all / 2);
     let granted = with(rig.cluster.node(1), "partition granted");
     let acquired: BTreeSet<_> =
         [&ann, &bob].into_iter().flat_map(|member| with(member, "partition acquired")).collect();

@@ -453,6 +453,7 @@ async fn rewind_by_name_moves_the_offset_back_once_and_the_handler_reads_on_from
     until("three runs", || seen.lock().unwrap().len() == 3).await;
     assert_eq!(*seen.lock().unwrap(), [0, 4, 10], "back once, then on");
     assert_eq!(ann.counters.handler_failures(), 0);
+    until("all partitions", || ann.counters.acquired() >= u64::from(PARTITIONS)).await;
     assert_eq!(ann.counters.acquired(), u64::from(PARTITIONS), "under one grant");
     assert!(ann.stop().await.clean);
     let state = rig.node.raft().with_machine(|machine| machine.state().clone());

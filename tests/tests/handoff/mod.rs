@@ -12,7 +12,7 @@ use std::time::Instant;
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::figures::tell;
 use tenure_harness::servers::unique_name;
-use tenure_harness::wait::{TIMEOUT, happens};
+use tenure_harness::wait::{TIMEOUT, eventually, happens};
 use tenure_model::{
     CommitSequence, Epoch, ErrorCode, GroupId, LeaseSettings, MemberId, NextOffset, Partition,
     TopicId, TopicName,
@@ -257,8 +257,7 @@ fn raft_leader_killed_before_the_acquire_leaves_one_owner_and_every_acknowledged
 }
 
 /// A group without what only the raft leader of the moment knows, and without the log's length.
-fn lasting(cluster: &Cluster, group: &str) -> v1::DescribeGroupResponse {
-    let mut described = cluster.describe(group).unwrap();
+fn lasting(mut described: v1::DescribeGroupResponse) -> v1::DescribeGroupResponse {
     (described.revision, described.diagnosis) = (0, None);
     if let Some(summary) = &mut described.summary {
         (summary.not_advancing, summary.diagnosis) = (None, None);
@@ -297,8 +296,7 @@ fn cluster_that_was_killed_and_started_from_disk_has_the_same_state() {
     let is_acquired = |described: &v1::DescribeGroupResponse| {
         described.partitions.iter().all(|partition| partition.acquired)
     };
-    assert!(happens(|| is_acquired(&lasting(&cluster, &group))));
-    let before = lasting(&cluster, &group);
+    let before = eventually(|| cluster.describe(&group).unwrap(), is_acquired);
 
     for node in cluster.running() {
         cluster.kill(node);
@@ -306,7 +304,9 @@ fn cluster_that_was_killed_and_started_from_disk_has_the_same_state() {
     (1..=NODES).for_each(|node| cluster.run(node));
     // Until the election a node names the raft leader that it followed before: nothing is said of the term here.
     let _leader = cluster.raft_leader();
-    assert_eq!(lasting(&cluster, &group), before);
+    let has_replayed = |now: &v1::DescribeGroupResponse| now.revision >= before.revision;
+    let after = eventually(|| cluster.describe(&group).unwrap(), has_replayed);
+    assert_eq!(lasting(after), lasting(before));
 
     ann.commit_all(at(10));
     bob.commit_all(at(10));

@@ -24,6 +24,11 @@ const IDLE: usize = 5_000;
 /// Memory that a node may take for all of this, and keep for a while, in MiB.
 const MEMORY_MAX: u64 = 150;
 
+/// The load of the test must not cause an election on a busy machine.
+const RAFT: &str = "[raft]
+election_timeout_min_ms = 3000
+election_timeout_max_ms = 4000";
+
 /// Members that behave. Their leases outlast what a busy machine does to them.
 fn load(cluster: &Cluster) -> Load {
     let shape = Shape { ttl_ms: 10_000, ..Shape::default() };
@@ -55,11 +60,11 @@ fn memory_mib(cluster: &Cluster) -> Vec<u64> {
 
 #[test]
 fn crowds_disturb_nobody_who_behaves() {
-    let mut cluster = Cluster::start_with(3, SHORT_LENGTHS);
+    let mut cluster = Cluster::start_with(3, &format!("{SHORT_LENGTHS}\n{RAFT}\n"));
     for node in cluster.running() {
         cluster.terminate(node);
         cluster.run_with_limit(node, "-n", FILES_MAX);
-        cluster.wait_until_level();
+        cluster.wait_for_restart(node);
     }
     let load = load(&cluster);
     let (before, memory) = (load.report(), memory_mib(&cluster));

@@ -23,7 +23,7 @@ fn restart_one_by_one(cluster: &mut Cluster) {
     for node in cluster.running() {
         cluster.terminate(node);
         cluster.run(node);
-        cluster.wait_until_level();
+        cluster.wait_for_restart(node);
     }
 }
 
@@ -80,7 +80,7 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     let said = String::from_utf8_lossy(&recovered.stderr).into_owned();
     assert!(said.contains("a majority of its voters"), "{said}");
     cluster.run(3);
-    cluster.wait_until_level();
+    cluster.wait_for_restart(3);
 
     read_again(&cluster, || certs(files.path(), &["authority", "--cluster", "tests", "--renew"]));
     read_again(&cluster, || certify_all(files.path()));

@@ -151,6 +151,7 @@ async fn watcher_that_comes_too_late_is_told_so_and_goes_on_from_a_list() {
     let rig = Rig::start().await;
     let mut driver = Driver::new(1);
     driver.found_large(&rig, 30_000).await;
+    rig.until_level().await;
     let client = client(rig.running().next().unwrap().client_address()).await;
     let watch = |from_revision| v1::WatchRequest { from_revision, ..v1::WatchRequest::default() };
     let mut stream = watching(&client, watch(1)).await;
@@ -187,6 +188,7 @@ async fn watcher_that_does_not_read_is_cut_and_resumes_without_a_gap() {
     let rig = Rig::start().await;
     let mut driver = Driver::new(2);
     let first = driver.found_large(&rig, 20_000).await;
+    rig.until_level().await;
     let client = client(rig.running().next().unwrap().client_address()).await;
     let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
     let mut from_revision = first.0;

@@ -170,6 +170,9 @@ fn settings(folder: &Path) -> Vec<NodeSettings> {
             };
             // An entry that is slow on a busy machine is still known to be done.
             settings.raft.propose_timeout_ms = 15_000;
+            // The nodes share two threads, and only the tests may change the leader.
+            settings.raft.election_timeout_min_ms = 3_000;
+            settings.raft.election_timeout_max_ms = 4_000;
             let deadlines = &mut settings.cluster_settings;
             deadlines.rebalance_delay_ms = NEVER_MS;
             deadlines.rebalance_delay_max_ms = NEVER_MS;

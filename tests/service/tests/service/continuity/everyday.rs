@@ -63,19 +63,23 @@ fn restarting_proxy_moves_nothing() {
 
 fn deployment_is_warm(language: Language) {
     let Some(site) = Site::new(language, 2) else { return };
-    let old = site.start(&[]);
+    let mut current = site.start(&[]);
     site.flows();
 
-    let new = site.start(&[]);
-    new.prints("preparing to take over");
-    site.settle(2);
-    site.flows();
+    let deploy = || {
+        let new = site.start(&[]);
+        new.prints("preparing to take over");
+        site.settle(2);
+        site.flows();
 
-    old.stop();
-    new.prints("preparing to take over");
-    site.flows();
-    metric_reaches(&new, "continued_early_total", |count| count > 0.0);
-    new.stop();
+        std::mem::replace(&mut current, new).stop();
+        current.prints("preparing to take over");
+        site.flows();
+        metric(&current, "continued_early_total")
+    };
+    // A successor does not wait for a prefetch that a busy broker answers late.
+    eventually(deploy, |count| *count > 0.0);
+    current.stop();
 }
 
 #[test]

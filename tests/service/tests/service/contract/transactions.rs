@@ -46,16 +46,16 @@ pub(super) fn handler_catches_its_own_errors_but_no_conflict(driver: Driver) {
         ("duplicate", "'23505'"),
         ("nowait", "'55P03'"),
     ];
-    catch(driver, &cases, "deadlock serialization");
+    catch(driver, "5m", &cases, "deadlock serialization");
 }
 
 /// The lease bounds each statement.
 pub(super) fn handler_catches_its_own_timeout_but_not_that_of_tenure(driver: Driver) {
-    catch(driver, &[("timeout", "NULL")], "timeout");
+    catch(driver, "6s", &[("timeout", "NULL")], "timeout");
 }
 
 /// Each case writes an effect under a savepoint and then fails once. Only those that are repeated keep their effect.
-fn catch(driver: Driver, cases: &[(&str, &str)], repeated: &str) {
+fn catch(driver: Driver, lease: &str, cases: &[(&str, &str)], repeated: &str) {
     let Some(pipeline) = driver.pipeline(1) else { return };
     pipeline.db.sql(FAIL_ONCE);
     let writes = |name| {
@@ -75,7 +75,8 @@ fn catch(driver: Driver, cases: &[(&str, &str)], repeated: &str) {
     );
     pipeline.flush();
 
-    let _worker = driver.start(&pipeline, &[("TENURE_LEASE_TTL", "6s")]);
+    let variables = [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", "60s"), ("TENURE_LEASE_TTL", lease)];
+    let _worker = driver.start(&pipeline, &variables);
 
     pipeline.audit();
     assert_eq!(pipeline.db.sql("SELECT name FROM effects ORDER BY 1"), repeated);

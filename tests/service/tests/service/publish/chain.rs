@@ -216,6 +216,7 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
     }
     links[1].wait_for_rows(1);
     eventually(|| links[1].relay(), |holder| !holder.is_empty());
+    let first_relays = links.each_ref().map(Link::relay);
     for link in &mut links {
         link.processes.push(link.spawn(1));
     }
@@ -228,16 +229,18 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
         proxy.release();
     }
 
-    let relays = links.each_ref().map(Link::relay);
     next_phase();
     links[1].wait_for_rows(share(4));
-    links[0].processes[0].pause();
-    links[1].processes[0].kill();
-    links[1].processes[0] = links[1].spawn(0);
+    // On a busy machine, the second process may have become the relay.
+    let relays = links.each_ref().map(Link::relay);
+    let [paused, killed] = [0, 1].map(|at| usize::from(relays[at] != first_relays[at]));
+    links[0].processes[paused].pause();
+    links[1].processes[killed].kill();
+    links[1].processes[killed] = links[1].spawn(killed);
 
     next_phase();
     eventually(|| links[0].relay(), |holder| *holder != relays[0]);
-    links[0].processes[0].resume();
+    links[0].processes[paused].resume();
     own.iter_mut().for_each(Kafka::restart);
     links[0].processes[1].kill();
     links[0].processes[1] = links[0].spawn(1);

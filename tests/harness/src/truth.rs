@@ -113,6 +113,14 @@ impl Auditor {
         eventually(|| self.findings(), is_done).require_truth();
     }
 
+    /// Takes no further samples.
+    pub fn stop(&self) {
+        if let Some(stop) = &self.stop {
+            // The thread has ended already if it panicked, which `drop` reports.
+            stop.send(()).ok();
+        }
+    }
+
     fn findings(&self) -> Findings {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -17,6 +17,7 @@ use tenure_sdk::source::{ResetPolicy, SourceError, TopicInfo};
 use crate::connect::{RenewingClient, missing_acl};
 use crate::convert::{is_final, is_unknown, request_error};
 use crate::ffi::{Described, describe_topics};
+use crate::mock::is_mock;
 use crate::settings::KafkaSettings;
 use crate::shared::Shared;
 
@@ -29,9 +30,6 @@ pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const STARTS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an answer may be used for an open.
 const FRESH: Duration = Duration::from_secs(5);
-
-/// How the ids of librdkafka's mock clusters begin. A mock has no controller, and describing a topic waits for one.
-const MOCK_CLUSTER: &str = "mockCluster";
 
 /// How the names of the brokers' own topics begin.
 const INTERNAL: &str = "__";
@@ -324,8 +322,8 @@ impl Lookup {
     /// Asks for ids where the cluster has them. An error never falls back on names: the same topic would change its
     /// id.
     fn describe(&self, names: &[&str]) -> Result<Vec<Described>, SourceError> {
-        let cluster = self.cluster_id()?;
-        if cluster.starts_with(MOCK_CLUSTER) {
+        // Describing a topic waits for a controller.
+        if is_mock(self.cluster_id()?) {
             return self.metadata(names);
         }
         match describe_topics(self.client.get().client(), names, LOOKUP_TIMEOUT) {

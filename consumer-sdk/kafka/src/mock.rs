@@ -1,12 +1,18 @@
 //! A Kafka cluster inside the process, for tests and demonstrations.
 //!
-//! It knows no transactions that fence, no look-up by time and no growth of partitions; retention is fixed at 5 MiB
-//! per partition.
+//! It has no controller, discards the offsets of a transaction, and can neither look up timestamps nor add partitions.
+//! Retention is fixed at 5 MiB per partition.
 
 use rdkafka::error::KafkaError;
 use rdkafka::mocking::MockCluster;
 
 use crate::ffi::SharedMock;
+
+/// Whether this is the ID of one of librdkafka's mock clusters.
+#[must_use]
+pub fn is_mock(cluster_id: &str) -> bool {
+    cluster_id.starts_with("mockCluster")
+}
 
 /// The mock cluster refused.
 #[derive(Debug, thiserror::Error)]

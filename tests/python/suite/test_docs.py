@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer, TopicPartition
 
 import world
 from world import ROOT, TIMEOUT, Process, eventually
@@ -115,6 +116,32 @@ def test_tutorial_passes_its_drill_on_postgresql(db, spawn):
         Path(name).write_text(block.replace("sqlite::memory:", db.url))
     assert spawn(sys.executable, "-m", "pytest", "test_billing.py").wait(TIMEOUT) == 0
     assert db.sql("SELECT * FROM bills") == [("c3", 1)]
+
+
+def test_guide_publishes_each_order_once_on_the_playground(db, spawn, playground):
+    guide = blocks(ROOT / "docs/develop/python.md")
+    [invoices] = [block for block in guide if file_name(block) == "invoices.py"]
+    Path("billing.py").write_text(guide[0])
+    Path("invoices.py").write_text(f"{invoices}\nservice.run()\n")
+
+    reader = Consumer({"bootstrap.servers": playground["KAFKA_BOOTSTRAP"], "group.id": "reader"})
+    reader.assign([TopicPartition("invoices", index, 0) for index in range(12)])
+    cents = []
+
+    def count():
+        cents.extend(int(each.value()) for each in reader.consume(100, 0.2) if each.key() == b"c3")
+        return len(cents)
+
+    # The second process continues from what the first has left in Kafka.
+    with closing(reader):
+        for _ in range(2):
+            service = spawn(sys.executable, "invoices.py", DATABASE_URL=db.url, **playground)
+            service.prints("this process relays the outbox")
+            eventually(count, lambda found, before=len(cents): found > before + 8)
+            service.stop()
+            assert "may repeat" not in service.output()
+
+    assert cents == [250 * (1 + order % 8) for order in range(len(cents))]
 
 
 def test_guide_has_examples_and_no_page_installs_from_an_index():

@@ -1,6 +1,6 @@
 //! The orders: a topic, and a producer that writes to it while the story goes on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -52,6 +52,15 @@ impl Orders {
 
     pub(crate) fn is_embedded(&self) -> bool {
         self.embedded.is_some()
+    }
+
+    /// Adds empty topics to the embedded brokers.
+    pub(crate) fn add_topics(&self, topics: &[TopicName], partitions: u16) -> Result<(), String> {
+        let embedded = self.embedded.as_ref().ok_or("Kafka is not embedded")?;
+        for topic in BTreeSet::from_iter(topics).into_iter().filter(|topic| **topic != self.topic) {
+            embedded.create_topic(topic.as_str(), partitions).map_err(|error| error.to_string())?;
+        }
+        Ok(())
     }
 
     /// Starts to write orders to all partitions, on a thread of its own, with a pause after each round.

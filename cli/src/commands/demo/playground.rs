@@ -5,21 +5,28 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 use tenure_coordinator::settings::NodeSettings;
+use tenure_model::TopicName;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::archiver;
 use super::ledger::Ledger;
 use super::now_us;
 use super::orders::Production;
-use super::story::{DemoArgs, GROUP, Story, TTL_MS, WORKERS, refused};
+use super::story::{DemoArgs, GROUP, PARTITIONS, Story, TTL_MS, WORKERS, refused};
 use crate::error::Failure;
 use crate::render::line;
 use crate::signals::asked_to_stop;
 
 /// Run a local cluster with three consumers and the web UI until Ctrl-C.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  tenure playground")]
-pub(crate) struct PlaygroundArgs {}
+#[command(
+    after_help = "Examples:\n  tenure playground\n  tenure playground --topic payments --topic receipts"
+)]
+pub(crate) struct PlaygroundArgs {
+    /// An empty topic to create besides `orders`, such as a service's output. Repeatable.
+    #[arg(long = "topic", value_name = "NAME", default_value = "invoices")]
+    topics: Vec<TopicName>,
+}
 
 /// Pause between two rounds of orders. What they are copied to grows by some 20 MB an hour.
 const ROUND: Duration = Duration::from_millis(500);
@@ -27,7 +34,7 @@ const ROUND: Duration = Duration::from_millis(500);
 /// Owners are told once nothing has changed for so long.
 const QUIET: Duration = Duration::from_millis(500);
 
-pub(crate) async fn run(_args: &PlaygroundArgs) -> Result<(), Failure> {
+pub(crate) async fn run(PlaygroundArgs { topics }: &PlaygroundArgs) -> Result<(), Failure> {
     let asked = asked_to_stop();
     let folder = tempfile::tempdir();
     let folder = folder.map_err(|error| {
@@ -41,7 +48,7 @@ pub(crate) async fn run(_args: &PlaygroundArgs) -> Result<(), Failure> {
     let outcome = tokio::select! {
         () = asked => Ok(()),
         () = terminal_is_gone() => Ok(()),
-        Err(broken) = play(&mut story, &mut production) => Err(Failure::failed(broken)),
+        Err(broken) = play(&mut story, topics, &mut production) => Err(Failure::failed(broken)),
     };
     // In this order: nothing writes into the folder any more when it is removed.
     if let Some(production) = production
@@ -69,9 +76,15 @@ async fn terminal_is_gone() {
 }
 
 /// Goes on until the processes are gone.
-async fn play(story: &mut Story, production: &mut Option<Production>) -> Result<(), String> {
+async fn play(
+    story: &mut Story,
+    topics: &[TopicName],
+    production: &mut Option<Production>,
+) -> Result<(), String> {
+    story.orders.add_topics(topics, PARTITIONS)?;
     *production = Some(story.open(ROUND).await?);
-    line(suggestions(story));
+    line(suggestions(story, topics));
+
     let (mut told, mut was_unconfirmed) = (String::new(), false);
     loop {
         if story.archiver.is_unconfirmed() != was_unconfirmed {
@@ -139,7 +152,7 @@ fn owners(ledger: &Ledger) -> String {
 }
 
 /// What to do next, as commands that work when they are copied.
-fn suggestions(story: &Story) -> String {
+fn suggestions(story: &Story, topics: &[TopicName]) -> String {
     let mut tenure = std::env::args().next().unwrap_or_else(|| "tenure".to_owned());
     // The other terminal may be in another folder.
     if tenure.contains('/')
@@ -168,7 +181,8 @@ Open http://{address}/ in a browser, and try in another terminal:
   export TENURE_COORDINATORS={coordinators} KAFKA_BOOTSTRAP={kafka}
       connects your own service and commands to the playground
 
-The embedded Kafka cannot look up timestamps: a reset to a time goes to the end of the log.
+Read orders, and publish to {topics}. For other topics, start the playground with --topic NAME.
+The embedded Kafka is a mock: a reset to a time goes to the end of the log, and a kill can repeat published records.
 Events are printed below. Ctrl-C stops all processes and removes their data.
 ",
         sleep = 3 * seconds,
@@ -176,5 +190,6 @@ Events are printed below. Ctrl-C stops all processes and removes their data.
         archivers = archiver::GROUP,
         coordinators = story.cluster.addresses.join(","),
         kafka = story.orders.bootstrap,
+        topics = Vec::from_iter(topics.iter().map(TopicName::as_str)).join(", "),
     )
 }

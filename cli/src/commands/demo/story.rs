@@ -41,7 +41,7 @@ pub(crate) struct DemoArgs {
     pub(crate) json: bool,
 }
 
-const PARTITIONS: u16 = 12;
+pub(super) const PARTITIONS: u16 = 12;
 pub(super) const GROUP: &str = "copiers";
 pub(super) const TTL_MS: u64 = 3_000;
 pub(super) const WORKERS: [&str; 3] = ["w1", "w2", "w3"];

@@ -1,12 +1,15 @@
 //! The Kafka side of an output topic.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tenure_kafka::connect::{self, Tokens};
+use tenure_kafka::mock::is_mock;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{NextOffset, TopicName};
 use tenure_sdk::sink::{FencedSink, SinkError};
-use tenure_sink_kafka::rdkafka::admin::{AdminOptions, ResourceSpecifier};
+use tenure_sink_kafka::rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
+use tenure_sink_kafka::rdkafka::client::DefaultClientContext;
 use tenure_sink_kafka::rdkafka::message::Header;
 use tenure_sink_kafka::rdkafka::producer::BaseRecord;
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
@@ -27,6 +30,7 @@ pub(crate) struct Output {
     /// As of startup.
     pub(crate) limits: Limits,
     settings: KafkaSinkSettings,
+    cluster_id: OnceLock<String>,
 }
 
 impl Output {
@@ -39,7 +43,8 @@ impl Output {
             settings = settings.with_java_partitioner();
         }
 
-        let mut output = Self { topic: topic.clone(), limits: Limits::UNKNOWN, settings };
+        let (topic, cluster_id) = (topic.clone(), OnceLock::new());
+        let mut output = Self { topic, limits: Limits::UNKNOWN, settings, cluster_id };
         output.limits = output.describe().await?.unwrap_or(Limits::UNKNOWN);
         output.sink(output.limits, None)?.check_access(&placeholder()).await?;
         Ok(output)
@@ -58,13 +63,13 @@ impl Output {
         Ok(KafkaSink::new(settings)?.peek_timeout(PEEK_MAX))
     }
 
-    /// The current limits; `None` without `DESCRIBE_CONFIGS` on the topic.
+    /// The current limits; `None` without `DESCRIBE_CONFIGS` on the topic, and on a mock cluster.
     pub(super) async fn describe(&self) -> Result<Option<Limits>, SinkError> {
-        let KafkaSinkSettings { bootstrap, extra, .. } = &self.settings;
-        let (config, tokens) =
-            (connect::config(bootstrap, &[], extra), Tokens::from_properties(extra));
-        let admin = tokio::task::spawn_blocking(move || connect::admin(&config, &tokens));
-        let admin = admin.await.map_err(SinkError::transient)?.map_err(SinkError::transient)?;
+        let admin = self.connect().await?;
+        if self.cluster_id.get().is_some_and(|id| is_mock(id)) {
+            tokio::task::spawn_blocking(move || drop(admin));
+            return Ok(None);
+        }
 
         let options = AdminOptions::new().request_timeout(Some(DESCRIBE_MAX));
         let resources = [ResourceSpecifier::Topic(self.topic.as_str())];
@@ -75,6 +80,26 @@ impl Output {
         let found = described.map_err(SinkError::transient)?.pop().and_then(Result::ok);
         let setting = |name| found.as_ref()?.get(name)?.value.as_deref();
         Ok(Limits::parse(setting("max.message.bytes"), setting("cleanup.policy")))
+    }
+
+    /// Creates an admin client. The first that reaches a broker also reads the cluster's ID.
+    async fn connect(&self) -> Result<AdminClient<DefaultClientContext>, SinkError> {
+        let KafkaSinkSettings { bootstrap, extra, .. } = &self.settings;
+        let (config, tokens) =
+            (connect::config(bootstrap, &[], extra), Tokens::from_properties(extra));
+        let needs_id = self.cluster_id.get().is_none();
+
+        let connected = tokio::task::spawn_blocking(move || {
+            let admin = connect::admin(&config, &tokens).map_err(SinkError::transient)?;
+            let id = needs_id.then(|| admin.inner().fetch_cluster_id(DESCRIBE_MAX)).flatten();
+            Ok::<_, SinkError>((admin, id))
+        });
+        let (admin, id) = connected.await.map_err(SinkError::transient)??;
+
+        if let Some(id) = id {
+            self.cluster_id.get_or_init(|| id);
+        }
+        Ok(admin)
     }
 }
 

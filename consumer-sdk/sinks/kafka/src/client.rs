@@ -13,11 +13,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rdkafka::consumer::{Consumer, ConsumerGroupMetadata};
+use rdkafka::consumer::{CommitMode, Consumer, ConsumerGroupMetadata};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::{Producer, ThreadedProducer};
 use rdkafka::{Offset, TopicPartitionList};
 use tenure_kafka::connect::{RequestClient, Tokens};
+use tenure_kafka::mock::is_mock;
 use tenure_model::Epoch;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FenceRow, SinkError};
@@ -86,6 +87,8 @@ pub(crate) enum Look {
 pub(crate) struct Session {
     pub(crate) producer: ThreadedProducer<Events>,
     reader: Option<RequestClient>,
+    /// A mock cluster discards the offsets of a transaction, so this client commits them again afterwards.
+    mock_committer: Option<RequestClient>,
     group: ConsumerGroupMetadata,
     /// Where the offset is kept.
     topic: String,
@@ -144,10 +147,20 @@ impl Session {
         if let Some(row) = row.as_ref().filter(|row| is_newer(row)) {
             return Ok(Opened::Newer(row.clone()));
         }
+
+        // An initialised producer has the cluster's metadata.
+        let cluster_id = producer.client().fetch_cluster_id(Duration::ZERO);
+        let mock_committer = cluster_id
+            .filter(|id| is_mock(id))
+            .map(|_| RequestClient::new(&settings.reader(&id), &shared.tokens))
+            .transpose()
+            .map_err(classify)?;
+
         let call_timeout = settings.call_timeout;
         let session = Self {
             producer,
             reader: Some(reader),
+            mock_committer,
             group,
             topic,
             partition,
@@ -198,7 +211,11 @@ impl Session {
             .commit_transaction(left().max(Duration::from_millis(100)))
             .map_err(|error| Uncommitted::InDoubt(self.cause(error)))?;
         self.has_stray_request = !self.producer.context().ended_cleanly();
-        Ok(())
+
+        let Some(committer) = &self.mock_committer else { return Ok(()) };
+        committer
+            .commit(&offsets, CommitMode::Sync)
+            .map_err(|error| Uncommitted::InDoubt(classify(error)))
     }
 
     /// rust-rdkafka flushes before a commit too, but in steps of 100 ms. The commit reports whatever fails here.

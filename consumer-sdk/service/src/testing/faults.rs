@@ -270,6 +270,8 @@ where
     }
 
     fn owner<'c>(&'c self, claim: &'c mut Claim<H>, record: &Record) -> Result<Owner<'c, X>> {
+        // The log names the grant's topic.
+        claim.grant.topic = record.topic.clone();
         Ok(Owner {
             worker: self.worker,
             topic: self.worker.topic(&record.topic)?,

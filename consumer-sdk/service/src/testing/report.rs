@@ -49,7 +49,8 @@ impl Report {
         if found != expected {
             self.problems.push(format!(
                 "{query}\n    expected {expected:?}\n    returned {found:?}\n    \
-                 if the handler is correct without faults, look for state or writes outside its transaction"
+                 if the handler is correct without faults, look for state or writes outside its transaction, \
+                 and for rows that an earlier drill has left"
             ));
         }
     }

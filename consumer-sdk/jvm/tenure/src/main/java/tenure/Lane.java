@@ -27,6 +27,7 @@ final class Lane {
 
   private volatile @Nullable Attempt attempt;
   private volatile boolean isClosing;
+  private volatile boolean hasAborted;
 
   /** Whether closing must interrupt the thread. Guarded by this. */
   private boolean isBusy;
@@ -68,6 +69,7 @@ final class Lane {
     // does it.
     Connection connection = connection();
     if (connection != null) {
+      hasAborted = true;
       Plan.daemon(() -> Sql.abort(connection)).start();
     }
     thread.interrupt();
@@ -234,7 +236,10 @@ final class Lane {
         kept.rollback();
       }
     } catch (Exception error) {
-      Log.LOGGER.debug("cannot close a connection", error);
+      // An aborted connection cannot roll back; the server does that.
+      if (!hasAborted) {
+        Log.LOGGER.debug("cannot close a connection", error);
+      }
     }
   }
 

@@ -119,3 +119,18 @@ fn decode(rows: &Rows) -> RowQueue {
     text(4).unwrap_or_default().clone_into(&mut queue.last_error);
     queue
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_follows_the_scan_but_grows_at_most_fourfold() {
+        let after = |pause_s, scan_ms| {
+            next_pause(Duration::from_secs(pause_s), Duration::from_millis(scan_ms)).as_secs()
+        };
+
+        assert_eq!([after(5, 1), after(5, 50), after(5, 2_000)], [5, 10, 20]);
+        assert_eq!([after(320, 2_000), after(320, 1)], [400, 5]);
+    }
+}

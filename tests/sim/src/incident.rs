@@ -118,7 +118,11 @@ impl Incident {
         let mut processes: Vec<_> =
             (0..MEMBER_COUNT).map(|place| Process::new(self, place)).collect();
 
-        for now_ms in (1..=END_MS / STEP_MS).map(|step| step * STEP_MS) {
+        for now_ms in (1..=u64::MAX).map(|step| step * STEP_MS) {
+            if now_ms > END_MS && !truth.awaits_quarantine() {
+                break;
+            }
+
             node.advance(now_ms);
             truth.produce(now_ms);
             if now_ms == INTENT_MS {

@@ -254,6 +254,11 @@ fn suspend_holder(driver: Driver) -> Option<[Duration; 2]> {
 
 /// Suspends the owner of partition 0 inside a transaction, and returns its index if it holds the serial lock there.
 fn suspend_in_serial_mode(pipeline: &Pipeline, workers: &[Worker], attempt: u32) -> Option<usize> {
+    // The counters alone may never deadlock. Serial mode outlasts this many attempts.
+    if attempt.is_multiple_of(8) {
+        provoke_deadlocks(pipeline);
+    }
+
     let gate = format!("holder-{attempt}");
     workers.iter().for_each(|worker| worker.close_gate(&gate));
     pipeline.submit(0, &Script::at(Handler).gate(&gate));

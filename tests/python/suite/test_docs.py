@@ -135,9 +135,10 @@ def test_guide_publishes_each_order_once_on_the_playground(db, spawn, playground
     # The second process continues from what the first has left in Kafka.
     with closing(reader):
         for _ in range(2):
+            wanted = len(cents) + 8
             service = spawn(sys.executable, "invoices.py", DATABASE_URL=db.url, **playground)
             service.prints("this process relays the outbox")
-            eventually(count, lambda found, before=len(cents): found > before + 8)
+            eventually(count, lambda found, wanted=wanted: found > wanted)
             service.stop()
             assert "may repeat" not in service.output()
 

@@ -57,7 +57,6 @@ class SqlAlchemy(Layered):
         self._unfenced = unfenced
         self._is_own = is_own
         self._connection: Any = None
-        self._guarded: Attempt | None = None
         self._open_sessions: list[CallSession] = []
 
     @property
@@ -134,9 +133,7 @@ class SqlAlchemy(Layered):
 
     async def _argument(self, attempt: Attempt) -> object:
         _fenced.set((self._synchronous, self._unfenced))
-        if self._guarded is not attempt:
-            self._guarded = attempt
-            event.listen(self._synchronous, "before_cursor_execute", partial(self._guard, attempt))
+        self._synchronous._tenure_guard = partial(self._guard, attempt)
         if self._sessions is None:
             return self._connection
 
@@ -144,7 +141,7 @@ class SqlAlchemy(Layered):
             await self._block(self._open_session().join)
         return self._open_sessions[-1].argument
 
-    def _guard(self, attempt: Attempt, _: object, __: object, statement: str, *___: object) -> None:
+    def _guard(self, attempt: Attempt, statement: str) -> None:
         attempt.check()
         if self._scoped and self._open_sessions:
             self._open_sessions[-1].note_statement(statement)
@@ -228,8 +225,9 @@ def driver(
             bound = engine.execution_options(isolation_level=level)
 
     # On the class, because the application's engine is often not the one that the service got.
-    if not event.contains(Engine, "before_cursor_execute", _note_unfenced):
-        event.listen(Engine, "before_cursor_execute", _note_unfenced)
+    # SQLAlchemy 2.0.30 also refuses listeners on connections of `engine.execution_options(...)`.
+    if not event.contains(Engine, "before_cursor_execute", _before_statement):
+        event.listen(Engine, "before_cursor_execute", _before_statement)
 
     connect = partial(SqlAlchemy, bound, sessions, scoped, UnfencedWrites(), database is None)
     if engine.name == "sqlite":
@@ -261,7 +259,9 @@ async def _around(scoped: GlobalSession, call: Coroutine[Any, Any, T], connectio
                 await scoped.remove()
 
 
-def _note_unfenced(connection: object, _cursor: object, statement: str, *_: object) -> None:
+def _before_statement(connection: object, _cursor: object, statement: str, *_: object) -> None:
+    if guard := getattr(connection, "_tenure_guard", None):
+        guard(statement)
     if (found := _fenced.get()) is None:
         return
 

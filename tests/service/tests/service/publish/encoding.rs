@@ -250,6 +250,8 @@ fn published_record_continues_the_trace_unless_it_names_its_own() {
     let Some(db) = Database::new() else { return };
     // The subscriber belongs to this thread.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    // With only one subscriber, a span is disabled for good if a thread without it gets there first.
+    let _second = tracing_subscriber::registry().set_default();
     let _log = tracing_subscriber::registry().with(tracing_opentelemetry::layer()).set_default();
     let drill = || {
         let drill = Drill::new(&db.url).send("orders", "", "1");

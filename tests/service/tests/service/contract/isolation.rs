@@ -255,7 +255,7 @@ fn suspend_holder(driver: Driver) -> Option<[Duration; 2]> {
 /// Suspends the owner of partition 0 inside a transaction, and returns its index if it holds the serial lock there.
 fn suspend_in_serial_mode(pipeline: &Pipeline, workers: &[Worker], attempt: u32) -> Option<usize> {
     // The counters alone may never deadlock. Serial mode outlasts this many attempts.
-    if attempt.is_multiple_of(8) {
+    if attempt % 8 == 7 {
         provoke_deadlocks(pipeline);
     }
 

@@ -408,7 +408,12 @@ def test_isolation_level_of_a_sessionmaker_is_used(db):
         assert tx.scalar(text("SHOW transaction_isolation")) == "serializable"
 
     def configure(sessions):
-        sessions.configure(execution_options={"isolation_level": "SERIALIZABLE"})
+        options = {"isolation_level": "SERIALIZABLE"}
+        # A session has its own options from SQLAlchemy 2.1.
+        if hasattr(sessions(), "execution_options"):
+            sessions.configure(execution_options=options)
+        else:
+            sessions.configure(bind=sessions.kw["bind"].execution_options(**options))
 
     assert drill(db, stacks.SESSIONS[0], body, prepare=configure).committed == 1
 

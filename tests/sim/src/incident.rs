@@ -118,11 +118,7 @@ impl Incident {
         let mut processes: Vec<_> =
             (0..MEMBER_COUNT).map(|place| Process::new(self, place)).collect();
 
-        for now_ms in (1..=u64::MAX).map(|step| step * STEP_MS) {
-            if now_ms > END_MS && !truth.awaits_quarantine() {
-                break;
-            }
-
+        for now_ms in (1..=END_MS / STEP_MS).map(|step| step * STEP_MS) {
             node.advance(now_ms);
             truth.produce(now_ms);
             if now_ms == INTENT_MS {

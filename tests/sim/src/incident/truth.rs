@@ -17,9 +17,6 @@ const LAG_AGE_MS: u64 = 15_000;
 const NOTICED_MS: u64 = 60_000;
 const STOP_NOTICED_MS: u64 = 20_000;
 
-/// Broken connections can restart the count of crashes and prolong a search. Meanwhile, the group must be a problem.
-const DELAYED_QUARANTINE_MS: u64 = 600_000;
-
 /// One partition, in the source and in the sink.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Log {
@@ -55,13 +52,6 @@ impl Truth {
 
     pub(super) fn into_applied(self) -> Vec<&'static str> {
         self.applied.into_iter().collect()
-    }
-
-    /// Whether a crashing record has yet to be quarantined.
-    pub(super) fn awaits_quarantine(&self) -> bool {
-        let Incident { load, handler, intent, .. } = self.incident;
-        let crashes = load != Load::Idle && handler == Handler::Crashing;
-        crashes && intent == Intent::Nothing && !self.has_seen_quarantine
     }
 
     pub(super) fn produce(&mut self, now_ms: u64) {
@@ -123,7 +113,6 @@ impl Truth {
         let is_contained = !quarantined.is_empty() || found.bisection.is_some();
         let is_blamed = matches!(problem, "crash-loop" | "owners-lost" | "quarantined");
         let is_exact = summary.lag.is_some_and(|lag| lag.unknown == 0);
-        let may_delay = connections != Connections::Stable && since_ms < DELAYED_QUARANTINE_MS;
         let breaks_often = match connections {
             Connections::Stable => false,
             Connections::Recycled { age_ms } => age_ms <= 10_000,
@@ -170,11 +159,7 @@ impl Truth {
                 has_lasted && keeps_up && breaks_often && have_rejoined,
                 problem.starts_with("connection-") || is_interrupted && diagnosis.passes,
             ),
-            (
-                "crashing record is quarantined",
-                has_lasted && crashes,
-                self.has_seen_quarantine || may_delay && is_problem,
-            ),
+            ("crashing record is quarantined", has_lasted && crashes, self.has_seen_quarantine),
         ];
         for (name, _, holds) in checks.into_iter().filter(|(_, applies, _)| *applies) {
             self.applied.insert(name);

@@ -45,12 +45,3 @@ fn survivors_are_blamed_only_below_feature_level_4() {
     assert!(failure.contains("crash-loop"), "{failure}");
     assert!(incident.play(NEWEST).unwrap().contains(&"survivors are not blamed"));
 }
-
-/// The first moves the partition between crashes. In the second, the owner on trial is silent at each check.
-#[test]
-fn crashing_record_is_quarantined_although_connections_break_in_step_with_the_crashes() {
-    for seed in [261_165_470, 261_164_488] {
-        let checks = Incident::draw(seed).play(NEWEST).unwrap();
-        assert!(checks.contains(&"crashing record is quarantined"), "{checks:?}");
-    }
-}

@@ -296,7 +296,7 @@ impl PartitionState {
 
 impl PastGrant {
     /// Whether its owner is known to have processed no record.
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.records.first == self.records.next
     }
 

@@ -40,9 +40,15 @@ pub(crate) struct Ended<'a> {
 
 impl Ended<'_> {
     /// Its last grant among those that have expired in a row.
+    ///
+    /// An owner that handed the partition on before it processed a record does not interrupt the row.
     pub(crate) fn grant_of<'s>(&self, state: &'s PartitionState) -> Option<&'s PastGrant> {
         let is_own = |name| name == self.member || Some(name) == self.predecessor;
-        state.expired_grants().find(|grant| is_own(&grant.member))
+        let has_expired = |grant: &&PastGrant| grant.cause == FreeCause::Expired;
+        let is_empty_handoff = |grant: &PastGrant| grant.cause.is_orderly() && grant.is_empty();
+
+        let row = state.recent_grants().take_while(|it| has_expired(it) || is_empty_handoff(it));
+        row.filter(has_expired).find(|grant| is_own(&grant.member))
     }
 }
 
@@ -62,7 +68,8 @@ impl Group {
         state: &'s PartitionState,
         count: usize,
     ) -> Option<Vec<&'s PastGrant>> {
-        let lost = state.expired_grants().filter(|grant| !self.has_survived(&grant.member));
+        let expired = state.recent_grants().take_while(|grant| grant.cause == FreeCause::Expired);
+        let lost = expired.filter(|grant| !self.has_survived(&grant.member));
         let lost: Vec<&PastGrant> = lost.take(count).collect();
         let members: BTreeSet<&MemberId> = lost.iter().map(|grant| &grant.member).collect();
         (members.len() == count).then_some(lost)
@@ -85,9 +92,9 @@ impl Group {
 }
 
 impl PartitionState {
-    /// The last grants, the newest first, as far back as each of them ended with a lease.
-    pub(crate) fn expired_grants(&self) -> impl Iterator<Item = &PastGrant> {
+    /// The grants that have ended, the newest first, as far back as none is missing.
+    fn recent_grants(&self) -> impl Iterator<Item = &PastGrant> {
         let past = self.past.iter().flat_map(|past| past.grants.iter().rev());
-        past.take_while(|grant| grant.cause == FreeCause::Expired && !grant.precedes_gap)
+        past.take_while(|grant| !grant.precedes_gap)
     }
 }

@@ -8,12 +8,16 @@ use super::Draft;
 use super::quarantine::{is_one_unit, is_paused_by_itself};
 use crate::bisection::Bisection;
 use crate::command::MemberRef;
+use crate::level::Rule;
 use crate::state::{Group, Member, PartitionState};
 use crate::{Event, State};
 
 /// A record crashes an owner soon after the grant. A lost grant that lasted more TTLs than this, its lease included, has
 /// another cause, and withholding partitions would only add to the harm.
 const CRASH_TTLS_MAX: u64 = 4;
+
+/// How often a trial that has run its time checks whether a silent owner is back.
+const RECHECK_MS: u64 = 1_000;
 
 impl State {
     /// Handles a lost member whose loss is explained by an earlier blame or by a trial. Returns false if it is not.
@@ -62,8 +66,7 @@ impl State {
         let early = states.filter(|state| self.is_early_loss(state, member));
         let Some(lasted_ms) = early.map(|state| self.grant_age_ms(state)).max() else { return };
 
-        // Half as long again as the last crash took to be noticed.
-        let trial_ms = lasted_ms.max(member.ttl_ms) * 3 / 2;
+        let trial_ms = trial_ms(lasted_ms, member);
         let first = Bisection::new(suspects, trial_ms, self.time).after_crash(group, self.time);
         self.begin_trial(id, Some(first), draft);
     }
@@ -95,11 +98,15 @@ impl State {
             && !group.target.contains_key(&partition)
             && !group.members.is_empty();
 
+        let left_ms = bisection.trial_ms.saturating_sub(self.grant_age_ms(state));
+        let is_silent = owner.is_some_and(|owner| owner.silent_until.is_some());
+
         match owner {
-            Some(owner) if owner.silent_until.is_some() => bisection.trial_ms,
+            Some(_) if is_silent && self.follows(Rule::Rejoins) => left_ms.max(RECHECK_MS),
+            Some(_) if is_silent => bisection.trial_ms,
             // Its owners live to report a failure.
             _ if state.failed_acquires.is_some() && !group.members.is_empty() => 0,
-            Some(_) => bisection.trial_ms.saturating_sub(self.grant_age_ms(state)),
+            Some(_) => left_ms,
             None if is_unplanned || state.is_stopped() => 0,
             None => bisection.trial_ms,
         }
@@ -138,4 +145,14 @@ impl State {
     const fn grant_age_ms(&self, state: &PartitionState) -> u64 {
         self.now.0.saturating_sub(state.granted.time.0)
     }
+}
+
+/// The length of a trial, after `lost` was lost with a grant that had lasted `lasted_ms`.
+///
+/// The margin of at least half a TTL lets an owner that has crashed become silent.
+fn trial_ms(lasted_ms: u64, lost: &Member) -> u64 {
+    let with_lease_ms = lasted_ms.max(lost.ttl_ms);
+    let is_replaced_early = lost.silence_max_ms.is_some();
+    let noticed_ms = if is_replaced_early { lasted_ms } else { with_lease_ms };
+    noticed_ms + with_lease_ms / 2
 }

@@ -159,6 +159,37 @@ fn members_that_run_for_a_while_before_they_crash_start_no_search() {
 }
 
 #[test]
+fn trial_is_shorter_after_a_member_that_is_replaced_early() {
+    let trial_ms = |join: &str| {
+        let mut lone = Supervised::new(4, &format!("{join} home sink sinks pg sees t=4"));
+        lone.play(|_| true, |this| this.crash_count == THRESHOLD);
+        lone.found().bisection.as_ref().unwrap().trial_ms
+    };
+
+    assert_eq!(trial_ms("continues yes"), 15_000);
+    // Each grant lasts one second.
+    assert_eq!(trial_ms("continues yes silence 3000"), 6_000);
+}
+
+#[test]
+fn trial_ends_soon_after_its_silent_owner_is_back_from_level_4() {
+    for (level, is_expected) in [(3, false), (4, true)] {
+        let mut lone = Supervised::new(level, "sees t=4");
+        lone.play(|_| true, |this| this.crash_count == THRESHOLD);
+        assert_eq!(lone.plan().len(), 2);
+        let has_passed = |this: &Supervised| this.found().bisection.as_ref().unwrap().has_passed;
+
+        lone.line(&format!("silent m{THRESHOLD} 600000"));
+        (0..17).for_each(|_| lone.line("pass 1000"));
+        assert!(!has_passed(&lone));
+
+        lone.line(&format!("heard m{THRESHOLD}"));
+        lone.line("pass 1000");
+        assert_eq!(has_passed(&lone), is_expected, "at level {level}");
+    }
+}
+
+#[test]
 fn fence_reaches_withheld_partitions() {
     let mut lone = Supervised::new(3, "sees t=4");
     lone.play(|_| true, |this| this.crash_count == THRESHOLD);

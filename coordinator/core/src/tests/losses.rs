@@ -68,6 +68,18 @@ fn process_that_loses_its_connection_before_it_crashes_still_counts() {
 }
 
 #[test]
+fn handoff_between_losses_restarts_the_count_only_if_it_processed_a_record() {
+    for (level, next, is_expected) in [(4, 7, true), (4, 8, false), (3, 7, false)] {
+        let mut run = after_losses(level, 2);
+        run.lines(&format!("join ann {SINK}; join m2 {SINK}; target 0=ann"));
+        run.lines("acquired ann 0 e3 from 7; target 0=m2; release ann 0@e3");
+        run.lines(&format!("acquired m2 0 e4 from {next}; expire m2"));
+
+        assert_eq!(is_quarantined(&run), is_expected, "at level {level}, from {next}");
+    }
+}
+
+#[test]
 fn rejoin_revives_no_grant_and_keeps_the_mark_of_a_former_owner() {
     let mut run = Run::at_level(
         4,

@@ -74,6 +74,8 @@ mod tests {
 
     #[tokio::test]
     async fn handler_runs_in_the_trace_of_its_record() {
+        // With a single dispatcher, `tracing` disables a call site that another test's thread reaches first.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         let _log =
             tracing_subscriber::registry().with(tracing_opentelemetry::layer()).set_default();
         let seen = Seen::default();

@@ -362,11 +362,16 @@ impl Driver {
         let Scope { running, grant, control, .. } = &*scope;
         let (source, position) = (&running.parts.source, control.position());
         let (phase, error) = self.machine.report(position, running.clock.now());
-        match phase {
-            Phase::Running | Phase::Parked | Phase::Frozen => {}
-            Phase::Registering | Phase::Verifying | Phase::Resuming | Phase::Draining => return,
-        }
-        if self.runs_handler {
+        let is_in_transition = match phase {
+            Phase::Running | Phase::Parked | Phase::Frozen => false,
+            Phase::Registering | Phase::Verifying | Phase::Resuming | Phase::Draining => true,
+        };
+        // A transition can last as long as an outage, and the heartbeats repeat the last end meanwhile.
+        let needs_end =
+            self.asked_at.map_or(!is_in_transition, |last| last.elapsed() >= END_INTERVAL);
+
+        if self.runs_handler && !is_in_transition {
+            self.asked_at = Some(Instant::now());
             let fault = self.status.fault.as_ref().map(|fault| fault.message.as_str());
             scope.report(phase, error.or(fault).map(str::to_owned));
             let (end_offset, has_none) = match source.hindrance(grant.partition) {
@@ -388,9 +393,7 @@ impl Driver {
             if scope.tracker().is_none() {
                 self.watch_home();
             }
-        } else if self.end_offset.is_none()
-            && self.asked_at.is_none_or(|last| last.elapsed() >= END_INTERVAL)
-        {
+        } else if needs_end && self.end_offset.is_none() {
             self.asked_at = Some(Instant::now());
             let scope = Arc::clone(&scope);
             self.end_offset = Some(Box::pin(async move {

@@ -2,6 +2,7 @@
 
 use tokio::sync::Notify;
 
+use super::table::{Table, copy};
 use super::*;
 use crate::session::{LostCause, Progress};
 
@@ -189,4 +190,23 @@ async fn parked_or_frozen_partition_is_counted_and_tells_how_much_there_is_to_re
         assert_eq!((grants.unread(unread), grants.unread(other)), (1, 0));
         assert!(grants.still_max() > SECOND * 60, "{:?}", grants.still_max());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn end_stays_current_while_the_partition_restarts_in_an_outage() {
+    let (bench, table) = (Bench::new(1), Table::default());
+    let consumer = bench.builder().home(table.clone()).build().unwrap();
+    let grants = consumer.inspector().grants;
+    let _run = bench.run(consumer, copy).await;
+    bench.append(0, 1);
+    bench.grant(0);
+    table.has(0..1).await;
+
+    table.lock().is_down = true;
+    for end in 2..7 {
+        bench.append(0, 1);
+        tokio::time::sleep(SECOND * 4).await;
+        assert_eq!(told(&bench).end_offset.map(NextOffset::get), Some(end));
+    }
+    assert!(grants.still_max() > SECOND * 15, "{:?}", grants.still_max());
 }

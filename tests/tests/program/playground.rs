@@ -4,6 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
+use rdkafka::ClientConfig;
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use rustix::process::Signal;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::wait::{TIMEOUT, until};
@@ -65,6 +67,27 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
     for folder in [&folder, &temporary] {
         assert_eq!(std::fs::read_dir(folder).unwrap().count(), 0);
     }
+}
+
+#[test]
+fn playground_creates_each_named_topic_once() {
+    let _port = PORT.lock().unwrap_or_else(PoisonError::into_inner);
+    let temporary = tempfile::tempdir().unwrap();
+    let mut command = Command::new(tenure_bin());
+    command.arg("playground").env("TMPDIR", temporary.path());
+    command.args(["payments", "orders", "receipts", "payments"].map(|it| format!("--topic={it}")));
+    let mut playground = Process::spawn("playground", &mut command);
+    playground.wait_for_line(|line| line.starts_with("Events are printed below"), TIMEOUT).unwrap();
+
+    let lines = playground.lines();
+    let (_, bootstrap) = lines.iter().find_map(|line| line.split_once("KAFKA_BOOTSTRAP=")).unwrap();
+    let client: BaseConsumer =
+        ClientConfig::new().set("bootstrap.servers", bootstrap).create().unwrap();
+    let metadata = client.fetch_metadata(None, TIMEOUT).unwrap();
+
+    let mut topics = Vec::from_iter(metadata.topics().iter().map(|topic| topic.name()));
+    topics.sort_unstable();
+    assert_eq!(topics, ["orders", "payments", "receipts"]);
 }
 
 #[test]

@@ -29,4 +29,14 @@ public record OutputRecord(
     all.add(new Header(name, text.getBytes(UTF_8)));
     return new OutputRecord(topic, key, value, List.copyOf(all));
   }
+
+  /** Shows the key and the value as UTF-8 text. */
+  @Override
+  public String toString() {
+    return "OutputRecord[" + topic + ": " + text(key) + "|" + text(value) + "]";
+  }
+
+  private static String text(byte @Nullable [] bytes) {
+    return bytes == null ? "NULL" : new String(bytes, UTF_8);
+  }
 }

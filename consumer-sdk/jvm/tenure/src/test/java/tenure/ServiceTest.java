@@ -89,6 +89,7 @@ class ServiceTest extends Fixture {
 
     assertEquals(2, report.committed());
     assertEquals("c1", new String(report.published().get(0).key(), UTF_8));
+    assertEquals("OutputRecord[out: " + expected + "]", report.published().get(0).toString());
     assertThrows(
         AssertionError.class,
         () -> drill(3).expectPublished("out", expected).run(publishing("out")));

@@ -50,7 +50,7 @@ impl Report {
             self.problems.push(format!(
                 "{query}\n    expected {expected:?}\n    returned {found:?}\n    \
                  if the handler is correct without faults, look for state or writes outside its transaction, \
-                 and for rows that an earlier drill has left"
+                 for rows that an earlier drill has left, and for generated IDs, which skip values after a rollback"
             ));
         }
     }

@@ -225,8 +225,9 @@ impl Known<'_> {
             Problem::OwnersLost,
             format!("{name} has lost {OWNERS_LOST} owners in a row: {lost}"),
             format!(
-                "check why their processes exited; if a record of this partition crashes them, {} protects the other members; a crash also affects the other partitions of its process",
-                self.change("pause", Some(name), &[])
+                "check why their processes exited; if a record of this partition crashes them, {} protects the other members; a crash also affects the other partitions of its process; without another loss, this report ends within {} minutes",
+                self.change("pause", Some(name), &[]),
+                OWNERS_LOST_TOLD_MS / 60_000
             ),
         ))
     }

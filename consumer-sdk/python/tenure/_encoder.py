@@ -12,11 +12,12 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime, time
 from enum import Enum
 from functools import lru_cache
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from pathlib import PurePath
 from typing import Any
 
 from pydantic import BaseModel, RootModel, TypeAdapter
-from pydantic_core import to_json
+from pydantic_core import PydanticSerializationError, to_json
 
 _ADAPTER = TypeAdapter[Any](Any)
 _SECRET_MASK = "*" * 10
@@ -25,11 +26,20 @@ _SECRET_MASK = "*" * 10
 def encode_json(value: object) -> bytes:
     """Raises an error if a reader would get another value."""
     value = _without_iterators(value)
-    text = _ADAPTER.dump_json(value, by_alias=True)
+    text = _ADAPTER.serializer.to_json(value, by_alias=True, fallback=_untyped_text)
 
     comparison = _Comparison()
     written = comparison.correct(value, json.loads(text, object_pairs_hook=_object), "value")
     return to_json(written) if comparison.has_corrected else text
+
+
+def _untyped_text(value: object) -> str:
+    """Older versions of pydantic write addresses and secrets only in fields of their type."""
+    if isinstance(value, IPv4Address | IPv6Address | IPv4Network | IPv6Network):
+        return str(value)
+    if hasattr(value, "get_secret_value"):
+        return _SECRET_MASK
+    raise PydanticSerializationError(f"Unable to serialize unknown type: {type(value)}")
 
 
 def _without_iterators(value: Any) -> Any:

@@ -76,7 +76,7 @@ fn playground_creates_each_named_topic_once() {
     let mut command = Command::new(tenure_bin());
     command.arg("playground").env("TMPDIR", temporary.path());
     command.args(["payments", "orders", "receipts", "payments"].map(|it| format!("--topic={it}")));
-    let mut playground = Process::spawn("playground", &mut command);
+    let playground = Process::spawn("playground", &mut command);
     playground.wait_for_line(|line| line.starts_with("Events are printed below"), TIMEOUT).unwrap();
 
     let lines = playground.lines();

@@ -23,7 +23,7 @@ fn is_found(gone: Protection) {
             seed: first.wrapping_add(count),
             without: Some(gone),
             is_crash_loop: gone == Protection::Probation,
-            continues: gone == Protection::FormerOwnerMarked,
+            continues: matches!(gone, Protection::FormerOwnerMarked | Protection::RegisterOnRetry),
             has_outage: matches!(
                 gone,
                 Protection::RestartUnverified

@@ -163,9 +163,11 @@ def test_rows_listeners_and_callbacks_are_as_the_guide_promises(applications):
         each.wait_for_owners()
 
     step(lambda each: each.victim.kill())
+    # The checks would not survive the restart.
+    assert [check.wait(TIMEOUT) for check in checks] == [0, 0]
+
     step(restart_database)
     step()
-    assert [check.wait(TIMEOUT) for check in checks] == [0, 0]
 
 
 def test_web_application_does_not_start_without_its_consumer(spawn):

@@ -27,7 +27,7 @@ final class Lane {
 
   private volatile @Nullable Attempt attempt;
   private volatile boolean isClosing;
-  private volatile boolean hasAborted;
+  private volatile @Nullable Thread aborter;
 
   /** Whether closing must interrupt the thread. Guarded by this. */
   private boolean isBusy;
@@ -69,8 +69,9 @@ final class Lane {
     // does it.
     Connection connection = connection();
     if (connection != null) {
-      hasAborted = true;
-      Plan.daemon(() -> Sql.abort(connection)).start();
+      Thread aborting = Plan.daemon(() -> Sql.abort(connection));
+      aborter = aborting;
+      aborting.start();
     }
     thread.interrupt();
   }
@@ -228,6 +229,11 @@ final class Lane {
   private void disconnect() {
     Attempt ended = attempt;
     JdbcTransaction kept = reserved;
+    Thread aborting = aborter;
+    if (aborting != null) {
+      awaitAbort(aborting);
+    }
+
     try {
       if (ended != null) {
         ended.rollBack();
@@ -237,9 +243,18 @@ final class Lane {
       }
     } catch (Exception error) {
       // An aborted connection cannot roll back; the server does that.
-      if (!hasAborted) {
+      if (aborting == null) {
         Log.LOGGER.debug("cannot close a connection", error);
       }
+    }
+  }
+
+  /** A pool evicts an aborted connection only if a later call on it fails. */
+  private static void awaitAbort(Thread aborting) {
+    try {
+      aborting.join(TimeUnit.SECONDS.toMillis(5));
+    } catch (InterruptedException ignored) {
+      // The connection must be returned all the same.
     }
   }
 

@@ -15,6 +15,13 @@ use super::said;
 /// Both want the usual port, and take another one if it is in use; none should take it from the other meanwhile.
 pub(super) static PORT: Mutex<()> = Mutex::new(());
 
+/// The playground, with its data in `temporary`.
+fn playground_in(temporary: &Path) -> Command {
+    let mut command = Command::new(tenure_bin());
+    command.arg("playground").env("TMPDIR", temporary);
+    command
+}
+
 /// Processes that have this folder in their command line.
 fn processes_of(folder: &Path) -> usize {
     let folder = folder.to_str().unwrap();
@@ -27,8 +34,8 @@ fn processes_of(folder: &Path) -> usize {
 fn playground_names_commands_that_work_and_leaves_nothing_behind() {
     let _port = PORT.lock().unwrap_or_else(PoisonError::into_inner);
     let (folder, temporary) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut command = Command::new(tenure_bin());
-    command.arg("playground").current_dir(folder.path()).env("TMPDIR", temporary.path());
+    let mut command = playground_in(temporary.path());
+    command.current_dir(folder.path());
     let mut playground = Process::spawn("playground", &mut command);
     playground.wait_for_line(|line| line.starts_with("Events are printed below"), TIMEOUT).unwrap();
 
@@ -73,8 +80,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
 fn playground_creates_each_named_topic_once() {
     let _port = PORT.lock().unwrap_or_else(PoisonError::into_inner);
     let temporary = tempfile::tempdir().unwrap();
-    let mut command = Command::new(tenure_bin());
-    command.arg("playground").env("TMPDIR", temporary.path());
+    let mut command = playground_in(temporary.path());
     command.args(["payments", "orders", "receipts", "payments"].map(|it| format!("--topic={it}")));
     let playground = Process::spawn("playground", &mut command);
     playground.wait_for_line(|line| line.starts_with("Events are printed below"), TIMEOUT).unwrap();
@@ -94,8 +100,7 @@ fn playground_creates_each_named_topic_once() {
 fn processes_of_a_playground_end_with_it_however_it_ends() {
     let _port = PORT.lock().unwrap_or_else(PoisonError::into_inner);
     let temporary = tempfile::tempdir().unwrap();
-    let mut command = Command::new(tenure_bin());
-    command.arg("playground").env("TMPDIR", temporary.path());
+    let mut command = playground_in(temporary.path());
     let mut playground = Process::spawn("playground", &mut command);
     playground.wait_for_line(|line| line.contains("is raft leader"), TIMEOUT).unwrap();
     assert!(processes_of(temporary.path()) >= 6);

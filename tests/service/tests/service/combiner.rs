@@ -50,11 +50,15 @@ struct Partitions {
 
 impl Partitions {
     fn new(url: &str, count: usize, records_max: usize) -> Self {
+        Self::with(PostgresSettings::default(), url, count, records_max)
+    }
+
+    fn with(postgres: PostgresSettings, url: &str, count: usize, records_max: usize) -> Self {
         let mut settings = CombinerSettings::default();
         (settings.wait, settings.records_max) = (Duration::from_secs(1), records_max);
 
         RUNTIME.block_on(async {
-            let sink = PostgresSink::connect_url(url, PostgresSettings::default()).await.unwrap();
+            let sink = PostgresSink::connect_url(url, postgres).await.unwrap();
             sink.migrate().await.unwrap();
             let sink = Combiner::new(sink, settings, handle).unwrap();
 
@@ -137,6 +141,18 @@ fn poisoned_or_slow_partition_costs_its_neighbours_one_retry() {
         assert_eq!(partitions.write(&scripts, 2), [(None, 1), (None, 1), (class, 1)], "{script}");
         assert_eq!(db.sql(BILLS), "1 1 1 1", "{script}");
     }
+}
+
+#[test]
+fn statement_timeout_in_a_shared_transaction_is_not_taken_for_a_conflict() {
+    let Some(db) = Database::new() else { return };
+    let mut postgres = PostgresSettings::default();
+    postgres.statement_timeout = Duration::from_millis(1500);
+    let mut partitions = Partitions::with(postgres, &db.url, 3, 3);
+
+    let outcomes = partitions.write(&[INSERT, INSERT, "SELECT pg_sleep(60)"], 1);
+    assert_eq!(outcomes[..2], [(None, 2); 2]);
+    assert_eq!((outcomes[2].0, db.sql(BILLS)), (Some(ErrorClass::Transient), "1 1".into()));
 }
 
 #[test]

@@ -199,7 +199,8 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             if is_shared && Self::is_conflict(&error) {
                 tokio::spawn(rivals::cancel_waiting(Arc::clone(&self.driver), grant.clone()));
             }
-            ticket.end = end_in_handler(ticket.attempt, Self::sqlstate(&error), took);
+            ticket.end =
+                end_in_handler(ticket.attempt, Self::sqlstate(&error), took, terms.times_out_after);
             return Err(error);
         }
 
@@ -253,13 +254,22 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
 }
 
 /// How a transaction ends whose handler has failed after `took`.
-fn end_in_handler(attempt: Attempt, sqlstate: Option<&str>, took: Duration) -> End {
-    let is_late = took >= SHARED_MAX;
+///
+/// The server's `statement_timeout` can expire before [`SHARED_MAX`], because the lease of a group starts earlier.
+fn end_in_handler(
+    attempt: Attempt,
+    sqlstate: Option<&str>,
+    took: Duration,
+    statement_timeout: Duration,
+) -> End {
+    let (is_late, is_cancelled) = (took >= SHARED_MAX, sqlstate == Some(QUERY_CANCELED));
+    let has_timed_out = is_late || (is_cancelled && took >= statement_timeout);
+
     if is_conflict(sqlstate) {
         End::Conflict
-    } else if attempt.is_bounded && is_late {
+    } else if attempt.is_bounded && has_timed_out {
         End::TimedOut
-    } else if attempt.lock == Lock::Parallel && sqlstate == Some(QUERY_CANCELED) && !is_late {
+    } else if attempt.lock == Lock::Parallel && is_cancelled && !is_late {
         // A handler's own short timeout has the same code. It fails again in serial mode.
         End::ConflictElsewhere
     } else {

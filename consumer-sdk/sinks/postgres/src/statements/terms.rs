@@ -22,22 +22,24 @@ pub struct Terms {
     pub is_shared: bool,
     /// How long a queued write may remain unsent, so that the transaction does not look idle.
     pub flush_after: Duration,
+    /// The server's statement timeout, which ends with the lease at the latest.
+    pub(crate) times_out_after: Duration,
     /// A statement that is cancelled after this long may have been cancelled by Tenure.
     cancels_after: Duration,
 }
 
 impl Terms {
     pub(super) fn new(is_shared: bool, lock: Lock, timeouts: Timeouts) -> Self {
+        // The server's timeout is rounded down.
+        let times_out_after = timeouts.statement.saturating_sub(Duration::from_millis(1));
+
         // After a conflict, any process cancels the waiting statements of parallel transactions. They are then repeated
         // serially, where the handler can catch a timeout of its own.
         let cancels_after = match lock {
             Lock::Parallel => Duration::ZERO,
-            // The server's timeout is rounded down.
-            Lock::None | Lock::Serial | Lock::Announcing => {
-                timeouts.statement.saturating_sub(Duration::from_millis(1))
-            }
+            Lock::None | Lock::Serial | Lock::Announcing => times_out_after,
         };
-        Self { is_shared, flush_after: timeouts.idle / 3, cancels_after }
+        Self { is_shared, flush_after: timeouts.idle / 3, times_out_after, cancels_after }
     }
 
     /// Whether the error of a statement that ran for `took` fails the attempt, even if the handler catches it.

@@ -15,6 +15,7 @@ import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.stream.Collectors;
+import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.postgresql.ds.PGSimpleDataSource;
@@ -57,8 +58,12 @@ abstract class Fixture {
 
   /** Returns a service without handlers, whose transactions survive a busy machine. */
   Service service() {
+    return serviceOn(pool);
+  }
+
+  Service serviceOn(DataSource source) {
     Service service =
-        new Service(name, pool).set("idle-in-transaction-timeout", "60s").set("lease-ttl", "2m");
+        new Service(name, source).set("idle-in-transaction-timeout", "60s").set("lease-ttl", "2m");
     services.add(service);
     return service;
   }

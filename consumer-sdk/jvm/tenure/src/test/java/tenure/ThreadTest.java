@@ -5,13 +5,20 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.sql.Connection;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
+import javax.sql.DataSource;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
@@ -128,6 +135,34 @@ class ThreadTest extends Fixture {
     assertEquals("", sql(BILLS));
   }
 
+  /** Otherwise the pool could lend a connection that is about to be closed. */
+  @Test
+  void connectionReturnsToThePoolOnlyAfterItsAbort() throws Exception {
+    Broker.create(name, "1");
+    AtomicBoolean isHandling = new AtomicBoolean();
+    CompletableFuture<Boolean> hadReturned = new CompletableFuture<>();
+    DataSource slowToAbort =
+        intercept(
+            DataSource.class,
+            (source, method, arguments) -> {
+              Object result = forward(pool, method, arguments);
+              return result instanceof Connection lent ? delayAbort(lent, hadReturned) : result;
+            });
+    Handler<Long> handler =
+        (cents, tx) -> {
+          isHandling.set(true);
+          Thread.sleep(600_000);
+        };
+    Service service =
+        serviceOn(slowToAbort).on(name, Long.class, handler).set("shutdown-timeout", "1s").start();
+    eventually(isHandling::get, true);
+
+    service.close();
+
+    assertFalse(hadReturned.get(TIMEOUT.toSeconds(), TimeUnit.SECONDS));
+    eventually(() -> pool.getHikariPoolMXBean().getActiveConnections(), 0);
+  }
+
   /** A handler is abandoned 30 s after its transaction has timed out. */
   @Test
   @Tag("full")
@@ -183,6 +218,31 @@ class ThreadTest extends Fixture {
 
     awaitEnd(service);
     eventually(main::isAlive, false);
+  }
+
+  private static Connection delayAbort(Connection lent, CompletableFuture<Boolean> hadReturned) {
+    return intercept(
+        Connection.class,
+        (connection, method, arguments) -> {
+          if (method.getName().equals("abort")) {
+            Thread.sleep(500);
+            hadReturned.complete(lent.isClosed());
+          }
+          return forward(lent, method, arguments);
+        });
+  }
+
+  private static <T> T intercept(Class<T> type, InvocationHandler handler) {
+    return type.cast(
+        Proxy.newProxyInstance(ThreadTest.class.getClassLoader(), new Class<?>[] {type}, handler));
+  }
+
+  private static Object forward(Object target, Method method, Object[] arguments) throws Throwable {
+    try {
+      return method.invoke(target, arguments);
+    } catch (InvocationTargetException error) {
+      throw error.getCause();
+    }
   }
 
   private static void awaitEnd(Service service) throws Exception {

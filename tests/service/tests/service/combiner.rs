@@ -146,8 +146,8 @@ fn poisoned_or_slow_partition_costs_its_neighbours_one_retry() {
 #[test]
 fn statement_timeout_in_a_shared_transaction_is_not_taken_for_a_conflict() {
     let Some(db) = Database::new() else { return };
-    let mut postgres = PostgresSettings::default();
-    postgres.statement_timeout = Duration::from_millis(1500);
+    let statement_timeout = Duration::from_millis(1500);
+    let postgres = PostgresSettings { statement_timeout, ..PostgresSettings::default() };
     let mut partitions = Partitions::with(postgres, &db.url, 3, 3);
 
     let outcomes = partitions.write(&[INSERT, INSERT, "SELECT pg_sleep(60)"], 1);

@@ -4,7 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
-    paths: ["deploy/**", "docs/operate/kubernetes.md", "tests/kubernetes/**", ".github/workflows/kubernetes.yml"]
+    paths: ["deploy/**", "docs/operate/kubernetes.md", "tests/deploy/**", ".github/workflows/kubernetes.yml"]
   workflow_dispatch:
 
 permissions:
@@ -37,7 +37,7 @@ jobs:
       - name: Build the images of the coordinator
         run: |
           docker build --file deploy/Containerfile --tag "$TENURE_TEST_IMAGE" .
-          release=$(sed -n 's/^LAST_RELEASE = "\(.*\)"$/\1/p' tests/kubernetes/scenarios.py)
+          release=$(sed -n 's/^LAST_RELEASE = "\(.*\)"$/\1/p' tests/deploy/scenarios.py)
           git archive "$release" | docker build --file deploy/Containerfile --tag "$TENURE_TEST_OLD_IMAGE" -
           docker cp "$(docker create "$TENURE_TEST_IMAGE"):/usr/local/bin/tenure" "$RUNNER_TEMP"
 
@@ -60,7 +60,7 @@ jobs:
           docker builder prune --all --force
           kind create cluster --wait 5m
           kind load docker-image "$TENURE_TEST_IMAGE" "$TENURE_TEST_OLD_IMAGE" "$TENURE_TEST_SERVICE_IMAGE"
-          kubectl apply -f tests/kubernetes/servers.yaml
+          kubectl apply -f tests/deploy/servers.yaml
           kubectl wait pod/kafka pod/postgres --for condition=Ready --timeout 10m
 
       # As `tests/run --full kubernetes` does, without another build.
@@ -68,4 +68,4 @@ jobs:
         env:
           TENURE_TEST_KUBECONFIG: ${{ runner.temp }}/kubeconfig
           TENURE_BIN: ${{ runner.temp }}/tenure
-        run: tests/kubernetes/run
+        run: tests/deploy/kubernetes

@@ -195,7 +195,7 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
     let rows: String = page
         .lines()
         .filter(|line| line.starts_with("| `tenure_") && !line.starts_with("| `tenure_consumer_"))
-        // Nobody is asked here who he is; `tests/tests/security/quotas.rs` has these.
+        // Nobody is asked here who he is; `tests/coordinator/security/quotas.rs` has these.
         .filter(|line| !line.starts_with("| `tenure_identity_"))
         .filter_map(|line| line.split('|').nth(1))
         .collect();

@@ -1,4 +1,4 @@
-"""ledger.py STYLE: the service of tests/service/src/ledger.rs in Python, or a plain consumer."""
+"""ledger.py STYLE: tests/service/workers/ledger.rs in Python, or a plain consumer."""
 
 import json
 import os

@@ -7,7 +7,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 import tenure.Reject;
 
-/** Runs scripts. {@code tests/service/src/worker/script.rs} does the same in Rust. */
+/** Runs scripts. {@code tests/service/workers/contract/script.rs} does the same in Rust. */
 final class Interpreter {
   private static final long GATE_POLL_MS = 20;
 

@@ -13,7 +13,7 @@ import tenure.RetryReport;
 import tenure.Service;
 import tenure.Topic;
 
-/** The service of {@code tests/service/src/worker} in Java. */
+/** The service of {@code tests/service/workers/contract} in Java. */
 public final class Worker {
   /** The service takes half. */
   private static final int POOL_SIZE = 32;

@@ -1,0 +1,8 @@
+//! `Consumer` on real coordinators and Kafka, through handoffs, suspensions, kills and outages.
+
+mod chaos;
+mod handoff;
+mod lifecycle;
+mod outages;
+mod servers;
+mod zombie;

@@ -1,0 +1,262 @@
+"""The procedures of docs/operate/kubernetes.md. Each scenario continues from the previous one."""
+
+import json
+import os
+import re
+import shlex
+
+from namespace import ROOT, TIMEOUT_SECONDS, eventually
+
+LAST_RELEASE = "4209748"
+
+
+def setting(name):
+    return os.environ[f"TENURE_TEST_{name}"]
+
+
+def voters(status):
+    return sorted(node["node"] for node in status["nodes"] if node["voter"])
+
+
+def start_load(shop):
+    script = shlex.quote(str(ROOT / "tests/deploy/in_pod.py"))
+    kafka = shlex.quote(f"--from-literal=kafka={setting('KAFKA')}")
+    shop.run(
+        f"kubectl create secret generic load --from-file={script} {kafka} --from-file=database-url"
+    )
+    shop.apply((ROOT / "tests/deploy/load.yaml").read_text(), setting("SERVICE_IMAGE"))
+    shop.repeat("kubectl exec load -- test -e /scratch/sent")
+
+
+def scale_service(shop, replicas):
+    shop.run(f"kubectl scale deployment billing --replicas {replicas}")
+    eventually(lambda: shop.pods("billing"), lambda pods: len(pods) == replicas)
+
+    def shares():
+        members = shop.tenure("describe billing")["members"]
+        return [member["owned"] for member in members]
+
+    eventually(shares, lambda found: found == [6 // replicas] * replicas)
+
+
+def commands_of_the_manual_install_a_cluster_and_a_service(shop):
+    (shop.directory / "client.properties").write_text(f"bootstrap.servers={setting('KAFKA')}\n")
+    (shop.directory / "database-url").write_text(setting("DATABASE_URL"))
+    shop.set_values(
+        image=setting("IMAGE"),
+        nodes=[1, 2, 3],
+        clients={"billing": {"role": "member", "groups": ["billing"]}},
+        resources={"requests": {"cpu": "50m"}},
+    )
+
+    page = (ROOT / "docs/operate/kubernetes.md").read_text()
+    commands = re.search(r"```sh\n(.*?)```", page, re.S)[1]
+    commands = re.sub(r"\bshop\b", shop.name, commands)
+    commands = commands.replace("registry.example/billing:1", setting("SERVICE_IMAGE"))
+    for command in commands.splitlines():
+        if "deploy/service" in command:
+            start_load(shop)
+        shop.run(command)
+        if "create namespace" in command:
+            policy = "pod-security.kubernetes.io/enforce=restricted"
+            shop.run(f"kubectl label namespace {shop.name} {policy}")
+
+    assert voters(shop.healthy()) == [1, 2, 3]
+
+
+def service_scales_from_one_to_three_pods_and_back(shop):
+    for replicas in [1, 3, 1]:
+        scale_service(shop, replicas)
+        shop.audit()
+
+
+def pod_without_credentials_is_refused(shop):
+    manifest = (ROOT / "deploy/kubernetes/backup-reader.yaml").read_text()
+    shop.apply(manifest, setting("IMAGE"))
+    shop.repeat("kubectl exec -i backup-reader -- true")
+    authority = (shop.directory / "certs/authority.pem").read_text()
+
+    groups = f"kubectl exec -i backup-reader -- tenure groups -c tenure.{shop.name}.svc:7400"
+    plain = shop.attempt(groups)
+    assert plain.returncode != 0 and "this port speaks TLS" in plain.stderr, plain
+
+    shop.run("kubectl exec -i backup-reader -- sh -c 'cat > /dev/shm/ca.crt'", authority)
+    anonymous = shop.attempt(f"{groups} --authority /dev/shm/ca.crt")
+    assert anonymous.returncode != 0 and "authentication is required" in anonymous.stderr, anonymous
+    shop.run("kubectl delete pod backup-reader")
+
+
+def rolling_restart_keeps_the_majority(shop):
+    nodes, service = shop.pods("tenure"), shop.pods("billing")
+    with shop.keeping_the_majority():
+        shop.run("kubectl rollout restart sts/tenure")
+        shop.healthy()
+
+    assert not set(nodes.values()) & set(shop.pods("tenure").values())
+    assert shop.pods("billing") == service
+
+
+def deleted_pod_of_the_leader_returns(shop):
+    pod = shop.values["nodes"].index(shop.healthy()["raft_leader"])
+    with shop.keeping_the_majority():
+        shop.run(f"kubectl delete pod tenure-{pod}")
+        assert voters(shop.healthy()) == [1, 2, 3]
+
+
+def cluster_forms_again_after_all_pods_are_deleted(shop):
+    cluster = shop.healthy()["cluster_id"]
+    shop.run("kubectl delete pods -l app=tenure")
+    assert shop.healthy()["cluster_id"] == cluster
+
+
+def node_that_lost_its_volume_is_replaced_while_the_others_run(shop):
+    def lose_volume():
+        shop.run("kubectl delete pvc data-tenure-1 --wait=false")
+        shop.run("kubectl delete pod tenure-1")
+
+    before = shop.pods("tenure")
+    lose_volume()
+    shop.repeat("kubectl logs tenure-1 | grep 'has an empty directory'")
+
+    for change, procedure in [("nodes={1}", "Rebuild the"), ("image=other", "Replace a node")]:
+        done = shop.attempt(f"helm upgrade tenure deploy/helm -f values.yaml --set '{change}'")
+        assert done.returncode != 0 and procedure in done.stderr, done
+
+    shop.run("kubectl exec tenure-0 -- tenure cluster remove 2 --reason 'volume lost'")
+    secrets = f"deploy/kubernetes/make-secrets --namespace {shop.name} --nodes 1,4,3"
+    shop.run(f"{secrets} | kubectl apply --server-side -f -")
+    shop.set_values(nodes=[1, 4, 3])
+    shop.helm("upgrade")
+    lose_volume()
+    shop.repeat("kubectl exec tenure-1 -- sh /etc/tenure/join")
+
+    assert voters(shop.healthy()) == [1, 3, 4]
+    after = shop.pods("tenure")
+    assert [after[pod] == before[pod] for pod in sorted(before)] == [True, False, True]
+
+
+def mistakes_of_the_operator_change_no_node(shop):
+    before = shop.pods("tenure")
+    done = shop.attempt("helm upgrade tenure deploy/helm -f values.yaml --set settings=no_such=1")
+    assert done.returncode != 0 and "tenure-preflight" in done.stderr, done
+    shop.run("kubectl logs tenure-preflight | grep 'unknown field'")
+
+    # The first revision was installed with the bootstrap mode and with node 2.
+    shop.run("helm rollback tenure 1")
+    data = json.loads(shop.run("kubectl get configmap tenure -o json"))["data"]
+    assert data["tenure-1"] == "4" and 'start = "join"' in data["tenure.toml"], data
+    assert shop.pods("tenure") == before
+
+
+def installation_over_kept_volumes_is_checked_and_keeps_the_cluster(shop):
+    cluster = shop.healthy()["cluster_id"]
+    shop.run("helm uninstall tenure")
+
+    done = shop.attempt("helm install tenure deploy/helm -f values.yaml --set 'nodes={1}'")
+    assert done.returncode != 0 and "Rebuild the" in done.stderr, done
+
+    shop.helm("install")
+    assert shop.healthy()["cluster_id"] == cluster
+
+
+def lag_reporter_reports_a_group_without_members(shop):
+    shop.run("kubectl create secret generic kafka --from-file=client.properties")
+    shop.run("kubectl scale deployment billing --replicas 0")
+    eventually(lambda: not shop.pods("billing"))
+
+    shop.helm("upgrade", "--set lagReporter.secret=kafka")
+    eventually(lambda: shop.tenure("describe billing")["group"]["lag_waiting_ms"])
+
+    shop.helm("upgrade")
+    scale_service(shop, 1)
+
+
+def backup_of_the_cron_job_is_restored_on_empty_volumes(shop):
+    # Nothing but the backup can carry this setting into the new cluster.
+    shop.run("kubectl exec tenure-0 -- tenure cluster settings backoff_ms=1234 --reason test")
+    shop.helm("upgrade", "--set backup.claim=tenure-backup")
+    shop.run("kubectl create job backup --from cronjob/tenure-backup")
+    shop.run(f"kubectl wait job/backup --for condition=Complete --timeout {TIMEOUT_SECONDS}s")
+    shop.uninstall()
+
+    shop.apply((ROOT / "deploy/kubernetes/backup-reader.yaml").read_text(), setting("IMAGE"))
+    name = shop.repeat("kubectl exec backup-reader -- sh -c 'ls /backup/tenure-*'").strip()
+    shop.run(f"kubectl exec backup-reader -- cat {name} > tenure.backup")
+    shop.run("kubectl delete pod backup-reader")
+
+    restore = "kubectl exec -i tenure-0 -- sh /etc/tenure/restore < tenure.backup"
+    shop.helm("install", "--set bootstrap=false")
+    shop.repeat("kubectl exec tenure-0 -- test -e /var/lib/tenure/node/identity.toml")
+    shop.run(restore)
+    shop.run("kubectl delete pod tenure-0")
+    for pod in [1, 2]:
+        shop.repeat(f"kubectl exec tenure-{pod} -- sh /etc/tenure/join")
+
+    assert voters(shop.healthy()) == [1, 3, 4]
+    assert "1234" in json.dumps(shop.tenure("cluster settings"))
+    assert "has data" in shop.attempt(restore).stderr
+    # The service continues without a coordinator, so the audit alone would not show that it joined.
+    scale_service(shop, 1)
+
+
+def upgrade_from_the_last_release_keeps_the_majority(shop):
+    shop.uninstall()
+    shop.helm("install", "--set " + shlex.quote(f"image={setting('OLD_IMAGE')}"))
+    old = shop.healthy()
+    scale_service(shop, 1)
+    shop.audit()
+
+    with shop.keeping_the_majority():
+        shop.helm("upgrade")
+        new = shop.healthy()
+
+    assert new["cluster_id"] == old["cluster_id"]
+    images = shop.run("kubectl get pods -l app=tenure -o jsonpath='{..spec.containers[0].image}'")
+    assert images.split() == [setting("IMAGE")] * 3
+
+
+def single_node_forms_a_cluster(shop):
+    shop.uninstall()
+    shop.set_values(nodes=[1])
+    shop.helm("install")
+    assert voters(shop.healthy()) == [1]
+    scale_service(shop, 1)
+
+
+def plain_manifest_upgrades_that_of_the_last_release(shop):
+    path = "deploy/kubernetes/tenure.yaml"
+
+    def apply(manifest, image):
+        shop.apply(manifest.replace("cpu: 500m", "cpu: 50m"), image)
+        return shop.healthy()
+
+    shop.uninstall()
+    previous = shop.run(f"git -C {shlex.quote(str(ROOT))} show {LAST_RELEASE}:{path}")
+    old = apply(previous, setting("OLD_IMAGE"))
+    new = apply((ROOT / path).read_text(), setting("IMAGE"))
+
+    assert new["cluster_id"] == old["cluster_id"]
+    addresses = [f"tenure-{pod}.{shop.name}.svc:7400" for pod in range(3)]
+    eventually(
+        lambda: [node["client_address"] for node in shop.healthy()["nodes"]],
+        lambda found: found == addresses,
+    )
+
+
+# The table is audited after each of these.
+UNDER_LOAD = [
+    commands_of_the_manual_install_a_cluster_and_a_service,
+    service_scales_from_one_to_three_pods_and_back,
+    pod_without_credentials_is_refused,
+    rolling_restart_keeps_the_majority,
+    deleted_pod_of_the_leader_returns,
+    cluster_forms_again_after_all_pods_are_deleted,
+    node_that_lost_its_volume_is_replaced_while_the_others_run,
+    mistakes_of_the_operator_change_no_node,
+    installation_over_kept_volumes_is_checked_and_keeps_the_cluster,
+    lag_reporter_reports_a_group_without_members,
+    backup_of_the_cron_job_is_restored_on_empty_volumes,
+    upgrade_from_the_last_release_keeps_the_majority,
+    single_node_forms_a_cluster,
+]
+ALL = [*UNDER_LOAD, plain_manifest_upgrades_that_of_the_last_release]

@@ -1,0 +1,4 @@
+//! The structure and the scripts of the source tree.
+
+mod layering;
+mod try_script;

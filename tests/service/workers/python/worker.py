@@ -1,0 +1,98 @@
+"""worker.py DRIVER [retry]: the service of `tests/service/workers/contract` in Python."""
+
+import asyncio
+import inspect
+import json
+import os
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import tenure
+
+import drivers
+import script
+
+driver = getattr(drivers, sys.argv[1].removesuffix("_queued"))()
+is_queued = sys.argv[1].endswith("_queued")
+is_async = inspect.iscoroutinefunction(driver.outside)
+
+
+def finish(coroutine):
+    """Runs a coroutine that blocks and never suspends."""
+    with suppress(StopIteration):
+        coroutine.send(None)
+        raise AssertionError("a synchronous step suspended")
+
+
+async def resolve(result):
+    return await result if inspect.isawaitable(result) else result
+
+
+async def block(seconds):
+    time.sleep(seconds)
+
+
+async def outside(sql):
+    await resolve(driver.outside(sql))
+
+
+async def outside_blocking(sql):
+    # A decoder is synchronous, and may be called inside a running event loop.
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(asyncio.run if is_async else finish, outside(sql)).result()
+
+
+sleep = asyncio.sleep if is_async else block
+
+
+def decode(payload):
+    value = json.loads(payload)
+    finish(script.run(value, "decoder", outside_blocking, block))
+    return value
+
+
+async def before_async(message):
+    await script.run(message.value, "before", outside, sleep)
+
+
+async def handle_async(message: tenure.Message, tx: driver.transaction):
+    async def inside(sql, reject=message.value["on_error"] == "reject"):
+        if is_queued:
+            tenure.queue(tx, sql, reject=reject)
+        else:
+            await resolve(driver.inside(tx, sql))
+
+    insert = (
+        "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) "
+        f"VALUES ('{message.topic}', {message.partition}, {message.offset}, {message.timestamp_ms})"
+    )
+    await inside(insert, reject=False)
+    await script.run(message.value, "handler", inside, sleep)
+
+
+def before(message):
+    finish(before_async(message))
+
+
+def handle(message: tenure.Message, tx: driver.transaction):
+    finish(handle_async(message, tx))
+
+
+def main():
+    service = tenure.Service.from_env(os.environ["GROUP"], database=driver.database)
+    step = {}
+    if concurrency := os.environ.get("STEPS"):
+        step = {"before": before_async if is_async else before, "concurrency": int(concurrency)}
+    for topic in os.environ["TOPICS"].split(","):
+        service.on(topic, decoder=decode, **step)(handle_async if is_async else handle)
+
+    if script.IS_RETRY:
+        retried = service.retry_dead_letters()
+        script.report(f"retried {retried.handled}, failed {len(retried.failed)}")
+    else:
+        service.run()
+
+
+main()

@@ -1,9 +1,0 @@
-//! Suites that need coordinator processes and no other server.
-
-mod consumer;
-mod handoff;
-mod histories;
-mod nodes;
-mod recover;
-mod security;
-mod watch;

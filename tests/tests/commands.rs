@@ -1,4 +1,0 @@
-//! Suites that run the `tenure` program as an operator does.
-
-mod operate;
-mod program;

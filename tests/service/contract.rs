@@ -4,7 +4,6 @@
 //! driver, teach `workers/contract/drivers.rs`, `workers/python/drivers.py` or a `tenure.contract.Driver` to run a statement, and add
 //! a row below.
 
-pub(crate) mod driver;
 mod faults;
 mod isolation;
 mod queued;
@@ -14,9 +13,8 @@ mod stale;
 mod transactions;
 
 use tenure_harness::pipeline::Dialect::{Mysql, Postgres, Sqlite};
-
-use self::driver::Driver;
-use self::driver::Language::{Java, Python, Rust};
+use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::driver::Language::{Java, Python, Rust};
 
 groups! { $
     records: records::every_record_becomes_one_row_or_one_dead_letter;

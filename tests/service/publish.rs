@@ -1,9 +1,8 @@
 //! Publishing through the outbox.
 
-pub(crate) mod chain;
+mod chain;
 mod encoding;
 mod faults;
-pub(crate) mod output;
 mod privileges;
 mod progress;
 mod sharing;
@@ -19,8 +18,8 @@ use tenure_harness::pipeline;
 use tenure_harness::servers::unique_name;
 use tenure_sink_postgres::tables;
 
-use self::output::Output;
 use crate::world::{BILLS, Database, RUNTIME, SCHEMA, World, bill, start};
+use tenure_harness::pipeline::Output;
 
 const EPOCH: &str = "SELECT epoch FROM tenure_fence WHERE resource LIKE 'outbox/%'";
 

@@ -15,12 +15,11 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tempfile::TempDir;
 use tenure_harness::pipeline::Dialect::{Mysql, Postgres};
+use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::driver::Language::{Python, Rust};
 use tenure_harness::pipeline::{Database, Pipeline, Script};
 use tenure_harness::servers::unique_name;
 use tenure_harness::wait::assert_elapsed;
-
-use crate::contract::driver::Driver;
-use crate::contract::driver::Language::{Python, Rust};
 
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
 const PARTITIONS: u16 = 4;

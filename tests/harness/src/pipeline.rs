@@ -4,12 +4,14 @@
 
 mod audit;
 mod database;
+pub mod driver;
+mod output;
 mod script;
 mod worker;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Output;
+use std::process;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -19,6 +21,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 
 pub use self::database::{Database, Dialect};
+pub use self::output::Output;
 pub use self::script::{Outcome, Script, Stage};
 pub use self::worker::Worker;
 use crate::cluster::Cluster;
@@ -155,7 +158,7 @@ impl Pipeline {
 
     /// Runs a command of `tenure` in which `@` stands for the group and the first topic.
     #[must_use]
-    pub fn tenure(&self, command: &str) -> Output {
+    pub fn tenure(&self, command: &str) -> process::Output {
         self.cluster.tenure(&Vec::from_iter(command.replace('@', &self.name).split(' ')))
     }
 

@@ -135,6 +135,15 @@ pub fn downloads() -> Option<PathBuf> {
     Some(cache.join("tenure/downloads"))
 }
 
+/// The root of the checkout whose tests are running.
+pub fn repository() -> PathBuf {
+    let mut directory = env::current_dir().expect("the working directory exists");
+    while !directory.join("tests/run").is_file() {
+        assert!(directory.pop(), "the tests run inside the repository");
+    }
+    directory
+}
+
 /// Polls `condition` every 20 ms until it holds; `false` once `timeout` has passed.
 ///
 /// For benchmarks, and for a limit that belongs to a scenario. Other waits use [`crate::wait`].

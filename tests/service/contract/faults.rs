@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use tenure_harness::pipeline::Stage::{Before, Handler};
+use tenure_harness::pipeline::driver::{Driver, STEPS};
 use tenure_harness::pipeline::{Dialect, Pipeline, Script, TIMEOUT, Worker, eventually};
 use tenure_harness::proxy::{Direction, Proxy};
-
-use super::driver::{Driver, STEPS};
 
 const SHORT_LEASE: (&str, &str) = ("TENURE_LEASE_TTL", "4s");
 const LONG_LEASE: (&str, &str) = ("TENURE_LEASE_TTL", "5m");

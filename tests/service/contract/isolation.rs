@@ -5,10 +5,9 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::{Before, Handler};
+use tenure_harness::pipeline::driver::{Driver, SHARING, STEPS};
 use tenure_harness::pipeline::{Pipeline, Script, Worker, eventually};
 use tenure_harness::wait::assert_elapsed;
-
-use super::driver::{Driver, SHARING, STEPS};
 
 const DELAY_MAX: Duration = Duration::from_secs(3);
 const COUNTER_PARTITIONS: u16 = 12;

@@ -3,10 +3,10 @@
 use std::fs;
 
 use tenure_harness::pipeline::Stage::Handler;
+use tenure_harness::pipeline::driver::Driver;
 use tenure_harness::pipeline::{Database, Outcome, Script};
 use tenure_harness::servers::{PgBouncer, Postgres, SERVICE, require};
 
-use super::driver::Driver;
 use super::records::{VIOLATION, in_any_stage, in_the_transaction, schema};
 
 const PARTITIONS: u16 = 4;

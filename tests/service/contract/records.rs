@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use tenure_harness::pipeline::Stage::{Before, Decoder, Handler};
+use tenure_harness::pipeline::driver::{Driver, Language, STEPS};
 use tenure_harness::pipeline::{Database, Dialect, Outcome, Script, Stage};
-
-use super::driver::{Driver, Language, STEPS};
 
 const STAGES: [Stage; 3] = [Decoder, Before, Handler];
 

@@ -1,6 +1,6 @@
 //! What a service says about its settings.
 
-use super::driver::Driver;
+use tenure_harness::pipeline::driver::Driver;
 
 /// The settings are read before the service starts its log.
 pub(super) fn ignored_kafka_property_and_misspelled_variable_are_logged(driver: Driver) {

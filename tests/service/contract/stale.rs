@@ -2,10 +2,9 @@
 
 use tenure_harness::pipeline::Script;
 use tenure_harness::pipeline::Stage::Before;
+use tenure_harness::pipeline::driver::{Driver, STEPS};
 use tenure_harness::proxy::{Direction, Proxy};
 use tenure_harness::wait::eventually;
-
-use super::driver::{Driver, STEPS};
 
 pub(super) fn registered_epoch_refuses_a_stale_owner_before_its_successor_writes(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use tenure_harness::pipeline::Stage::Handler;
+use tenure_harness::pipeline::driver::Driver;
 use tenure_harness::pipeline::{Dialect, Script};
-
-use super::driver::Driver;
 
 /// Its first call for each name raises the SQLSTATE, or without one outlasts every timeout.
 const FAIL_ONCE: &str = "

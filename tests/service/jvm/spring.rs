@@ -7,19 +7,20 @@ mod secured;
 
 use std::fs;
 
-use tenure_harness::pipeline::Database;
+use tenure_harness::pipeline::{Database, Pipeline};
 use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::jvm::Module;
 use tenure_harness::servers::require;
 
 use self::billing::EXAMPLE;
 use super::jdbc_url;
-use crate::world::World;
 
 fn run_junit(module: &str) {
     let Some(module) = require(Module::built(module)) else { return };
-    let Some(world) = World::new(1) else { return };
-    let (program, variables) = (tenure_bin(), world.variables());
+    let Some(db) = Database::postgres("") else { return };
+    db.sql("CREATE TABLE bills (cents bigint)");
+    let Some(pipeline) = Pipeline::new(db, 1) else { return };
+    let (program, variables) = (tenure_bin(), pipeline.variables());
 
     let mut variables = Vec::from_iter(variables.iter().map(|(name, value)| (*name, &**value)));
     variables.push(("TENURE_BIN", program.to_str().unwrap()));

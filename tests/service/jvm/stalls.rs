@@ -3,11 +3,10 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use tenure_harness::pipeline::driver::{Driver, Language};
 use tenure_harness::pipeline::{Dialect, Pipeline, Script, TIMEOUT, Worker};
 use tenure_harness::servers::jvm::Module;
 use tenure_harness::servers::{free_port, require};
-
-use crate::contract::driver::{Driver, Language};
 
 const RUST: Driver =
     Driver { name: "tokio_postgres", language: Language::Rust, dialect: Dialect::Postgres };

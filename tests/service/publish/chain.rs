@@ -2,20 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::process::Command;
 
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tenure_harness::cluster::Cluster;
+use tenure_harness::pipeline::Output;
+use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
 use tenure_harness::process::Process;
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Kafka, PgBouncer, Postgres, SERVICE, require};
 
-use super::output::Output;
 use crate::world::{TIMEOUT, World, eventually};
 
 pub(super) const ORDERS: &str = "CREATE TABLE orders (id bigint, attempt bigint)";
-pub(crate) const RUST: &str = "rust";
 const PARTITIONS: u16 = 8;
 const KEYS: i64 = 200;
 const PHASES: i64 = 5;
@@ -32,15 +31,6 @@ pub(super) fn order(id: i64) -> String {
     format!(r#"{{"kind":"order","id":{id}}}"#)
 }
 
-pub(crate) fn program(driver: &str) -> Command {
-    if driver == RUST {
-        return Command::new(env!("CARGO_BIN_EXE_link-service"));
-    }
-    let mut python = Package::shared().unwrap().python();
-    python.args(["workers/python/link.py", driver]);
-    python
-}
-
 /// One service of the chain, with two processes.
 struct Link<'a> {
     position: i64,
@@ -53,7 +43,7 @@ struct Link<'a> {
 
 impl Link<'_> {
     fn spawn(&self, at: usize) -> Process {
-        let mut command = program(self.drivers[at]);
+        let mut command = link_program(self.drivers[at]);
         command.envs(self.variables.iter().cloned()).env("LINK", self.position.to_string());
         // The second process shares transactions, in which a rejection or a deferral repeats earlier records.
         command.env("TENURE_TRANSACTION_PER_MESSAGE", if at == 0 { "on" } else { "off" });
@@ -256,7 +246,7 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
 
 #[test]
 fn chained_services_store_and_publish_each_order_once_under_faults() {
-    run_chain(None, 10_000, [[RUST; 2], ["psycopg"; 2]]);
+    run_chain(None, 10_000, [[RUST_LINK; 2], ["psycopg"; 2]]);
 }
 
 /// The second group has a process in each language.
@@ -264,7 +254,7 @@ fn chained_services_store_and_publish_each_order_once_under_faults() {
 #[ignore = "full tier"]
 fn long_chain_also_survives_a_broker_restart() {
     let Some(broker) = require(Kafka::start_with("")) else { return };
-    run_chain(Some(broker), 200_000, [["psycopg"; 2], [RUST, "psycopg_async"]]);
+    run_chain(Some(broker), 200_000, [["psycopg"; 2], [RUST_LINK, "psycopg_async"]]);
 }
 
 fn driver_publishes_defers_filters_and_calls_back(driver: &str) {
@@ -272,7 +262,8 @@ fn driver_publishes_defers_filters_and_calls_back(driver: &str) {
     let output = Output::new(world.kafka, 1, &[]);
     world.db.sql(ORDERS);
     world.produce(0, &[&order(0), &order(1), &order(3), r#"{"kind":"refund"}"#, &order(4)]);
-    let worker = world.start_worker(program(driver), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
+    let worker =
+        world.start_worker(link_program(driver), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
 
     output.has(&world, &[0, 4, 3].map(order).join(" "));
     assert_eq!(world.db.sql("SELECT * FROM orders ORDER BY id"), "0|1 3|3 4|1");

@@ -12,9 +12,9 @@ use tenure::prelude::*;
 use tenure::sdk::sink::SinkError;
 use tenure::testing::Drill;
 use tenure_harness::pipeline;
+use tenure_harness::pipeline::Output;
 use tracing_subscriber::prelude::*;
 
-use super::output::Output;
 use super::{failure, install_outbox};
 use crate::world::{Database, TRACEPARENT, World, start};
 

@@ -2,12 +2,13 @@
 
 use rdkafka::admin::{AdminClient, AdminOptions};
 use tenure_harness::cluster::Cluster;
+use tenure_harness::pipeline::Output;
+use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::kafka::{self, KafkaProxy};
 use tenure_harness::servers::{Access, Postgres, SecuredKafka, require};
 
-use super::chain::{ORDERS, RUST, order, program};
-use super::output::Output;
+use super::chain::{ORDERS, order};
 use super::{EPOCH, forwarding, publish_sql};
 use crate::world::{BILLS, Database, SCHEMA, TIMEOUT, World, eventually, start};
 
@@ -179,7 +180,7 @@ fn recreated_database_under_an_existing_stamp_is_reported_and_loses_nothing() {
     let Some(world) = World::new(1) else { return };
     let output = Output::new(world.kafka, 1, &[]);
     let start_link =
-        || world.start_worker(program(RUST), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
+        || world.start_worker(link_program(RUST_LINK), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
     world.db.sql(ORDERS);
     world.produce(0, &[&order(0)]);
     let first = start_link();

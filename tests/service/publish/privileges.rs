@@ -1,12 +1,13 @@
 //! Who can write Tenure's tables, and from which `search_path`.
 
 use tenure_harness::pipeline;
+use tenure_harness::pipeline::Output;
+use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{require, unique_name};
 use tenure_sink_postgres::{sql, tables};
 
-use super::chain::{ORDERS, RUST, program};
-use super::output::Output;
+use super::chain::ORDERS;
 use super::{OUTBOX_0_1_3, failure, forwarding};
 use crate::world::{Database, World, start};
 
@@ -28,7 +29,7 @@ fn startup_and_sink_check_name_the_roles_that_default_privileges_let_write() {
     let [anon, reader, web] = ["anon", "reader", "web"].map(unique_name);
     let warnings = |driver| {
         let worker =
-            world.start_worker(program(driver), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
+            world.start_worker(link_program(driver), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
         worker.prints("startup checks passed");
         Vec::from_iter(worker.process.lines().into_iter().filter(|line| line.contains(WARNING)))
     };
@@ -38,7 +39,7 @@ fn startup_and_sink_check_name_the_roles_that_default_privileges_let_write() {
          ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO {reader}"
     ));
 
-    let rust = warnings(RUST).concat();
+    let rust = warnings(RUST_LINK).concat();
     world.db.sql(&format!("GRANT INSERT ON tenure_outbox TO {web}"));
     let (code, checked) = check(&world);
     assert!(code == Some(0) && checked.contains(" warn "), "{code:?}: {checked}");
@@ -51,7 +52,7 @@ fn startup_and_sink_check_name_the_roles_that_default_privileges_let_write() {
 
     world.db.sql(checked.split('`').nth(1).unwrap());
     assert!(check(&world).1.contains(" ok "));
-    assert_eq!(warnings(RUST), [""; 0]);
+    assert_eq!(warnings(RUST_LINK), [""; 0]);
 
     world.db.sql("GRANT UPDATE ON tenure_fence TO PUBLIC");
     assert!(check(&world).1.contains("FROM PUBLIC"));

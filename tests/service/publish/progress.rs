@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use tenure::postgres::Tx;
 use tenure::prelude::*;
+use tenure_harness::pipeline::Output;
+use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
 use tenure_harness::servers::Kafka;
 use tenure_harness::servers::kafka::KafkaProxy;
 use tenure_harness::wait::assert_elapsed;
 
-use super::chain::{ORDERS, RUST, order, program};
-use super::output::Output;
+use super::chain::{ORDERS, order};
 use super::{EPOCH, OUTBOX_0_1_3, failure, forward, forwarding, publish_sql};
 use crate::world::{Running, World, start};
 
@@ -216,7 +217,7 @@ fn standby_takes_over_when_the_heartbeats_of_a_killed_relay_stop() {
     let Some(world) = World::new(1) else { return };
     let output = Output::new(world.kafka, 1, &[]);
     let start_link =
-        || world.start_worker(program(RUST), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
+        || world.start_worker(link_program(RUST_LINK), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
     world.db.sql(ORDERS);
     let mut relay = start_link();
     relay.prints("this process relays");

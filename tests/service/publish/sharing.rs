@@ -2,10 +2,11 @@
 
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use tenure_harness::pipeline::Output;
 use tenure_harness::pipeline::Worker;
+use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
 
-use super::chain::{ORDERS, RUST, program};
-use super::output::Output;
+use super::chain::ORDERS;
 use super::{EPOCH, failure, publish_sql};
 use crate::world::{TIMEOUT, World};
 
@@ -26,7 +27,7 @@ fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them()
     // The members of one group on two databases stand in for two clusters. They get no record.
     let start_link = |world: &World| -> Worker {
         let variables = [("LINK", "1"), ("OUTPUT", &output.topic), ("DATABASE_URL", &world.db.url)];
-        eu.start_worker(program(RUST), &variables)
+        eu.start_worker(link_program(RUST_LINK), &variables)
     };
     let publish = |world: &World, value: &str| {
         world.db.sql(&publish_sql(&eu, &output, "key", value));

@@ -6,13 +6,13 @@ use std::time::Duration;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tenure_harness::cluster::Cluster;
 use tenure_harness::pipeline::Database;
+use tenure_harness::pipeline::Output;
+use tenure_harness::pipeline::TIMEOUT;
 use tenure_harness::process::Process;
 use tenure_harness::servers::jvm::Module;
 use tenure_harness::servers::{Kafka, require, unique_name};
 
 use crate::jvm::jdbc_url;
-use crate::publish::output::Output;
-use crate::world::TIMEOUT;
 
 pub(super) const EXAMPLE: &str = "billing";
 pub(super) const PARTITIONS: u16 = 6;

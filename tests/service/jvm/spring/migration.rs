@@ -5,10 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use tenure_harness::pipeline::Database;
+use tenure_harness::pipeline::{TIMEOUT, eventually, get};
 use tenure_harness::servers::free_port;
 
 use super::billing::{BY_KAFKA, BY_TENURE, Billing, numbers};
-use crate::world::{TIMEOUT, eventually, get};
 
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 const ROUND_RECORDS: u32 = 6;

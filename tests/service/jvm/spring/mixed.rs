@@ -7,13 +7,13 @@ use std::thread;
 use std::time::Duration;
 
 use tenure_harness::pipeline::Database;
+use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
+use tenure_harness::pipeline::eventually;
 use tenure_harness::process::Process;
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Postgres, require};
 
 use super::billing::{BY_KAFKA, BY_TENURE, Billing, Member, PARTITIONS, numbers};
-use crate::publish::chain::{RUST, program};
-use crate::world::eventually;
 
 const PYTHON: &str = "psycopg";
 const LEASE: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ fn mixed_group_handles_each_record_once_while_spring_kafka_repeats_some() {
 
     let mut spring = scenario.start_spring();
     scenario.db.sql(SCHEMA);
-    let (rust, mut python) = (scenario.start_link(RUST), scenario.start_link(PYTHON));
+    let (rust, mut python) = (scenario.start_link(RUST_LINK), scenario.start_link(PYTHON));
 
     // Suspensions. Spring's falls inside a transaction.
     scenario.send_until_blocked(&[TENURE_GATE]);
@@ -111,7 +111,7 @@ impl Scenario {
 
     fn start_link(&self, driver: &str) -> Member {
         let billing = &self.billing;
-        let mut link = program(driver);
+        let mut link = link_program(driver);
         link.env("GROUP", &billing.group).env("TOPICS", &billing.orders);
         link.env("OUTPUT", &billing.invoices.topic);
         link.env("DATABASE_URL", self.db.url.replace("//tenure@", &format!("//{driver}@")));

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use crate::process::beside_this;
-use crate::servers::Missing;
+use crate::servers::{Missing, repository};
 
 const PART: &str = "Python";
 
@@ -53,14 +53,14 @@ impl Package {
         }
 
         let module = format!("deps/libtenure_python{}", std::env::consts::DLL_SUFFIX);
-        Ok(SHARED.get_or_init(|| Self::of(&root(), &beside_this(&module))))
+        Ok(SHARED.get_or_init(|| Self::of(&repository(), &beside_this(&module))))
     }
 
     /// The package in the repository `source`, with the extension module `module`.
     #[must_use]
     pub fn of(source: &Path, module: &Path) -> Self {
         assert!(module.is_file(), "no {}: run `cargo build --workspace`", module.display());
-        let requirements = root().join("tests/python/requirements.txt");
+        let requirements = repository().join("tests/python/requirements.txt");
         let versions = fs::read(&requirements).expect("the requirements are readable");
         let environment = beside_this(&format!("python/{:x}", hash((versions, LIBRARIES))));
         let import_path = environment.join(format!("package-{:x}", hash((source, module))));
@@ -111,14 +111,6 @@ fn link(package: &Path, sources: &Path, module: &Path) {
             symlink(original, link).expect("the directory is writable");
         }
     }
-}
-
-fn root() -> PathBuf {
-    let mut directory = std::env::current_dir().expect("the working directory exists");
-    while !directory.join("tests/run").is_file() {
-        assert!(directory.pop(), "the tests run inside the repository");
-    }
-    directory
 }
 
 fn hash(value: impl Hash) -> u64 {

@@ -1,5 +1,7 @@
 //! An output topic, as a reader of committed records sees it.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 use std::time::{Duration, Instant};
 
 use rdkafka::admin::{
@@ -10,18 +12,19 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Headers};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use tenure::OutputRecord;
-use tenure_harness::servers::{Kafka, kafka, unique_name};
 
-use crate::world::{TIMEOUT, World, eventually};
+use super::{Pipeline, TIMEOUT, eventually};
+use crate::servers::{Kafka, kafka, unique_name};
 
-pub(crate) struct Output {
-    pub(crate) topic: String,
+/// A topic to which a service publishes.
+pub struct Output {
+    pub topic: String,
     client: ClientConfig,
     partition_count: u16,
 }
 
 impl Output {
-    pub(crate) fn new(kafka: &Kafka, partition_count: u16, settings: &[(&str, &str)]) -> Self {
+    pub fn new(kafka: &Kafka, partition_count: u16, settings: &[(&str, &str)]) -> Self {
         let output =
             Self { topic: unique_name("output"), client: kafka.client_config(), partition_count };
         let mut new =
@@ -36,7 +39,7 @@ impl Output {
     }
 
     /// Replaces the settings of the topic.
-    pub(super) fn configure(&self, settings: &[(&str, &str)]) {
+    pub fn configure(&self, settings: &[(&str, &str)]) {
         let mut change = AlterConfig::new(ResourceSpecifier::Topic(&self.topic));
         change.entries.extend(settings.iter().copied());
 
@@ -47,23 +50,23 @@ impl Output {
 
     /// Waits until the outbox is empty, and requires exactly these values, separated by spaces.
     #[track_caller]
-    pub(super) fn has(&self, world: &World, expected: &str) {
+    pub fn has(&self, pipeline: &Pipeline, expected: &str) {
         let count = expected.split(' ').count();
         self.wait_for(count);
-        world.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+        pipeline.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
         assert_eq!(self.values(count), expected);
     }
 
     /// All values, once there are at least `count`.
     #[track_caller]
-    pub(super) fn values(&self, count: usize) -> String {
+    pub fn values(&self, count: usize) -> String {
         let values = self.wait_for(count).into_iter().map(|(_, record)| record.value.unwrap());
         Vec::from_iter(values.map(|value| String::from_utf8(value).unwrap())).join(" ")
     }
 
     /// All records with their partitions, once there are at least `count`.
     #[track_caller]
-    pub(crate) fn wait_for(&self, count: usize) -> Vec<(i32, OutputRecord)> {
+    pub fn wait_for(&self, count: usize) -> Vec<(i32, OutputRecord)> {
         let (consumer, started) = (self.reader(), Instant::now());
         let (mut records, mut are_at_end) = (Vec::new(), vec![false; self.partition_count.into()]);
 

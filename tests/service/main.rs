@@ -14,7 +14,6 @@ mod deferred;
 mod drill;
 mod faults;
 mod health;
-mod jvm;
 mod messages;
 mod operating;
 mod publish;

@@ -67,7 +67,7 @@ fn follow(maven: &str) {
     let (Some(db), Some(test_db)) = (Database::postgres(""), Database::postgres("")) else {
         return;
     };
-    let (root, work) = (Path::new("../..").canonicalize().unwrap(), tempfile::tempdir().unwrap());
+    let (root, work) = (Path::new("..").canonicalize().unwrap(), tempfile::tempdir().unwrap());
     let page = fs::read_to_string(root.join("docs/develop/java.md")).unwrap();
     let steps = save_files(&page, work.path());
 

@@ -12,7 +12,7 @@ use tenure_harness::process::Process;
 use tenure_harness::servers::jvm::Module;
 use tenure_harness::servers::{Kafka, require, unique_name};
 
-use crate::jvm::jdbc_url;
+use crate::jdbc_url;
 
 pub(super) const EXAMPLE: &str = "billing";
 pub(super) const PARTITIONS: u16 = 6;

@@ -1,5 +1,7 @@
 //! The Java binding. The contract tests cover what it shares with the other languages.
 
+#![allow(clippy::unwrap_used, reason = "the lint knows test functions, not their helpers")]
+
 mod junit;
 mod spring;
 mod stalls;

@@ -5,6 +5,7 @@
 mod audit;
 mod database;
 pub mod driver;
+mod members;
 mod output;
 mod script;
 mod worker;
@@ -21,16 +22,20 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 
 pub use self::database::{Database, Dialect};
+pub use self::members::{LONG_LEASE, LONG_PAUSES};
 pub use self::output::Output;
 pub use self::script::{Outcome, Script, Stage};
 pub use self::worker::Worker;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SHORT_LENGTHS};
 use crate::servers::{Kafka, kafka, require};
 use crate::truth::{Auditor, Subject};
 pub use crate::wait::{TIMEOUT, eventually};
 
 /// The `traceparent` header of every record.
 pub const TRACEPARENT: &str = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
+
+/// Tests kill many members at a time, and none may use up the early replacements of another.
+const NO_REPLACEMENT_LIMIT: &str = "fence_grace_most = 1000\n";
 
 /// The servers of one test.
 pub struct Pipeline {
@@ -66,7 +71,9 @@ impl Pipeline {
         db.sql(&audit::schema(db.dialect));
 
         let mut shared = CLUSTER.lock().unwrap_or_else(PoisonError::into_inner);
-        let cluster = shared.upgrade().unwrap_or_else(|| Arc::new(Cluster::start(1)));
+        let settings = format!("{SHORT_LENGTHS}{NO_REPLACEMENT_LIMIT}");
+        let cluster =
+            shared.upgrade().unwrap_or_else(|| Arc::new(Cluster::start_with(1, &settings)));
         *shared = Arc::downgrade(&cluster);
 
         let (topics, producer) = (vec![name.clone()], producer.expect("the settings are valid"));
@@ -130,6 +137,19 @@ impl Pipeline {
     /// Queues a script, as a record without a key.
     pub fn submit_to(&self, topic: &str, partition: i32, script: &Script) {
         self.submit_with(&self.producer, topic, partition, script);
+    }
+
+    /// Appends scripts to the first topic, as one batch for each partition, so that a running worker has a backlog.
+    pub fn submit_together(&self, scripts: &[(i32, Script)]) {
+        self.flush();
+
+        let mut config = self.kafka.client_config();
+        config.set("enable.idempotence", "true").set("linger.ms", "100");
+        let producer: BaseProducer = config.create().expect("the settings are valid");
+        for (partition, script) in scripts {
+            self.submit_with(&producer, &self.name, *partition, script);
+        }
+        producer.flush(TIMEOUT).expect("Kafka takes the records");
     }
 
     /// Appends scripts to the first topic in one Kafka transaction.

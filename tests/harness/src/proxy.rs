@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 
+use crate::wait::TIMEOUT;
+
 /// Longest pattern of [`Proxy::hold_answers_after`], in bytes.
 pub const PATTERN_MAX_BYTES: usize = 256;
 
@@ -157,6 +159,30 @@ impl Proxy {
         });
     }
 
+    /// Calls `cause`, and breaks all connections instead of forwarding the first response after which `has_happened`.
+    ///
+    /// This loses the response to a commit in any protocol, if `has_happened` reads the committed row.
+    #[track_caller]
+    pub fn lose_response(&self, cause: impl FnOnce(), has_happened: impl Fn() -> bool) {
+        self.shared.change(|state| state.responses_allowed = Some(state.response_count));
+        cause();
+
+        loop {
+            let is_waiting = |state: &State| state.responses_allowed < Some(state.response_count);
+            assert!(self.shared.wait_for(TIMEOUT, is_waiting), "the server sends no response");
+
+            // A response that arrives during the check could be the one to lose.
+            let checked_count = self.shared.lock().response_count;
+            if has_happened() {
+                break;
+            }
+            self.shared.change(|state| state.responses_allowed = Some(checked_count));
+        }
+
+        self.cut();
+        self.shared.change(|state| state.responses_allowed = None);
+    }
+
     /// Waits until the pattern has gone to the server with answers held; `false` after `timeout`.
     #[must_use]
     pub fn held(&self, timeout: Duration) -> bool {
@@ -222,6 +248,10 @@ struct State {
     to_client_held: bool,
     pattern: Option<Vec<u8>>,
     answers: Answers,
+    /// The number of reads from the server, on all connections.
+    response_count: u64,
+    /// How many of them may be forwarded. `None`: all.
+    responses_allowed: Option<u64>,
     uploads: Vec<(Instant, Vec<u8>)>,
     connections: BTreeMap<u64, Connection>,
     next_id: u64,
@@ -339,6 +369,20 @@ impl Shared {
         true
     }
 
+    /// Counts a response, and waits until it is allowed or its connection is cut.
+    fn await_turn(&self, id: u64) {
+        let mut state = self.lock();
+        state.response_count += 1;
+        let number = state.response_count;
+        self.changed.notify_all();
+
+        while state.responses_allowed.is_some_and(|allowed| allowed < number)
+            && state.connections.contains_key(&id)
+        {
+            state = self.changed.wait(state).expect("the lock is not poisoned");
+        }
+    }
+
     /// Waits out a hold; `false` when the bytes are to be dropped.
     fn may_pass(&self, id: u64, direction: Direction) -> bool {
         let mut state = self.lock();
@@ -407,7 +451,10 @@ fn pump(mut from: TcpStream, mut to: TcpStream, id: u64, direction: Direction, s
         };
         let chunk = &buffer[..count];
         match direction {
-            Direction::ToClient => note_kept_answer(id, shared),
+            Direction::ToClient => {
+                note_kept_answer(id, shared);
+                shared.await_turn(id);
+            }
             Direction::ToServer => note_upload(chunk, shared),
         }
         if !shared.may_pass(id, direction) {

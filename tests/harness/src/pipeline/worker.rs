@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{Pipeline, TIMEOUT, eventually, get};
+use super::{LONG_LEASE, Pipeline, TIMEOUT, eventually, get};
 use crate::process::Process;
 use crate::servers::free_port;
 
@@ -26,9 +26,20 @@ impl Pipeline {
     /// The program reads `GROUP`, `TOPICS` and `GATES`. `overrides` adds or replaces variables.
     #[must_use]
     pub fn start_worker(&self, program: Command, overrides: &[(&str, &str)]) -> Worker {
+        self.start_gated_worker(program, overrides, &[])
+    }
+
+    /// As [`Pipeline::start_worker`], with gates that are closed before the first record is read.
+    #[must_use]
+    pub fn start_gated_worker(
+        &self,
+        program: Command,
+        overrides: &[(&str, &str)],
+        closed: &[&str],
+    ) -> Worker {
         let address = format!("127.0.0.1:{}", free_port());
-        let mut worker =
-            self.spawn(program, &[overrides, &[("TENURE_HTTP_LISTEN", &address)]].concat());
+        let overrides = [overrides, &[("TENURE_HTTP_LISTEN", &address)]].concat();
+        let mut worker = self.spawn(program, &overrides, closed);
         worker.address.clone_from(&address);
 
         let is_ready = || {
@@ -42,14 +53,23 @@ impl Pipeline {
     /// Runs such a program to its end, which must be a success, and returns the line that contains `text`.
     #[must_use]
     pub fn run_worker(&self, program: Command, overrides: &[(&str, &str)], text: &str) -> String {
-        let mut worker = self.spawn(program, overrides);
+        let mut worker = self.spawn(program, overrides, &[]);
         let line = worker.prints(text);
         worker.exits();
         line
     }
 
-    fn spawn(&self, mut program: Command, overrides: &[(&str, &str)]) -> Worker {
+    fn spawn(&self, mut program: Command, overrides: &[(&str, &str)], closed: &[&str]) -> Worker {
+        // The auditor requires a lag of the last 15 s, and heartbeats carry it.
+        if let Some(auditor) = self.auditor.as_ref().filter(|_| overrides.contains(&LONG_LEASE)) {
+            auditor.stop();
+        }
+
         let gates = TempDir::new().expect("a temporary directory");
+        for name in closed {
+            fs::write(gates.path().join(name), "").expect("the directory is writable");
+        }
+
         program.env("GROUP", &self.name).env("TOPICS", self.topics.join(","));
         program.env("GATES", gates.path()).envs(self.variables()).envs(overrides.iter().copied());
         Worker { process: Process::spawn("worker", &mut program), gates, address: String::new() }

@@ -2,85 +2,40 @@
 
 use std::time::Duration;
 
-use tenure_harness::pipeline::Stage::{Before, Handler};
-use tenure_harness::pipeline::driver::{Driver, STEPS};
-use tenure_harness::pipeline::{Dialect, Pipeline, Script, TIMEOUT, Worker, eventually};
-use tenure_harness::proxy::{Direction, Proxy};
+use tenure_harness::pipeline::Stage::Handler;
+use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::{Pipeline, Script, Worker};
+use tenure_harness::proxy::Proxy;
 
-const SHORT_LEASE: (&str, &str) = ("TENURE_LEASE_TTL", "4s");
-const LONG_LEASE: (&str, &str) = ("TENURE_LEASE_TTL", "5m");
-const PATIENT: (&str, &str) = ("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", "60s");
+/// The worker reaches its database through `proxy`.
+pub(super) fn lost_commit_response_neither_repeats_nor_loses_a_record(
+    pipeline: &Pipeline,
+    proxy: &Proxy,
+) {
+    let row_count = || pipeline.db.sql("SELECT count(*) FROM handled");
+    let rows_before = row_count();
 
-pub(super) fn killed_worker_leaves_no_trace(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(1) else { return };
-    let mut killed = driver.start(&pipeline, &[SHORT_LEASE, PATIENT]);
-    killed.close_gate("inserted");
-    for script in [Script::default(), Script::at(Handler).gate("inserted"), Script::default()] {
-        pipeline.submit(0, &script);
-    }
-
-    killed.reaches("inserted");
-    killed.process.kill();
-
-    let _successor = driver.start(&pipeline, &[]);
-    pipeline.audit();
-}
-
-/// The first worker is cut off from the node and evicted during its lease, so only the database can refuse its write.
-pub(super) fn write_of_a_stale_owner_is_refused(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(1) else { return };
-    let node = Proxy::start(pipeline.cluster.addresses()[0].parse().unwrap());
-    let address = node.address().to_string();
-    let stale = driver.start(&pipeline, &[STEPS, LONG_LEASE, ("TENURE_COORDINATORS", &address)]);
-    stale.close_gate("step");
-    pipeline.submit(0, &Script::at(Before).gate("step"));
-    stale.reaches("step");
-
-    node.hold(Direction::ToServer);
-    node.hold(Direction::ToClient);
-    let member = pipeline.cluster.describe(&pipeline.name).unwrap().partitions.remove(0).member;
-    pipeline.operate(&format!("evict @ {member}"));
-    let _successor = driver.start(&pipeline, &[STEPS]);
-    pipeline.audit();
-
-    stale.open_gate("step");
-    stale.prints("late write refused");
-    pipeline.audit();
-}
-
-pub(super) fn lost_commit_response_neither_repeats_nor_loses_a_record(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(1) else { return };
-    let (proxy, mut url) = pipeline.db.proxy();
-    if driver.dialect == Dialect::Mysql {
-        // MySQL offers TLS by default, which would hide the commit from the proxy.
-        url.push_str("?ssl-mode=DISABLED");
-    }
-    let worker = driver.start(&pipeline, &[("DATABASE_URL", &url), PATIENT]);
-
-    let mut attempts = 0..;
-    let attempt = || lose_response(&pipeline, &worker, &proxy, attempts.next().unwrap());
-    eventually(attempt, |was_committed| *was_committed);
+    proxy.lose_response(|| pipeline.submit(0, &Script::default()), || row_count() != rows_before);
 
     pipeline.submit(0, &Script::default());
     pipeline.audit();
 }
 
-/// Returns whether the lost response was that of the commit: a retry's `READ COMMITTED` also matches the pattern.
-fn lose_response(pipeline: &Pipeline, worker: &Worker, proxy: &Proxy, offset: u32) -> bool {
-    let gate = format!("inserted-{offset}");
-    worker.close_gate(&gate);
-    pipeline.submit(0, &Script::at(Handler).gate(&gate));
-    worker.reaches(&gate);
+/// Kills the only worker after a handler's write, and ends its lease.
+pub(super) fn kill_in_a_handler(pipeline: &Pipeline, mut worker: Worker) {
+    let member = pipeline.owner(0);
+    worker.close_gate("inserted");
+    let scripts = [Script::default(), Script::at(Handler).gate("inserted"), Script::default()];
+    pipeline.submit_together(&scripts.map(|script| (0, script)));
 
-    proxy.hold_answers_after(b"COMMIT");
-    worker.open_gate(&gate);
-    assert!(proxy.answer_kept(TIMEOUT));
-    let rows =
-        pipeline.db.sql(&format!("SELECT count(*) FROM handled WHERE record_offset = {offset}"));
+    worker.reaches("inserted");
+    worker.process.kill();
+    pipeline.evict(&member);
+}
 
-    proxy.cut();
-    proxy.release();
-    rows == "1"
+/// A successor has started after [`kill_in_a_handler`].
+pub(super) fn killed_worker_leaves_no_trace(pipeline: &Pipeline) {
+    pipeline.audit();
 }
 
 /// The first call may be in a shared transaction, and the second is in its own.

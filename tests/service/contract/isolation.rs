@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::{Before, Handler};
 use tenure_harness::pipeline::driver::{Driver, SHARING, STEPS};
-use tenure_harness::pipeline::{Pipeline, Script, Worker, eventually};
+use tenure_harness::pipeline::{LONG_LEASE, LONG_PAUSES, Pipeline, Script, Worker, eventually};
 use tenure_harness::wait::assert_elapsed;
 
 const DELAY_MAX: Duration = Duration::from_secs(3);
 const COUNTER_PARTITIONS: u16 = 12;
+const COUNTERS: &str = "CREATE TABLE counters (id int PRIMARY KEY, count int)";
 
 /// How long a suspended worker keeps its transaction.
 const SUSPENDED_TRANSACTION: Duration = Duration::from_secs(6);
@@ -32,9 +33,7 @@ const DETECT_LEAKS: &str = "
     GRANT ALL ON ALL TABLES IN SCHEMA public TO PUBLIC;
     GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO PUBLIC";
 
-pub(super) fn role_and_search_path_apply_to_one_message(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(3) else { return };
-    let _worker = driver.start(&pipeline, &[]);
+pub(super) fn role_and_search_path_apply_to_one_message(pipeline: &Pipeline) {
     pipeline.db.sql(DETECT_LEAKS);
 
     for statement in [
@@ -59,6 +58,7 @@ pub(super) fn role_and_search_path_apply_to_one_message(driver: Driver) {
 
     pipeline.audit();
     assert_eq!(pipeline.db.sql("SELECT * FROM leaks"), "");
+    pipeline.db.sql("DROP FUNCTION detect CASCADE");
 }
 
 pub(super) fn locked_table_does_not_stop_another_topic(driver: Driver) {
@@ -102,7 +102,7 @@ pub(super) fn hanging_step_delays_other_partitions_by_at_most_3_s(driver: Driver
 /// Returns the longest delay of the other partitions, whose records must all be handled while the steps hang.
 fn hang_step(driver: Driver, duration: Duration) -> Option<Duration> {
     let pipeline = driver.pipeline(4)?;
-    let worker = driver.start(&pipeline, &[STEPS]);
+    let worker = driver.start(&pipeline, &[STEPS, LONG_LEASE]);
     wait_for_owners(&pipeline, 4, 1);
 
     worker.close_gate("endpoint");
@@ -125,7 +125,7 @@ pub(super) fn backlog_runs_concurrently_after_a_step_failed(driver: Driver) {
         .for_each(|_| pipeline.submit(0, &Script::at(Before).sleep(Duration::from_millis(300))));
     pipeline.flush();
 
-    let worker = driver.start(&pipeline, &[STEPS]);
+    let worker = driver.start(&pipeline, &[STEPS, LONG_LEASE]);
     pipeline.audit();
 
     let lines = worker.process.lines();
@@ -184,7 +184,7 @@ fn provoke_deadlocks(pipeline: &Pipeline) {
 /// Partitions 0 and 1 deadlock. So do 2 and 3, which the server does not notice.
 pub(super) fn first_deadlock_ends_the_others(driver: Driver) {
     let Some(pipeline) = driver.pipeline(4) else { return };
-    let _workers = [(); 4].map(|()| driver.start(&pipeline, &[SHARING]));
+    let _workers = [(); 4].map(|()| driver.start(&pipeline, &[SHARING, LONG_LEASE]));
     wait_for_owners(&pipeline, 4, 4);
 
     pipeline.db.sql("SELECT pg_advisory_lock(9)");
@@ -208,7 +208,31 @@ pub(super) fn first_deadlock_ends_the_others(driver: Driver) {
 pub(super) fn shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_suspended(
     driver: Driver,
 ) {
-    suspend_holder(driver);
+    let Some(pipeline) = driver.pipeline(2) else { return };
+    pipeline.db.sql(COUNTERS);
+    let workers = [(); 2].map(|()| driver.start(&pipeline, &[SHARING, LONG_LEASE, LONG_PAUSES]));
+    wait_for_owners(&pipeline, 2, 2);
+
+    // The conflict makes the owner of partition 0 repeat its transaction under the serial lock.
+    let conflict = "DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '40P01'; END $$";
+    let counting = Script::at(Handler).sql(&upsert(0));
+    workers.iter().for_each(|worker| worker.close_gate("holder"));
+    pipeline.submit_together(&[
+        (0, Script::at(Handler).sql(conflict).times(1)),
+        (0, counting.clone().gate("holder")),
+    ]);
+
+    // A shared transaction is cancelled after 2 s, and its repetition keeps the lock.
+    pipeline.db.reaches(&serial_lock_is_held(&pipeline, "3 s"), "t");
+    let holder = workers.iter().find(|worker| worker.has_reached("holder")).unwrap();
+    holder.process.pause();
+    workers.iter().for_each(|worker| worker.open_gate("holder"));
+
+    pipeline.submit_together(&vec![(1, counting); 20]);
+    pipeline.db.reaches("SELECT sum(count) FROM counters", "20");
+
+    holder.process.resume();
+    audit_counters(&pipeline, 21);
 }
 
 pub(super) fn suspended_holder_of_the_serial_lock_delays_only_its_topic(driver: Driver) {
@@ -223,8 +247,7 @@ fn suspend_holder(driver: Driver) -> Option<[Duration; 2]> {
     let mut pipeline = driver.pipeline(COUNTER_PARTITIONS)?;
     pipeline.add_topic(COUNTER_PARTITIONS);
     let timeout = format!("{}s", SUSPENDED_TRANSACTION.as_secs());
-    let variables =
-        [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", &*timeout), ("TENURE_LEASE_TTL", "5m"), SHARING];
+    let variables = [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", &*timeout), LONG_LEASE, SHARING];
     let workers = start_counting(driver, &pipeline, &variables);
 
     let (count, holder) = while_counting(&pipeline, || {
@@ -266,21 +289,25 @@ fn suspend_in_serial_mode(pipeline: &Pipeline, workers: &[Worker], attempt: u32)
 
     workers[owner].process.pause();
     workers.iter().for_each(|worker| worker.open_gate(&gate));
-    let holders = format!(
-        "SELECT count(*) > 0 FROM pg_locks JOIN pg_stat_activity USING (pid) \
-         WHERE locktype = 'advisory' AND granted AND state = 'idle in transaction' \
-         AND state_change < clock_timestamp() - interval '400 ms' \
-         AND (classid::bigint << 32 | objid::bigint) = hashtextextended('tenure_serial/{}/', 0)",
-        pipeline.name
-    );
     sleep(Duration::from_millis(500));
-    if pipeline.db.sql(&holders) == "t" {
+    if pipeline.db.sql(&serial_lock_is_held(pipeline, "400 ms")) == "t" {
         return Some(owner);
     }
 
     workers[owner].process.resume();
     sleep(Duration::from_secs(1));
     None
+}
+
+/// A query for whether a session that has been idle for `interval` holds the serial lock of the first topic.
+fn serial_lock_is_held(pipeline: &Pipeline, interval: &str) -> String {
+    format!(
+        "SELECT count(*) > 0 FROM pg_locks JOIN pg_stat_activity USING (pid) \
+         WHERE locktype = 'advisory' AND granted AND state = 'idle in transaction' \
+         AND state_change < clock_timestamp() - interval '{interval}' \
+         AND (classid::bigint << 32 | objid::bigint) = hashtextextended('tenure_serial/{}/', 0)",
+        pipeline.name
+    )
 }
 
 /// The partitions that the owner of partition 0 does not have.
@@ -301,7 +328,7 @@ fn partitions_of_running_workers(pipeline: &Pipeline) -> Vec<(String, i32)> {
 }
 
 fn start_counting(driver: Driver, pipeline: &Pipeline, variables: &[(&str, &str)]) -> [Worker; 3] {
-    pipeline.db.sql("CREATE TABLE counters (id int PRIMARY KEY, count int)");
+    pipeline.db.sql(COUNTERS);
     let workers = [(); 3].map(|()| driver.start(pipeline, variables));
     wait_for_owners(pipeline, usize::from(COUNTER_PARTITIONS) * pipeline.topics.len(), 3);
     workers
@@ -310,10 +337,13 @@ fn start_counting(driver: Driver, pipeline: &Pipeline, variables: &[(&str, &str)
 /// Visits the 100 counters in an order that differs between partitions.
 fn increment(pipeline: &Pipeline, number: i32) {
     let id = (number.cast_unsigned().wrapping_mul(2_654_435_761) >> 16) % 100;
-    let upsert = format!(
+    pipeline.submit(number % i32::from(COUNTER_PARTITIONS), &Script::at(Handler).sql(&upsert(id)));
+}
+
+fn upsert(id: u32) -> String {
+    format!(
         "INSERT INTO counters AS c VALUES ({id}, 1) ON CONFLICT (id) DO UPDATE SET count = c.count + 1"
-    );
-    pipeline.submit(number % i32::from(COUNTER_PARTITIONS), &Script::at(Handler).sql(&upsert));
+    )
 }
 
 /// Runs `work` under 200 increments per second. Returns their number and its result.

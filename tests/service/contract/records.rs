@@ -4,37 +4,50 @@ use std::time::Duration;
 
 use tenure_harness::pipeline::Stage::{Before, Decoder, Handler};
 use tenure_harness::pipeline::driver::{Driver, Language, STEPS};
-use tenure_harness::pipeline::{Database, Dialect, Outcome, Script, Stage};
+use tenure_harness::pipeline::{
+    Database, Dialect, LONG_LEASE, Outcome, Pipeline, Script, Stage, Worker,
+};
 
 const STAGES: [Stage; 3] = [Decoder, Before, Handler];
 
 /// Outlasts the three attempts of a `before` step, and the attempts that isolate one record of two.
 const OUTAGE_CALLS: u32 = 5;
 
+const SCATTERED_REASON: &str = "one of many";
+
 pub(super) const VIOLATION: &str = "INSERT INTO required VALUES (NULL)";
 
-pub(super) fn every_record_becomes_one_row_or_one_dead_letter(driver: Driver) {
+/// Two partitions for a backlog, and one for each case.
+pub(super) fn partition_count(driver: Driver) -> u16 {
+    u16::try_from(2 + cases(driver).len()).unwrap()
+}
+
+/// The worker has a `before` step.
+pub(super) fn every_record_becomes_one_row_or_one_dead_letter(driver: Driver, pipeline: &Pipeline) {
+    // Partitions 0 and 1 have a backlog with scattered rejections. Every case has a partition, and a successor in it.
+    let mut scripts = Vec::new();
+    for number in 0..200 {
+        let rejected = Script::at(STAGES[number % 3]).reject(SCATTERED_REASON);
+        let script = if number % 23 == 22 { rejected } else { Script::default() };
+        scripts.push((i32::from(number % 2 == 0), script));
+    }
+    for (partition, case) in (2..).zip(cases(driver)) {
+        scripts.extend([(partition, case), (partition, Script::default())]);
+    }
+
+    pipeline.submit_together(&scripts);
+    pipeline.audit();
+
+    let reasons =
+        format!("SELECT count(*) FROM tenure_dead_letter WHERE reason = '{SCATTERED_REASON}'");
+    assert_eq!(pipeline.db.sql(&reasons), "8");
+}
+
+fn cases(driver: Driver) -> Vec<Script> {
     let mut cases =
         Vec::from_iter(STAGES.into_iter().flat_map(|stage| in_any_stage(driver, stage)));
     cases.extend(in_the_transaction(driver.dialect));
-    let Some(pipeline) = driver.pipeline(u16::try_from(cases.len() + 2).unwrap()) else { return };
-    pipeline.db.sql(&schema(driver.dialect));
-
-    // Partitions 0 and 1 have a backlog with scattered rejections. Every case has a partition, and a successor in it.
-    for number in 0..200 {
-        let rejected = Script::at(STAGES[number % 3]).reject("one of many");
-        let script = if number % 23 == 22 { rejected } else { Script::default() };
-        pipeline.submit(i32::from(number % 2 == 0), &script);
-    }
-    for (partition, case) in (2..).zip(&cases) {
-        pipeline.submit(partition, case);
-        pipeline.submit(partition, &Script::default());
-    }
-
-    let worker = driver.start(&pipeline, &[STEPS]);
-    pipeline.audit();
-    worker.stop();
-    pipeline.audit();
+    cases
 }
 
 /// An error has the same outcome in the decoder, the `before` step and the handler, and in both languages.
@@ -103,20 +116,19 @@ pub(super) fn schema(dialect: Dialect) -> String {
     )
 }
 
-pub(super) fn dead_letters_are_retried_once(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(1) else { return };
-    for stage in STAGES {
-        pipeline.submit(0, &Script::at(stage).reject("until the fix"));
-        pipeline.submit(0, &Script::default());
-    }
-    let _worker = driver.start(&pipeline, &[STEPS]);
-    pipeline.audit();
-    let reasons = "SELECT count(*) FROM tenure_dead_letter WHERE reason = 'until the fix'";
-    assert_eq!(pipeline.db.sql(reasons), "3");
+/// The letters of all stages return in offset order beside the running `owner`, whose shutdown repeats nothing.
+pub(super) fn dead_letters_are_retried_once(driver: Driver, pipeline: &Pipeline, owner: Worker) {
+    let positions = |rest: &str| {
+        pipeline.db.rows(&format!("SELECT partition_index, record_offset FROM {rest}"))
+    };
+    let letters = positions("tenure_dead_letter ORDER BY 1, 2");
+    let last_id = pipeline.db.sql("SELECT max(id) FROM handled");
 
-    assert_eq!(driver.retry(&pipeline), "retried 3, failed 0");
+    assert_eq!(driver.retry(pipeline), format!("retried {}, failed 0", letters.len()));
+    owner.stop();
 
-    assert_eq!(pipeline.db.sql("SELECT record_offset FROM handled ORDER BY id"), "1 3 5 0 2 4");
+    let added = positions(&format!("handled WHERE id > {last_id} ORDER BY partition_index, id"));
+    assert_eq!(added, letters);
     assert_eq!(pipeline.db.sql("SELECT count(*) FROM tenure_dead_letter"), "0");
 }
 
@@ -129,7 +141,7 @@ pub(super) fn any_reason_is_stored_in_a_latin1_database(driver: Driver) {
         pipeline.submit(0, &Script::default());
     }
 
-    let _worker = driver.start(&pipeline, &[STEPS]);
+    let _worker = driver.start(&pipeline, &[STEPS, LONG_LEASE]);
 
     pipeline.audit();
     let reasons =
@@ -184,8 +196,11 @@ pub(super) fn failing_record_is_named_whatever_its_sqlstate(driver: Driver) {
         assert!(!guess.status.success(), "{guess:?}");
     }
     // A handler cannot ignore the failure of a queued write.
-    let is_queued = driver.name.ends_with("_queued");
-    let cause = if is_queued { "failed at offset 2" } else { "record at offset 2 keeps failing" };
+    let cause = if driver.queues_writes() {
+        "failed at offset 2"
+    } else {
+        "record at offset 2 keeps failing"
+    };
     pipeline.why_of_shows("@ @/2", cause);
 
     for partition in 0..3 {

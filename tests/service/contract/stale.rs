@@ -1,36 +1,59 @@
-//! The epoch alone refuses a stale owner. Once its successor has written, the fence's sequence would refuse it too.
+//! An owner that is cut off from the node and evicted during its lease. Only the database can refuse its writes.
 
-use tenure_harness::pipeline::Script;
 use tenure_harness::pipeline::Stage::Before;
 use tenure_harness::pipeline::driver::{Driver, STEPS};
+use tenure_harness::pipeline::{LONG_LEASE, LONG_PAUSES, Pipeline, Script, Worker, eventually};
 use tenure_harness::proxy::{Direction, Proxy};
-use tenure_harness::wait::eventually;
 
-pub(super) fn registered_epoch_refuses_a_stale_owner_before_its_successor_writes(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(1) else { return };
-    let node = Proxy::start(pipeline.cluster.addresses()[0].parse().unwrap());
-    let address = node.address().to_string();
-    let variables = [STEPS, ("TENURE_LEASE_TTL", "5m"), ("TENURE_COORDINATORS", &address)];
+/// The gate of a record in partition 0, for which the successor has only registered its epoch.
+const REGISTERED: &str = "registered";
 
-    let stale = driver.start(&pipeline, &variables);
-    stale.close_gate("step");
-    pipeline.submit(0, &Script::at(Before).gate("step"));
-    stale.reaches("step");
-    let successor = driver.start(&pipeline, &[STEPS]);
-    successor.close_gate("step");
+/// The gate of a record in partition 1, which the successor has stored.
+const WRITTEN: &str = "written";
 
-    let member = pipeline.cluster.describe(&pipeline.name).unwrap().partitions.remove(0).member;
+/// `stale` has a `before` step, and reaches the coordinator through `node`. Returns its successor.
+pub(super) fn write_of_a_stale_owner_is_refused(
+    driver: Driver,
+    pipeline: &Pipeline,
+    stale: &Worker,
+    node: &Proxy,
+) -> Worker {
+    let rows_before = [0, 1].map(|partition| row_count(pipeline, partition));
+    for (partition, gate) in [(0, REGISTERED), (1, WRITTEN)] {
+        stale.close_gate(gate);
+        pipeline.submit(partition, &Script::at(Before).gate(gate));
+        stale.reaches(gate);
+    }
+
+    let member = pipeline.owner(0);
     node.hold(Direction::ToServer);
     node.hold(Direction::ToClient);
-    pipeline.operate(&format!("evict @ {member}"));
-    successor.reaches("step");
+    pipeline.evict(&member);
 
-    stale.open_gate("step");
-    let is_refused = || stale.process.tail().contains("late write refused");
-    let outcome = || (is_refused(), pipeline.db.sql("SELECT count(*) FROM handled"));
-    let (_, rows) = eventually(outcome, |(is_refused, rows)| *is_refused || rows != "0");
-    assert_eq!(rows, "0", "the database accepted a stale epoch");
+    let variables = [STEPS, LONG_LEASE, LONG_PAUSES];
+    let successor = pipeline.start_gated_worker(driver.program(), &variables, &[REGISTERED]);
+    successor.reaches(REGISTERED);
+    eventually(|| row_count(pipeline, 1), |count| *count > rows_before[1]);
 
-    successor.open_gate("step");
+    // Once the successor has written, the fence's sequence refuses the stale owner too. Before, only the epoch does.
+    stale.open_gate(REGISTERED);
+    let outcome = || (refusal_count(stale), row_count(pipeline, 0));
+    let (_, rows) = eventually(outcome, |(refusals, rows)| *refusals > 0 || *rows > rows_before[0]);
+    assert_eq!(rows, rows_before[0], "the database accepted a stale epoch");
+
+    stale.open_gate(WRITTEN);
+    eventually(|| refusal_count(stale), |count| *count > 1);
+
+    successor.open_gate(REGISTERED);
     pipeline.audit();
+    successor
+}
+
+fn row_count(pipeline: &Pipeline, partition: i32) -> u32 {
+    let count = format!("SELECT count(*) FROM handled WHERE partition_index = {partition}");
+    pipeline.db.sql(&count).parse().unwrap()
+}
+
+fn refusal_count(worker: &Worker) -> usize {
+    worker.process.lines().iter().filter(|line| line.contains("late write refused")).count()
 }

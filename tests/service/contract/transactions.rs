@@ -4,79 +4,114 @@ use std::time::Duration;
 
 use tenure_harness::pipeline::Stage::Handler;
 use tenure_harness::pipeline::driver::Driver;
-use tenure_harness::pipeline::{Dialect, Script};
+use tenure_harness::pipeline::{Dialect, LONG_LEASE, LONG_PAUSES, Pipeline, Script, Worker};
 
-/// Its first call for each name raises the SQLSTATE, or without one outlasts every timeout.
-const FAIL_ONCE: &str = "
+/// `fail` raises the SQLSTATE, or without one outlasts every timeout. `fail_once` does so in its first call for a name.
+const FAILURES: &str = "
     CREATE TABLE effects (name text);
-    CREATE FUNCTION fail_once(name regclass, code text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
-        IF nextval(name) > 1 THEN RETURN; END IF;
+    CREATE FUNCTION fail(code text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
         IF code IS NULL THEN PERFORM pg_sleep(600); END IF;
-        RAISE EXCEPTION 'the first call fails' USING ERRCODE = code;
+        RAISE EXCEPTION 'the statement fails' USING ERRCODE = code;
+    END $$;
+    CREATE FUNCTION fail_once(name regclass, code text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+        IF nextval(name) = 1 THEN PERFORM fail(code); END IF;
     END $$";
 
-pub(super) fn failure_of_a_record_repeats_no_other(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(2) else { return };
+const EFFECTS: &str = "SELECT name FROM effects ORDER BY 1";
+
+/// Makes the worker of JPA run a statement with `Session.doWork`, whose errors Hibernate leaves to the caller.
+const AS_JDBC_WORK: &str = "/* doWork */";
+
+/// `worker` has handled no record so far.
+pub(super) fn failure_of_a_record_repeats_no_other(pipeline: &Pipeline, worker: &Worker) {
     let counted = Script::at(Handler).sleep(Duration::from_millis(1));
     let failures =
         [Script::at(Handler).reject("invalid"), Script::at(Handler).fail("not yet").times(2)];
+    let mut backlog = Vec::new();
     for (partition, failure) in (0..).zip(&failures) {
-        for script in [&counted, &counted, failure, &counted] {
-            pipeline.submit(partition, script);
-        }
+        backlog.extend([&counted, &counted, failure, &counted].map(|it| (partition, it.clone())));
     }
-    pipeline.flush();
 
-    let variables = [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", "60s"), ("TENURE_LEASE_TTL", "5m")];
-    let worker = driver.start(&pipeline, &variables);
+    pipeline.submit_together(&backlog);
     pipeline.audit();
 
+    // The worker prints this line after those of the backlog.
+    worker.close_gate("counted");
+    pipeline.submit(0, &Script::at(Handler).gate("counted"));
+    worker.reaches("counted");
     let calls = worker.process.lines().iter().filter(|line| line.starts_with("sleepers=")).count();
     assert_eq!(calls, 6);
-    if driver.dialect == Dialect::Postgres {
-        assert_eq!(pipeline.db.sql("SELECT count(DISTINCT xmin::text) FROM handled"), "7");
+
+    worker.open_gate("counted");
+    pipeline.audit();
+    if pipeline.db.dialect == Dialect::Postgres {
+        assert_eq!(pipeline.db.sql("SELECT count(DISTINCT xmin::text) FROM handled"), "8");
     }
 }
 
-pub(super) fn handler_catches_its_own_errors_but_no_conflict(driver: Driver) {
-    let cases = [
-        ("deadlock", "'40P01'"),
-        ("serialization", "'40001'"),
-        ("duplicate", "'23505'"),
-        ("nowait", "'55P03'"),
+/// An error that the handler may catch is raised at every call, so its record commits only if it is caught.
+pub(super) fn handler_catches_its_own_errors_but_no_conflict(driver: Driver, pipeline: &Pipeline) {
+    pipeline.db.sql(FAILURES);
+    let is_jpa = driver.name == "spring_jpa";
+    let prefix = if is_jpa { AS_JDBC_WORK } else { "" };
+
+    let scripts = [
+        catching("deadlock", prefix, &[&failing_once(pipeline, "deadlock", "'40P01'")]),
+        catching("serialization", prefix, &[&failing_once(pipeline, "serialization", "'40001'")]),
+        catching("duplicate", prefix, &["SELECT fail('23505')"]),
+        catching("nowait", prefix, &["SELECT fail('55P03')"]),
+        catching_own_timeout(prefix),
     ];
-    catch(driver, "5m", &cases, "deadlock serialization");
-}
+    pipeline.submit_together(&scripts.map(|script| (0, script)));
+    pipeline.audit();
+    assert_eq!(pipeline.db.sql(EFFECTS), "deadlock serialization");
 
-/// The lease bounds each statement.
-pub(super) fn handler_catches_its_own_timeout_but_not_that_of_tenure(driver: Driver) {
-    catch(driver, "6s", &[("timeout", "NULL")], "timeout");
-}
-
-/// Each case writes an effect under a savepoint and then fails once. Only those that are repeated keep their effect.
-fn catch(driver: Driver, lease: &str, cases: &[(&str, &str)], repeated: &str) {
-    let Some(pipeline) = driver.pipeline(1) else { return };
-    pipeline.db.sql(FAIL_ONCE);
-    let writes = |name| {
-        Script::at(Handler)
-            .named(name)
-            .catching_errors()
-            .sql(&format!("INSERT INTO effects VALUES ('{name}')"))
-    };
-
-    for (name, code) in cases {
-        pipeline.db.sql(&format!("CREATE SEQUENCE {name}"));
-        pipeline.submit(0, &writes(name).sql(&format!("SELECT fail_once('{name}', {code})")));
+    if is_jpa {
+        failed_query_of_jpa_repeats_the_record(pipeline);
     }
-    pipeline.submit(
-        0,
-        &writes("own timeout").sql("SET LOCAL statement_timeout = 50").sql("SELECT pg_sleep(600)"),
-    );
-    pipeline.flush();
+}
 
-    let variables = [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", "60s"), ("TENURE_LEASE_TTL", lease)];
-    let _worker = driver.start(&pipeline, &variables);
+/// Hibernate marks the transaction as rollback-only, so even the handler's own error fails the attempt.
+fn failed_query_of_jpa_repeats_the_record(pipeline: &Pipeline) {
+    pipeline.db.sql("DELETE FROM effects");
+
+    for (name, code) in [("jpa_deadlock", "'40P01'"), ("jpa_duplicate", "'23505'")] {
+        pipeline.submit(0, &catching(name, "", &[&failing_once(pipeline, name, code)]));
+    }
 
     pipeline.audit();
-    assert_eq!(pipeline.db.sql("SELECT name FROM effects ORDER BY 1"), repeated);
+    assert_eq!(pipeline.db.sql(EFFECTS), "jpa_deadlock jpa_duplicate");
+}
+
+/// Tenure's statement timeout is 10 s. JPA does not mark a transaction as rollback-only at a timeout.
+pub(super) fn handler_catches_its_own_timeout_but_not_that_of_tenure(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    pipeline.db.sql(FAILURES);
+    pipeline.submit(0, &catching("timeout", "", &[&failing_once(&pipeline, "timeout", "NULL")]));
+    pipeline.submit(0, &catching_own_timeout(""));
+    pipeline.flush();
+
+    let _worker = driver.start(&pipeline, &[LONG_LEASE, LONG_PAUSES]);
+
+    pipeline.audit();
+    assert_eq!(pipeline.db.sql(EFFECTS), "timeout");
+}
+
+/// Writes an effect under a savepoint, and returns there if a statement fails. Only a call without an error keeps it.
+fn catching(name: &str, prefix: &str, statements: &[&str]) -> Script {
+    let script = Script::at(Handler)
+        .named(name)
+        .catching_errors()
+        .sql(&format!("INSERT INTO effects VALUES ('{name}')"));
+    statements.iter().fold(script, |script, statement| script.sql(&format!("{prefix}{statement}")))
+}
+
+fn catching_own_timeout(prefix: &str) -> Script {
+    catching("own timeout", prefix, &["SET LOCAL statement_timeout = 50", "SELECT fail(NULL)"])
+}
+
+/// Returns a statement that fails only at its first call.
+fn failing_once(pipeline: &Pipeline, name: &str, code: &str) -> String {
+    pipeline.db.sql(&format!("CREATE SEQUENCE {name}"));
+    format!("SELECT fail_once('{name}', {code})")
 }

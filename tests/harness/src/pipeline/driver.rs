@@ -35,6 +35,16 @@ pub struct Driver {
 }
 
 impl Driver {
+    /// Whether its handlers queue their writes.
+    pub fn queues_writes(self) -> bool {
+        self.name.ends_with("_queued")
+    }
+
+    /// Whether its handlers share transactions, as all do that queue.
+    pub fn shares_transactions(self) -> bool {
+        self.queues_writes() || self.name.ends_with("_shared")
+    }
+
     /// `None` if a server or the language is missing and the test is skipped.
     pub fn pipeline(self, partition_count: u16) -> Option<Pipeline> {
         self.pipeline_on(Database::new(self.dialect)?, partition_count)

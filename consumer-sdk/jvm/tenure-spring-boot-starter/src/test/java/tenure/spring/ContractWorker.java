@@ -5,6 +5,7 @@ import java.sql.Connection;
 import java.util.Map;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
+import org.hibernate.Session;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.JpaTransactionManager;
@@ -16,6 +17,7 @@ import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import tenure.Service;
 import tenure.contract.Driver;
+import tenure.contract.JdbcWorker;
 import tenure.contract.Worker;
 
 /**
@@ -68,6 +70,11 @@ public final class ContractWorker implements Driver {
     }
 
     private static void execute(EntityManager entities, String sql) {
+      if (sql.startsWith("/* doWork */")) {
+        entities.unwrap(Session.class).doWork(tx -> new JdbcWorker().execute(tx, sql));
+        return;
+      }
+
       var query = entities.createNativeQuery(sql);
       if (sql.startsWith("SELECT")) {
         query.getResultList();

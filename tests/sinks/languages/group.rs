@@ -11,7 +11,7 @@ use tenure_harness::servers::{Kafka, Missing, Postgres, require};
 use tenure_harness::wait::{TIMEOUT, eventually, happens};
 use tenure_sink_postgres::sql;
 
-use crate::example::Example;
+use crate::languages::example::Example;
 
 const PARTITION_COUNT: u16 = 2;
 

@@ -21,8 +21,8 @@ fn check(example: &Example, properties: &str, scenario: fn(&Group)) {
 macro_rules! tests {
     ($(#[$tier:meta])? $language:ident, $example:ident) => {
         mod $language {
-            use crate::example::$example;
-            use crate::{CLASSIC, KIP_848, check, scenarios};
+            use crate::languages::example::$example;
+            use crate::languages::{CLASSIC, KIP_848, check, scenarios};
 
             #[test]
             $(#[$tier])?

@@ -4,7 +4,7 @@ use tenure_harness::process::Process;
 use tenure_harness::wait::TIMEOUT;
 use tenure_model::TopicId;
 
-use crate::group::Group;
+use crate::languages::group::Group;
 
 const COUNTS: &str = "SELECT count(*), count(DISTINCT payload) FROM received";
 const HOLD: &str = "WHILE EXISTS (SELECT FROM hold) LOOP PERFORM pg_sleep(0.1); END LOOP;";

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::markdown::{Page, files};
-use super::{assert_none, root};
+use super::markdown::files;
+use super::{assert_none, page, root};
 
 #[test]
 fn every_test_that_a_case_names_exists() {
@@ -13,7 +13,9 @@ fn every_test_that_a_case_names_exists() {
         tests.extend(tests_in(&source).into_iter().map(str::to_owned));
     }
 
-    let mut named = Page::read(root().join("tests/README.md")).spans;
+    let readme = page("tests/README.md");
+    let (_, cases) = readme.split_once("\n## Failure cases\n").unwrap();
+    let mut named = Vec::from_iter(cases.split('`').skip(1).step_by(2).map(str::to_owned));
     named.retain(|name| name.contains('_'));
     assert!(named.len() > 100, "the page names only {} tests", named.len());
 

@@ -160,6 +160,15 @@ pub fn wait_until(timeout: Duration, mut condition: impl FnMut() -> bool) -> boo
     }
 }
 
+/// Runs `future` on a thread and a runtime of its own, so that the caller may be inside a runtime.
+fn run_apart<F: Future<Output: Send> + Send>(future: F) -> F::Output {
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(future)
+    };
+    std::thread::scope(|scope| scope.spawn(run).join()).expect("the future does not panic")
+}
+
 /// Name for a topic, database or group that no other test and no earlier run has used.
 #[must_use]
 pub fn unique_name(prefix: &str) -> String {

@@ -1,5 +1,6 @@
 //! Certificates for servers that require TLS.
 
+use std::env;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
@@ -8,11 +9,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
+use super::SecuredKafka;
+
+const CA_NAME: &str = "Test CA";
+
 /// A CA, and a server and a client certificate that it signed. Keys are PKCS #8; all files are PEM.
 ///
 /// | File | Content |
 /// |---|---|
-/// | `ca.pem` | the CA |
+/// | `ca.pem`, `ca.key` | the CA |
 /// | `other-ca.pem` | an unrelated CA |
 /// | `server.pem`, `server.key` | valid for `localhost` only, so `127.0.0.1` is a wrong host name |
 /// | `client.pem`, `client.key` | the common name is [`Certificates::CLIENT`] |
@@ -26,11 +31,14 @@ impl Certificates {
     /// Common name of the client certificate.
     pub const CLIENT: &str = "certified";
 
-    /// The certificates of this test process.
+    /// The certificates of the secured broker that test processes share, or else those of this test process.
     #[must_use]
     pub fn shared() -> &'static Self {
         static SHARED: LazyLock<Certificates> =
-            LazyLock::new(|| Certificates::generate().expect("the parameters are valid"));
+            LazyLock::new(|| match env::var_os(SecuredKafka::SHARED_VARIABLE) {
+                Some(directory) => Certificates::read(Path::new(&directory)),
+                None => Certificates::generate().expect("the parameters are valid"),
+            });
         &SHARED
     }
 
@@ -66,10 +74,32 @@ impl Certificates {
         }
     }
 
+    fn read(directory: &Path) -> Self {
+        let read = |name| fs::read_to_string(directory.join(name)).expect("the file was written");
+        let names = [
+            "ca.pem",
+            "ca.key",
+            "other-ca.pem",
+            "server.pem",
+            "server.key",
+            "client.pem",
+            "client.key",
+        ];
+
+        let key = KeyPair::from_pem(&read("ca.key")).expect("the key is valid");
+        let files = names.map(|name| (name.to_owned(), read(name))).into();
+        Self { files, issuer: Issuer::new(authority(CA_NAME), key) }
+    }
+
     fn generate() -> Result<Self, rcgen::Error> {
-        let (ca, issuer) = authority("Test CA")?;
-        let (other_ca, _) = authority("Other CA")?;
-        let mut files = vec![("ca.pem".into(), ca), ("other-ca.pem".into(), other_ca)];
+        let key = KeyPair::generate()?;
+        let other_ca = authority("Other CA").self_signed(&KeyPair::generate()?)?;
+        let mut files = vec![
+            ("ca.pem".into(), authority(CA_NAME).self_signed(&key)?.pem()),
+            ("ca.key".into(), key.serialize_pem()),
+            ("other-ca.pem".into(), other_ca.pem()),
+        ];
+        let issuer = Issuer::new(authority(CA_NAME), key);
 
         for (file, name) in [("server", "localhost"), ("client", Self::CLIENT)] {
             let key = KeyPair::generate()?;
@@ -82,10 +112,9 @@ impl Certificates {
     }
 }
 
-fn authority(name: &str) -> Result<(String, Issuer<'static, KeyPair>), rcgen::Error> {
-    let key = KeyPair::generate()?;
+fn authority(name: &str) -> CertificateParams {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name.push(DnType::CommonName, name);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    Ok((parameters.self_signed(&key)?.pem(), Issuer::new(parameters, key)))
+    parameters
 }

@@ -58,6 +58,8 @@ logger.denials.level=INFO
 pub struct Kafka {
     bootstrap: String,
     server: Option<Guarded>,
+    /// The process ID of a broker that another process runs, if tests may pause it.
+    attached_pid: Option<u32>,
 }
 
 impl Kafka {
@@ -79,7 +81,7 @@ impl Kafka {
     pub fn start() -> Result<Self, Missing> {
         if let Ok(bootstrap) = env::var("KAFKA_BOOTSTRAP") {
             assert!(answers(&bootstrap), "no broker answers at KAFKA_BOOTSTRAP={bootstrap}");
-            return Ok(Self { bootstrap, server: None });
+            return Ok(Self::attach(bootstrap, None));
         }
         Self::start_with("")
     }
@@ -122,10 +124,14 @@ impl Kafka {
     pub fn shared() -> Result<&'static Self, Missing> {
         static SHARED: OnceLock<Result<Kafka, Missing>> = OnceLock::new();
         let attach = || match env::var(Self::SHARED_VARIABLE) {
-            Ok(bootstrap) => Ok(Self { bootstrap, server: None }),
+            Ok(bootstrap) => Ok(Self::attach(bootstrap, None)),
             Err(_) => Self::start(),
         };
         SHARED.get_or_init(attach).as_ref().map_err(Clone::clone)
+    }
+
+    const fn attach(bootstrap: String, attached_pid: Option<u32>) -> Self {
+        Self { bootstrap, server: None, attached_pid }
     }
 
     /// Value for `bootstrap.servers`.
@@ -181,7 +187,10 @@ impl Kafka {
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = self.pid().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
+        let pid = self
+            .pid()
+            .or(self.attached_pid)
+            .and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
         let pid = pid.expect("this test runs the broker");
         kill_process(pid, signal).expect("the broker runs");
     }
@@ -324,6 +333,8 @@ impl Kafka {
             "-Xmx1g",
             "-XX:+UseSerialGC",
             "-XX:TieredStopAtLevel=1",
+            "-XX:-UsePerfData",
+            "-XX:-BytecodeVerificationRemote",
             "-Dlog4j2.configurationFile=log4j2.properties",
             "-cp",
             class_path,
@@ -335,7 +346,7 @@ impl Kafka {
         let server = Guarded::spawn(folder, None, "KILL", &command);
         happens(|| listens(port) || !server.is_running());
         if server.is_running() && answers(&bootstrap) {
-            Ok(Self { bootstrap, server: Some(server) })
+            Ok(Self { bootstrap, server: Some(server), attached_pid: None })
         } else {
             Err(server.log_tail())
         }
@@ -391,6 +402,8 @@ transaction.state.log.min.isr=1
 transaction.state.log.num.partitions=4
 group.initial.rebalance.delay.ms=0
 log.cleaner.backoff.ms=500
+log.cleaner.dedupe.buffer.size=8388608
+metadata.max.idle.interval.ms=0
 auto.create.topics.enable=false
 ",
         Kafka::RACK,
@@ -400,7 +413,8 @@ auto.create.topics.enable=false
 
 pub fn format_storage(class_path: &str, settings: &Path, options: &[&str]) {
     let output = Command::new("java")
-        .args(["-XX:TieredStopAtLevel=1", "-cp", class_path, "kafka.tools.StorageTool"])
+        .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-BytecodeVerificationRemote"])
+        .args(["-cp", class_path, "kafka.tools.StorageTool"])
         .args(["format", "-t", CLUSTER_ID, "-c"])
         .arg(settings)
         .args(options)

@@ -6,8 +6,11 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::{env, fs};
 
+use tenure_sink_mysql::sqlx::mysql::{MySqlConnectOptions, MySqlRow, MySqlSslMode};
+use tenure_sink_mysql::sqlx::{self, AssertSqlSafe, ConnectOptions, Connection, Row};
+
 use super::guarded::{Guarded, User};
-use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, unique_name};
+use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, run_apart, unique_name};
 use crate::wait::happens;
 
 const PART: &str = "MariaDB";
@@ -18,25 +21,27 @@ const START_ATTEMPTS: usize = 3;
 /// durable as in production. Dropping it stops it and removes its data.
 #[derive(Debug)]
 pub struct MariaDb {
-    server: Guarded,
-    programs: Programs,
+    /// `None` if another process runs it.
+    server: Option<Guarded>,
     port: u16,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Programs {
     server: PathBuf,
     install: PathBuf,
-    client: PathBuf,
     is_mysql: bool,
 }
 
 impl MariaDb {
+    /// The variable with the port of the server that test processes share.
+    pub const SHARED_VARIABLE: &str = "TENURE_TEST_SHARED_MARIADB";
+
     /// Starts a server, in about two seconds.
     ///
     /// # Errors
     ///
-    /// [`Missing`] where no `mariadbd` is found or in the fast tier.
+    /// [`Missing`] where no `mariadbd` is found.
     ///
     /// # Panics
     ///
@@ -78,7 +83,7 @@ impl MariaDb {
         panic!("MariaDB did not start; the end of its log:\n{last_log}");
     }
 
-    /// The one server of this test process, started by the first caller. Tests keep apart by
+    /// The server that `tests/run` has started for all tests, or else one for this test process. Tests keep apart by
     /// [`MariaDb::new_database`].
     ///
     /// # Errors
@@ -86,13 +91,19 @@ impl MariaDb {
     /// As [`MariaDb::start`].
     pub fn shared() -> Result<&'static Self, Missing> {
         static SHARED: OnceLock<Result<MariaDb, Missing>> = OnceLock::new();
-        SHARED.get_or_init(Self::start).as_ref().map_err(Clone::clone)
+        let attach = || match env::var(Self::SHARED_VARIABLE) {
+            Ok(port) => {
+                Ok(Self { server: None, port: port.parse().expect("the variable is a port") })
+            }
+            Err(_) => Self::start(),
+        };
+        SHARED.get_or_init(attach).as_ref().map_err(Clone::clone)
     }
 
     /// Path of one of the [`Certificates`] of a secured server.
     #[must_use]
     pub fn file(&self, name: &str) -> String {
-        self.server.file(name)
+        self.server.as_ref().expect("the test has started a server of its own").file(name)
     }
 
     /// Port on 127.0.0.1.
@@ -109,7 +120,7 @@ impl MariaDb {
         name
     }
 
-    /// Runs `statements` in `database` by the client and returns the rows, one a line, columns separated by tabs.
+    /// Runs `statements` in a new session of `database`. Returns the rows as `mariadb --batch` prints them.
     ///
     /// # Panics
     ///
@@ -119,20 +130,22 @@ impl MariaDb {
         rows.unwrap_or_else(|error| panic!("MariaDB refused {statements:?}: {error}"))
     }
 
-    pub(crate) fn try_sql(&self, database: &str, statements: &str) -> Result<String, String> {
-        let output = Command::new(&self.programs.client)
-            .args(["--no-defaults", "--batch", "--skip-column-names", "--user=root"])
-            // Otherwise the client takes its character set from the locale.
-            .arg("--default-character-set=utf8mb4")
-            .args(["--host=127.0.0.1", "--protocol=tcp", &format!("--port={}", self.port)])
-            .arg(format!("--execute={statements}"))
-            .arg(database)
-            .output()
-            .expect("the client starts");
-        if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).into());
-        }
-        Ok(String::from_utf8(output.stdout).expect("the client prints UTF-8").trim_end().to_owned())
+    pub(crate) fn try_sql(&self, database: &str, statements: &str) -> Result<String, sqlx::Error> {
+        // Leaves the session's settings at the server's defaults.
+        let options = MySqlConnectOptions::new()
+            .host("127.0.0.1")
+            .port(self.port)
+            .username("root")
+            .database(database)
+            .ssl_mode(MySqlSslMode::Disabled)
+            .pipes_as_concat(false)
+            .no_engine_substitution(false)
+            .timezone(None)
+            .disable_statement_logging();
+        let rows = run_apart(query(options, statements.to_owned()))?;
+
+        let lines: Vec<String> = rows.iter().map(line_of).collect::<Result<_, _>>()?;
+        Ok(lines.join("\n").trim_end().to_owned())
     }
 
     fn start_once(programs: &Programs, has_tls: bool) -> Result<Self, String> {
@@ -170,11 +183,29 @@ impl MariaDb {
         let is_ready = || server.log().contains("ready for connections");
         happens(|| is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
-            Ok(Self { server, programs: programs.clone(), port })
+            Ok(Self { server: Some(server), port })
         } else {
             Err(server.log_tail())
         }
     }
+}
+
+async fn query(options: MySqlConnectOptions, statements: String) -> sqlx::Result<Vec<MySqlRow>> {
+    let mut connection = options.connect().await?;
+    let rows = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_all(&mut connection).await?;
+    connection.close().await?;
+    Ok(rows)
+}
+
+fn line_of(row: &MySqlRow) -> sqlx::Result<String> {
+    let mut columns = Vec::new();
+    for at in 0..row.len() {
+        // The server sends the results of an unprepared statement as text.
+        let value: Option<&[u8]> = row.try_get_unchecked(at)?;
+        let text = String::from_utf8_lossy(value.unwrap_or(b"NULL")).replace('\\', r"\\");
+        columns.push(text.replace('\0', r"\0").replace('\t', r"\t").replace('\n', r"\n"));
+    }
+    Ok(columns.join("\t"))
 }
 
 fn install(programs: &Programs, folder: &Path, user: Option<User>) {
@@ -205,8 +236,8 @@ fn install(programs: &Programs, folder: &Path, user: Option<User>) {
 impl Programs {
     fn find() -> Option<Self> {
         if let Some(named) = env::var_os("TENURE_TEST_MYSQL").map(PathBuf::from) {
-            let (server, client) = (named.join("mysqld"), named.join("mysql"));
-            return Some(Self { install: server.clone(), server, client, is_mysql: true });
+            let server = named.join("mysqld");
+            return Some(Self { install: server.clone(), server, is_mysql: true });
         }
 
         let path = env::var_os("PATH").unwrap_or_default();
@@ -218,7 +249,6 @@ impl Programs {
         Some(Self {
             server: find("mariadbd")?,
             install: find("mariadb-install-db")?,
-            client: find("mariadb")?,
             is_mysql: false,
         })
     }

@@ -11,10 +11,12 @@ use std::sync::OnceLock;
 use std::{env, fs};
 
 use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 pub use self::failover::Frozen;
 use super::guarded::{Guarded, User};
-use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, unique_name};
+use super::{Certificates, Missing, PASSWORD, SERVICE, free_port, run_apart, unique_name};
 use crate::wait::happens;
 
 const PART: &str = "PostgreSQL";
@@ -40,6 +42,21 @@ pub struct Postgres {
 impl Postgres {
     /// The variable with the port of the server that test processes share.
     pub const SHARED_VARIABLE: &str = "TENURE_TEST_SHARED_POSTGRES";
+
+    /// The variable with the path of a [`Postgres::template`].
+    pub const TEMPLATE_VARIABLE: &str = "TENURE_TEST_POSTGRES_TEMPLATE";
+
+    /// Runs `initdb`. Servers copy the result instead of running it again if [`Postgres::TEMPLATE_VARIABLE`] is set.
+    ///
+    /// # Errors
+    ///
+    /// As [`Postgres::start`].
+    pub fn template() -> Result<TempDir, Missing> {
+        let user = User::unprivileged();
+        let directory = new_directory(user);
+        initdb(&programs()?, directory.path(), user);
+        Ok(directory)
+    }
 
     /// Starts a server, in about a second.
     ///
@@ -175,19 +192,18 @@ impl Postgres {
         name
     }
 
-    /// Runs `statements` in `database` by psql and returns the rows, one a line, columns separated
-    /// by `|`.
+    /// Runs `statements` in a new session of `database`. Returns the rows, one per line, with `|` between the columns and
+    /// nothing for NULL.
     ///
     /// # Panics
     ///
     /// When PostgreSQL refuses a statement.
+    #[track_caller]
     pub fn sql(&self, database: &str, statements: &str) -> String {
-        let mut psql = self.psql(database);
-        let output = psql.args(["-v", "ON_ERROR_STOP=1", "-c", statements]).output();
-        let output = output.expect("psql starts");
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "PostgreSQL refused {statements:?}: {error}");
-        String::from_utf8(output.stdout).expect("psql prints UTF-8").trim_end().to_owned()
+        match run_apart(query(&self.url_of(database, self.port), statements)) {
+            Ok(rows) => rows.join("\n").trim_end().to_owned(),
+            Err(error) => panic!("PostgreSQL refused {statements:?}: {error:?}"),
+        }
     }
 
     /// `psql` for `database`, which prints rows as [`Postgres::sql`] answers them.
@@ -207,10 +223,7 @@ impl Postgres {
         create: &impl Fn(&Path, &Path, Option<User>),
     ) -> Result<Self, String> {
         let user = User::unprivileged();
-        let folder = tempfile::Builder::new().prefix("tenure-pg-").tempdir().expect("a folder");
-        if let Some(user) = user {
-            chown(folder.path(), Some(user.uid), Some(user.gid)).expect("root may give a folder");
-        }
+        let folder = new_directory(user);
         create(programs, folder.path(), user);
         let port = free_port();
         let command = [
@@ -238,7 +251,41 @@ impl Postgres {
     }
 }
 
-fn init(programs: &Path, folder: &Path, user: Option<User>) {
+async fn query(url: &str, statements: &str) -> Result<Vec<String>, tokio_postgres::Error> {
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
+    // The connection ends once the client is dropped.
+    let query = async move { client.simple_query(statements).await };
+    let (messages, _closed) = tokio::join!(query, connection);
+
+    let mut rows = Vec::new();
+    for message in messages? {
+        if let SimpleQueryMessage::Row(row) = message {
+            let columns = (0..row.len()).map(|at| row.get(at).unwrap_or_default());
+            rows.push(Vec::from_iter(columns).join("|"));
+        }
+    }
+    Ok(rows)
+}
+
+fn new_directory(user: Option<User>) -> TempDir {
+    let directory = TempDir::with_prefix("tenure-pg-").expect("a temporary directory");
+    if let Some(user) = user {
+        chown(directory.path(), Some(user.uid), Some(user.gid)).expect("root may change the owner");
+    }
+    directory
+}
+
+fn init(programs: &Path, directory: &Path, user: Option<User>) {
+    let Some(template) = env::var_os(Postgres::TEMPLATE_VARIABLE) else {
+        return initdb(programs, directory, user);
+    };
+
+    let data = Path::new(&template).join("data");
+    let copied = Command::new("cp").arg("-a").arg(&data).arg(directory).status();
+    assert!(copied.expect("cp starts").success(), "cannot copy {}", data.display());
+}
+
+fn initdb(programs: &Path, folder: &Path, user: Option<User>) {
     let mut initdb = Command::new(programs.join("initdb"));
     // -N skips fsync while the cluster is made, not for its later commits.
     initdb.args(["-U", "tenure", "-A", "trust", "-E", "UTF8", "--no-locale", "-N", "-D"]);

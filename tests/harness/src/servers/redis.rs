@@ -1,6 +1,8 @@
 //! A throw-away Redis.
 
 use std::env;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +20,6 @@ const START_ATTEMPTS: usize = 3;
 #[derive(Debug)]
 pub struct Redis {
     server: Guarded,
-    client: PathBuf,
     port: u16,
 }
 
@@ -27,7 +28,7 @@ impl Redis {
     ///
     /// # Errors
     ///
-    /// [`Missing`] where no `redis-server` is found or in the fast tier.
+    /// [`Missing`] where no `redis-server` is found.
     ///
     /// # Panics
     ///
@@ -67,7 +68,7 @@ impl Redis {
     }
 
     fn start_with(more: &[&str]) -> Result<Self, Missing> {
-        let (server, client) = find("redis-server").zip(find("redis-cli")).ok_or_else(|| {
+        let server = find("redis-server").ok_or_else(|| {
             Missing::new(
                 PART,
                 "no redis-server found; apt-get install redis-server, or run tests/run as root",
@@ -75,7 +76,7 @@ impl Redis {
         })?;
         let mut last_log = String::new();
         for _ in 0..START_ATTEMPTS {
-            match Self::start_once(&server, &client, more) {
+            match Self::start_once(&server, more) {
                 Ok(redis) => return Ok(redis),
                 Err(log) => last_log = log,
             }
@@ -95,23 +96,23 @@ impl Redis {
         self.port
     }
 
-    /// Runs one command by redis-cli and returns what it prints.
+    /// Runs one command on a new connection. Returns the values of the response, or its error, one per line.
     ///
     /// # Panics
     ///
-    /// When redis-cli fails; an error of the server is in the text.
+    /// When the server does not respond.
     pub fn call(&self, arguments: &[&str]) -> String {
-        let output = Command::new(&self.client)
-            .args(["-h", "127.0.0.1", "-p", &self.port.to_string()])
-            .args(arguments)
-            .output()
-            .expect("redis-cli starts");
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "redis-cli {arguments:?}: {error}");
-        String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+        let mut request = vec![format!("*{}\r\n", arguments.len())];
+        request.extend(arguments.iter().map(|text| format!("${}\r\n{text}\r\n", text.len())));
+
+        let response = TcpStream::connect(("127.0.0.1", self.port)).and_then(|mut stream| {
+            stream.write_all(request.concat().as_bytes())?;
+            read_value(&mut BufReader::new(stream))
+        });
+        response.unwrap_or_else(|error| panic!("{arguments:?}: {error}")).trim_end().to_owned()
     }
 
-    fn start_once(server: &Path, client: &Path, more: &[&str]) -> Result<Self, String> {
+    fn start_once(server: &Path, more: &[&str]) -> Result<Self, String> {
         let user = User::unprivileged();
         let folder = tempfile::Builder::new().prefix("tenure-redis-").tempdir().expect("a folder");
         if let Some(user) = user {
@@ -148,10 +149,32 @@ impl Redis {
         happens(|| is_ready() || !server.is_running());
         if is_ready() && server.is_running() {
             let port = port.parse().expect("it was a number");
-            Ok(Self { server, client: client.to_owned(), port })
+            Ok(Self { server, port })
         } else {
             Err(server.log_tail())
         }
+    }
+}
+
+/// Reads a value of the protocol RESP2.
+fn read_value(from: &mut impl BufRead) -> io::Result<String> {
+    let mut line = String::new();
+    from.read_line(&mut line)?;
+    let (kind, rest) = line.trim_end().split_at_checked(1).ok_or(io::ErrorKind::UnexpectedEof)?;
+
+    match (kind, rest.parse::<usize>()) {
+        ("*", Ok(count)) => {
+            let values: io::Result<Vec<_>> = (0..count).map(|_| read_value(from)).collect();
+            Ok(values?.join("\n"))
+        }
+        ("$", Ok(length)) => {
+            let mut bytes = vec![0; length + "\r\n".len()];
+            from.read_exact(&mut bytes)?;
+            Ok(String::from_utf8_lossy(&bytes[..length]).into_owned())
+        }
+        // A length of -1 stands for nil.
+        ("*" | "$", Err(_)) => Ok(String::new()),
+        _ => Ok(rest.to_owned()),
     }
 }
 

@@ -1,9 +1,9 @@
 //! A broker that requires TLS and authentication, and denies what no ACL allows.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
+use std::{env, fs};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,6 +13,9 @@ use super::{Kafka, wire};
 use crate::servers::certificates::Certificates;
 use crate::servers::{Missing, free_port};
 use crate::wait::happens;
+
+/// The file through which other processes find the broker.
+const ADDRESSES: &str = "addresses";
 
 /// What an ACL allows.
 #[derive(Clone, Copy, Debug)]
@@ -42,21 +45,30 @@ pub struct SecuredKafka {
 }
 
 impl SecuredKafka {
-    /// A user for PLAIN and SCRAM. Tests do not provoke denials for it.
+    /// The variable with the directory of the broker that test processes share.
+    pub const SHARED_VARIABLE: &str = "TENURE_TEST_SHARED_SECURED_KAFKA";
+
+    /// A user for PLAIN and SCRAM.
     pub const USER: &str = "billing";
+    /// A user for PLAIN and SCRAM, for tests which assert that nothing is denied.
+    pub const AUDITED_USER: &str = "audited";
     /// A user for PLAIN, for tests that provoke denials.
     pub const DENIED_USER: &str = "restricted";
-    /// Password of both users.
+    /// Password of all users.
     pub const PASSWORD: &str = "kafka-test-password";
 
-    /// The secured broker of this test process.
+    /// The broker that `tests/run` has started for all tests, or else one for this test process.
     ///
     /// # Errors
     ///
     /// As [`Kafka::start`].
     pub fn shared() -> Result<&'static Self, Missing> {
         static SHARED: OnceLock<Result<SecuredKafka, Missing>> = OnceLock::new();
-        SHARED.get_or_init(Self::start).as_ref().map_err(Clone::clone)
+        let attach = || match env::var_os(Self::SHARED_VARIABLE) {
+            Some(directory) => Ok(Self::attach(directory.into())),
+            None => Self::start(),
+        };
+        SHARED.get_or_init(attach).as_ref().map_err(Clone::clone)
     }
 
     /// The broker as a superuser sees it.
@@ -77,6 +89,12 @@ impl SecuredKafka {
         &self.mutual_tls_bootstrap
     }
 
+    /// The broker's directory.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Path of one of the files of [`Certificates`].
     #[must_use]
     pub fn file(&self, name: &str) -> String {
@@ -87,6 +105,12 @@ impl SecuredKafka {
     #[must_use]
     pub fn properties_file(&self) -> PathBuf {
         self.directory.join("client.properties")
+    }
+
+    /// As [`SecuredKafka::properties_file`], for [`SecuredKafka::AUDITED_USER`].
+    #[must_use]
+    pub fn audited_properties_file(&self) -> PathBuf {
+        self.directory.join("audited.properties")
     }
 
     /// The settings in [`SecuredKafka::properties_file`].
@@ -120,29 +144,59 @@ impl SecuredKafka {
     /// The denials of `user` in the broker's log.
     #[must_use]
     pub fn denials(&self, user: &str) -> Vec<String> {
-        let log = self.admin.server.as_ref().expect("this test runs the broker").log();
+        let log = fs::read(self.file("server.log")).expect("the broker has a log");
+        let log = String::from_utf8_lossy(&log);
         let denial = format!("User:{user} is Denied");
         log.lines().filter(|line| line.contains(&denial)).map(str::to_owned).collect()
     }
 
-    fn start() -> Result<Self, Missing> {
-        let scram =
-            |bits| format!("SCRAM-SHA-{bits}=[name={},password={}]", Self::USER, Self::PASSWORD);
-        let format_options = ["--add-scram", &scram(256), "--add-scram", &scram(512)];
+    /// Starts a private broker.
+    ///
+    /// # Errors
+    ///
+    /// As [`Kafka::start`].
+    pub fn start() -> Result<Self, Missing> {
+        let mut format_options = Vec::new();
+        for user in [Self::USER, Self::AUDITED_USER] {
+            for bits in [256, 512] {
+                let login = format!("name={user},password={}", Self::PASSWORD);
+                format_options.push(format!("--add-scram=SCRAM-SHA-{bits}=[{login}]"));
+            }
+        }
+        let format_options: Vec<&str> = format_options.iter().map(String::as_str).collect();
 
-        let (mut directory, mut sasl_port, mut tls_port) = (PathBuf::new(), 0, 0);
+        let mut listeners = None;
         let admin = Kafka::start_configured(&format_options, |path, port, controller_port| {
-            (directory, sasl_port, tls_port) = (path.to_owned(), free_port(), free_port());
+            let (sasl_port, tls_port) = (free_port(), free_port());
             write_files(path, sasl_port);
+            listeners = Some((path.to_owned(), sasl_port, tls_port));
             server_properties([port, controller_port, sasl_port, tls_port])
         })?;
+        let (directory, sasl_port, tls_port) = listeners.expect("the broker was configured");
 
-        Ok(Self {
+        let kafka = Self {
             admin,
             bootstrap: format!("localhost:{sasl_port}"),
             mutual_tls_bootstrap: format!("localhost:{tls_port}"),
             directory,
-        })
+        };
+        kafka.write_addresses();
+        Ok(kafka)
+    }
+
+    fn write_addresses(&self) {
+        let pid = self.admin.pid().expect("this process runs the broker").to_string();
+        let line = [self.admin.bootstrap(), &self.bootstrap, &self.mutual_tls_bootstrap, &pid];
+        fs::write(self.file(ADDRESSES), line.join(" ")).expect("the directory is writable");
+    }
+
+    fn attach(directory: PathBuf) -> Self {
+        let line = fs::read_to_string(directory.join(ADDRESSES)).expect("the broker has started");
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        let [admin, bootstrap, mutual_tls_bootstrap, pid] = words.try_into().expect("four words");
+
+        let admin = Kafka::attach(admin, pid.parse().ok());
+        Self { admin, bootstrap, mutual_tls_bootstrap, directory }
     }
 }
 
@@ -187,12 +241,15 @@ acks=all
         SecuredKafka::PASSWORD,
         directory.join("ca.pem").display()
     );
-    fs::write(directory.join("client.properties"), client).expect("the directory is writable");
+    let audited = client.replacen(SecuredKafka::USER, SecuredKafka::AUDITED_USER, 1);
+    for (name, text) in [("client.properties", client), ("audited.properties", audited)] {
+        fs::write(directory.join(name), text).expect("the directory is writable");
+    }
 }
 
 fn server_properties([port, controller_port, sasl_port, tls_port]: [u16; 4]) -> String {
-    let (user, denied_user, password) =
-        (SecuredKafka::USER, SecuredKafka::DENIED_USER, SecuredKafka::PASSWORD);
+    let users = [SecuredKafka::USER, SecuredKafka::AUDITED_USER, SecuredKafka::DENIED_USER];
+    let logins = users.map(|user| format!(r#"user_{user}="{}""#, SecuredKafka::PASSWORD)).join(" ");
     let (sasl, package) = ("listener.name.sasl_ssl", "org.apache.kafka.common.security");
     format!(
         r#"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port},\
@@ -206,8 +263,7 @@ ssl.truststore.location=ca.pem
 listener.name.ssl.ssl.client.auth=required
 ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER
-{sasl}.plain.sasl.jaas.config={package}.plain.PlainLoginModule required \
-    user_{user}="{password}" user_{denied_user}="{password}";
+{sasl}.plain.sasl.jaas.config={package}.plain.PlainLoginModule required {logins};
 {sasl}.scram-sha-256.sasl.jaas.config={package}.scram.ScramLoginModule required;
 {sasl}.scram-sha-512.sasl.jaas.config={package}.scram.ScramLoginModule required;
 {sasl}.oauthbearer.sasl.jaas.config={package}.oauthbearer.OAuthBearerLoginModule required \

@@ -1,5 +1,7 @@
 //! Coordinator processes: started with settings files of their own, killed, and started again from their folders.
 
+mod leases;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -10,6 +12,7 @@ use tempfile::TempDir;
 use tenure_proto::v1;
 use tenure_sdk::session::{CallError, CoordinatorClient, Credentials, Repeat};
 
+pub use self::leases::{LONG_DURATIONS, LONG_LEASE, evict, group};
 use crate::process::{Process, tenure_bin};
 use crate::proxy::Proxy;
 use crate::servers::free_port;
@@ -32,7 +35,7 @@ pub struct Cluster {
     proxies: BTreeMap<u64, Proxy>,
 }
 
-/// Lengths that make tests quick.
+/// Durations for tests in which leases expire in real time. Other tests use [`LONG_DURATIONS`].
 pub const SHORT_LENGTHS: &str = "
 [cluster_settings]
 ttl_ms = 2000

@@ -1,4 +1,4 @@
-//! Members that commit offsets without a pause, and remember what was acknowledged.
+//! Members that commit offsets continuously, and remember what was acknowledged.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use tenure_model::{
     CommitSequence, GroupId, LeaseSettings, MemberId, NextOffset, Partition, TopicId, TopicName,
 };
+use tenure_proto::v1;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::session::machine::Act;
 use tenure_sdk::session::{
@@ -20,11 +21,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::cluster::{self, LONG_LEASE};
 use crate::servers::unique_name;
 use crate::wait::{TIMEOUT, happens};
-
-/// Time for a member to leave.
-const LEAVE: Duration = Duration::from_secs(5);
 
 /// What a load consists of.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +40,8 @@ pub struct Shape {
 
 impl Default for Shape {
     fn default() -> Self {
-        let pause = Duration::from_millis(2);
-        Self { members: 3, partitions: 12, ttl_ms: 2_000, pause }
+        let pause = Duration::from_millis(20);
+        Self { members: 3, partitions: 12, ttl_ms: LONG_LEASE.ttl_ms, pause }
     }
 }
 
@@ -119,17 +118,31 @@ impl Load {
             })
             .collect();
         let load = Self { runtime, group, client, told, stop, tasks };
-        let all = shape.partitions as usize;
-        let shared = happens(|| load.told.lock().acknowledged.len() == all);
-        assert!(shared, "the members do not start: {:?}", load.report());
-        // Those that came first have handed over: from here on nothing should move.
-        let still = happens(|| {
-            let before = load.told.lock().epochs.clone();
-            std::thread::sleep(Duration::from_millis(1_500));
-            load.told.lock().epochs == before
-        });
-        assert!(still, "the members do not settle: {:?}", load.report());
+        assert!(
+            happens(|| load.is_settled(shape)),
+            "the members do not settle: {:?}",
+            load.report()
+        );
         load
+    }
+
+    /// Whether every member commits its share, so that no partition moves any more.
+    fn is_settled(&self, shape: Shape) -> bool {
+        let group = self.runtime.block_on(cluster::group(&self.client, self.group.as_str()));
+        let all = shape.partitions as usize;
+
+        let has_share = |member: &v1::MemberInfo| {
+            (all / shape.members..=all.div_ceil(shape.members)).contains(&(member.owned as usize))
+        };
+        let is_running = |info: &v1::PartitionInfo| {
+            info.state() == v1::OwnershipState::Held
+                && info.acquired
+                && info.member == info.target_member
+        };
+        group.members.len() == shape.members
+            && group.members.iter().all(has_share)
+            && group.partitions.iter().all(is_running)
+            && self.told.lock().acknowledged.len() == all
     }
 
     /// Group of the members.
@@ -221,6 +234,8 @@ impl Member {
         let mut config = SessionConfig::new(addresses.to_vec(), group.clone(), vec![topic.clone()]);
         config.member = Some(id.clone());
         config.lease = LeaseSettings::for_ttl(shape.ttl_ms);
+        config.lease.heartbeat_interval_ms =
+            config.lease.heartbeat_interval_ms.min(LONG_LEASE.heartbeat_interval_ms);
         config.rejoin = false;
         config.credentials = credentials.cloned();
         let (handle, events) = Session::start(config);
@@ -256,7 +271,7 @@ impl Member {
             self.commit().await;
             tokio::time::sleep(self.shape.pause).await;
         }
-        self.handle.leave(LEAVE).await;
+        self.handle.leave(TIMEOUT).await;
     }
 
     async fn take(&mut self, event: SessionEvent) {
@@ -293,7 +308,6 @@ impl Member {
                 let Grant { partition, epoch, .. } = grant;
                 let home_initialised = true;
                 let act = Act::Acquired { partition, epoch, home_initialised, resume };
-                self.handle.act(act);
                 {
                     let mut told = self.told.lock();
                     told.epochs.entry(grant.partition).or_default().push(grant.epoch.get());
@@ -305,6 +319,7 @@ impl Member {
                         ));
                     }
                 }
+                self.handle.act(act);
                 self.held.insert(grant.partition, grant);
             }
             Ok(Err(refused)) => self.complain(format!("verify: {refused}")),

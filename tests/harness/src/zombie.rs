@@ -5,6 +5,7 @@
 //! refuses it is PostgreSQL and the coordinator, and only their words are reported as refusals.
 
 mod copy;
+mod group;
 mod late;
 mod offset_table;
 pub mod worker;
@@ -14,6 +15,7 @@ use std::io::Write as _;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+pub use group::WorkerGroup;
 pub use offset_table::OFFSET_TABLE;
 
 /// Where the worker is stopped.

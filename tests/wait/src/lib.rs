@@ -74,10 +74,13 @@ async fn poll_async<T>(
     }
 }
 
-/// `None` after [`TIMEOUT`]. The pause grows with the cost of a read, because some reads start a process.
+/// `None` after [`TIMEOUT`]. The pause grows with the cost of a read, because some reads start a process, and with
+/// the duration of the wait.
 fn next_pause(started: Instant, read_at: Instant) -> Option<Duration> {
     const PAUSE_MIN: Duration = Duration::from_millis(20);
     const PAUSE_MAX: Duration = Duration::from_millis(400);
 
-    (started.elapsed() < TIMEOUT).then(|| (4 * read_at.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX))
+    let waited = started.elapsed();
+    let pause = (4 * read_at.elapsed()).max(waited / 20);
+    (waited < TIMEOUT).then(|| pause.clamp(PAUSE_MIN, PAUSE_MAX))
 }

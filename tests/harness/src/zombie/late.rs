@@ -14,7 +14,10 @@ use super::worker::Worker;
 use super::{Answer, Judge, Line, OffsetHome, Point, What};
 
 /// Longest wait for one late act.
-const ACT_MAX: Duration = Duration::from_secs(10);
+const ACT_MAX: Duration = crate::wait::TIMEOUT;
+
+/// Limits the wait for the owner, because the partition may have come back to this worker.
+const OVERTAKEN_WITHIN: Duration = Duration::from_secs(10);
 
 /// Pause between two looks at the owner's offset.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
@@ -125,7 +128,7 @@ impl<'a> Late<'a> {
                 tokio::time::sleep(LOOK_PAUSE).await;
             }
         };
-        if tokio::time::timeout(ACT_MAX, overtaken).await.is_err() {
+        if tokio::time::timeout(OVERTAKEN_WITHIN, overtaken).await.is_err() {
             self.tell_unjudged("wait for the owner", Err(SinkError::transient("not overtaken")));
         }
     }

@@ -23,15 +23,14 @@ use super::copy::{Hands, Offsets};
 use super::late::Late;
 use super::offset_table::OffsetTable;
 use super::{Line, OffsetHome, Point, What};
-
-/// How long a shutdown may take.
-const STOP_DEADLINE: Duration = Duration::from_secs(20);
+use crate::cluster::LONG_LEASE;
+use crate::wait::TIMEOUT;
 
 /// How long a static member that ended in an orderly way keeps its place.
-const RETURNS_WITHIN: Duration = Duration::from_secs(60);
+const RETURNS_WITHIN: Duration = TIMEOUT;
 
 /// Longer than any stop: nothing aborts the late acts.
-const LOST_GRACE: Duration = Duration::from_secs(60);
+const LOST_GRACE: Duration = TIMEOUT;
 
 /// Longest time between the order to stop and the stop of every thread.
 const STOP_TAKES: Duration = Duration::from_millis(50);
@@ -61,8 +60,9 @@ pub struct Args {
     /// URL of the database.
     #[arg(long)]
     pub(super) postgres: String,
+    /// Without it, the lease ends only when the member is evicted.
     #[arg(long)]
-    pub(super) ttl_ms: u64,
+    ttl_ms: Option<u64>,
     /// Where the offsets live.
     #[arg(long)]
     pub(super) offsets: OffsetHome,
@@ -215,7 +215,7 @@ async fn consume<S: FencedSink>(
     }
     let consumer = builder
         .client(worker.args.name.as_str())
-        .lease(LeaseSettings::for_ttl(worker.args.ttl_ms))
+        .lease(worker.args.ttl_ms.map_or(LONG_LEASE, LeaseSettings::for_ttl))
         .credentials(worker.args.credentials())
         .lease_check(check)
         .on_acquire_step(move |step, grant| Arc::clone(&hooked).stop_in_acquire(step, grant))
@@ -224,7 +224,7 @@ async fn consume<S: FencedSink>(
     let mut terminate = signal(SignalKind::terminate())?;
     drop(tokio::spawn(async move {
         terminate.recv().await;
-        stopper.stop(STOP_DEADLINE);
+        stopper.stop(TIMEOUT);
     }));
     let worker = Arc::clone(worker);
     let split = Arc::new(split);

@@ -6,3 +6,5 @@ mod lifecycle;
 mod outages;
 mod servers;
 mod zombie;
+
+const WORKER: &str = env!("CARGO_BIN_EXE_zombie-worker");

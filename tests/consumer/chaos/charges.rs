@@ -1,50 +1,37 @@
 //! An effect outside of any fenced transaction, and its owner killed between it and the commit.
 
-use std::process::Command;
-
 use tenure_harness::cluster::Cluster;
-use tenure_harness::effects::{CHARGES, Database, EFFECTS};
 use tenure_harness::figures::tell;
 use tenure_harness::process::Process;
-use tenure_harness::servers::unique_name;
 use tenure_harness::wait::{TIMEOUT, happens};
-use tenure_harness::zombie::{Line, What, payload};
-use tenure_sink_postgres::sql;
+use tenure_harness::zombie::{Line, OffsetHome, What, WorkerGroup, payload};
 
 use crate::chaos::parts;
 
 const RECORDS: u64 = 200;
-/// The second worker must keep its lease on a busy machine.
-const TTL_MS: u64 = 10_000;
 
 #[test]
 fn effect_under_an_idempotency_key_happens_once_when_its_owner_is_killed_before_the_commit() {
     let Some((postgres, kafka)) = parts() else { return };
-    let cluster = Cluster::start(1);
-    let name = postgres.new_database();
-    postgres.sql(&name, &format!("{}; {EFFECTS}; {CHARGES}", sql::MIGRATE));
-    let url = postgres.url_of(&name, postgres.port());
-    let topic = kafka.new_topic("charges", 1);
+    let cluster = Cluster::start_patient(1);
+    let group = WorkerGroup::new(crate::WORKER, postgres, kafka, &cluster, 1);
     let payloads: Vec<String> = (0..RECORDS).map(|offset| payload(0, offset)).collect();
-    kafka.produce(&topic, 0, &payloads);
-    let group = unique_name("charges");
+    kafka.produce(&group.name, 0, &payloads);
     let worker = |name: &str, more: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zombie-worker"));
-        command.args(["--name", name, "--group", &group, "--topic", &topic, "--postgres", &url]);
-        command.args(["--kafka", kafka.bootstrap(), "--ttl-ms", &TTL_MS.to_string()]);
-        command.args(["--coordinators", &cluster.addresses().join(","), "--charges"]);
-        command.args(["--offsets", "coordinator", "--replays"]).args(more);
-        Process::spawn(name, &mut command)
+        let mut command = group.worker(name, OffsetHome::Coordinator);
+        Process::spawn(name, command.args(["--charges", "--replays"]).args(more))
     };
+
     // It stops itself with the effect done and its offset not committed; there it is killed.
     let mut first = worker("first", &["--point", "before-offset-commit", "--stops", "1"]);
     let is_stopping = |line: &str| Line::read(line).is_some_and(|line| line.what == What::Stopping);
     let stopped = first.wait_for_line(is_stopping, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     first.kill();
+    cluster.evict(&group.name, |member| member.client == first.name());
     let stopped = Line::read(&stopped).unwrap();
 
     let mut second = worker("second", &[]);
-    let database = Database::connect(&url);
+    let database = group.database();
     let wanted = i64::try_from(RECORDS).unwrap();
     let is_done =
         || database.number("SELECT count(DISTINCT at_offset) FROM effects") == Some(wanted);

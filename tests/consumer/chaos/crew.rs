@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::process::Process;
+use tenure_harness::tier::Tier;
 use tenure_harness::wait::{TIMEOUT, until};
 use tenure_proto::v1;
 use tenure_sdk::session::{CallError, Repeat};
@@ -70,9 +71,14 @@ impl<'a> Crew<'a> {
     pub(crate) fn follow(&mut self, schedule: &[(u64, Act)]) -> Result<String, String> {
         let start = Instant::now();
         let mut text = String::new();
+        let mut last_second = 0;
         for (second, act) in schedule {
-            let due = Duration::from_secs(*second).saturating_sub(start.elapsed());
-            thread::sleep(due);
+            if Tier::current() != Tier::Full && act.impairs() {
+                until("all workers to work", || self.are_all_at_work());
+            }
+            thread::sleep(Duration::from_secs(second - last_second));
+            last_second = *second;
+
             text.push_str(&format!("{:.1}s {act}; ", start.elapsed().as_secs_f64()));
             self.act(*act).map_err(|error| format!("{act}: {error}\nso far: {text}"))?;
         }
@@ -101,11 +107,20 @@ impl<'a> Crew<'a> {
     fn stop(&mut self, slot: usize) {
         self.note_hit(slot);
         self.workers[slot].pause();
+        self.end_lease(slot);
     }
 
     fn kill(&mut self, slot: usize) {
         self.note_hit(slot);
         self.workers[slot].kill();
+        self.end_lease(slot);
+    }
+
+    /// In the full tier, leases are short and expire.
+    fn end_lease(&self, slot: usize) {
+        if Tier::current() != Tier::Full {
+            self.cluster.evict(&self.group, |member| member.client == self.workers[slot].name());
+        }
     }
 
     fn note_hit(&mut self, slot: usize) {
@@ -121,6 +136,7 @@ impl<'a> Crew<'a> {
         let status = status.ok_or_else(|| format!("{worker} does not end"))?;
         if !status.success() {
             self.hits.push(Hit { worker, committed });
+            self.end_lease(slot);
         }
         self.workers[slot] = self.spawn(slot);
         Ok(())
@@ -146,8 +162,16 @@ impl<'a> Crew<'a> {
         ended
     }
 
+    fn are_all_at_work(&self) -> bool {
+        let group = self.cluster.group(&self.group);
+        let is_owner =
+            |name| group.members.iter().any(|member| member.client == name && member.owned > 0);
+        self.workers.iter().map(Process::name).all(is_owner)
+            && group.partitions.iter().all(|partition| partition.acquired)
+    }
+
     fn have_all_joined(&self) -> bool {
-        let Ok(group) = self.cluster.describe(&self.group) else { return false };
+        let group = self.cluster.group(&self.group);
         let is_member = |name| group.members.iter().any(|member| member.client == name);
         self.workers.iter().map(Process::name).all(is_member)
     }
@@ -155,7 +179,7 @@ impl<'a> Crew<'a> {
     /// A worker that has not joined yet, or not again, has nothing to be drained of.
     fn drain(&mut self, slot: usize, undrain: bool) -> Result<(), String> {
         let name = self.workers[slot].name();
-        let group = self.cluster.describe(&self.group).map_err(|error| error.to_string())?;
+        let group = self.cluster.group(&self.group);
         let Some(member) = group.members.iter().find(|member| member.client == name) else {
             return Ok(());
         };

@@ -3,20 +3,17 @@
 use std::time::{Duration, Instant};
 
 use tenure_harness::apart;
-use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::cluster::{self, Cluster, LONG_LEASE, block_on};
 use tenure_harness::figures::tell;
 use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_harness::tier::Tier;
 use tenure_harness::wait::{TIMEOUT, assert_elapsed, happens};
-use tenure_proto::v1;
-use tenure_sdk::session::{CoordinatorClient, Repeat};
+use tenure_sdk::session::CoordinatorClient;
 
 use crate::chaos::member::Member;
 
 const ROUNDS: usize = 100;
 
-/// Longer than any wait for a leave here: nobody is taken for gone because of it.
-const TTL_MS: u64 = 30_000;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// For the scheduler of a busy machine.
 const SLACK: Duration = Duration::from_millis(500);
@@ -29,7 +26,7 @@ const COORDINATOR: &str = "TENURE_CHAOS_COORDINATOR";
 #[test]
 fn shutdown_after_the_topic_was_deleted_ends_in_time_leaves_and_leaves_no_thread_s02() {
     let Some(kafka) = require(Kafka::shared()) else { return };
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::start_patient(1);
     let told = [("KAFKA_BOOTSTRAP", kafka.bootstrap()), (COORDINATOR, &cluster.addresses()[0])];
     let mut rounds = apart::start("rounds", ENTRY, &told);
     let status = rounds.wait(Duration::from_secs(600));
@@ -69,25 +66,19 @@ fn round(kafka: &Kafka, client: &CoordinatorClient, address: &str, number: usize
     let records: Vec<String> = (0..RECORDS).map(|record| record.to_string()).collect();
     (0..PARTITIONS).for_each(|partition| kafka.produce(&topic, partition, &records));
     let group = unique_name("deleted");
-    let member = Member::join(kafka.bootstrap(), address, &group, &topic, TTL_MS, || {});
+    let member = Member::join(kafka.bootstrap(), address, &group, &topic, LONG_LEASE, || {});
     let all = usize::from(PARTITIONS) * RECORDS;
     assert!(happens(|| member.count() == all), "round {number}: {}", member.count());
     kafka.delete_topic(&topic);
     // At once, and ever later: while the client learns of it, and when it has.
     std::thread::sleep(Duration::from_millis(number as u64 % 8 * 60));
     let started = Instant::now();
-    let stopped = member.stop(DEADLINE);
+    // A member that misses its deadline does not leave.
+    let stopped = member.stop(if Tier::current() == Tier::Full { DEADLINE } else { TIMEOUT / 2 });
     let took = started.elapsed();
     assert!(stopped.is_some(), "round {number}: the member does not end");
     assert_elapsed("the shutdown", took, DEADLINE + SLACK);
-    let described = block_on(client.call(Repeat::Safe, TIMEOUT, |channel| {
-        let request = v1::DescribeGroupRequest { group: group.clone() };
-        async move {
-            let mut client = v1::ownership_client::OwnershipClient::new(channel);
-            Ok(client.describe_group(request).await?.into_inner())
-        }
-    }));
-    let members = described.unwrap().members;
+    let members = block_on(cluster::group(client, &group)).members;
     assert!(members.is_empty(), "round {number}: {members:?} has not left");
     took
 }

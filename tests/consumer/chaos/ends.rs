@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tenure_harness::cluster::Cluster;
+use tenure_harness::cluster::{Cluster, LONG_LEASE};
 use tenure_harness::figures::tell;
 use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_harness::wait::{assert_elapsed, happens};
@@ -11,7 +11,6 @@ use tenure_harness::zombie::payload;
 
 use crate::chaos::member::Member;
 
-const TTL_MS: u64 = 30_000;
 const PARTITIONS: u16 = 4;
 const DEADLINE: Duration = Duration::from_secs(3);
 /// For the scheduler of a busy machine.
@@ -30,7 +29,7 @@ fn at_work(kafka: &Kafka, cluster: &Cluster) -> (Member, String, String) {
     produce(kafka, &topic, 0, 50);
     let group = unique_name("ends");
     let address = &cluster.addresses()[0];
-    let member = Member::join(kafka.bootstrap(), address, &group, &topic, TTL_MS, || {});
+    let member = Member::join(kafka.bootstrap(), address, &group, &topic, LONG_LEASE, || {});
     let all = usize::from(PARTITIONS) * 50;
     assert!(happens(|| member.count() == all), "{}", cluster.output());
     (member, group, topic)
@@ -48,7 +47,7 @@ fn assert_ends_in_time(member: Member, what: &str) {
 #[test]
 fn shutdown_ends_within_its_deadline_while_the_broker_hangs_and_while_it_is_gone() {
     let Some(mut kafka) = require(Kafka::start()) else { return };
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::start_patient(1);
     let (hung, _, _) = at_work(&kafka, &cluster);
     let (gone, _, _) = at_work(&kafka, &cluster);
     kafka.pause();
@@ -63,19 +62,20 @@ fn shutdown_ends_within_its_deadline_while_the_broker_hangs_and_while_it_is_gone
 #[test]
 fn shutdown_ends_within_its_deadline_while_the_coordinator_is_gone() {
     let Some(kafka) = require(Kafka::shared()) else { return };
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start_patient(1);
     let (member, _, _) = at_work(kafka, &cluster);
     cluster.kill(1);
     assert_ends_in_time(member, "no coordinator");
 }
 
 #[test]
+#[ignore = "full tier"]
 fn broker_that_is_killed_and_comes_back_costs_no_grant_and_no_record() {
     let Some(mut kafka) = require(Kafka::start()) else { return };
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::start_patient(1);
     let (member, group, topic) = at_work(&kafka, &cluster);
     let epochs = || {
-        let partitions = cluster.describe(&group).unwrap().partitions;
+        let partitions = cluster.group(&group).partitions;
         partitions.iter().map(|found| (found.member.clone(), found.epoch)).collect::<Vec<_>>()
     };
     let before = epochs();

@@ -5,15 +5,17 @@ use std::thread;
 use std::time::Duration;
 
 use tenure_harness::apart;
-use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::cluster::{Cluster, LONG_LEASE};
 use tenure_harness::figures::tell;
 use tenure_harness::process::Process;
 use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_harness::wait::happens;
+use tenure_model::LeaseSettings;
 
 use crate::chaos::member::Member;
 
-const TTL_MS: u64 = 6_000;
+/// Shorter than [`OUTAGE`].
+const SHORT_TTL_MS: u64 = 6_000;
 const PARTITIONS: u16 = 4;
 
 /// How long something is out of reach.
@@ -26,6 +28,7 @@ const ENTRY: &str = "chaos::logs::member_in_a_process_of_its_own";
 const COORDINATOR: &str = "TENURE_CHAOS_COORDINATOR";
 const TOPIC: &str = "TENURE_CHAOS_TOPIC";
 const GROUP: &str = "TENURE_CHAOS_GROUP";
+const TTL_MS: &str = "TENURE_CHAOS_TTL_MS";
 
 /// Does nothing by itself: it is a member that logs, until it is killed.
 #[test]
@@ -41,21 +44,23 @@ fn member_in_a_process_of_its_own() {
     let (group, topic) = (apart::told(GROUP), apart::told(TOPIC));
     let address = apart::told(COORDINATOR);
     let kafka = apart::told("KAFKA_BOOTSTRAP");
-    let _member = Member::join(&kafka, &address, &group, &topic, TTL_MS, || {});
+    let lease = LeaseSettings::for_ttl(apart::told(TTL_MS).parse().unwrap());
+    let _member = Member::join(&kafka, &address, &group, &topic, lease, || {});
     thread::sleep(Duration::from_secs(300));
 }
 
-struct Rig {
+struct LoggedGroup {
     cluster: Cluster,
     topic: String,
     group: String,
+    ttl_ms: u64,
 }
 
-impl Rig {
+impl LoggedGroup {
     fn new(kafka: &Kafka) -> Self {
-        let cluster = Cluster::start_with(1, SHORT_LENGTHS);
+        let cluster = Cluster::start_patient(1);
         let topic = kafka.new_topic("logs", PARTITIONS);
-        Self { cluster, topic, group: unique_name("logs") }
+        Self { cluster, topic, group: unique_name("logs"), ttl_ms: LONG_LEASE.ttl_ms }
     }
 
     fn member(&self, kafka: &Kafka, name: &str) -> Process {
@@ -64,6 +69,7 @@ impl Rig {
             (COORDINATOR, &self.cluster.addresses()[0]),
             (TOPIC, &self.topic),
             (GROUP, &self.group),
+            (TTL_MS, &self.ttl_ms.to_string()),
         ];
         apart::start(name, ENTRY, &told)
     }
@@ -96,18 +102,18 @@ fn with(process: &Process, what: &str) -> BTreeSet<[String; 3]> {
 #[test]
 fn each_handoff_has_one_id_in_the_logs_of_the_coordinator_and_of_its_member() {
     let Some(kafka) = require(Kafka::shared()) else { return };
-    let rig = Rig::new(kafka);
+    let logged = LoggedGroup::new(kafka);
     let all = usize::from(PARTITIONS);
-    let ann = rig.member(kafka, "ann");
-    rig.wait_for(&ann, "partition acquired", all);
-    let bob = rig.member(kafka, "bob");
-    rig.wait_for(&bob, "partition acquired", all / 2);
-    rig.wait_for(&ann, "partition released", all / 2);
-    rig.wait_for(rig.cluster.node(1), "partition granted", all + all / 2);
-    let granted = with(rig.cluster.node(1), "partition granted");
+    let ann = logged.member(kafka, "ann");
+    logged.wait_for(&ann, "partition acquired", all);
+    let bob = logged.member(kafka, "bob");
+    logged.wait_for(&bob, "partition acquired", all / 2);
+    logged.wait_for(&ann, "partition released", all / 2);
+    logged.wait_for(logged.cluster.node(1), "partition granted", all + all / 2);
+    let granted = with(logged.cluster.node(1), "partition granted");
     let acquired: BTreeSet<_> =
         [&ann, &bob].into_iter().flat_map(|member| with(member, "partition acquired")).collect();
-    assert_eq!(granted, acquired, "{}\n{}\n{}", ann.tail(), bob.tail(), rig.cluster.output());
+    assert_eq!(granted, acquired, "{}\n{}\n{}", ann.tail(), bob.tail(), logged.cluster.output());
     // A move is two handoffs: what ann gives back bears the id under which she had got it.
     let given_back = with(&ann, "partition released");
     assert!(given_back.is_subset(&with(&ann, "partition acquired")), "{given_back:?}");
@@ -124,31 +130,33 @@ fn lines_during(process: &Process, what: &str, end: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn outage_of_the_coordinator_costs_a_member_few_lines_in_its_log() {
     let Some(kafka) = require(Kafka::shared()) else { return };
-    let mut rig = Rig::new(kafka);
+    let mut logged = LoggedGroup { ttl_ms: SHORT_TTL_MS, ..LoggedGroup::new(kafka) };
     let all = usize::from(PARTITIONS);
-    let member = rig.member(kafka, "ann");
-    rig.wait_for(&member, "partition acquired", all);
-    rig.cluster.kill(1);
-    lines_during(&member, "without a coordinator", || rig.cluster.run(1));
+    let member = logged.member(kafka, "ann");
+    logged.wait_for(&member, "partition acquired", all);
+    logged.cluster.kill(1);
+    lines_during(&member, "without a coordinator", || logged.cluster.run(1));
     // It is back by itself.
-    rig.wait_for(&member, "partition acquired", all + 1);
+    logged.wait_for(&member, "partition acquired", all + 1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn outage_of_kafka_costs_a_member_few_lines_in_its_log() {
     let Some(mut kafka) = require(Kafka::start()) else { return };
-    let rig = Rig::new(&kafka);
-    let member = rig.member(&kafka, "ann");
-    rig.wait_for(&member, "partition acquired", usize::from(PARTITIONS));
+    let logged = LoggedGroup::new(&kafka);
+    let member = logged.member(&kafka, "ann");
+    logged.wait_for(&member, "partition acquired", usize::from(PARTITIONS));
     kafka.end();
     lines_during(&member, "without Kafka", || ());
 }
 
 #[test]
 fn node_without_a_majority_writes_few_lines_in_its_log() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_patient(3);
     let (leader, _) = cluster.raft_leader();
     let others: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
     others.iter().for_each(|node| cluster.kill(*node));

@@ -34,7 +34,7 @@ impl Member {
         coordinator: &str,
         group: &str,
         topic: &str,
-        ttl_ms: u64,
+        lease: LeaseSettings,
         each: impl Fn() + Send + Sync + 'static,
     ) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -44,7 +44,7 @@ impl Member {
             .unwrap();
         let done = Done::default();
         let Consuming { stopper, run } = runtime.block_on(async {
-            Consuming::start(kafka, coordinator, group, topic, ttl_ms, &done, each)
+            Consuming::start(kafka, coordinator, group, topic, lease, &done, each)
         });
         Self { runtime, stopper, done, run }
     }
@@ -76,7 +76,7 @@ impl Consuming {
         coordinator: &str,
         group: &str,
         topic: &str,
-        ttl_ms: u64,
+        lease: LeaseSettings,
         done: &Done,
         each: impl Fn() + Send + Sync + 'static,
     ) -> Self {
@@ -84,7 +84,7 @@ impl Consuming {
         let topics = vec![topic.parse().unwrap()];
         let addresses = vec![coordinator.to_owned()];
         let consumer = Consumer::builder(group.parse().unwrap(), topics, source, addresses)
-            .lease(LeaseSettings::for_ttl(ttl_ms))
+            .lease(lease)
             .build()
             .unwrap();
         let stopper = consumer.stopper();

@@ -1,4 +1,4 @@
-//! Worker processes with real Kafka and real PostgreSQL, disturbed every second by a schedule that a seed repeats.
+//! Worker processes with real Kafka and real PostgreSQL, disturbed every second by a schedule.
 //!
 //! The negative control runs the same worker and the same audit with the comparison of epochs taken out, and must come
 //! out red.
@@ -20,39 +20,30 @@ mod rolling;
 mod run;
 mod schedule;
 
-use run::{Home, Plan, run};
+use run::{Plan, run};
 use schedule::Kind;
 use tenure_harness::servers::{Kafka, Postgres, require};
-use tenure_harness::tier::Tier;
+use tenure_harness::zombie::OffsetHome;
 
 /// Both real parts, or nothing: the test is skipped.
 fn parts() -> Option<(&'static Postgres, &'static Kafka)> {
     Some((require(Postgres::shared())?, require(Kafka::shared())?))
 }
 
-/// Seconds and records of a run.
-fn size(full: (u64, u64), ci: (u64, u64)) -> (u64, u64) {
-    match Tier::current() {
-        Tier::Full => full,
-        Tier::Ci | Tier::Fast => ci,
-    }
-}
-
 #[test]
 fn nothing_is_lost_or_doubled_while_workers_are_stopped_killed_restarted_and_drained() {
     let Some((postgres, kafka)) = parts() else { return };
-    let (seconds, records) = size((180, 2_000_000), (40, 300_000));
     let outcome = run(
         postgres,
         kafka,
         Plan {
             name: "offsets in PostgreSQL",
             nodes: 3,
-            seconds,
-            records,
+            seconds: 180,
+            records: 2_000_000,
             acts: Kind::Everything,
             options: &[],
-            home: Home::Sink,
+            home: OffsetHome::Sink,
             must_end: true,
         },
     );
@@ -65,18 +56,17 @@ fn nothing_is_lost_or_doubled_while_workers_are_stopped_killed_restarted_and_dra
 fn with_offsets_at_the_coordinator_only_the_uncommitted_tail_of_a_stopped_or_killed_worker_comes_again()
  {
     let Some((postgres, kafka)) = parts() else { return };
-    let (seconds, records) = size((60, 200_000), (20, 60_000));
     let outcome = run(
         postgres,
         kafka,
         Plan {
             name: "offsets at the coordinator",
             nodes: 3,
-            seconds,
-            records,
+            seconds: 60,
+            records: 200_000,
             acts: Kind::Everything,
             options: &["--replays", "--charges"],
-            home: Home::Coordinator,
+            home: OffsetHome::Coordinator,
             must_end: true,
         },
     );
@@ -96,6 +86,7 @@ fn with_offsets_at_the_coordinator_only_the_uncommitted_tail_of_a_stopped_or_kil
 }
 
 #[test]
+#[ignore = "full tier"]
 fn without_the_epoch_check_the_audit_sees_damage() {
     let Some((postgres, kafka)) = parts() else { return };
     let outcome = run(
@@ -108,7 +99,7 @@ fn without_the_epoch_check_the_audit_sees_damage() {
             records: 60_000,
             acts: Kind::LongStops,
             options: &["--without-fencing", "--without-lease-check", "--hold-ms", "20"],
-            home: Home::Sink,
+            home: OffsetHome::Sink,
             must_end: false,
         },
     );

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tenure_harness::cluster::Cluster;
+use tenure_harness::cluster::{Cluster, LONG_LEASE};
 use tenure_harness::figures::tell;
 use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_harness::wait::{assert_elapsed, until_some};
@@ -15,7 +15,6 @@ use tenure_sdk::source::RecordSource as _;
 
 use crate::chaos::member::{Consuming, Done};
 
-const TTL_MS: u64 = 10_000;
 const TICK: Duration = Duration::from_millis(5);
 /// Longest pause between two ticks, beyond what the machine itself takes.
 const GAP_MAX: Duration = Duration::from_millis(100);
@@ -96,16 +95,18 @@ fn on_one_thread<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn one_thread_ticks_on_while_kafka_clients_end_whose_broker_hangs_or_is_gone_s04() {
     let Some(mut kafka) = require(Kafka::start()) else { return };
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::start_patient(1);
     let topic = kafka.new_topic("ticks", 1);
     kafka.produce(&topic, 0, &["a", "b", "c"]);
     let bootstrap = kafka.bootstrap().to_owned();
     let join = || {
         let (done, group) = (Done::default(), unique_name("ticks"));
         let address = &cluster.addresses()[0];
-        let consuming = Consuming::start(&bootstrap, address, &group, &topic, TTL_MS, &done, || {});
+        let consuming =
+            Consuming::start(&bootstrap, address, &group, &topic, LONG_LEASE, &done, || {});
         (consuming, done)
     };
     let is_at_work = |done: &Done| done.lock().unwrap().values().map(Vec::len).sum::<usize>() == 3;

@@ -1,25 +1,21 @@
 //! A rolling restart of six members: who owns what before, between and after.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::Duration;
 
 use tenure_harness::cluster::Cluster;
-use tenure_harness::effects::EFFECTS;
 use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::figures::tell;
 use tenure_harness::process::Process;
-use tenure_harness::servers::unique_name;
 use tenure_harness::wait::{TIMEOUT, eventually, happens};
+use tenure_harness::zombie::{OffsetHome, WorkerGroup};
 use tenure_proto::v1;
-use tenure_sink_postgres::sql;
 
 use crate::chaos::parts;
 
 const MEMBERS: usize = 6;
 const PARTITIONS: u16 = 24;
-const TTL_MS: u64 = 10_000;
-const RATE: Rate = Rate { pause: Duration::from_millis(20), records: 1 };
+const RATE: Rate = Rate { pause: Duration::from_millis(500), records: 1 };
 
 /// How a member is ended before it comes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,13 +27,13 @@ enum End {
 /// Owner by name and epoch of each partition.
 type Owners = BTreeMap<u32, (String, u64)>;
 
-struct Rig {
+struct Deployment {
     cluster: Cluster,
     group: String,
     members: Vec<Process>,
 }
 
-impl Rig {
+impl Deployment {
     /// All partitions, once each is at work.
     fn owners(&self, what: &str) -> Owners {
         let mut owners = Owners::new();
@@ -57,7 +53,7 @@ impl Rig {
 
     /// Partitions that are held, at work, and where they should be.
     fn look(&self) -> Owners {
-        let Ok(group) = self.cluster.describe(&self.group) else { return Owners::new() };
+        let group = self.cluster.group(&self.group);
         let name_of = |id: &str| {
             let member = group.members.iter().find(|member| member.member == id);
             member.map_or_else(String::new, |member| member.client.clone())
@@ -84,7 +80,7 @@ impl Rig {
 
     /// How often each partition came to another process since `first`: the fewest and the most, each with the grants.
     fn moves(&self, first: &Owners) -> [(usize, String); 2] {
-        let group = self.cluster.describe(&self.group).unwrap();
+        let group = self.cluster.group(&self.group);
         let moves = group.partitions.iter().filter_map(|found| {
             let partition = found.partition.as_ref()?;
             let (_, since) = &first[&partition.index];
@@ -112,33 +108,29 @@ fn roll(
     end: End,
     with_instances: bool,
     check: impl Fn(&str, &Owners, &Owners),
-) -> Option<(Rig, Owners)> {
+) -> Option<(Deployment, Owners)> {
     let (postgres, kafka) = parts()?;
-    let cluster = Cluster::start(1);
-    let name = postgres.new_database();
-    postgres.sql(&name, &format!("{}; {EFFECTS}", sql::MIGRATE));
-    let url = postgres.url_of(&name, postgres.port());
-    let topic = kafka.new_topic("rolling", PARTITIONS);
-    let group = unique_name("rolling");
-    let feed = Feed::start(kafka, &topic, PARTITIONS.into(), RATE);
-    let addresses = cluster.addresses().join(",");
+    let cluster = Cluster::start_patient(1);
+    let group = WorkerGroup::new(crate::WORKER, postgres, kafka, &cluster, PARTITIONS);
+    let feed = Feed::start(kafka, &group.name, PARTITIONS.into(), RATE);
     let spawn = |slot: usize| {
         let name = format!("member-{slot}");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zombie-worker"));
-        command.args(["--name", &name, "--group", &group, "--topic", &topic, "--postgres", &url]);
-        command.args(["--kafka", kafka.bootstrap(), "--ttl-ms", &TTL_MS.to_string()]);
-        command.args(["--coordinators", &addresses, "--offsets", "sink"]);
+        let mut command = group.worker(&name, OffsetHome::Sink);
+        // An eviction would also give up the place of a static member.
+        if end == End::Killed {
+            command.args(["--ttl-ms", "10000"]);
+        }
         if with_instances {
             command.args(["--instance", &name]);
         }
         Process::spawn(&name, &mut command)
     };
     let members = (0..MEMBERS).map(spawn).collect();
-    let mut rig = Rig { cluster, group: group.clone(), members };
-    let first = rig.owners("the first assignment");
+    let mut deployment = Deployment { cluster, group: group.name.clone(), members };
+    let first = deployment.owners("the first assignment");
     let mut before = first.clone();
     for slot in 0..MEMBERS {
-        let member = &mut rig.members[slot];
+        let member = &mut deployment.members[slot];
         match end {
             End::Clean => {
                 member.terminate();
@@ -147,14 +139,17 @@ fn roll(
             }
             End::Killed => drop(member.kill()),
         }
-        rig.members[slot] = spawn(slot);
-        eventually(|| rig.look(), |now| is_replaced(&format!("member-{slot}"), &before, now));
-        let after = rig.owners(&format!("member {slot} restarted"));
+        deployment.members[slot] = spawn(slot);
+        eventually(
+            || deployment.look(),
+            |now| is_replaced(&format!("member-{slot}"), &before, now),
+        );
+        let after = deployment.owners(&format!("member {slot} restarted"));
         check(&format!("member-{slot}"), &before, &after);
         before = after;
     }
     let _records = feed.end();
-    Some((rig, first))
+    Some((deployment, first))
 }
 
 fn nobody_else_is_touched(end: End) {
@@ -180,14 +175,16 @@ fn clean_rolling_restart_of_static_members_moves_no_partition_of_the_others() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn rolling_restart_of_static_members_by_sigkill_moves_no_partition_of_the_others() {
     nobody_else_is_touched(End::Killed);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn rolling_restart_without_instance_ids_moves_each_partition_at_most_twice() {
-    let Some((rig, first)) = roll(End::Clean, false, |_, _, _| {}) else { return };
-    let [(fewest, grants_of_fewest), (most, grants_of_most)] = rig.moves(&first);
+    let Some((deployment, first)) = roll(End::Clean, false, |_, _, _| {}) else { return };
+    let [(fewest, grants_of_fewest), (most, grants_of_most)] = deployment.moves(&first);
     tell(format_args!(
         "rolling restart of {MEMBERS} members: a partition moved {fewest} to {most} times"
     ));

@@ -1,31 +1,28 @@
 //! One run: records keep coming, workers are disturbed by a schedule, and the database is audited.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tenure_harness::cluster::Cluster;
-use tenure_harness::effects::{Audit, CHARGES, Database, EFFECTS, HISTORY};
+use tenure_harness::effects::{Audit, Database};
 use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::figures::tell;
-use tenure_harness::servers::{Kafka, Postgres, unique_name, wait_until};
-use tenure_harness::tier;
+use tenure_harness::servers::{Kafka, Postgres, wait_until};
+use tenure_harness::tier::{self, Tier};
 use tenure_harness::truth::Subject;
-use tenure_harness::zombie::OFFSET_TABLE;
-use tenure_sink_postgres::sql;
+use tenure_harness::zombie::{OffsetHome, WorkerGroup};
 
 use crate::chaos::crew::{Crew, Hit};
-use crate::chaos::schedule::{Kind, schedule};
+use crate::chaos::schedule::{Kind, each_act_once, schedule};
 
-pub(crate) const PARTITIONS: u16 = 24;
 const WORKERS: usize = 3;
-const TTL_MS: u64 = 1500;
+const SHORT_TTL_MS: &str = "1500";
 
 /// Longest wait for the rest to be copied once nobody is disturbed any more.
 const REST_MAX: Duration = Duration::from_secs(180);
 
-/// What a run is like.
+/// What a run is like. Nodes, seconds, records and acts apply to the full tier.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     /// For people.
@@ -37,15 +34,13 @@ pub(crate) struct Plan {
     pub(crate) acts: Kind,
     /// What the workers are told beside the usual.
     pub(crate) options: &'static [&'static str],
-    pub(crate) home: Home,
+    pub(crate) home: OffsetHome,
     /// Whether everything must come through; without the epoch check nothing is promised.
     pub(crate) must_end: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Home {
-    Sink,
-    Coordinator,
+fn partitions() -> u16 {
+    if Tier::current() == Tier::Full { 24 } else { 6 }
 }
 
 /// What a run has left.
@@ -114,43 +109,36 @@ impl Outcome {
     }
 }
 
-/// Runs a plan, one at a time in this process: two at once would make the machine too slow for the short ttl.
+/// Runs a plan. Only the full tier has a random schedule and leases that expire.
 pub(crate) fn run(postgres: &Postgres, kafka: &Kafka, plan: Plan) -> Outcome {
+    // Two runs at once would make the machine too slow for the short leases.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_full = Tier::current() == Tier::Full;
+    let _turn = is_full.then(|| ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner));
+
     let seed = tier::seed();
-    let acts = schedule(seed, plan.seconds, WORKERS, plan.acts);
+    let acts =
+        if is_full { schedule(seed, plan.seconds, WORKERS, plan.acts) } else { each_act_once() };
     let planned: Vec<String> =
         acts.iter().map(|(second, act)| format!("{second}s {act}")).collect();
     tell(format_args!("chaos, {}: seed {seed}, schedule: {}", plan.name, planned.join("; ")));
-    let cluster = Cluster::start(plan.nodes);
-    let name = postgres.new_database();
-    let tables = format!("{}; {EFFECTS}; {CHARGES}; {OFFSET_TABLE}; {HISTORY}", sql::MIGRATE);
-    postgres.sql(&name, &tables);
-    let url = postgres.url_of(&name, postgres.port());
-    let topic = kafka.new_topic("chaos", PARTITIONS);
-    let group = unique_name("chaos");
+
+    let cluster = if is_full { Cluster::start(plan.nodes) } else { Cluster::start_patient(1) };
+    let group = WorkerGroup::new(crate::WORKER, postgres, kafka, &cluster, partitions());
     let worker = |name: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zombie-worker"));
-        command.args(["--name", name, "--group", &group, "--topic", &topic, "--postgres", &url]);
-        command.args(["--kafka", kafka.bootstrap(), "--ttl-ms", &TTL_MS.to_string()]);
-        command.args(["--coordinators", &cluster.addresses().join(",")]);
+        let mut command = group.worker(name, plan.home);
         command.args(["--batch-records", "500", "--batch-wait-ms", "20", "--connections", "10"]);
-        command.args([
-            "--offsets",
-            match plan.home {
-                Home::Sink => "sink",
-                Home::Coordinator => "coordinator",
-            },
-        ]);
+        if is_full {
+            command.args(["--ttl-ms", SHORT_TTL_MS]);
+        }
         command.args(plan.options);
-        command.env("RUST_LOG", "warn,tenure_sdk=info");
         command
     };
-    let home = (plan.home == Home::Sink).then_some(url.as_str());
-    let _auditor = Subject::new(&cluster, kafka, std::slice::from_ref(&group), home).audit();
-    let crew = Crew::start(&cluster, &group, WORKERS, worker);
-    let outcome = disturb(crew, kafka, &topic, &Database::connect(&url), plan, &acts);
+    let home = (plan.home == OffsetHome::Sink).then_some(group.url.as_str());
+    let _auditor = Subject::new(&cluster, kafka, std::slice::from_ref(&group.name), home).audit();
+
+    let crew = Crew::start(&cluster, &group.name, WORKERS, worker);
+    let outcome = disturb(crew, kafka, &group.name, &group.database(), plan, &acts);
     let outcome = outcome.unwrap_or_else(|error| panic!("{}, seed {seed}: {error}", plan.name));
     tell(format_args!("chaos, {}, seed {seed}: {}", plan.name, outcome.figures()));
     outcome
@@ -166,20 +154,21 @@ fn disturb(
 ) -> Result<Outcome, String> {
     const PAUSE: Duration = Duration::from_millis(50);
     let rounds = plan.seconds * 1000 / u64::try_from(PAUSE.as_millis()).expect("a short pause");
-    let records = plan.records.div_ceil(rounds * u64::from(PARTITIONS)).max(1);
+    let records = plan.records.div_ceil(rounds * u64::from(partitions())).max(1);
+    let records = if Tier::current() == Tier::Full { records } else { 5 };
     let rate = Rate { pause: PAUSE, records };
-    let feed = Feed::start(kafka, topic, PARTITIONS.into(), rate);
+    let feed = Feed::start(kafka, topic, partitions().into(), rate);
     let acts = crew.follow(acts).map_err(|error| format!("{error}\n{}", crew.output()))?;
     let produced = feed.end();
-    let wanted = i64::try_from(u64::from(PARTITIONS) * produced).expect("far below 2^63");
+    let wanted = i64::try_from(u64::from(partitions()) * produced).expect("far below 2^63");
     let has_all = || {
         // Cheap first: counting what differs reads all rows.
         database.number("SELECT count(*) FROM effects") >= Some(wanted)
             && database.number("SELECT count(DISTINCT (part, at_offset)) FROM effects")
                 == Some(wanted)
-            && (plan.home == Home::Sink
+            && (plan.home == OffsetHome::Sink
                 || crew.committed().values().filter(|next| **next >= produced).count()
-                    == usize::from(PARTITIONS))
+                    == usize::from(partitions()))
     };
     // The control loses records, which never arrive.
     let rest_max = if plan.must_end { REST_MAX } else { Duration::from_secs(20) };
@@ -200,7 +189,7 @@ fn disturb(
     }
     let count = |query: &str| database.number(query).unwrap_or(0);
     Ok(Outcome {
-        audit: Audit::of(database, PARTITIONS.into(), produced),
+        audit: Audit::of(database, partitions().into(), produced),
         again: again(database),
         out_of_order_in_a_grant: count(
             "SELECT count(*) FROM (SELECT at_offset, lag(at_offset) OVER \

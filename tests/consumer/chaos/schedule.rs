@@ -38,6 +38,15 @@ pub(crate) enum Act {
     StartAll,
 }
 
+impl Act {
+    pub(crate) const fn impairs(self) -> bool {
+        !matches!(
+            self,
+            Self::Wake(_) | Self::Start(_) | Self::Undrain(_) | Self::WakeAll | Self::StartAll
+        )
+    }
+}
+
 impl fmt::Display for Act {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -63,6 +72,24 @@ pub(crate) enum Kind {
     Everything,
     /// Only stops, each longer than a lease: those that stale writes come from.
     LongStops,
+}
+
+/// Every act once, on three workers.
+pub(crate) fn each_act_once() -> Vec<(u64, Act)> {
+    let acts = [
+        Act::Stop(0),
+        Act::Wake(0),
+        Act::Kill(1),
+        Act::Start(1),
+        Act::Restart(2),
+        Act::Drain(0),
+        Act::Undrain(0),
+        Act::StopAll,
+        Act::WakeAll,
+        Act::KillAll,
+        Act::StartAll,
+    ];
+    (1..).zip(acts).collect()
 }
 
 /// Acts with the second in which each is due. At most one worker is impaired at a time, or all are; none is at the end.

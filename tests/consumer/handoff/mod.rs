@@ -9,13 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use tenure_harness::cluster::{Cluster, block_on};
+use tenure_harness::cluster::{Cluster, LONG_LEASE, block_on};
 use tenure_harness::figures::tell;
 use tenure_harness::servers::unique_name;
 use tenure_harness::wait::{TIMEOUT, eventually, happens};
 use tenure_model::{
-    CommitSequence, Epoch, ErrorCode, GroupId, LeaseSettings, MemberId, NextOffset, Partition,
-    TopicId, TopicName,
+    CommitSequence, Epoch, ErrorCode, GroupId, MemberId, NextOffset, Partition, TopicId, TopicName,
 };
 use tenure_proto::v1;
 use tenure_sdk::grant::Grant;
@@ -30,7 +29,6 @@ use tokio::sync::mpsc::UnboundedReceiver;
 const NODES: u64 = 3;
 const PARTITIONS: u32 = 6;
 /// Longer than any election here, and than a machine stands still that others fill: no membership ends.
-const TTL_MS: u64 = 60_000;
 
 fn at(offset: u64) -> NextOffset {
     NextOffset::new(offset).unwrap()
@@ -57,7 +55,7 @@ impl Member {
         let mut config =
             SessionConfig::new(cluster.addresses().to_vec(), group.clone(), vec![topic.clone()]);
         config.member = Some(id.clone());
-        config.lease = LeaseSettings::for_ttl(TTL_MS);
+        config.lease = LONG_LEASE;
         config.rejoin = false;
         let (handle, events) = Session::start(config);
         let topic_id = TopicId::of_name(&topic);
@@ -171,7 +169,7 @@ fn kill_the_raft_leader(cluster: &mut Cluster) {
 
 /// Two members, half of the partitions on their way from one to the other, and the raft leader killed at `moment`.
 fn hand_over(moment: Moment) {
-    let mut cluster = Cluster::start(NODES);
+    let mut cluster = Cluster::start_patient(NODES);
     let group = unique_name("handoff");
     let mut ann = Member::join(&cluster, &group, "ann");
     ann.wait("all partitions", |ann| ann.held.len() == PARTITIONS as usize);
@@ -221,7 +219,7 @@ fn hand_over(moment: Moment) {
     };
     let mut described = v1::DescribeGroupResponse::default();
     let settled = happens(|| {
-        described = cluster.describe(&group).unwrap();
+        described = cluster.group(&group);
         described.partitions.iter().all(is_settled)
     });
     assert!(settled, "{described:#?}\n{}", cluster.output());
@@ -279,7 +277,7 @@ fn lasting(mut described: v1::DescribeGroupResponse) -> v1::DescribeGroupRespons
 
 #[test]
 fn cluster_that_was_killed_and_started_from_disk_has_the_same_state() {
-    let mut cluster = Cluster::start(NODES);
+    let mut cluster = Cluster::start_patient(NODES);
     let group = unique_name("restart");
     let mut ann = Member::join(&cluster, &group, "ann");
     ann.wait("all partitions", |ann| ann.held.len() == PARTITIONS as usize);
@@ -296,7 +294,7 @@ fn cluster_that_was_killed_and_started_from_disk_has_the_same_state() {
     let is_acquired = |described: &v1::DescribeGroupResponse| {
         described.partitions.iter().all(|partition| partition.acquired)
     };
-    let before = eventually(|| cluster.describe(&group).unwrap(), is_acquired);
+    let before = eventually(|| cluster.group(&group), is_acquired);
 
     for node in cluster.running() {
         cluster.kill(node);
@@ -305,7 +303,7 @@ fn cluster_that_was_killed_and_started_from_disk_has_the_same_state() {
     // Until the election a node names the raft leader that it followed before: nothing is said of the term here.
     let _leader = cluster.raft_leader();
     let has_replayed = |now: &v1::DescribeGroupResponse| now.revision >= before.revision;
-    let after = eventually(|| cluster.describe(&group).unwrap(), has_replayed);
+    let after = eventually(|| cluster.group(&group), has_replayed);
     assert_eq!(lasting(after), lasting(before));
 
     ann.commit_all(at(10));

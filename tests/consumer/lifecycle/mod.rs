@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tenure_coordinator::{Node, NodeSettings};
+use tenure_harness::cluster::LONG_LEASE;
 use tenure_harness::figures::tell;
 use tenure_harness::wait::{TIMEOUT, eventually_async, until_some};
 use tenure_model::{GroupId, LeaseSettings, MemberId, NextOffset, Partition, RequestId, TopicName};
@@ -32,7 +33,8 @@ use tokio::time::Instant;
 
 const PARTITIONS: u32 = 4;
 
-struct Rig {
+/// A node in this process, and a topic in memory.
+struct MemoryPipeline {
     node: Node,
     group: GroupId,
     topic: TopicName,
@@ -47,12 +49,14 @@ struct Running {
     counters: Arc<Counters>,
 }
 
-impl Rig {
+impl MemoryPipeline {
     async fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut settings =
             NodeSettings { data_dir: folder.path().to_owned(), ..NodeSettings::dev() };
         settings.cluster_settings.rebalance_delay_ms = 50;
+        settings.cluster_settings.acquire_deadline_ms = LONG_LEASE.ttl_ms;
+        settings.cluster_settings.prepare_deadline_ms = LONG_LEASE.ttl_ms;
         let node = Node::start(settings).await.unwrap();
         let topic = TopicName::new("orders").unwrap();
         let source = MemorySource::new();
@@ -72,7 +76,7 @@ impl Rig {
         let source = Arc::new(self.source.reader());
         Consumer::builder(self.group.clone(), vec![self.topic.clone()], source, coordinators)
             .member(MemberId::new(member).unwrap())
-            .lease(LeaseSettings { heartbeat_interval_ms: 600, ..LeaseSettings::for_ttl(60_000) })
+            .lease(LeaseSettings { heartbeat_interval_ms: 600, ..LONG_LEASE })
     }
 
     fn with_sink(&self, member: &str, sink: &MemorySink) -> Running {
@@ -130,63 +134,65 @@ async fn until(what: &str, met: impl Fn() -> bool) -> Duration {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_move_between_consumers_and_every_record_is_written_once() {
-    let rig = Rig::new().await;
+    let pipeline = MemoryPipeline::new().await;
     let sink = MemorySink::new("rows");
-    let written = || rig.rows(&sink).iter().map(Vec::len).sum::<usize>();
-    rig.append(400);
-    let ann = rig.with_sink("ann", &sink);
+    let written = || pipeline.rows(&sink).iter().map(Vec::len).sum::<usize>();
+    pipeline.append(400);
+    let ann = pipeline.with_sink("ann", &sink);
     let first = until("first rows", || written() == 400).await;
-    let bob = rig.with_sink("bob", &sink);
+    let bob = pipeline.with_sink("bob", &sink);
     let moved = until("partitions at bob", || bob.counters.acquired() == 2).await;
+    until("the handoffs", || ann.counters.handoffs() >= 2).await;
     assert_eq!(ann.counters.handoffs(), 2, "ann gives up no more than bob takes");
-    rig.append(400);
+    pipeline.append(400);
     until("rows of both", || written() == 800).await;
     assert!(bob.counters.records_delivered() > 0);
     let stopped = ann.stop().await;
     assert!(stopped.clean, "{stopped:?}");
-    rig.append(400);
+    pipeline.append(400);
     let taken = until("rows of bob alone", || written() == 1200).await;
     assert_eq!(bob.counters.acquired(), 4);
     let stopped = bob.stop().await;
     assert!(stopped.clean, "{stopped:?}");
-    for offsets in rig.rows(&sink) {
+    for offsets in pipeline.rows(&sink) {
         assert_eq!(offsets, (0..300).collect::<Vec<_>>(), "each once, in order");
     }
     tell(format_args!(
         "first rows after {first:?}, two moves after {moved:?}, the rest after {taken:?}"
     ));
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_at_the_coordinator_carry_over_from_consumer_to_consumer() {
-    let rig = Rig::new().await;
-    rig.append(400);
-    let ann = rig.with_coordinator("ann");
+    let pipeline = MemoryPipeline::new().await;
+    pipeline.append(400);
+    let ann = pipeline.with_coordinator("ann");
     until("all records", || ann.counters.records_delivered() == 400).await;
-    assert!(ann.counters.commits() >= u64::from(PARTITIONS));
+    until("a commit for each partition", || ann.counters.commits() >= u64::from(PARTITIONS)).await;
     let stopped = ann.stop().await;
     assert!(stopped.clean, "{stopped:?}");
-    let state = rig.node.raft().with_machine(|machine| machine.state().clone());
-    for partition in &rig.partitions {
-        let committed = state.committed(&rig.group, *partition).unwrap().map(|c| c.next_offset);
+    let state = pipeline.node.raft().with_machine(|machine| machine.state().clone());
+    for partition in &pipeline.partitions {
+        let committed =
+            state.committed(&pipeline.group, *partition).unwrap().map(|c| c.next_offset);
         assert_eq!(committed, Some(NextOffset::new(100).unwrap()));
     }
-    rig.append(40);
-    let bob = rig.with_coordinator("bob");
+    pipeline.append(40);
+    let bob = pipeline.with_coordinator("bob");
     until("the new records", || bob.counters.records_delivered() == 40).await;
     assert_eq!(bob.counters.refused_by_coordinator(), 0);
     bob.stop().await;
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_of_an_offset_is_read_by_the_next_owner_and_by_anyone_who_fetches() {
-    let rig = Rig::new().await;
-    rig.append(PARTITIONS);
+    let pipeline = MemoryPipeline::new().await;
+    pipeline.append(PARTITIONS);
     let found = Arc::new(Mutex::new(Vec::new()));
     let run = |member: &str, metadata: &'static str| {
-        let consumer = rig.builder(member).build().unwrap();
+        let consumer = pipeline.builder(member).build().unwrap();
         let (stopper, counters) = (consumer.stopper(), consumer.counters());
         let found = Arc::clone(&found);
         let handler = move |owned: Owned<CoordinatorOffsets>| {
@@ -215,8 +221,8 @@ async fn metadata_of_an_offset_is_read_by_the_next_owner_and_by_anyone_who_fetch
         assert!(found.lock().unwrap().drain(..).all(|found| found == before), "{member}");
         assert!(running.stop().await.clean);
     }
-    let client = CoordinatorClient::new(vec![rig.node.client_address().to_string()]);
-    let fetched = client.fetch(&rig.group, &rig.partitions, TIMEOUT).await.unwrap();
+    let client = CoordinatorClient::new(vec![pipeline.node.client_address().to_string()]);
+    let fetched = client.fetch(&pipeline.group, &pipeline.partitions, TIMEOUT).await.unwrap();
     assert_eq!(fetched.len(), PARTITIONS as usize);
     for offset in fetched {
         assert_eq!(
@@ -224,15 +230,15 @@ async fn metadata_of_an_offset_is_read_by_the_next_owner_and_by_anyone_who_fetch
             (&b"of bob"[..], NextOffset::new(1).ok())
         );
     }
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partition_that_appears_later_starts_at_its_earliest_record_whatever_the_policy() {
-    let rig = Rig::new().await;
+    let pipeline = MemoryPipeline::new().await;
     let sink = MemorySink::new("rows");
-    rig.append(40);
-    let consumer = rig
+    pipeline.append(40);
+    let consumer = pipeline
         .builder("ann")
         .reset_policy(ResetPolicy::Latest)
         .topics_interval(Duration::from_millis(50))
@@ -243,25 +249,25 @@ async fn partition_that_appears_later_starts_at_its_earliest_record_whatever_the
     let ann = Running { run: tokio::spawn(consumer.run(write_all)), stopper, counters };
     until("all partitions acquired", || ann.counters.acquired() == u64::from(PARTITIONS)).await;
     assert_eq!(
-        rig.rows(&sink).iter().map(Vec::len).sum::<usize>(),
+        pipeline.rows(&sink).iter().map(Vec::len).sum::<usize>(),
         0,
         "known ones start at the end"
     );
     // The records are there before anybody owns the new partition.
-    let grown = rig.source.create_topic(&rig.topic, PARTITIONS + 1)[PARTITIONS as usize];
+    let grown = pipeline.source.create_topic(&pipeline.topic, PARTITIONS + 1)[PARTITIONS as usize];
     for number in 0..10 {
-        rig.source.append(&rig.topic, PARTITIONS, number.to_string()).unwrap();
+        pipeline.source.append(&pipeline.topic, PARTITIONS, number.to_string()).unwrap();
     }
-    let resource = Resource::of_partition(&rig.group, grown);
+    let resource = Resource::of_partition(&pipeline.group, grown);
     until("rows of the new partition", || sink.rows(&resource).len() == 10).await;
     assert!(ann.stop().await.clean);
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_handlers_go_on_under_the_same_grant_and_their_commits_are_taken() {
-    let rig = Rig::new().await;
-    rig.append(400);
+    let pipeline = MemoryPipeline::new().await;
+    pipeline.append(400);
     let backoff = Backoff { first: Duration::from_millis(5), max: Duration::from_millis(20) };
     let letters = Arc::new(Mutex::new(Vec::new()));
     let kept = Arc::clone(&letters);
@@ -269,7 +275,7 @@ async fn failed_handlers_go_on_under_the_same_grant_and_their_commits_are_taken(
         kept.lock().unwrap().push(letter.record.offset.get());
         std::future::ready(Ok(()))
     }));
-    let consumer = rig.builder("ann").on_error(policy).build().unwrap();
+    let consumer = pipeline.builder("ann").on_error(policy).build().unwrap();
     let (stopper, counters) = (consumer.stopper(), consumer.counters());
     let failed_once = Arc::new(Mutex::new(BTreeSet::new()));
     let handler = move |owned: Owned<CoordinatorOffsets>| {
@@ -291,31 +297,33 @@ async fn failed_handlers_go_on_under_the_same_grant_and_their_commits_are_taken(
     };
     let ann = Running { run: tokio::spawn(consumer.run(handler)), stopper, counters };
     let committed = |partition: &Partition| {
-        let state = rig.node.raft().with_machine(|machine| machine.state().clone());
-        state.committed(&rig.group, *partition).ok().flatten().map(|c| c.next_offset.get())
+        let state = pipeline.node.raft().with_machine(|machine| machine.state().clone());
+        state.committed(&pipeline.group, *partition).ok().flatten().map(|c| c.next_offset.get())
     };
-    until("all offsets committed", || rig.partitions.iter().all(|p| committed(p) == Some(100)))
-        .await;
+    until("all offsets committed", || {
+        pipeline.partitions.iter().all(|p| committed(p) == Some(100))
+    })
+    .await;
     assert_eq!(*letters.lock().unwrap(), [50; PARTITIONS as usize]);
     assert_eq!(ann.counters.acquired(), u64::from(PARTITIONS), "no partition was given back");
     assert_eq!(ann.counters.refused_by_coordinator(), 0);
     // Five records of each partition fail once, and one always: it is tried three times.
     assert_eq!(ann.counters.handler_failures(), u64::from(PARTITIONS) * (5 + 3));
     assert!(ann.stop().await.clean);
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owner_goes_on_until_the_next_one_is_prepared_and_nothing_is_read_twice() {
-    let rig = Rig::new().await;
-    rig.append(400);
-    let ann = rig.with_coordinator("ann");
+    let pipeline = MemoryPipeline::new().await;
+    pipeline.append(400);
+    let ann = pipeline.with_coordinator("ann");
     let committed = || {
-        let state = rig.node.raft().with_machine(|machine| machine.state().clone());
+        let state = pipeline.node.raft().with_machine(|machine| machine.state().clone());
         let of = |partition: &Partition| {
-            state.committed(&rig.group, *partition).ok().flatten().map(|c| c.next_offset.get())
+            state.committed(&pipeline.group, *partition).ok().flatten().map(|c| c.next_offset.get())
         };
-        rig.partitions.iter().filter_map(of).sum::<u64>()
+        pipeline.partitions.iter().filter_map(of).sum::<u64>()
     };
     until("first records", || committed() == 400).await;
     let go = Arc::new(tokio::sync::Semaphore::new(0));
@@ -332,17 +340,17 @@ async fn owner_goes_on_until_the_next_one_is_prepared_and_nothing_is_read_twice(
     let own = |owned: Owned<CoordinatorOffsets>, early: bool| async move {
         if early { do_all(owned).await } else { Err("was not prepared early".into()) }
     };
-    let consumer = rig.builder("bob").build().unwrap();
+    let consumer = pipeline.builder("bob").build().unwrap();
     let (stopper, counters) = (consumer.stopper(), consumer.counters());
     let run = tokio::spawn(consumer.run_warm(prepare, own));
     let bob = Running { run, stopper, counters };
     until("two preparations", || *begun.lock().unwrap() == 2).await;
-    rig.append(400);
+    pipeline.append(400);
     until("records of ann, who still owns all", || committed() == 800).await;
     assert_eq!((ann.counters.handoffs(), bob.counters.acquired()), (0, 0));
     go.add_permits(2);
     let moved = until("partitions at bob", || bob.counters.acquired() == 2).await;
-    rig.append(400);
+    pipeline.append(400);
     until("records of both", || committed() == 1200).await;
     assert_eq!(bob.counters.continued_early(), 2, "what was read ahead went on");
     assert_eq!(bob.counters.handler_failures(), 0);
@@ -351,19 +359,19 @@ async fn owner_goes_on_until_the_next_one_is_prepared_and_nothing_is_read_twice(
     tell(format_args!("two prepared moves after {moved:?}"));
     ann.stop().await;
     bob.stop().await;
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_process_at_a_time_leads_and_the_next_one_follows_under_a_higher_epoch() {
-    let rig = Rig::new().await;
+    let pipeline = MemoryPipeline::new().await;
     let led = Arc::new(Mutex::new(Vec::new()));
     let election = |member: &str| {
-        let nodes = vec![rig.node.client_address().to_string()];
+        let nodes = vec![pipeline.node.client_address().to_string()];
         let name = TopicName::new("reindex").unwrap();
         let member = MemberId::new(member).unwrap();
         let election = Singleton::new(GroupId::new("jobs").unwrap(), name, nodes)
-            .with(|consumer| consumer.member(member).lease(LeaseSettings::for_ttl(20_000)))
+            .with(|consumer| consumer.member(member).lease(LONG_LEASE))
             .build()
             .unwrap();
         let (stopper, led) = (election.stopper(), Arc::clone(&led));
@@ -390,44 +398,44 @@ async fn one_process_at_a_time_leads_and_the_next_one_follows_under_a_higher_epo
     assert!(led[0].1 < led[1].1, "{led:?}");
     bob_stops.stop(TIMEOUT);
     assert!(bob.await.unwrap().unwrap().clean);
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pattern_takes_topics_in_as_they_appear_and_moves_nothing_else() {
-    let rig = Rig::new().await;
-    rig.append(40);
+    let pipeline = MemoryPipeline::new().await;
+    pipeline.append(40);
     let consumer = Consumer::builder(
-        rig.group.clone(),
+        pipeline.group.clone(),
         vec![],
-        Arc::new(rig.source.reader()),
-        vec![rig.node.client_address().to_string()],
+        Arc::new(pipeline.source.reader()),
+        vec![pipeline.node.client_address().to_string()],
     )
     .topics_matching("orders.*")
     .topics_interval(Duration::from_millis(50))
-    .lease(LeaseSettings::for_ttl(20_000))
+    .lease(LONG_LEASE)
     .build()
     .unwrap();
     let (stopper, counters) = (consumer.stopper(), consumer.counters());
     let ann = Running { run: tokio::spawn(consumer.run(do_all)), stopper, counters };
     until("the first records", || ann.counters.records_delivered() == 40).await;
     let later = TopicName::new("orders-later").unwrap();
-    rig.source.create_topic(&later, 2);
-    rig.source.append(&later, 1, "x").unwrap();
+    pipeline.source.create_topic(&later, 2);
+    pipeline.source.append(&later, 1, "x").unwrap();
     until("the record of the new topic", || ann.counters.records_delivered() == 41).await;
     until("both of its partitions", || ann.counters.acquired() >= u64::from(PARTITIONS) + 2).await;
     assert_eq!(ann.counters.acquired(), u64::from(PARTITIONS) + 2, "none was acquired twice");
     assert!(ann.stop().await.clean);
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rewind_by_name_moves_the_offset_back_once_and_the_handler_reads_on_from_there() {
-    let rig = Rig::new().await;
-    rig.append(40);
+    let pipeline = MemoryPipeline::new().await;
+    pipeline.append(40);
     let seen = Arc::new(Mutex::new(Vec::new()));
     let notes = Arc::clone(&seen);
-    let first = rig.partitions[0];
+    let first = pipeline.partitions[0];
     let handler = move |owned: Owned<CoordinatorOffsets>| {
         let notes = Arc::clone(&notes);
         async move {
@@ -447,7 +455,7 @@ async fn rewind_by_name_moves_the_offset_back_once_and_the_handler_reads_on_from
             Ok::<(), BoxError>(())
         }
     };
-    let consumer = rig.builder("ann").build().unwrap();
+    let consumer = pipeline.builder("ann").build().unwrap();
     let (stopper, counters) = (consumer.stopper(), consumer.counters());
     let ann = Running { run: tokio::spawn(consumer.run(handler)), stopper, counters };
     until("three runs", || seen.lock().unwrap().len() == 3).await;
@@ -456,30 +464,31 @@ async fn rewind_by_name_moves_the_offset_back_once_and_the_handler_reads_on_from
     until("all partitions", || ann.counters.acquired() >= u64::from(PARTITIONS)).await;
     assert_eq!(ann.counters.acquired(), u64::from(PARTITIONS), "under one grant");
     assert!(ann.stop().await.clean);
-    let state = rig.node.raft().with_machine(|machine| machine.state().clone());
-    let committed = state.committed(&rig.group, first).unwrap().map(|c| c.next_offset.get());
+    let state = pipeline.node.raft().with_machine(|machine| machine.state().clone());
+    let committed = state.committed(&pipeline.group, first).unwrap().map(|c| c.next_offset.get());
     assert_eq!(committed, Some(10));
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sink_that_remembers_a_lost_cluster_refuses_the_new_one_until_the_epoch_floor_is_raised() {
     let sink = MemorySink::new("rows");
-    let lost = Rig::new().await;
+    let lost = MemoryPipeline::new().await;
     raise_floor(&lost, 40_000).await;
     lost.append(40);
     let ann = lost.with_sink("ann", &sink);
     until("rows of the lost cluster", || lost.rows(&sink).concat().len() == 40).await;
     ann.stop().await;
     // The same records, the same sink, and a cluster that has forgotten what it gave.
-    let Rig { topic, group, partitions, source, node, .. } = lost;
+    let MemoryPipeline { topic, group, partitions, source, node, .. } = lost;
     node.shutdown().await;
-    let rig = Rig { topic, group, partitions, source, ..Rig::new().await };
-    rig.append(40);
-    let bob = rig.with_sink("bob", &sink);
+    let pipeline =
+        MemoryPipeline { topic, group, partitions, source, ..MemoryPipeline::new().await };
+    pipeline.append(40);
+    let bob = pipeline.with_sink("bob", &sink);
     until("refused grants", || bob.counters.refused_by_sink() >= u64::from(PARTITIONS)).await;
     assert_eq!(bob.counters.acquired(), 0);
-    let seen = rig.node.raft().with_machine(|machine| machine.state().epoch_counter);
+    let seen = pipeline.node.raft().with_machine(|machine| machine.state().epoch_counter);
     assert!(seen < 1_000, "{seen} epochs: a refused grant is given again and again");
     // Whoever looks is told what has happened and what to do; each partition names what its own fence has seen.
     let highest = 40_000 + u64::from(PARTITIONS);
@@ -490,34 +499,35 @@ async fn sink_that_remembers_a_lost_cluster_refuses_the_new_one_until_the_epoch_
     for seen in 40_001..=highest {
         let (told, step) = steps(seen);
         let is_told = |cause: &String| cause.starts_with(&told) && cause.contains(&step);
-        eventually_async(async || causes(&rig).await, |causes| causes.iter().any(is_told)).await;
+        eventually_async(async || causes(&pipeline).await, |causes| causes.iter().any(is_told))
+            .await;
     }
-    assert_eq!(status(&rig).await.epoch_seen, highest);
-    raise_floor(&rig, highest).await;
-    until("rows of the new cluster", || rig.rows(&sink).concat().len() == 80).await;
-    assert_eq!(status(&rig).await.epoch_seen, 0);
-    let causes = causes(&rig).await;
+    assert_eq!(status(&pipeline).await.epoch_seen, highest);
+    raise_floor(&pipeline, highest).await;
+    until("rows of the new cluster", || pipeline.rows(&sink).concat().len() == 80).await;
+    assert_eq!(status(&pipeline).await.epoch_seen, 0);
+    let causes = causes(&pipeline).await;
     assert!(causes.iter().all(|cause| !cause.contains("above the counter")), "{causes:?}");
     bob.stop().await;
-    rig.node.shutdown().await;
+    pipeline.node.shutdown().await;
 }
 
-async fn status(rig: &Rig) -> v1::ClusterStatusResponse {
-    let address = format!("http://{}", rig.node.client_address());
+async fn status(pipeline: &MemoryPipeline) -> v1::ClusterStatusResponse {
+    let address = format!("http://{}", pipeline.node.client_address());
     let mut cluster = ClusterClient::connect(address).await.unwrap();
     cluster.status(v1::ClusterStatusRequest { local: false }).await.unwrap().into_inner()
 }
 
-async fn causes(rig: &Rig) -> Vec<String> {
-    let address = format!("http://{}", rig.node.client_address());
+async fn causes(pipeline: &MemoryPipeline) -> Vec<String> {
+    let address = format!("http://{}", pipeline.node.client_address());
     let mut ownership = OwnershipClient::connect(address).await.unwrap();
-    let request = v1::DescribeGroupRequest { group: rig.group.to_string() };
+    let request = v1::DescribeGroupRequest { group: pipeline.group.to_string() };
     let described = ownership.describe_group(request).await.unwrap().into_inner();
     described.partitions.into_iter().map(|partition| partition.cause).collect()
 }
 
-async fn raise_floor(rig: &Rig, floor: u64) {
-    let address = format!("http://{}", rig.node.client_address());
+async fn raise_floor(pipeline: &MemoryPipeline, floor: u64) {
+    let address = format!("http://{}", pipeline.node.client_address());
     let mut operator = OperatorClient::connect(address).await.unwrap();
     let context = Some(v1::OperatorContext {
         reason: "all nodes were lost".to_owned(),

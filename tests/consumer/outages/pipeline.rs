@@ -39,12 +39,15 @@ pub(crate) fn auditor(cluster: &Cluster, kafka: &Kafka, workers: &Workers) -> Au
     Subject::new(cluster, kafka, &groups, Some(&workers.database_url)).audit()
 }
 
-/// Coordinators with default settings, shared by the tests that are running.
+/// Coordinators that the running tests share. They have the default settings in the full tier.
 fn shared_cluster() -> Arc<Cluster> {
     static CLUSTER: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
     let mut shared = CLUSTER.lock().unwrap_or_else(PoisonError::into_inner);
-    let node_count = if Tier::current() == Tier::Full { 3 } else { 1 };
-    let cluster = shared.upgrade().unwrap_or_else(|| Arc::new(Cluster::start_with(node_count, "")));
+    let start = || match Tier::current() {
+        Tier::Full => Cluster::start_with(3, ""),
+        Tier::Ci | Tier::Fast => Cluster::start_patient(1),
+    };
+    let cluster = shared.upgrade().unwrap_or_else(|| Arc::new(start()));
     *shared = Arc::downgrade(&cluster);
     cluster
 }
@@ -147,12 +150,12 @@ impl Pipeline {
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
-    /// Waits until `tenure why` prints `text`, and returns its output.
+    /// Waits until `tenure why` reports a problem with `text`, and returns its output.
     pub(crate) fn why_shows(&self, policy: Policy, text: &str) -> String {
         let mut why = String::new();
         self.wait(text, || {
             why = self.why(policy);
-            why.contains(text)
+            why.contains(text) && !why.contains("nothing is wrong")
         });
         why
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tenure::postgres::Tx;
 use tenure::{Message, Service, Settings, Topic};
+use tenure_harness::cluster::LONG_LEASE;
 use tenure_harness::tier::Tier;
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_sdk::consumer::{Counters, Then};
@@ -111,7 +112,7 @@ fn configure<S: FencedSink>(builder: ConsumerBuilder<S>) -> ConsumerBuilder<S> {
     if Tier::current() == Tier::Full {
         builder
     } else {
-        builder.acquire_deadline(Duration::from_secs(5))
+        builder.lease(LONG_LEASE).acquire_deadline(Duration::from_secs(5))
     }
 }
 

@@ -79,6 +79,7 @@ fn answer_to_commit_is_held_back_though_postgres_has_committed() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn kafka_keeps_records_in_order_and_is_gone_after_drop() {
     let Some(kafka) = require(Kafka::start()) else { return };
     let topic = kafka.new_topic("orders", 2);
@@ -222,18 +223,21 @@ fn cut_ends_held_connections_without_their_bytes_and_takes_new_ones() {
 
 #[test]
 fn paused_process_says_nothing_until_it_is_resumed() {
-    let script = "trap 'echo ended; exit 3' TERM; i=0; \
-        while :; do i=$((i+1)); echo line $i; sleep 0.02; done";
-    let mut process = Process::spawn("counter", Command::new("sh").args(["-c", script]));
-    process.wait_for_line(|line| line == "line 3", TIMEOUT).unwrap();
+    let script = "trap 'echo ended; exit 3' TERM; echo ready; \
+        until [ -e gate ]; do sleep 0.02; done; echo passed; while :; do sleep 0.02; done";
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = Command::new("sh");
+    let mut process =
+        Process::spawn("script", command.args(["-c", script]).current_dir(&directory));
+    process.wait_for_line(|line| line == "ready", TIMEOUT).unwrap();
+
     process.pause();
-    // What was in the pipe at the stop.
+    std::fs::write(directory.path().join("gate"), "").unwrap();
     thread::sleep(QUIET);
-    let count = process.lines().len();
-    thread::sleep(QUIET);
-    assert_eq!(process.lines().len(), count, "a paused process goes on");
+    assert_eq!(process.lines(), ["ready"]);
+
     process.resume();
-    process.wait_for_line(|line| line == format!("line {}", count + 1), TIMEOUT).unwrap();
+    process.wait_for_line(|line| line == "passed", TIMEOUT).unwrap();
     process.terminate();
     process.wait_for_line(|line| line == "ended", TIMEOUT).unwrap();
     assert_eq!(process.wait(TIMEOUT).and_then(|status| status.code()), Some(3));

@@ -28,7 +28,7 @@ impl Stop {
     }
 }
 
-/// Everything that one place has seen.
+/// Everything that the rounds at one point have seen.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
     pub(crate) stops: Vec<Stop>,

@@ -1,7 +1,7 @@
-//! All places side by side, once per test process and kind of check.
+//! All points side by side, once per test process and kind of check.
 
 use std::fmt::Write as _;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::thread;
 
 use clap::ValueEnum as _;
@@ -12,12 +12,12 @@ use tenure_harness::tier::Tier;
 use tenure_harness::zombie::Point;
 
 use crate::zombie::audit::Outcome;
-use crate::zombie::place;
+use crate::zombie::rivals::{self, LeaseEnd};
 
-/// Stops per place in the full tier.
+/// Stops per point in the full tier.
 const STOPS_FULL: usize = 21;
 
-/// Stops per place in the negative control: damage shows at the first one.
+/// Stops per point in the negative control: damage shows at the first one.
 const STOPS_CONTROL: usize = 2;
 
 /// Whether epochs are compared.
@@ -45,25 +45,24 @@ pub(crate) fn outcome(
     };
     let outcomes = cell.get_or_init(|| run_all(postgres, kafka, checks));
     let found = outcomes.iter().find(|(at, _)| *at == point);
-    found.expect("every place was run").1.clone()
+    found.expect("every point was run").1.clone()
 }
 
 fn run_all(postgres: &'static Postgres, kafka: &'static Kafka, checks: Checks) -> Outcomes {
-    // Both kinds at once would make the machine too slow for the short ttl.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let (stops, nodes) = match checks {
         Checks::On => (Tier::current().repetitions(STOPS_FULL), 3),
         Checks::Off => (STOPS_CONTROL, 1),
     };
-    let cluster = Cluster::start(nodes);
+    let cluster = Cluster::start_patient(nodes);
     let outcomes: Outcomes = thread::scope(|scope| {
         let running: Vec<_> = Point::value_variants()
             .iter()
             .map(|point| {
                 let cluster = &cluster;
-                let place = move || place::run(postgres, kafka, cluster, *point, checks, stops);
-                (*point, scope.spawn(place))
+                let run = move || {
+                    rivals::run(postgres, kafka, cluster, *point, checks, stops, LeaseEnd::Eviction)
+                };
+                (*point, scope.spawn(run))
             })
             .collect();
         let ended = running.into_iter().map(|(point, running)| {

@@ -1,7 +1,7 @@
 //! The acceptance suite of fencing: worker processes with real Kafka and real PostgreSQL, stopped by SIGSTOP at exact
-//! places, woken once another owner has written, and going on recklessly.
+//! points, woken once another owner has written, and going on recklessly.
 //!
-//! Every place has a group, a topic and a database of its own; all places run side by side. The negative control runs
+//! Every point has a group, a topic and a database of its own; all points run side by side. The negative control runs
 //! the same rounds and the same audit with the comparison of epochs taken out, and must come out red.
 
 #![allow(
@@ -11,14 +11,14 @@
 
 mod audit;
 mod matrix;
-mod place;
+mod rivals;
 
 use audit::{Outcome, faults};
 use matrix::{Checks, outcome};
 use tenure_harness::servers::{Kafka, Postgres, require};
 use tenure_harness::zombie::Point;
 
-/// Runs all places once, and hands out what became of this one. Nothing: a real part is missing.
+/// Runs all points once, and hands out what became of this one. Nothing: a real part is missing.
 fn stopped(point: Point, checks: Checks) -> Option<Outcome> {
     let postgres = require(Postgres::shared())?;
     let kafka = require(Kafka::shared())?;
@@ -106,4 +106,31 @@ fn owner_stopped_before_the_answer_to_commit_without_the_epoch_check_is_damaged(
 #[test]
 fn owner_stopped_before_an_offset_commit_without_the_epoch_check_is_damaged() {
     is_damaged(Point::BeforeOffsetCommit);
+}
+
+mod alone {
+    use tenure_harness::cluster::Cluster;
+
+    use super::rivals::{self, LeaseEnd};
+    use super::*;
+
+    #[test]
+    fn owner_whose_lease_expires_in_real_time_is_refused() {
+        let Some(postgres) = require(Postgres::shared()) else { return };
+        let Some(kafka) = require(Kafka::shared()) else { return };
+        let cluster = Cluster::start(1);
+
+        let outcome = rivals::run(
+            postgres,
+            kafka,
+            &cluster,
+            Point::AfterData,
+            Checks::On,
+            1,
+            LeaseEnd::Expiry,
+        );
+        let outcome = outcome.unwrap_or_else(|error| panic!("{error}"));
+
+        assert_eq!(faults(&outcome), [""; 0], "{outcome:#?}");
+    }
 }

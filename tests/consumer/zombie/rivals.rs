@@ -1,22 +1,20 @@
-//! The rounds of one place: a keeper that is never stopped, and a sleeper that is, again and again.
+//! The rounds at one point: a keeper that is never stopped, and a sleeper that is, again and again.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use tenure_harness::cluster::{Cluster, block_on};
-use tenure_harness::effects::{Audit, Database, EFFECTS, HISTORY};
+use tenure_harness::effects::{Audit, Database};
 use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::process::Process;
 use tenure_harness::proxy::Proxy;
-use tenure_harness::servers::{Kafka, Postgres, unique_name, wait_until};
+use tenure_harness::servers::{Kafka, Postgres, wait_until};
 use tenure_harness::truth::Subject;
 use tenure_harness::wait::{TIMEOUT, happens};
-use tenure_harness::zombie::{Line, OFFSET_TABLE, OffsetHome, Point, What};
-use tenure_sink_postgres::sql;
+use tenure_harness::zombie::{Line, OffsetHome, Point, What, WorkerGroup};
 
 use crate::zombie::audit::{Outcome, Stop};
 use crate::zombie::matrix::Checks;
@@ -24,9 +22,9 @@ use crate::zombie::matrix::Checks;
 /// One for the keeper, one for the sleeper.
 const PARTITIONS: u16 = 2;
 
-const TTL_MS: u64 = 2000;
+const SHORT_TTL_MS: &str = "2000";
 
-const RATE: Rate = Rate { pause: Duration::from_millis(50), records: 1 };
+const RATE: Rate = Rate { pause: Duration::from_millis(100), records: 1 };
 
 /// Pause between two looks at the coordinator's offsets.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(25);
@@ -34,8 +32,17 @@ const SAMPLE_PAUSE: Duration = Duration::from_millis(25);
 /// How long a run without checks waits for records that it may have lost.
 const LOST_AFTER: Duration = Duration::from_secs(30);
 
-struct Place<'a> {
+/// How the sleeper loses its lease.
+#[derive(Clone, Copy)]
+pub(crate) enum LeaseEnd {
+    Eviction,
+    Expiry,
+}
+
+/// The keeper and the sleeper of one group.
+struct Rivals<'a> {
     point: Point,
+    lease_end: LeaseEnd,
     home: OffsetHome,
     cluster: &'a Cluster,
     group: String,
@@ -55,46 +62,57 @@ pub(crate) fn run(
     point: Point,
     checks: Checks,
     stops: usize,
+    lease_end: LeaseEnd,
 ) -> Result<Outcome, String> {
     let home = home_of(point, checks);
-    let name = postgres.new_database();
-    postgres.sql(&name, &format!("{}; {EFFECTS}; {OFFSET_TABLE}; {HISTORY}", sql::MIGRATE));
-    let topic = kafka.new_topic("zombie", PARTITIONS);
-    let group = unique_name("zombie");
+    let group = WorkerGroup::new(crate::WORKER, postgres, kafka, cluster, PARTITIONS);
     let proxy = Proxy::to_port(postgres.port());
     let worker = |name: &str, url: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zombie-worker"));
-        command.args(["--name", name, "--group", &group, "--topic", &topic, "--postgres", url]);
-        command.args(["--kafka", kafka.bootstrap(), "--offsets", &value(home)]);
-        command.args(["--coordinators", &cluster.addresses().join(",")]);
-        command.args(["--ttl-ms", &TTL_MS.to_string()]);
+        let mut command = group.worker_through(url, name, home);
+        if let LeaseEnd::Expiry = lease_end {
+            command.args(["--ttl-ms", SHORT_TTL_MS]);
+        }
         if checks == Checks::Off && home != OffsetHome::Table {
             command.arg("--without-fencing");
         }
-        command.env("RUST_LOG", "warn,tenure_sdk=info");
         command
     };
-    let url = postgres.url_of(&name, postgres.port());
     let _auditor = (home != OffsetHome::Table).then(|| {
-        let home = (home == OffsetHome::Sink).then_some(url.as_str());
-        Subject::new(cluster, kafka, std::slice::from_ref(&group), home).audit()
+        let home = (home == OffsetHome::Sink).then_some(group.url.as_str());
+        Subject::new(cluster, kafka, std::slice::from_ref(&group.name), home).audit()
     });
-    let feed = Feed::start(kafka, &topic, PARTITIONS.into(), RATE);
-    let keeper = Process::spawn("keeper", &mut worker("keeper", &url));
-    let database = Database::connect(&url);
+
+    let feed = Feed::start(kafka, &group.name, PARTITIONS.into(), RATE);
+    let keeper = Process::spawn("keeper", &mut worker("keeper", &group.url));
+    let database = group.database();
     let is_all_kept =
         || database.number("SELECT count(DISTINCT part) FROM effects") == Some(PARTITIONS.into());
     if !happens(is_all_kept) {
         return Err(format!("the keeper does not copy:\n{}\n{}", keeper.tail(), cluster.output()));
     }
-    let mut command = worker("sleeper", &postgres.url_of(&name, proxy.port()));
+
+    let through_proxy =
+        group.url.replace(&format!(":{}/", postgres.port()), &format!(":{}/", proxy.port()));
+    let mut command = worker("sleeper", &through_proxy);
     command.args(["--point", &value(point), "--stops", &stops.to_string()]);
     let sleeper = Process::spawn("sleeper", &mut command);
     let read = Cell::new(0);
-    let place = Place { point, home, cluster, group, database, proxy, keeper, sleeper, read };
-    let (rounds, moved_back) = place.watching_offsets(|| place.rounds(stops));
+    let rivals = Rivals {
+        point,
+        lease_end,
+        home,
+        cluster,
+        group: group.name.clone(),
+        database,
+        proxy,
+        keeper,
+        sleeper,
+        read,
+    };
+
+    let (rounds, moved_back) = rivals.watching_offsets(|| rivals.rounds(stops));
     let stops_seen = rounds?;
-    let mut audit = place.finish(feed, checks)?;
+    let mut audit = rivals.finish(feed, checks)?;
     audit.offsets_moved_back += moved_back;
     Ok(Outcome { stops: stops_seen, stops_wanted: stops, audit })
 }
@@ -115,7 +133,7 @@ const fn home_of(point: Point, checks: Checks) -> OffsetHome {
     }
 }
 
-impl Place<'_> {
+impl Rivals<'_> {
     fn rounds(&self, stops: usize) -> Result<Vec<Stop>, String> {
         let round = |number| {
             self.round(number).map_err(|error| {
@@ -141,6 +159,9 @@ impl Place<'_> {
             self.wait("the sleeper to stand still", || self.sleeper.is_stopped())?;
             line
         };
+        if let LeaseEnd::Eviction = self.lease_end {
+            self.cluster.evict(&self.group, |member| member.client == self.sleeper.name());
+        }
         self.wait("another owner to write", || self.is_taken_over(&stopped))?;
         if self.point == Point::CommitUnanswered {
             // The answer comes after all, or never.

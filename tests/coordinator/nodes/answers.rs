@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Shape};
-use tenure_harness::wait::until;
+use tenure_harness::wait::{TIMEOUT, until};
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::{error_of_status, v1};
 use tonic::transport::Endpoint;
@@ -22,7 +22,7 @@ type Answer = Result<v1::DescribeGroupResponse, String>;
 fn ask(address: &str, group: &str) -> Answer {
     block_on(async {
         let node = Endpoint::from_shared(format!("http://{address}")).unwrap();
-        let node = node.timeout(Duration::from_secs(5)).connect().await.unwrap();
+        let node = node.timeout(TIMEOUT).connect().await.unwrap();
         let request = v1::DescribeGroupRequest { group: group.to_owned() };
         let answer = OwnershipClient::new(node).describe_group(request).await;
         Ok(without_clocks(answer.map_err(|status| error_of_status(&status).code)?.into_inner()))
@@ -109,8 +109,7 @@ fn other_nodes_say_of_a_group_what_the_raft_leader_says_or_that_they_do_not_know
     let _machine = beside_others();
     let cluster = Cluster::start_with(3, &calm_settings());
     let pause = Duration::from_millis(300);
-    let load =
-        Load::start(cluster.addresses(), Shape { pause, ttl_ms: 10_000, ..Shape::default() });
+    let load = Load::start(cluster.addresses(), Shape { pause, ..Shape::default() });
     let group = load.group().to_string();
     let (leader, _) = cluster.raft_leader();
     let mut others = cluster.running();

@@ -9,7 +9,7 @@ use tenure_harness::proxy::Direction;
 use tenure_harness::wait::{assert_elapsed, happens};
 
 use super::{
-    CALM_ELECTION, alone, assert_undisturbed, beside_others, calm_settings, cluster, settings,
+    CALM_ELECTION, assert_undisturbed, beside_others, calm_settings, cluster, measuring, settings,
 };
 
 /// Longest time without a commit once the raft leader stands still: the others' wait of 1 s and an election of at most
@@ -17,8 +17,9 @@ use super::{
 const COMMIT_GAP_MAX: Duration = Duration::from_millis(3_500);
 
 #[test]
+#[ignore = "full tier"]
 fn raft_leader_that_stood_still_for_three_ttls_revokes_nothing_when_it_wakes_l03() {
-    let _machine = alone();
+    let _machine = measuring();
     const TTL_MS: u64 = 7_000;
     let cluster = cluster(3);
     let load = Load::start(cluster.addresses(), Shape { ttl_ms: TTL_MS, ..Shape::default() });
@@ -46,7 +47,7 @@ fn raft_leader_that_stood_still_for_three_ttls_revokes_nothing_when_it_wakes_l03
 fn raft_leader_that_is_heard_and_does_not_hear_is_replaced_m02() {
     let _machine = beside_others();
     let cluster = Cluster::start_proxied(3, &settings());
-    let load = Load::start(cluster.addresses(), Shape { ttl_ms: 20_000, ..Shape::default() });
+    let load = Load::start(cluster.addresses(), Shape::default());
     let before = load.report();
     let (old, term) = cluster.raft_leader();
     let cut = Instant::now();
@@ -70,10 +71,11 @@ fn raft_leader_that_is_heard_and_does_not_hear_is_replaced_m02() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn raft_leader_that_hears_only_answers_goes_on() {
     let _machine = beside_others();
     let cluster = Cluster::start_proxied(3, &calm_settings());
-    let load = Load::start(cluster.addresses(), Shape { ttl_ms: 10_000, ..Shape::default() });
+    let load = Load::start(cluster.addresses(), Shape::default());
     let before = load.report();
     let (leader, term) = cluster.raft_leader();
     let cut = Instant::now();

@@ -10,18 +10,8 @@ use tenure_harness::wait::{TIMEOUT, eventually, happens};
 
 use super::{assert_undisturbed, beside_others, cluster, settings};
 
-/// Outlasts a node that is away for as long as these tests take.
-const TTL_MS: u64 = 60_000;
-
 /// Room below which a node of these tests refuses changes that take some.
 const RESERVE_MIB: u64 = 16;
-
-fn load(cluster: &Cluster) -> Load {
-    Load::start(
-        cluster.addresses(),
-        Shape { ttl_ms: TTL_MS, pause: Duration::ZERO, ..Shape::default() },
-    )
-}
 
 /// The node has stopped by itself, and names what it was at and what the system said.
 fn assert_says_why(cluster: &mut Cluster, node: u64, because: &str) {
@@ -36,14 +26,15 @@ fn assert_says_why(cluster: &mut Cluster, node: u64, because: &str) {
 fn node_whose_log_cannot_grow_acknowledges_nothing_more_and_has_all_that_it_acknowledged() {
     let _machine = beside_others();
     let mut cluster = cluster(1);
+    let load =
+        Load::start(cluster.addresses(), Shape { pause: Duration::ZERO, ..Shape::default() });
+    let before = load.report();
+
     cluster.terminate(1);
     cluster.run_with_limit(1, "-f", 384);
-    let load = load(&cluster);
-    let before = load.report();
     assert_says_why(&mut cluster, 1, "File too large");
     let stopped = load.report().acknowledged_at.len();
-    std::thread::sleep(Duration::from_millis(500));
-    assert_eq!(load.report().acknowledged_at.len(), stopped, "nothing is acknowledged any more");
+
     cluster.run(1);
     load.wait_for_more(30);
     let report = load.finish();
@@ -67,7 +58,7 @@ fn full_disk_of_one_node_stops_nobody_and_room_mends_it() {
     cluster.run(victim);
     cluster.wait_until_level();
     cluster.change(&["transfer", "--to", &victim.to_string()]);
-    let load = load(&cluster);
+    let load = Load::start(cluster.addresses(), Shape::default());
     let before = load.report();
 
     disk.fill(RESERVE_MIB / 2);

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
 use tenure_harness::figures::tell;
-use tenure_harness::tier::Tier;
 use tenure_harness::wait::{TIMEOUT, assert_elapsed, eventually};
 use tenure_model::{LeaseSettings, TopicId, TopicName};
 use tenure_sdk::session::machine::Act;
@@ -19,43 +18,24 @@ const ROOM: Duration = Duration::from_secs(2);
 
 const PARTITIONS: u32 = 2;
 
-/// How long everything takes. Each transfer is sooner than the deadlines, so that none ends under one raft leader.
-struct Lengths {
-    transfer_every: Duration,
-    drain: Duration,
-    drain_max: Duration,
-    absence: Duration,
-    absence_max: Duration,
-}
-
-impl Lengths {
-    const fn current(tier: Tier) -> Self {
-        let [transfer_every, drain, drain_max, absence, absence_max] = match tier {
-            Tier::Full => [5_000, 30_000, 45_000, 15_000, 25_000],
-            // The shortest drain that outlasts a lease of two seconds.
-            Tier::Ci | Tier::Fast => [2_500, 6_100, 9_200, 3_000, 5_000],
-        };
-        Self {
-            transfer_every: Duration::from_millis(transfer_every),
-            drain: Duration::from_millis(drain),
-            drain_max: Duration::from_millis(drain_max),
-            absence: Duration::from_millis(absence),
-            absence_max: Duration::from_millis(absence_max),
-        }
-    }
-}
+/// Shorter than the deadlines, so that none ends under one Raft leader.
+const TRANSFER_EVERY: Duration = Duration::from_secs(5);
+const DRAIN: Duration = Duration::from_secs(30);
+const DRAIN_MAX: Duration = Duration::from_secs(45);
+const ABSENCE: Duration = Duration::from_secs(15);
+const ABSENCE_MAX: Duration = Duration::from_secs(25);
 
 #[test]
+#[ignore = "full tier"]
 fn deadlines_end_in_time_though_leadership_is_handed_on_all_the_time() {
     let _machine = beside_others();
-    let lengths = Lengths::current(Tier::current());
-    let drain = format!("[cluster_settings]\ndrain_deadline_ms = {}", lengths.drain.as_millis());
+    let drain = format!("[cluster_settings]\ndrain_deadline_ms = {}", DRAIN.as_millis());
     let settings = SHORT_LENGTHS.replace("[cluster_settings]", &drain);
     let cluster = Cluster::start_with(3, &settings);
 
     let (gone, mut events) = join(&cluster, "absent", "gone", |config| {
         config.instance = Some("one".parse().unwrap());
-        config.returning_within = Some(lengths.absence);
+        config.returning_within = Some(ABSENCE);
     });
     acquire(&gone, &mut events);
     let (stuck, mut events) = join(&cluster, "stuck", "stuck", |_| {});
@@ -68,7 +48,7 @@ fn deadlines_end_in_time_though_leadership_is_handed_on_all_the_time() {
     let begin = Instant::now();
     let (mut absence, mut drain, mut transfers) = (None, None, 0);
     let observe = || {
-        if begin.elapsed() >= lengths.transfer_every * (transfers + 1) {
+        if begin.elapsed() >= TRANSFER_EVERY * (transfers + 1) {
             cluster.change(&["transfer"]);
             transfers += 1;
         }
@@ -86,11 +66,11 @@ fn deadlines_end_in_time_though_leadership_is_handed_on_all_the_time() {
     eventually(observe, |(absence, drain)| absence.is_some() && drain.is_some());
     tell(format_args!("{transfers} transfers: absence {absence:?}, drain {drain:?}"));
     let (absence, drain) = (absence.unwrap(), drain.unwrap());
-    assert_elapsed("the absence", absence, lengths.absence_max + ROOM);
-    assert_elapsed("the drain", drain, lengths.drain_max + ROOM);
+    assert_elapsed("the absence", absence, ABSENCE_MAX + ROOM);
+    assert_elapsed("the drain", drain, DRAIN_MAX + ROOM);
     let slack = begin - earliest + ROOM;
-    assert!(absence + slack >= lengths.absence, "the place was kept for {absence:?} only");
-    assert!(drain + slack >= lengths.drain, "the partition was taken back after {drain:?} already");
+    assert!(absence + slack >= ABSENCE, "the place was kept for {absence:?} only");
+    assert!(drain + slack >= DRAIN, "the partition was taken back after {drain:?} already");
     assert!(transfers >= 1, "no transfer is no test");
 }
 

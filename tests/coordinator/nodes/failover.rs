@@ -8,7 +8,7 @@ use tenure_harness::wait::{assert_elapsed, happens};
 use tenure_proto::v1::DescribeClusterRequest;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 
-use super::{alone, beside_others, calm_settings};
+use super::{beside_others, calm_settings, measuring};
 
 const KILLS: usize = 3;
 
@@ -51,7 +51,7 @@ fn replace(cluster: &mut Cluster) -> Duration {
 
 #[test]
 fn killed_raft_leader_is_replaced_when_its_connections_close() {
-    let _machine = alone();
+    let _machine = measuring();
     let mut cluster = Cluster::start_with(3, &calm_settings());
     let mut after: Vec<Duration> = (0..KILLS)
         .map(|_| {
@@ -62,7 +62,9 @@ fn killed_raft_leader_is_replaced_when_its_connections_close() {
     tell(format_args!("replaced after {after:?}"));
     after.sort();
     assert_elapsed("the median failover", after[KILLS / 2], REPLACED_WITHIN);
-    assert!(cluster.output().contains("is gone, it is replaced"), "{}", cluster.output());
+
+    let mut lines = cluster.running().into_iter().flat_map(|node| cluster.node(node).lines());
+    assert!(lines.any(|line| line.contains("is gone, it is replaced")), "{}", cluster.output());
 }
 
 #[test]

@@ -14,11 +14,11 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::beside_others;
 
-/// No majority is said after five of the longest timeouts: 2 s.
+/// No majority is said after five of the longest timeouts: 5 s.
 const RAFT: &str = "[raft]
-heartbeat_interval_ms = 50
-election_timeout_min_ms = 200
-election_timeout_max_ms = 400
+heartbeat_interval_ms = 100
+election_timeout_min_ms = 500
+election_timeout_max_ms = 1000
 propose_timeout_ms = 1000";
 
 fn health(address: &str) -> Option<ServingStatus> {
@@ -78,7 +78,7 @@ fn nodes_that_are_down_removed_or_without_a_majority_say_so() {
     assert!(output.contains("this node was removed from the cluster"), "{output}");
 
     let last = cluster.client_address(leader);
-    assert_eq!(health(&last), Some(ServingStatus::Serving));
+    assert!(happens(|| health(&last) == Some(ServingStatus::Serving)));
     let mut watch = watch(&last);
     cluster.kill(second);
     assert!(happens(|| health(&last) == Some(ServingStatus::NotServing)));

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::load::Report;
+use tenure_harness::tier::Tier;
 
 /// Short elections, and a comparison of the nodes' states every second: one that differs stops.
 const RAFT: &str = "[raft]
@@ -44,11 +45,11 @@ fn calm_settings() -> String {
         .replace("max_ms = 1000", &format!("max_ms = {max_ms}"))
 }
 
-/// Tests that measure how long something takes run alone, the others beside each other.
+/// The full tier asserts time bounds. There, tests that measure run by themselves, and the others beside each other.
 static MACHINE: RwLock<()> = RwLock::new(());
 
-fn alone() -> RwLockWriteGuard<'static, ()> {
-    MACHINE.write().unwrap_or_else(PoisonError::into_inner)
+fn measuring() -> Option<RwLockWriteGuard<'static, ()>> {
+    (Tier::current() == Tier::Full).then(|| MACHINE.write().unwrap_or_else(PoisonError::into_inner))
 }
 
 fn beside_others() -> RwLockReadGuard<'static, ()> {

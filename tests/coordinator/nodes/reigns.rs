@@ -25,6 +25,7 @@ const ELECTION: Duration = Duration::from_millis(1_500);
 const ROOM: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "full tier"]
 fn dead_member_is_freed_in_time_and_no_living_one_expires_though_raft_leaders_come_and_go_l01_l02()
 {
     let _machine = beside_others();

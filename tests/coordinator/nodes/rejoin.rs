@@ -16,7 +16,7 @@ fn any_node_that_was_killed_and_wiped_rejoins_under_load_and_nothing_acknowledge
     let mut random = StdRng::seed_from_u64(seed);
     let rounds = Tier::current().repetitions(30);
     let mut cluster = cluster(3);
-    let load = Load::start(cluster.addresses(), Shape { ttl_ms: 10_000, ..Shape::default() });
+    let load = Load::start(cluster.addresses(), Shape::default());
     let before = load.report();
     let mut leaders = 0;
     for (round, new) in (0..rounds).zip(4_u64..) {

@@ -8,7 +8,7 @@ use tenure_harness::load::{Load, Shape};
 use tenure_harness::tier::Tier;
 use tenure_harness::wait::{assert_elapsed, happens};
 
-use super::{alone, assert_undisturbed, beside_others, cluster};
+use super::{assert_undisturbed, beside_others, cluster, measuring};
 
 /// Longest time without an acknowledged commit, beyond what this machine shows while nothing happens.
 const GAP_MAX: Duration = Duration::from_millis(300);
@@ -16,20 +16,16 @@ const GAP_MAX: Duration = Duration::from_millis(300);
 /// Rolls over all nodes; a busy machine adds pauses of its own, and the least disturbed roll counts.
 const ROLLS_MAX: usize = 3;
 
-/// With the default ttl.
-const SHAPE: Shape =
-    Shape { members: 3, partitions: 12, ttl_ms: 10_000, pause: Duration::from_millis(2) };
-
 #[test]
 fn all_nodes_are_restarted_one_by_one_without_a_gap_and_nobody_loses_a_partition() {
-    let _machine = alone();
+    let _machine = measuring();
     let mut cluster = cluster(3);
-    let load = Load::start(cluster.addresses(), SHAPE);
+    let load = Load::start(cluster.addresses(), Shape::default());
     load.wait_for_more(100);
     let before = load.report();
     let usual = before.longest_gap(before.acknowledged_at[0]);
     let mut least = Duration::MAX;
-    for _ in 0..ROLLS_MAX {
+    for _ in 0..Tier::current().repetitions(ROLLS_MAX) {
         let started = Instant::now();
         roll(&mut cluster, &load);
         let gap = load.report().longest_gap(started);
@@ -63,7 +59,7 @@ fn raft_leaders_that_change_again_and_again_stop_no_partition_f05() {
     let _machine = beside_others();
     let changes = Tier::current().repetitions(50);
     let cluster = cluster(3);
-    let load = Load::start(cluster.addresses(), SHAPE);
+    let load = Load::start(cluster.addresses(), Shape::default());
     let before = load.report();
     for _ in 0..changes {
         cluster.change(&["transfer"]);

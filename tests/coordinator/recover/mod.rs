@@ -13,15 +13,17 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_coordinator::{NodeSettings, recovery};
-use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::cluster::{Cluster, LONG_LEASE, SHORT_LENGTHS};
 use tenure_harness::figures::tell;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::wait::{TIMEOUT, assert_elapsed};
+use tenure_proto::v1;
 
 use self::service::Service;
 
-/// Ttl of all members, as in [`SHORT_LENGTHS`].
+/// The TTL of the members that run during a restore, as in [`SHORT_LENGTHS`]. The restored cluster waits for it.
 const TTL: Duration = Duration::from_millis(2_000);
+const LONG_TTL: Duration = Duration::from_millis(LONG_LEASE.ttl_ms);
 /// What a busy machine may add.
 const SLACK: Duration = Duration::from_secs(5);
 
@@ -50,17 +52,25 @@ fn refuse(cluster: &Cluster, arguments: &[&str], reason: &str) {
     assert!(!output.status.success() && text.contains(reason), "{arguments:?}: {text}");
 }
 
-fn lock(cluster: &Cluster, name: &str, script: &str) -> Command {
+fn lock(cluster: &Cluster, name: &str, ttl: Duration, script: &str) -> Command {
+    let ttl_ms = ttl.as_millis().to_string();
     let mut lock = Command::new(tenure_bin());
-    lock.args(["lock", name, "--ttl-ms", "2000", "--coordinators", &cluster.addresses().join(",")])
-        .args(["--", "sh", "-c", script])
-        .stdin(Stdio::null());
+    lock.args([
+        "lock",
+        name,
+        "--ttl-ms",
+        &ttl_ms,
+        "--coordinators",
+        &cluster.addresses().join(","),
+    ])
+    .args(["--", "sh", "-c", script])
+    .stdin(Stdio::null());
     lock
 }
 
 /// Owns a lock for a moment; gives its epoch.
 fn epoch_of_lock(cluster: &Cluster) -> u64 {
-    let output = lock(cluster, "nightly", "echo $TENURE_EPOCH").output().unwrap();
+    let output = lock(cluster, "nightly", LONG_TTL, "echo $TENURE_EPOCH").output().unwrap();
     let epoch = String::from_utf8_lossy(&output.stdout).trim().parse();
     epoch.unwrap_or_else(|_| panic!("{}", said(&output)))
 }
@@ -85,26 +95,28 @@ struct Bystanders {
 impl Bystanders {
     fn start(cluster: &Cluster, folder: &Path) -> Self {
         let service = Service::start(cluster, folder);
-        let holder = Process::spawn("holder", &mut lock(cluster, "job", HELD));
+        let holder = Process::spawn("holder", &mut lock(cluster, "job", TTL, HELD));
         let lock_epoch = epoch_in(&holder);
-        let waiter = Process::spawn("waiter", &mut lock(cluster, "job", HELD));
+        let waiter = Process::spawn("waiter", &mut lock(cluster, "job", TTL, HELD));
         let mut watch = Command::new(tenure_bin());
-        watch.args(["watch", "--output", "json", "--timeout-ms", "30000", "--coordinators"]);
+        watch.args(["watch", "--output", "json", "--timeout-ms", "120000", "--coordinators"]);
         watch.arg(cluster.addresses().join(","));
         let watcher = Process::spawn("watcher", &mut watch);
         watcher.wait_for_line(|line| line.contains("progress"), TIMEOUT).unwrap();
         Self { service, holder, waiter, watcher, lock_epoch }
     }
 
-    /// Everything goes on by itself, and nothing goes on twice.
-    fn check(&mut self, cluster: &Cluster) {
+    /// Starts the restored node. Everything goes on by itself, and nothing goes on twice.
+    fn check(&mut self, cluster: &mut Cluster) {
         self.service.note_loss();
+        cluster.run(1);
         assert_eq!(cluster.raft_leader().0, 1);
         let led = Instant::now();
         let epoch = epoch_in(&self.waiter);
         assert!(epoch > self.lock_epoch, "{epoch} after {}", self.lock_epoch);
-        let has_stopped = |line: &String| line.contains("the command was stopped");
-        assert!(self.holder.lines().iter().any(has_stopped), "{}", self.holder.tail());
+        self.holder
+            .wait_for_line(|line| line.contains("the command was stopped"), TIMEOUT)
+            .unwrap();
         self.service.wait_until_all_run_again();
         let waited = led.elapsed();
         tell(format_args!("work goes on {waited:?} after the first raft leader"));
@@ -133,8 +145,7 @@ fn cluster_that_lost_all_nodes_begins_again_with_a_backup() {
     cluster.kill(1);
     cluster.wipe(1);
     run(&cluster, &["restore", file, "--config", &config]);
-    cluster.run(1);
-    bystanders.check(&cluster);
+    bystanders.check(&mut cluster);
     assert!(epoch_of_lock(&cluster) > forgotten);
     let mut damaged = std::fs::read(file).unwrap();
     damaged[100] ^= 1;
@@ -154,8 +165,10 @@ fn one_disk_of_three_goes_on_alone_and_the_others_are_refused_when_they_come_bac
     cluster.kill(2);
     cluster.kill(3);
     assert!(run(&cluster, &recover).contains("MAY BE MISSING"));
-    cluster.run(1);
-    bystanders.check(&cluster);
+    bystanders.check(&mut cluster);
+
+    let steady = Process::spawn("steady", &mut lock(&cluster, "steady", LONG_TTL, HELD));
+    let epoch = epoch_in(&steady);
     // They are a majority of the cluster that they know.
     cluster.run(2);
     cluster.run(3);
@@ -164,7 +177,12 @@ fn one_disk_of_three_goes_on_alone_and_the_others_are_refused_when_they_come_bac
         assert_eq!(code, OUTDATED, "{output}");
         assert!(output.contains("data predates the restore"), "{output}");
     }
-    bystanders.service.assert_undisturbed();
+    bystanders.service.work();
+    let resources = cluster.group("locks").partitions;
+    let is_kept =
+        |info: &v1::PartitionInfo| info.epoch == epoch && info.state() == v1::OwnershipState::Held;
+    assert!(resources.iter().any(is_kept), "{resources:?}");
+
     // With an empty folder a node is welcome.
     cluster.wipe(2);
     cluster.join(2, 2);

@@ -90,7 +90,7 @@ impl Service {
     }
 
     /// Appends records to all partitions, and waits until each has its row.
-    fn work(&mut self) {
+    pub(crate) fn work(&mut self) {
         for number in 0..RECORDS {
             self.source.append(&self.topic, number % PARTITIONS, number.to_string()).unwrap();
         }
@@ -108,9 +108,9 @@ impl Service {
 
     /// One member leaves, and another comes: grants that an earlier backup does not know.
     pub(crate) fn move_partitions(&mut self) {
+        let before = self.grants.lock().unwrap().len();
         self.stoppers.remove(0).stop(TIMEOUT);
         self.add_member();
-        let before = self.grants.lock().unwrap().len();
         assert!(happens(|| self.grants.lock().unwrap().len() > before + 1));
         self.work();
     }
@@ -149,13 +149,6 @@ impl Service {
         let former = self.grants.lock().unwrap()[0].clone();
         let refused = block_on(self.sink.register(&former)).map(drop);
         assert!(matches!(refused, Err(SinkError::Fenced { .. })), "{refused:?}");
-    }
-
-    /// Nothing has moved since it went on, and it works.
-    pub(crate) fn assert_undisturbed(&mut self) {
-        let before = self.epochs();
-        self.work();
-        assert_eq!(self.epochs(), before);
     }
 }
 

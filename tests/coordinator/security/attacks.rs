@@ -6,7 +6,7 @@ use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_sdk::session::Channel;
 
-use super::rig::{Rig, call, client};
+use super::secured_node::{SecuredNode, call, client};
 
 const GROUP: &str = "orders-locks";
 const HOLDER: &str = "ann";
@@ -127,9 +127,9 @@ async fn nobody_acts_in_the_name_of_another_or_above_his_role() {
         + &client("billing", "member", "billing-*")
         + &client("reader", "observer", "*")
         + &client("admin", "admin", "*");
-    let rig = Rig::start(&access, "127.0.0.1").await;
-    let service = rig.connect(Some(rig.token("service"))).await.unwrap();
-    let admin = rig.connect(Some(rig.token("admin"))).await.unwrap();
+    let secured = SecuredNode::start(&access, "127.0.0.1").await;
+    let service = secured.connect(Some(secured.token("service"))).await.unwrap();
+    let admin = secured.connect(Some(secured.token("admin"))).await.unwrap();
     let held = lease(&service).await;
     let before = seen(&admin).await;
 
@@ -140,7 +140,7 @@ async fn nobody_acts_in_the_name_of_another_or_above_his_role() {
         ("a replica of the service", Some("service"), "MEMBER_TAKEN", "PERMISSION_DENIED"),
     ];
     for (who, token, in_name, above) in strangers {
-        let channel = rig.connect(token.map(|name| rig.token(name))).await.unwrap();
+        let channel = secured.connect(token.map(|name| secured.token(name))).await.unwrap();
         let attacks = in_its_name(&held).into_iter().map(|attack| (attack, in_name));
         let attacks = attacks.chain(from_above().into_iter().map(|attack| (attack, above)));
         for ((path, body), code) in attacks {
@@ -159,7 +159,7 @@ async fn nobody_acts_in_the_name_of_another_or_above_his_role() {
     }
     assert_eq!(seen(&admin).await, before, "nothing has changed");
     assert_eq!(lease(&service).await.epoch, held.epoch, "its own process goes on");
-    rig.node.stop().await;
+    secured.node.stop().await;
 }
 
 /// Who owns what, under which epoch, and where the epochs of the cluster stand.

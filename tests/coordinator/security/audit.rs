@@ -5,7 +5,7 @@ use std::process::Command;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::wait::TIMEOUT;
 
-use super::rig::{certs, client};
+use super::secured_node::{certs, client};
 
 const SETTINGS: &str = r#"
 cluster = "test"

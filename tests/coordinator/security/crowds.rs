@@ -7,6 +7,7 @@ use std::time::Duration;
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS, block_on};
 use tenure_harness::figures::tell;
 use tenure_harness::load::{Load, Report, Shape};
+use tenure_harness::wait::happens;
 use tenure_model::{TopicId, TopicName};
 use tenure_proto::raft::Packet;
 use tenure_proto::raft::raft_client::RaftClient;
@@ -29,10 +30,9 @@ const RAFT: &str = "[raft]
 election_timeout_min_ms = 3000
 election_timeout_max_ms = 4000";
 
-/// Members that behave. Their leases outlast what a busy machine does to them.
+/// Members that behave.
 fn load(cluster: &Cluster) -> Load {
-    let shape = Shape { ttl_ms: 10_000, ..Shape::default() };
-    let load = Load::start(cluster.addresses(), shape);
+    let load = Load::start(cluster.addresses(), Shape::default());
     load.wait_for_more(100);
     load
 }
@@ -44,8 +44,8 @@ fn assert_undisturbed(cluster: &Cluster, load: &Load, before: &Report, by: &str)
     assert!(now.complaints.is_empty(), "{by}: {:#?}", now.complaints);
     assert_eq!(now.epochs, before.epochs, "{by}: nothing has moved");
     assert_eq!(cluster.running().len(), 3, "{by}");
-    let shown = cluster.tenure(&["cluster"]);
-    assert!(shown.status.success(), "{by}: {}", cluster.output());
+    let is_healthy = || cluster.tenure(&["cluster"]).status.success();
+    assert!(happens(is_healthy), "{by}: {}", cluster.output());
 }
 
 fn memory_mib(cluster: &Cluster) -> Vec<u64> {

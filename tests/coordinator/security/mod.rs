@@ -13,5 +13,5 @@ mod moving;
 mod page;
 mod permissions;
 mod quotas;
-mod rig;
+mod secured_node;
 mod signing;

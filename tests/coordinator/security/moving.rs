@@ -10,14 +10,10 @@ use tenure_harness::wait::until;
 use tenure_identity::fingerprint;
 use tenure_sdk::session::Credentials;
 
-use super::rig::{certs, client};
+use super::secured_node::{certs, client};
 
 /// Longer than a node takes to read a changed file again.
 const READ_AGAIN: Duration = Duration::from_secs(2);
-
-fn shape() -> Shape {
-    Shape { ttl_ms: 10_000, ..Shape::default() }
-}
 
 fn restart_one_by_one(cluster: &mut Cluster) {
     for node in cluster.running() {
@@ -58,14 +54,14 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     );
 
     let mut cluster = Cluster::start(3);
-    let plain = Load::start(cluster.addresses(), shape());
+    let plain = Load::start(cluster.addresses(), Shape::default());
     let before = plain.report();
     cluster.set_settings(&format!("trust_network = true\n{secured}{SHORT_LENGTHS}"));
     restart_one_by_one(&mut cluster);
     assert_undisturbed(&plain, &before, "files for every node");
 
     let ann = Credentials::new(file("authority.pem")).certificate(file("ann.pem"), file("ann.key"));
-    let load = Load::start_as(Some(&ann), cluster.addresses(), shape());
+    let load = Load::start_as(Some(&ann), cluster.addresses(), Shape::default());
     let before = load.report();
     let report = plain.finish();
     assert!(report.complaints.is_empty(), "{:#?}", report.complaints);
@@ -105,7 +101,8 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     access(&["earlier"]);
     std::fs::write(file("token"), "earlier").unwrap();
     let bob = Credentials::new(file("authority.pem")).token(file("token"));
-    let by_token = Load::start_as(Some(&bob), cluster.addresses(), Shape { members: 1, ..shape() });
+    let by_token =
+        Load::start_as(Some(&bob), cluster.addresses(), Shape { members: 1, ..Shape::default() });
     let held_by_token = by_token.report();
     access(&["earlier", "later"]);
     std::fs::write(file("token"), "later").unwrap();

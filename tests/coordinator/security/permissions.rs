@@ -7,7 +7,7 @@ use prost_types::FileDescriptorSet;
 use tenure_proto::{DESCRIPTORS, Rpc, v1};
 
 use super::certificates::ask_as_node;
-use super::rig::{Rig, call, client, connect};
+use super::secured_node::{SecuredNode, call, client, connect};
 
 const ROLES: [&str; 5] = ["observer", "reporter", "member", "operator", "admin"];
 
@@ -36,11 +36,11 @@ fn documented() -> BTreeMap<String, usize> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_role_may_make_the_documented_calls_and_no_others() {
     let access: String = ROLES.iter().map(|role| client(role, role, "*")).collect();
-    let rig = Rig::start(&access, "127.0.0.1").await;
+    let secured = SecuredNode::start(&access, "127.0.0.1").await;
     let documented = documented();
     assert_eq!(documented.len(), Rpc::ALL.len(), "the page has each call once");
     for (position, role) in ROLES.iter().enumerate() {
-        let channel = rig.connect(Some(rig.token(role))).await.unwrap();
+        let channel = secured.connect(Some(secured.token(role))).await.unwrap();
         for rpc in Rpc::ALL {
             let answer = call(&channel, &path(*rpc), vec![]).await;
             let is_allowed = documented[rpc.name()] <= position;
@@ -48,8 +48,8 @@ async fn every_role_may_make_the_documented_calls_and_no_others() {
         }
     }
     let health = "/grpc.health.v1.Health/Check";
-    let unknown = rig.connect(Some(rig.token("stranger"))).await.unwrap();
-    let plain = rig.connect(None).await.unwrap();
+    let unknown = secured.connect(Some(secured.token("stranger"))).await.unwrap();
+    let plain = secured.connect(None).await.unwrap();
     for channel in [unknown, plain] {
         for rpc in Rpc::ALL {
             let error = call(&channel, &path(*rpc), vec![]).await.unwrap_err();
@@ -57,7 +57,7 @@ async fn every_role_may_make_the_documented_calls_and_no_others() {
         }
         assert_eq!(call(&channel, health, vec![]).await, Ok(()), "health answers everybody");
     }
-    rig.node.stop().await;
+    secured.node.stop().await;
 }
 
 /// The message of a call with nothing but a group in it; nothing where the call is about none.
@@ -84,9 +84,9 @@ fn about(group: &str, rpc: Rpc) -> Option<Vec<u8>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_of_others_are_neither_touched_nor_seen() {
     let access = client("own", "admin", "own-*") + &client("all", "admin", "*");
-    let rig = Rig::start(&access, "127.0.0.1").await;
-    let own = rig.connect(Some(rig.token("own"))).await.unwrap();
-    let all = rig.connect(Some(rig.token("all"))).await.unwrap();
+    let secured = SecuredNode::start(&access, "127.0.0.1").await;
+    let own = secured.connect(Some(secured.token("own"))).await.unwrap();
+    let all = secured.connect(Some(secured.token("all"))).await.unwrap();
     let mut with_group = 0;
     for rpc in Rpc::ALL {
         let Some(body) = about("others", *rpc) else { continue };
@@ -104,7 +104,7 @@ async fn groups_of_others_are_neither_touched_nor_seen() {
             group: group.to_owned(),
             resource: "name".to_owned(),
             holder: "holder".to_owned(),
-            ttl_ms: 10_000,
+            ttl_ms: 600_000,
             wait_ms: 1,
             secret: vec![7; 16],
             ..v1::AcquireRequest::default()
@@ -128,7 +128,7 @@ async fn groups_of_others_are_neither_touched_nor_seen() {
         }
         assert!(seen.iter().eq(&want), "{seen:?}");
     }
-    rig.node.stop().await;
+    secured.node.stop().await;
 }
 
 /// The control: where nobody is asked who he is, the same calls go through.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
-use tenure_harness::wait::assert_elapsed;
+use tenure_harness::wait::{TIMEOUT, assert_elapsed};
 use tenure_proto::v1;
 use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_proto::v1::ownership_client::OwnershipClient;
@@ -13,12 +13,12 @@ use tenure_sdk::session::Channel;
 use tonic::codegen::Service as _;
 use tonic::{Code, Status};
 
-use super::rig::{Rig, client};
+use super::secured_node::{SecuredNode, client};
 
 /// Calls that an identity may make in a second here.
 const CALLS_MAX: u64 = 10;
 
-/// How long the greedy one goes on.
+/// How long the greedy one goes on at least.
 const LENGTH: Duration = Duration::from_secs(3);
 
 async fn list(channel: &Channel) -> Result<(), Status> {
@@ -57,16 +57,16 @@ async fn greedy_client_is_held_up_keeps_its_lease_and_slows_nobody_else() {
     let limit = |settings: &mut tenure_coordinator::NodeSettings| {
         settings.limits.identity_calls_per_second_max = CALLS_MAX;
     };
-    let rig = Rig::start_with(&access, "127.0.0.1", limit).await;
-    let greedy = rig.connect(Some(rig.token("greedy"))).await.unwrap();
-    let modest = rig.connect(Some(rig.token("modest"))).await.unwrap();
+    let secured = SecuredNode::start_with(&access, "127.0.0.1", limit).await;
+    let greedy = secured.connect(Some(secured.token("greedy"))).await.unwrap();
+    let modest = secured.connect(Some(secured.token("modest"))).await.unwrap();
     let mut leases = LeasesClient::new(greedy.clone());
     let acquire = v1::AcquireRequest {
         group: "jobs".to_owned(),
         resource: "nightly".to_owned(),
         holder: "holder".to_owned(),
-        ttl_ms: 10_000,
-        wait_ms: 1,
+        ttl_ms: 600_000,
+        wait_ms: 60_000,
         secret: vec![7; 16],
         ..v1::AcquireRequest::default()
     };
@@ -86,7 +86,9 @@ async fn greedy_client_is_held_up_keeps_its_lease_and_slows_nobody_else() {
         .map(|_| tokio::spawn(ask_on(greedy.clone(), Arc::clone(&is_over), Arc::clone(&counts))))
         .collect();
     let mut waits = Vec::new();
-    while started.elapsed() < LENGTH {
+    let is_greedy =
+        || counts[1].load(Ordering::Relaxed) > counts[0].load(Ordering::Relaxed) + CALLS_MAX;
+    while started.elapsed() < if is_greedy() { LENGTH } else { TIMEOUT } {
         let asked = Instant::now();
         list(&modest).await.expect("whoever is within his quota is not refused");
         waits.push(asked.elapsed());
@@ -105,7 +107,7 @@ async fn greedy_client_is_held_up_keeps_its_lease_and_slows_nobody_else() {
     let usual = waits[waits.len() / 2];
     assert_elapsed("a call within the quota", usual, Duration::from_millis(250));
 
-    let ann = rig.connect(Some(rig.token("ann"))).await.unwrap();
+    let ann = secured.connect(Some(secured.token("ann"))).await.unwrap();
     let (of_all, of_modest) = (metrics(&ann).await, metrics(&modest).await);
     let row = format!("tenure_identity_refused_calls_total{{identity=\"greedy\"}} {refused}\n");
     assert!(of_all.contains(&row), "{row}{of_all}");
@@ -113,5 +115,5 @@ async fn greedy_client_is_held_up_keeps_its_lease_and_slows_nobody_else() {
         assert!(of_modest.contains(&format!("{name}{{identity=\"modest\"}} ")), "{of_modest}");
     }
     assert!(!of_modest.contains("greedy"), "who else calls is nobody's business: {of_modest}");
-    rig.node.stop().await;
+    secured.node.stop().await;
 }

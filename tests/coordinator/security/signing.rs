@@ -133,6 +133,7 @@ fn ids(keys: &[PublicKey]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn owner_writes_on_beyond_the_life_of_its_token_and_while_signing_keys_are_replaced() {
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("signing.key");

@@ -19,7 +19,7 @@ use tenure_model::{
 };
 use tenure_proto::{convert, v1};
 
-use crate::watch::rig::Rig;
+use crate::watch::cluster::InProcessCluster;
 
 /// Partitions of each group: their first grants are one revision that is told in parts. So many that the state machine
 /// does not check all of them after each command, as it does in a debug build for smaller groups.
@@ -305,14 +305,14 @@ impl Driver {
     }
 
     /// Two groups of two members, every partition granted.
-    pub(crate) async fn found(&mut self, rig: &Rig) {
+    pub(crate) async fn found(&mut self, cluster: &InProcessCluster) {
         for group in 0..2 {
             for member in MEMBERS {
                 let join = self.join_of(group, member, PARTITIONS);
-                self.entry(rig, vec![join]).await;
+                self.entry(cluster, vec![join]).await;
             }
             let target = self.target(group, 0, PARTITIONS, |index| (index % 2) as usize);
-            self.entry(rig, vec![target]).await;
+            self.entry(cluster, vec![target]).await;
         }
         self.founding = self.truth.ownership_changes();
         assert_eq!(self.founding, 2 * PARTITIONS as usize);
@@ -320,27 +320,31 @@ impl Driver {
 
     /// One group with so many partitions that its second target leaves nothing of the first. Gives the index of the
     /// second.
-    pub(crate) async fn found_large(&mut self, rig: &Rig, partition_count: u32) -> Index {
+    pub(crate) async fn found_large(
+        &mut self,
+        cluster: &InProcessCluster,
+        partition_count: u32,
+    ) -> Index {
         // A long name, so that few changes fill a connection.
         self.topic = TopicName::new(&"t".repeat(200)).unwrap();
         for member in MEMBERS {
             let join = self.join_of(0, member, partition_count);
-            self.entry(rig, vec![join]).await;
+            self.entry(cluster, vec![join]).await;
         }
         let ann = self.target(0, 0, partition_count, |_| 0);
-        self.entry(rig, vec![ann]).await;
+        self.entry(cluster, vec![ann]).await;
         let bob = self.target(0, 2, partition_count, |_| 1);
-        self.entry(rig, vec![bob]).await
+        self.entry(cluster, vec![bob]).await
     }
 
     /// Proposes entries until there were so many changes of ownership since the groups were founded.
-    pub(crate) async fn run_until(&mut self, rig: &Rig, wanted: usize) {
+    pub(crate) async fn run_until(&mut self, cluster: &InProcessCluster, wanted: usize) {
         while self.truth.ownership_changes() - self.founding < wanted {
             // Now and then more than one message of a watch holds.
             let is_large = self.random.random_bool(0.02);
             let count = if is_large { 400 } else { self.random.random_range(1..12) };
             let commands = (0..count).filter_map(|_| self.step()).collect();
-            self.entry(rig, commands).await;
+            self.entry(cluster, commands).await;
             // So that there is something to tell for as long as watchers come and go.
             tokio::time::sleep(Duration::from_millis(self.random.random_range(0..20))).await;
         }
@@ -393,8 +397,8 @@ impl Driver {
     }
 
     /// Entries that change nothing, many at a time.
-    pub(crate) async fn idle_entries(&mut self, rig: &Rig, count: u64) {
-        let node = rig.node(rig.leader().await);
+    pub(crate) async fn idle_entries(&mut self, cluster: &InProcessCluster, count: u64) {
+        let node = cluster.node(cluster.leader().await);
         let late = Command::MarkMembersHeard { members: vec![] };
         let payload = codec::encode_batch(ClusterTime(1), Timestamp(1), &[late]);
         for _ in 0..count.div_ceil(100) {
@@ -408,10 +412,14 @@ impl Driver {
     }
 
     /// Proposes one entry at whoever leads, and takes note of what it came to.
-    pub(crate) async fn entry(&mut self, rig: &Rig, commands: Vec<Command>) -> Index {
+    pub(crate) async fn entry(
+        &mut self,
+        cluster: &InProcessCluster,
+        commands: Vec<Command>,
+    ) -> Index {
         let payload = codec::encode_batch(ClusterTime(1), Timestamp(1), &commands);
         let (index, outcomes) = until_some("a raft leader that takes an entry", || async {
-            let node = rig.node(rig.leader().await);
+            let node = cluster.node(cluster.leader().await);
             let proposed =
                 tokio::time::timeout(TIMEOUT, node.raft().propose(payload.clone(), None));
             match proposed.await.unwrap() {

@@ -7,16 +7,16 @@
 )]
 
 mod changes;
-mod rig;
+mod cluster;
 mod watcher;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use changes::{Driver, Truth};
+use cluster::{InProcessCluster, client, watching};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use rig::{Rig, client, watching};
 use tenure_core::Command;
 use tenure_harness::figures::tell;
 use tenure_harness::tier::{Tier, seed};
@@ -40,41 +40,41 @@ async fn watchers_that_change_nodes_every_200_ms_see_each_change_exactly_once_an
         Tier::Ci => 1_000,
         Tier::Fast => 200,
     };
-    let mut rig = Rig::start().await;
+    let mut cluster = InProcessCluster::start().await;
     let watchers: Vec<Watcher> =
         [(None, BRIEFLY), (None, BRIEFLY), (Some("g0"), BRIEFLY), (None, FOR_EVER)]
             .into_iter()
-            .map(|(group, stay)| Watcher::start(rig.addresses(), group, stay, random.random()))
+            .map(|(group, stay)| Watcher::start(cluster.addresses(), group, stay, random.random()))
             .collect();
     let mut driver = Driver::new(random.random());
-    driver.found(&rig).await;
-    driver.run_until(&rig, wanted * 3 / 10).await;
+    driver.found(&cluster).await;
+    driver.run_until(&cluster, wanted * 3 / 10).await;
 
-    let first = rig.leader().await;
-    rig.hand_over(first).await;
-    let away = rig.a_follower().await;
-    let last_seen = rig.node(away).raft().status().last_log.unwrap();
-    rig.stop(away).await;
-    rig.wipe(away);
-    driver.run_until(&rig, wanted * 6 / 10).await;
-    driver.idle_entries(&rig, ENTRIES_KEPT + 200).await;
-    rig.write_snapshots().await;
+    let first = cluster.leader().await;
+    cluster.hand_over(first).await;
+    let away = cluster.a_follower().await;
+    let last_seen = cluster.node(away).raft().status().last_log.unwrap();
+    cluster.stop(away).await;
+    cluster.wipe(away);
+    driver.run_until(&cluster, wanted * 6 / 10).await;
+    driver.idle_entries(&cluster, ENTRIES_KEPT + 200).await;
+    cluster.write_snapshots().await;
     let beyond = |purged: Option<Index>| purged.is_some_and(|purged| purged > last_seen);
     until_some("the logs to be purged beyond the node that is away", || async {
-        rig.running().all(|node| beyond(node.raft().status().purged)).then_some(())
+        cluster.running().all(|node| beyond(node.raft().status().purged)).then_some(())
     })
     .await;
-    rig.rejoin(away).await;
-    rig.until_level().await;
-    let status = rig.node(away).raft().status();
+    cluster.rejoin(away).await;
+    cluster.until_level().await;
+    let status = cluster.node(away).raft().status();
     assert!(beyond(status.purged), "it came back by a snapshot, not by the log: {status:?}");
 
-    driver.run_until(&rig, wanted * 8 / 10).await;
-    let second = rig.leader().await;
-    rig.stop(second).await;
-    driver.run_until(&rig, wanted).await;
-    rig.restart(second).await;
-    rig.until_level().await;
+    driver.run_until(&cluster, wanted * 8 / 10).await;
+    let second = cluster.leader().await;
+    cluster.stop(second).await;
+    driver.run_until(&cluster, wanted).await;
+    cluster.restart(second).await;
+    cluster.until_level().await;
     let truth = driver.finish();
     tell(format_args!(
         "{} changes of ownership up to revision {}",
@@ -101,15 +101,15 @@ async fn watchers_that_change_nodes_every_200_ms_see_each_change_exactly_once_an
         }
         assert_eq!(seen.changes.len(), wanted.len());
     }
-    check_histories(&rig, &truth, &mut random).await;
-    rig.stop_all().await;
+    check_histories(&cluster, &truth, &mut random).await;
+    cluster.stop_all().await;
 }
 
 /// Every node, the one that was rebuilt among them, tells the same history, and it is what happened.
-async fn check_histories(rig: &Rig, truth: &Truth, random: &mut StdRng) {
+async fn check_histories(cluster: &InProcessCluster, truth: &Truth, random: &mut StdRng) {
     for (group, partition, wanted) in truth.grants().iter().take(40) {
         let mut answers = Vec::new();
-        for node in rig.running() {
+        for node in cluster.running() {
             let mut client = client(node.client_address()).await;
             let request = |at| v1::HistoryRequest {
                 group: group.clone(),
@@ -148,11 +148,11 @@ async fn check_histories(rig: &Rig, truth: &Truth, random: &mut StdRng) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watcher_that_comes_too_late_is_told_so_and_goes_on_from_a_list() {
-    let rig = Rig::start().await;
+    let cluster = InProcessCluster::start().await;
     let mut driver = Driver::new(1);
-    driver.found_large(&rig, 30_000).await;
-    rig.until_level().await;
-    let client = client(rig.running().next().unwrap().client_address()).await;
+    driver.found_large(&cluster, 30_000).await;
+    cluster.until_level().await;
+    let client = client(cluster.running().next().unwrap().client_address()).await;
     let watch = |from_revision| v1::WatchRequest { from_revision, ..v1::WatchRequest::default() };
     let mut stream = watching(&client, watch(1)).await;
     let Some(Message::Compacted(compacted)) = stream.message().await.unwrap().unwrap().message
@@ -169,7 +169,7 @@ async fn watcher_that_comes_too_late_is_told_so_and_goes_on_from_a_list() {
     })
     .await;
     let mut stream = watching(&client, watch(listed.revision + 1)).await;
-    let index = driver.entry(&rig, vec![driver.join("late")]).await;
+    let index = driver.entry(&cluster, vec![driver.join("late")]).await;
     loop {
         match stream.message().await.unwrap().unwrap().message.unwrap() {
             Message::Progress(progress) => assert!(progress.revision <= index.0),
@@ -180,16 +180,17 @@ async fn watcher_that_comes_too_late_is_told_so_and_goes_on_from_a_list() {
             Message::Compacted(compacted) => panic!("{compacted:?}"),
         }
     }
-    rig.stop_all().await;
+    cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full tier"]
 async fn watcher_that_does_not_read_is_cut_and_resumes_without_a_gap() {
-    let rig = Rig::start().await;
+    let cluster = InProcessCluster::start().await;
     let mut driver = Driver::new(2);
-    let first = driver.found_large(&rig, 20_000).await;
-    rig.until_level().await;
-    let client = client(rig.running().next().unwrap().client_address()).await;
+    let first = driver.found_large(&cluster, 20_000).await;
+    cluster.until_level().await;
+    let client = client(cluster.running().next().unwrap().client_address()).await;
     let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
     let mut from_revision = first.0;
     let mut cuts = 0;
@@ -235,24 +236,24 @@ async fn watcher_that_does_not_read_is_cut_and_resumes_without_a_gap() {
         *wanted.entry(change.revision).or_default() += 1;
     }
     assert_eq!(counts, wanted);
-    rig.stop_all().await;
+    cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_without_changes_move_progress_and_not_the_stream() {
-    let rig = Rig::start().await;
+    let cluster = InProcessCluster::start().await;
     let mut driver = Driver::new(3);
-    let index = driver.entry(&rig, vec![driver.join("ann")]).await;
+    let index = driver.entry(&cluster, vec![driver.join("ann")]).await;
     let late = Command::MarkMembersHeard { members: vec![] };
-    let idle = driver.entry(&rig, vec![late]).await;
+    let idle = driver.entry(&cluster, vec![late]).await;
     let request = v1::WatchRequest::default();
-    let leader = rig.leader().await;
-    let mut client = client(rig.node(leader).client_address()).await;
+    let leader = cluster.leader().await;
+    let mut client = client(cluster.node(leader).client_address()).await;
     let mut stream = watching(&client, request).await;
     let first = stream.message().await.unwrap().unwrap().message;
     let Some(Message::Progress(progress)) = first else { panic!("no progress: {first:?}") };
     // The leader writes entries of its own at any time, such as the feature level and the cluster ID.
-    let applied = rig.node(leader).raft().with_machine(|machine| machine.state().applied);
+    let applied = cluster.node(leader).raft().with_machine(|machine| machine.state().applied);
     assert!((idle.0..=applied.0).contains(&progress.revision), "{progress:?}, {idle} to {applied}");
     assert_eq!(progress.incarnation, 1);
     let far = At::Revision(idle.0 + 1_000_000);
@@ -265,5 +266,5 @@ async fn entries_without_changes_move_progress_and_not_the_stream() {
     let refused = client.history(request).await.unwrap_err();
     assert_eq!(error_of_status(&refused).code, "INVALID_ARGUMENT", "{refused:?}");
     assert!(index < idle);
-    rig.stop_all().await;
+    cluster.stop_all().await;
 }

@@ -15,7 +15,7 @@ use tonic::Streaming;
 use tonic::transport::Endpoint;
 
 use crate::watch::changes::Told;
-use crate::watch::rig::Addresses;
+use crate::watch::cluster::Addresses;
 
 /// How long a watcher stays at one node; half of the times it leaves sooner, maybe in the middle of a revision.
 pub(crate) const BRIEFLY: Duration = Duration::from_millis(200);

@@ -17,7 +17,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Status};
 
 /// A node, with the certificates and tokens of its clients.
-pub(crate) struct Rig {
+pub(crate) struct SecuredNode {
     folder: TempDir,
     pub(crate) node: Node,
 }
@@ -30,13 +30,13 @@ pub(crate) fn client(name: &str, role: &str, groups: &str) -> String {
     )
 }
 
-impl Rig {
+impl SecuredNode {
     /// Starts node 1 of the cluster `test`, reached as `host`.
     pub(crate) async fn start(access: &str, host: &str) -> Self {
         Self::start_with(access, host, |_as_it_is| {}).await
     }
 
-    /// As [`Rig::start`], with other settings.
+    /// As [`SecuredNode::start`], with other settings.
     pub(crate) async fn start_with(
         access: &str,
         host: &str,

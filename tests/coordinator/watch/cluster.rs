@@ -22,14 +22,14 @@ const NEVER_MS: u64 = 3_600_000;
 /// Client addresses of the nodes that run.
 pub(crate) type Addresses = Arc<Mutex<Vec<SocketAddr>>>;
 
-pub(crate) struct Rig {
+pub(crate) struct InProcessCluster {
     settings: Vec<NodeSettings>,
     nodes: Vec<Option<Node>>,
     addresses: Addresses,
     _folder: TempDir,
 }
 
-impl Rig {
+impl InProcessCluster {
     pub(crate) async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let settings = settings(folder.path());
@@ -37,10 +37,10 @@ impl Rig {
         // The first that fails says why; the others would wait for it.
         let started = timeout(TIMEOUT, futures::future::try_join_all(starts)).await.unwrap();
         let nodes = started.unwrap().into_iter().map(Some).collect();
-        let rig = Self { settings, nodes, addresses: Arc::default(), _folder: folder };
-        rig.note_addresses();
-        rig.leader().await;
-        rig
+        let cluster = Self { settings, nodes, addresses: Arc::default(), _folder: folder };
+        cluster.note_addresses();
+        cluster.leader().await;
+        cluster
     }
 
     fn note_addresses(&self) {

@@ -4,74 +4,75 @@ use tenure_harness::cluster::Cluster;
 use tenure_harness::process::Process;
 use tenure_harness::wait::until;
 
-use crate::mistakes::site::{Site, eventually, free_address, serve, suggested, tenure};
+use crate::mistakes::nodes::{ThreeNodes, eventually, free_address, serve, suggested, tenure};
 
-fn advertise(site: &mut Site, key: &str, old: &str, new: &str) {
-    site.terminate(3);
-    site.edit(3, &format!("{key} = \"{old}\""), &format!("{key} = \"{new}\""));
-    site.run(3);
+fn advertise(nodes: &mut ThreeNodes, key: &str, old: &str, new: &str) {
+    nodes.terminate(3);
+    nodes.edit(3, &format!("{key} = \"{old}\""), &format!("{key} = \"{new}\""));
+    nodes.run(3);
 }
 
 #[test]
 fn wrong_client_address_is_named_and_fixed_in_the_settings() {
-    let mut site = Site::start();
-    let (right, dead, neighbor) = (site.client_address(3), free_address(), site.client_address(2));
+    let mut nodes = ThreeNodes::start();
+    let (right, dead, neighbor) =
+        (nodes.client_address(3), free_address(), nodes.client_address(2));
 
-    advertise(&mut site, "client_address", &right, &dead);
+    advertise(&mut nodes, "client_address", &right, &dead);
     eventually(
-        &mut site.command("cluster"),
+        &mut nodes.command("cluster"),
         4,
         &format!("node 3 advertises {dead}, which does not respond"),
     );
 
-    advertise(&mut site, "client_address", &dead, &neighbor);
-    eventually(&mut site.command("cluster"), 4, "leads to node 2");
+    advertise(&mut nodes, "client_address", &dead, &neighbor);
+    eventually(&mut nodes.command("cluster"), 4, "leads to node 2");
 
-    advertise(&mut site, "client_address", &neighbor, &right);
-    site.until_healthy();
-    site.assert_intact();
+    advertise(&mut nodes, "client_address", &neighbor, &right);
+    nodes.until_healthy();
+    nodes.assert_intact();
 }
 
 #[test]
 fn raft_address_follows_the_settings_only_if_the_node_responds_there() {
-    let mut site = Site::start();
-    let registered = |site: &Site| site.status().unwrap().nodes[2].raft_address.clone();
-    let (numeric, dead) = (site.raft_address(3), free_address());
+    let mut nodes = ThreeNodes::start();
+    let registered = |nodes: &ThreeNodes| nodes.status().unwrap().nodes[2].raft_address.clone();
+    let (numeric, dead) = (nodes.raft_address(3), free_address());
     let named = numeric.replace("127.0.0.1", "localhost");
-    let lead_elsewhere = |site: &Site| {
-        if site.raft_leader().0 == 3 {
-            site.change(&["transfer"]);
+    let lead_elsewhere = |nodes: &ThreeNodes| {
+        if nodes.raft_leader().0 == 3 {
+            nodes.change(&["transfer"]);
         }
     };
 
-    advertise(&mut site, "raft_address", &numeric, &named);
+    advertise(&mut nodes, "raft_address", &numeric, &named);
     until("the new name", || {
-        lead_elsewhere(&site);
-        registered(&site) == named
+        lead_elsewhere(&nodes);
+        registered(&nodes) == named
     });
 
-    advertise(&mut site, "raft_address", &named, &dead);
+    advertise(&mut nodes, "raft_address", &named, &dead);
     until("the warning", || {
-        lead_elsewhere(&site);
+        lead_elsewhere(&nodes);
         (1..=2)
-            .any(|node| site.node(node).lines().concat().contains(&format!("not found at {dead}")))
+            .any(|node| nodes.node(node).lines().concat().contains(&format!("not found at {dead}")))
     });
-    assert_eq!(registered(&site), named);
-    site.assert_intact();
+    assert_eq!(registered(&nodes), named);
+    nodes.assert_intact();
 }
 
 #[test]
 fn node_on_a_new_raft_port_is_named_with_the_command_that_registers_it() {
-    let mut site = Site::start();
-    site.terminate(3);
-    site.write();
-    site.edit(3, &site.raft_address(3), &free_address());
-    site.run(3);
+    let mut nodes = ThreeNodes::start();
+    nodes.terminate(3);
+    nodes.write();
+    nodes.edit(3, &nodes.raft_address(3), &free_address());
+    nodes.run(3);
 
-    let problem = site.until_problem("raft_unreachable", 3);
-    eventually(&mut site.command(suggested(&problem)), 0, "");
-    site.until_healthy();
-    site.assert_intact();
+    let problem = nodes.until_problem("raft_unreachable", 3);
+    eventually(&mut nodes.command(suggested(&problem)), 0, "");
+    nodes.until_healthy();
+    nodes.assert_intact();
 }
 
 #[test]

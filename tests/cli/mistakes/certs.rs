@@ -2,7 +2,7 @@
 
 use tempfile::TempDir;
 
-use crate::mistakes::site::{exits, shell, tenure};
+use crate::mistakes::nodes::{exits, shell, tenure};
 
 #[track_caller]
 fn certs(directory: &TempDir, words: &str, code: i32, part: &str) -> String {

@@ -5,9 +5,10 @@ use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_harness::tier::Tier;
 use tenure_harness::wait::{TIMEOUT, until};
 
-use crate::mistakes::site::{Site, ends, exits, shell};
+use crate::mistakes::nodes::{ThreeNodes, ends, exits, shell};
 
 /// Holds a file lock in itself, a child and a daemon. It exits when the file `NAME.end` appears, or the directory goes.
 const JOB: &str = r#"
@@ -20,7 +21,7 @@ echo "running $PPID"
 while [ -e job.sh ] && [ ! -e "$TENURE_LOCK.end" ]; do sleep 0.1; done
 "#;
 
-const LOCK: &str = r#"echo "pid $$"; exec "$PROGRAM" lock "$1" --ttl-ms 15000 -- sh job.sh"#;
+const LOCK: &str = r#"echo "pid $$"; exec "$PROGRAM" lock "$1" --ttl-ms "$2" -- sh job.sh"#;
 
 /// `tenure lock NAME` around [`JOB`].
 struct Holder {
@@ -38,17 +39,21 @@ enum Launch {
 }
 
 impl Holder {
-    fn start(site: &Site, name: &str, launch: Launch) -> Self {
+    fn start(nodes: &ThreeNodes, name: &str, launch: Launch) -> Self {
+        Self::start_with_ttl(nodes, name, launch, "10m")
+    }
+
+    fn start_with_ttl(nodes: &ThreeNodes, name: &str, launch: Launch, ttl: &str) -> Self {
         let script = match launch {
-            Launch::Plain => format!("exec sh lock.sh {name}"),
-            Launch::Nohup => format!("exec nohup sh lock.sh {name}"),
+            Launch::Plain => format!("exec sh lock.sh {name} {ttl}"),
+            Launch::Nohup => format!("exec nohup sh lock.sh {name} {ttl}"),
             // As at a real terminal, a shell leads the session. `script` would stop together with its own child.
             Launch::Terminal => format!(
-                "mkfifo {name}.keys; exec script -qec 'trap : INT; sh lock.sh {name}; exit $?' /dev/null <>{name}.keys"
+                "mkfifo {name}.keys; exec script -qec 'trap : INT; sh lock.sh {name} {ttl}; exit $?' /dev/null <>{name}.keys"
             ),
         };
 
-        let process = Process::spawn(name, &mut in_shell(site, &script));
+        let process = Process::spawn(name, &mut in_shell(nodes, &script));
         let pid_after = |prefix: &str| {
             let line = process.wait_for_line(|line| line.starts_with(prefix), TIMEOUT).unwrap();
             Pid::from_raw(line[prefix.len()..].parse().unwrap()).unwrap()
@@ -57,42 +62,49 @@ impl Holder {
     }
 }
 
-fn site() -> Site {
-    let site = Site::start_with("[cluster_settings]\nvanished_share_percent = 100\n");
-    fs::write(site.folder().join("job.sh"), JOB).unwrap();
-    fs::write(site.folder().join("lock.sh"), LOCK).unwrap();
-    site
+fn nodes() -> ThreeNodes {
+    let nodes = ThreeNodes::start_with("[cluster_settings]\nvanished_share_percent = 100\n");
+    fs::write(nodes.folder().join("job.sh"), JOB).unwrap();
+    fs::write(nodes.folder().join("lock.sh"), LOCK).unwrap();
+    nodes
 }
 
-fn in_shell(site: &Site, script: &str) -> Command {
+fn in_shell(nodes: &ThreeNodes, script: &str) -> Command {
     let mut command = Command::new("bash");
-    command.args(["-c", script]).current_dir(site.folder()).env("SHELL", "/bin/sh");
-    command.env("PROGRAM", tenure_bin()).env("TENURE_COORDINATORS", site.addresses().join(","));
+    command.args(["-c", script]).current_dir(nodes.folder()).env("SHELL", "/bin/sh");
+    command.env("PROGRAM", tenure_bin()).env("TENURE_COORDINATORS", nodes.addresses().join(","));
     command
 }
 
 /// Takes the lock and checks that no process of the previous owner is left.
 #[track_caller]
-fn assert_next_owner_is_alone(site: &Site, name: &str) {
-    exits(&mut site.command(&format!("lock {name} -- flock --verbose -n {name}.busy true")), 0, "");
+fn assert_next_owner_is_alone(nodes: &ThreeNodes, name: &str) {
+    exits(
+        &mut nodes
+            .command(&format!("lock {name} --ttl-ms 10m -- flock --verbose -n {name}.busy true")),
+        0,
+        "",
+    );
 }
 
 #[test]
 fn nothing_runs_beside_the_next_owner_however_the_lock_ends() {
-    let site = site();
+    let nodes = nodes();
     let check = |ending: &str, launch: Launch| {
         let name = format!("{ending}-{launch:?}");
-        let mut holder = Holder::start(&site, &name, launch);
-        shell(site.folder(), &format!("! flock -n {name}.busy true"));
+        // An eviction would not give the supervisor the time that the lease promises.
+        let ttl = if matches!(ending, "exit" | "term") { "10m" } else { "15s" };
+        let mut holder = Holder::start_with_ttl(&nodes, &name, launch, ttl);
+        shell(nodes.folder(), &format!("! flock -n {name}.busy true"));
 
         match ending {
-            "exit" => fs::write(site.folder().join(format!("{name}.end")), "").unwrap(),
+            "exit" => fs::write(nodes.folder().join(format!("{name}.end")), "").unwrap(),
             "term" => kill_process(holder.lock, Signal::TERM).unwrap(),
             "kill" => kill_process(holder.lock, Signal::KILL).unwrap(),
             "stop" => kill_process(holder.lock, Signal::STOP).unwrap(),
             _ => kill_process(holder.supervisor, Signal::KILL).unwrap(),
         }
-        assert_next_owner_is_alone(&site, &name);
+        assert_next_owner_is_alone(&nodes, &name);
 
         let (code, part) = match ending {
             "exit" => (0, ""),
@@ -120,10 +132,10 @@ fn nothing_runs_beside_the_next_owner_however_the_lock_ends() {
 
 #[test]
 fn interrupt_reaches_the_command_once_from_the_keyboard_and_from_kill() {
-    let site = site();
-    let mut holder = Holder::start(&site, "job", Launch::Terminal);
+    let nodes = nodes();
+    let mut holder = Holder::start(&nodes, "job", Launch::Terminal);
 
-    fs::write(site.folder().join("job.keys"), "\u{3}").unwrap();
+    fs::write(nodes.folder().join("job.keys"), "\u{3}").unwrap();
     holder.process.wait_for_line(|line| line.contains("interrupted"), TIMEOUT).unwrap();
 
     // A signal merges with an equal one that its process has not handled yet.
@@ -141,8 +153,8 @@ fn interrupt_reaches_the_command_once_from_the_keyboard_and_from_kill() {
 
 #[test]
 fn hangup_is_ignored_under_nohup() {
-    let site = site();
-    let mut holder = Holder::start(&site, "job", Launch::Nohup);
+    let nodes = nodes();
+    let mut holder = Holder::start(&nodes, "job", Launch::Nohup);
 
     kill_process(holder.lock, Signal::HUP).unwrap();
     kill_process(holder.lock, Signal::TERM).unwrap();
@@ -151,24 +163,24 @@ fn hangup_is_ignored_under_nohup() {
 
 #[test]
 fn command_keeps_its_standard_streams() {
-    let site = site();
+    let nodes = nodes();
     let piped = "echo hello | \"$PROGRAM\" lock job -- cat > >(tr a-z A-Z)";
-    exits(&mut in_shell(&site, piped), 0, "HELLO");
+    exits(&mut in_shell(&nodes, piped), 0, "HELLO");
 
     let typed =
         "echo hello | script -qec '\"$PROGRAM\" lock job -- sed s/hello/typed/\\;q' /dev/null";
-    exits(&mut in_shell(&site, typed), 0, "typed");
+    exits(&mut in_shell(&nodes, typed), 0, "typed");
 }
 
 #[test]
 fn terminated_waiter_exits_with_143_and_leaves_the_queue() {
-    let site = site();
-    let _holder = Holder::start(&site, "job", Launch::Plain);
-    let member_count = || site.describe("locks").unwrap().members.len();
+    let nodes = nodes();
+    let _holder = Holder::start(&nodes, "job", Launch::Plain);
+    let member_count = || nodes.group("locks").members.len();
 
-    for _ in 0..8 {
+    for _ in 0..Tier::current().repetitions(50) {
         let mut waiter =
-            Process::spawn("waiter", &mut site.command("lock job --ttl-ms 600000 -- true"));
+            Process::spawn("waiter", &mut nodes.command("lock job --ttl-ms 600000 -- true"));
         until("the waiter to join", || member_count() == 2);
         waiter.terminate();
         ends(&mut waiter, 143, "");
@@ -178,14 +190,14 @@ fn terminated_waiter_exits_with_143_and_leaves_the_queue() {
 
 #[test]
 fn wait_of_zero_makes_one_full_attempt() {
-    let site = site();
-    for _ in 0..10 {
-        exits(&mut site.command("lock job --wait-ms 0 -- echo ran"), 0, "ran");
+    let nodes = nodes();
+    for _ in 0..Tier::current().repetitions(50) {
+        exits(&mut nodes.command("lock job --wait-ms 0 -- echo ran"), 0, "ran");
     }
 
-    let _holder = Holder::start(&site, "job", Launch::Plain);
-    for address in site.addresses() {
+    let _holder = Holder::start(&nodes, "job", Launch::Plain);
+    for address in nodes.addresses() {
         let words = format!("lock job --wait-ms 0 -c {address} -- false");
-        exits(&mut site.command(&words), 75, "is still owned by");
+        exits(&mut nodes.command(&words), 75, "is still owned by");
     }
 }

@@ -10,7 +10,7 @@ mod certs;
 mod disks;
 mod lock;
 mod membership;
+mod nodes;
 mod restores;
 mod security;
-mod site;
 mod surroundings;

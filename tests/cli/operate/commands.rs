@@ -8,12 +8,12 @@ use std::sync::LazyLock;
 use tempfile::TempDir;
 use tenure_harness::process::tenure_bin;
 
-use crate::operate::scene::Scene;
+use crate::operate::group::OperatedGroup;
 
 /// Commands that go on until somebody ends them, or start a whole cluster; other tests run them.
 const ENDLESS: [&str; 5] = ["serve", "demo", "playground", "report-lag", "watch"];
 
-/// Commands that this scene gives a reason to refuse.
+/// Commands that this operated gives a reason to refuse.
 const REFUSED: [&str; 16] = [
     "cluster migrate",    // there is no export
     "cluster recover",    // the node runs
@@ -137,19 +137,19 @@ fn filled(part: &str, command: &str, examples: &BTreeMap<&str, String>) -> Vec<S
 }
 
 /// A group with two members that all commands can be tried on.
-fn live_group(name: &'static str) -> (Scene, TempDir) {
-    let scene = Scene::alone(name, 4);
-    scene.append(5);
-    scene.member("ann");
-    scene.until_runs("ann", 4);
-    scene.member("bob");
-    scene.until_runs("bob", 2);
-    (scene, TempDir::new().unwrap())
+fn live_group(name: &'static str) -> (OperatedGroup, TempDir) {
+    let operated = OperatedGroup::on_own_node(name, 4);
+    operated.append(5);
+    operated.member("ann");
+    operated.until_runs("ann", 4);
+    operated.member("bob");
+    operated.until_runs("bob", 2);
+    (operated, TempDir::new().unwrap())
 }
 
-fn examples(scene: &Scene) -> BTreeMap<&'static str, String> {
-    let node = &scene.node;
-    let described = scene.described();
+fn examples(operated: &OperatedGroup) -> BTreeMap<&'static str, String> {
+    let node = &operated.node;
+    let described = operated.described();
     let partitions = described["partitions"].as_array().unwrap();
     let of_bob = partitions.iter().find(|info| info["member"] == "bob").unwrap();
     let partition = format!("orders/{}", of_bob["index"]);
@@ -159,7 +159,7 @@ fn examples(scene: &Scene) -> BTreeMap<&'static str, String> {
     );
     let (config, raft, client) = (node.file(1), node.raft_address(1), node.client_address(1));
     let examples = [
-        ("GROUP", scene.fault),
+        ("GROUP", operated.fault),
         ("PARTITION", partition.as_str()),
         ("MEMBER", "ann"),
         ("pin PARTITION", other.as_str()),
@@ -215,8 +215,8 @@ fn call(command: &Described, nodes: &str, examples: &BTreeMap<&str, String>) -> 
 
 #[test]
 fn every_command_works_as_its_help_says() {
-    let (scene, folder) = live_group("commands");
-    let (examples, nodes) = (examples(&scene), scene.node.addresses().join(","));
+    let (operated, folder) = live_group("commands");
+    let (examples, nodes) = (examples(&operated), operated.node.addresses().join(","));
     let mut refused = BTreeSet::new();
     for command in all_commands() {
         let name = command.name.as_str();
@@ -241,7 +241,7 @@ fn every_command_works_as_its_help_says() {
             other => panic!("{call:?} ends with {other:?}: {}", said(&output)),
         }
         if name == "unfence" {
-            scene.until_all_run();
+            operated.until_all_run();
         }
     }
     assert_eq!(refused, BTreeSet::from(REFUSED));
@@ -249,8 +249,8 @@ fn every_command_works_as_its_help_says() {
 
 #[test]
 fn wrong_use_is_answered_in_one_line_with_the_next_step() {
-    let (scene, folder) = live_group("wrong-use");
-    let (mut examples, nodes) = (examples(&scene), scene.node.addresses().join(","));
+    let (operated, folder) = live_group("wrong-use");
+    let (mut examples, nodes) = (examples(&operated), operated.node.addresses().join(","));
     let check = |call: &[String], exit: i32, lines: usize, says: &[&str]| {
         let output = tenure(call, folder.path());
         let text = String::from_utf8_lossy(&output.stderr);

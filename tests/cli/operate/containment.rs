@@ -14,21 +14,21 @@ use tenure_sdk::sink::BoxError;
 use tenure_sdk::{Consumer, Limits, Owned};
 use tokio::runtime::Runtime;
 
-use crate::operate::scene::{Scene, orders, read_on, runtime};
+use crate::operate::group::{OperatedGroup, orders, read_on, runtime};
 
 const PARTITIONS: u32 = 12;
 
 /// When each partition was last committed.
 type Commits = Arc<Mutex<Vec<Instant>>>;
 
-fn why(scene: &Scene) -> String {
-    String::from_utf8(scene.tenure(&["why", scene.fault]).stdout).unwrap()
+fn why(operated: &OperatedGroup) -> String {
+    String::from_utf8(operated.tenure(&["why", operated.fault]).stdout).unwrap()
 }
 
-fn until_why_has(scene: &Scene, text: &str) -> String {
+fn until_why_has(operated: &OperatedGroup, text: &str) -> String {
     let mut last = String::new();
     let found = happens(|| {
-        last = why(scene);
+        last = why(operated);
         last.contains(text)
     });
     assert!(found, "{last}");
@@ -43,10 +43,10 @@ struct Doomed {
 }
 
 impl Doomed {
-    fn start(scene: &Scene, name: &str) -> Self {
-        let connection = Proxy::start(scene.node.client_address(1).parse().unwrap());
+    fn start(operated: &OperatedGroup, name: &str) -> Self {
+        let connection = Proxy::start(operated.node.client_address(1).parse().unwrap());
         let (runtime, has_batch) = (runtime(), Arc::new(AtomicBool::new(false)));
-        let (group, source) = (scene.fault.parse().unwrap(), Arc::new(scene.source.reader()));
+        let (group, source) = (operated.fault.parse().unwrap(), Arc::new(operated.source.reader()));
         let consumer = Consumer::builder(
             group,
             vec![orders()],
@@ -88,57 +88,59 @@ async fn commit_all(owned: Owned<CoordinatorOffsets>, commits: Commits) -> Resul
 }
 
 /// Appends one record to each partition, at most five times a second.
-fn produce(scene: &Scene) {
+fn produce(operated: &OperatedGroup) {
     for index in 0..PARTITIONS {
-        scene.source.append(&orders(), index, "order".to_owned()).unwrap();
+        operated.source.append(&orders(), index, "order".to_owned()).unwrap();
     }
     std::thread::sleep(Duration::from_millis(200));
 }
 
 /// Runs two healthy workers with the default settings, until a third has crashed twice and its leases have expired.
-fn crash_loop() -> (Scene, Commits, Doomed) {
-    let scene = Scene::on(Arc::new(Cluster::start_with(1, "")), "crash-loop", PARTITIONS);
+fn crash_loop() -> (OperatedGroup, Commits, Doomed) {
+    let operated =
+        OperatedGroup::on(Arc::new(Cluster::start_with(1, "")), "crash-loop", PARTITIONS);
     let commits = Arc::new(Mutex::new(vec![Instant::now(); PARTITIONS as usize]));
     for name in ["ann", "bob"] {
         let commits = Arc::clone(&commits);
-        scene.run(scene.consumer(name), move |owned| commit_all(owned, Arc::clone(&commits)));
+        operated.run(operated.consumer(name), move |owned| commit_all(owned, Arc::clone(&commits)));
     }
-    scene.until_runs("ann", 6);
+    operated.until_runs("ann", 6);
 
     for name in ["bad-1", "bad-2"] {
-        let worker = Doomed::start(&scene, name);
+        let worker = Doomed::start(&operated, name);
         assert!(happens(|| {
-            produce(&scene);
+            produce(&operated);
             worker.has_batch()
         }));
     }
 
-    let restarted = Doomed::start(&scene, "bad-3");
-    until_why_has(&scene, "bad-3 takes no partitions from healthy members");
-    scene.until_runs("ann", 6);
-    scene.until_runs("bob", 6);
-    (scene, commits, restarted)
+    let restarted = Doomed::start(&operated, "bad-3");
+    until_why_has(&operated, "bad-3 takes no partitions from healthy members");
+    operated.until_runs("ann", 6);
+    operated.until_runs("bob", 6);
+    (operated, commits, restarted)
 }
 
 #[test]
+#[ignore = "full tier"]
 fn worker_in_a_crash_loop_gets_no_partitions_until_a_rebalance() {
-    let (scene, _, restarted) = crash_loop();
+    let (operated, _, restarted) = crash_loop();
     assert!(!restarted.has_batch());
 
-    scene.operate("rebalance", &[]);
-    scene.until_runs("bad-3", 4);
+    operated.operate("rebalance", &[]);
+    operated.until_runs("bad-3", 4);
 }
 
 #[test]
 #[ignore = "full tier"]
 fn worker_in_a_crash_loop_stalls_no_partition_for_100_seconds() {
     let end = Instant::now() + Duration::from_secs(100);
-    let (scene, commits, restarted) = crash_loop();
+    let (operated, commits, restarted) = crash_loop();
     commits.lock().unwrap().fill(Instant::now());
 
     let mut longest = Duration::ZERO;
     while Instant::now() < end {
-        produce(&scene);
+        produce(&operated);
         longest = longest.max(commits.lock().unwrap().iter().min().unwrap().elapsed());
         assert!(!restarted.has_batch(), "the worker would crash a third time");
     }
@@ -163,19 +165,19 @@ async fn fail_until(
 #[test]
 fn resume_retries_a_parked_partition() {
     for (group, scope) in [("unpark-group", &[][..]), ("unpark-partition", &["orders/0"])] {
-        let scene = Scene::new(group, 1);
-        scene.append(3);
+        let operated = OperatedGroup::new(group, 1);
+        operated.append(3);
         let pause = Duration::from_millis(10);
         let policy = ErrorPolicy::retry(1, Backoff { first: pause, max: pause }).then(Then::Park);
         let is_fixed = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&is_fixed);
-        scene.run(scene.consumer("ann").on_error(policy), move |owned| {
+        operated.run(operated.consumer("ann").on_error(policy), move |owned| {
             fail_until(Arc::clone(&flag), owned)
         });
-        until_why_has(&scene, "is parked");
+        until_why_has(&operated, "is parked");
 
         is_fixed.store(true, Ordering::Relaxed);
-        scene.operate("resume", scope);
-        assert!(happens(|| scene.described()["partitions"][0]["committed"] == 3));
+        operated.operate("resume", scope);
+        assert!(happens(|| operated.described()["partitions"][0]["committed"] == 3));
     }
 }

@@ -5,29 +5,29 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tenure_harness::wait::{assert_elapsed, happens};
 
-use crate::operate::scene::{Scene, orders};
+use crate::operate::group::{OperatedGroup, orders};
 
 const RESET: &str = "tenure offsets reset $G -r test";
 
 /// A running group that has committed all 300 records of each of its three partitions.
-fn caught_up(name: &'static str) -> Scene {
-    let scene = Scene::new(name, 3);
+fn caught_up(name: &'static str) -> OperatedGroup {
+    let operated = OperatedGroup::new(name, 3);
     for number in 0..900 {
-        scene.source.append(&orders(), number % 3, number.to_string()).unwrap();
+        operated.source.append(&orders(), number % 3, number.to_string()).unwrap();
     }
-    scene.member("ann");
-    until_caught_up(&scene);
-    scene
+    operated.member("ann");
+    until_caught_up(&operated);
+    operated
 }
 
-fn until_caught_up(scene: &Scene) {
+fn until_caught_up(operated: &OperatedGroup) {
     let is_done = happens(|| {
-        let group = scene.described();
+        let group = operated.described();
         (0..3)
             .map(|index| &group["partitions"][index])
             .all(|info| info["committed"] == 300 && info["end_offset"] == 300)
     });
-    assert!(is_done, "{:#}", scene.described());
+    assert!(is_done, "{:#}", operated.described());
 }
 
 fn new_offsets(result: &Value) -> Vec<u64> {
@@ -41,7 +41,7 @@ fn new_offsets(result: &Value) -> Vec<u64> {
 
 #[test]
 fn reset_targets_are_echoed_as_understood_or_refused_with_both_readings() {
-    let scene = caught_up("spellings");
+    let operated = caught_up("spellings");
     let berlin = format!("TZ=CET-1 {RESET}");
     let noon = "2024-03-01T12:00:00.000Z";
 
@@ -58,7 +58,7 @@ fn reset_targets_are_echoed_as_understood_or_refused_with_both_readings() {
         ("--shift-by -1000 --topic orders:0,2", "reprocesses 600"),
         ("--to-offset 1709294400", " 1709294400 "),
     ] {
-        scene.expect(&format!("{berlin} {target} --dry-run"), 0, &[echoed]);
+        operated.expect(&format!("{berlin} {target} --dry-run"), 0, &[echoed]);
     }
 
     for (target, readings) in [
@@ -73,14 +73,14 @@ fn reset_targets_are_echoed_as_understood_or_refused_with_both_readings() {
         ("--to -1", ["--to latest", "--shift-by -1"]),
         ("--to latest ''", ["has no topic", "tenure partitions"]),
     ] {
-        scene.expect(&format!("{berlin} {target}"), 2, &readings);
+        operated.expect(&format!("{berlin} {target}"), 2, &readings);
     }
-    assert_eq!(scene.described()["partitions"][0]["offset_reset"], Value::Null);
+    assert_eq!(operated.described()["partitions"][0]["offset_reset"], Value::Null);
 
-    scene.expect("tenure history $G orders/0 --at-time $(($(date +%s) + 1))", 0, &["ann"]);
-    scene.expect("tenure replay $G --since 1709294400 --dry-run -r test", 0, &[noon]);
-    scene.expect("tenure cluster settings ttl_ms=12s --dry-run -r test", 0, &["12000"]);
-    scene.expect(
+    operated.expect("tenure history $G orders/0 --at-time $(($(date +%s) + 1))", 0, &["ann"]);
+    operated.expect("tenure replay $G --since 1709294400 --dry-run -r test", 0, &[noon]);
+    operated.expect("tenure cluster settings ttl_ms=12s --dry-run -r test", 0, &["12000"]);
+    operated.expect(
         "env -u TENURE_COORDINATORS tenure -c $TENURE_COORDINATORS offsets show $G",
         0,
         &["orders/2"],
@@ -89,38 +89,38 @@ fn reset_targets_are_echoed_as_understood_or_refused_with_both_readings() {
 
 #[test]
 fn offsets_move_by_file_and_by_shift() {
-    let scene = caught_up("offset-files");
-    let exported = scene.expect("tenure offsets export $G | tee saved.csv", 0, &[]);
+    let operated = caught_up("offset-files");
+    let exported = operated.expect("tenure offsets export $G | tee saved.csv", 0, &[]);
     assert_eq!(exported, "orders,0,300\norders,1,300\norders,2,300\n");
 
     // As kafka-consumer-groups writes it, after an editor on Windows has saved it.
-    scene.expect(
+    operated.expect(
         r"printf '\357\273\277orders,0,120\r\norders,1,120\r\norders,2,7\r\n\r\n' > kafka.csv",
         0,
         &[],
     );
-    let result = scene.json_of(&format!("{RESET} --from-file kafka.csv --execute"));
+    let result = operated.json_of(&format!("{RESET} --from-file kafka.csv --execute"));
     assert_eq!(new_offsets(&result), [120, 120, 7]);
     assert_eq!(
         result["records"],
         json!({ "skipped": 0, "reprocessed": 653, "unknown_partitions": 0 })
     );
-    assert_eq!(new_offsets(&scene.json_of(&format!("{RESET} --from-file saved.csv"))), [300; 3]);
+    assert_eq!(new_offsets(&operated.json_of(&format!("{RESET} --from-file saved.csv"))), [300; 3]);
 
     let unknown = format!("printf 'orders,0,1\\norders,3,1' | {RESET} --from-file -");
-    scene.expect(&unknown, 1, &["no partition orders/3"]);
-    assert!(happens(|| scene.described()["partitions"][0]["end_offset"] == 300));
+    operated.expect(&unknown, 1, &["no partition orders/3"]);
+    assert!(happens(|| operated.described()["partitions"][0]["end_offset"] == 300));
     let time = format!("echo orders,0,1798223755322 | {RESET} --from-file -");
-    scene.expect(&time, 2, &["resembles the time 2026-"]);
-    assert_eq!(scene.described()["partitions"][0]["offset_reset"]["to_offset"], 300);
+    operated.expect(&time, 2, &["resembles the time 2026-"]);
+    assert_eq!(operated.described()["partitions"][0]["offset_reset"]["to_offset"], 300);
 
     // The retry finds the partition further on, and must not shift it again.
     let shift = format!("{RESET} orders/0 --shift-by -10 --request-id shift-once");
-    let first = scene.json_of(&shift);
+    let first = operated.json_of(&shift);
     assert_eq!(new_offsets(&first), [290]);
-    scene.append(5);
-    assert!(happens(|| scene.described()["partitions"][0]["committed"] == 305));
-    assert_eq!(scene.json_of(&shift)["partitions"], first["partitions"]);
+    operated.append(5);
+    assert!(happens(|| operated.described()["partitions"][0]["committed"] == 305));
+    assert_eq!(operated.json_of(&shift)["partitions"], first["partitions"]);
 }
 
 #[test]
@@ -140,8 +140,12 @@ fn huge_file_is_refused_within_a_second_of_wall_time() {
 
 /// Returns the longest time that a command took.
 fn refuses_huge_file(name: &'static str) -> Duration {
-    let scene = Scene::new(name, 1);
-    scene.expect("dd if=/dev/null of=huge bs=1 seek=3000000000 && tenure certs authority", 0, &[]);
+    let operated = OperatedGroup::new(name, 1);
+    operated.expect(
+        "dd if=/dev/null of=huge bs=1 seek=3000000000 && tenure certs authority",
+        0,
+        &[],
+    );
 
     let mut longest = Duration::ZERO;
     for (command, exit) in [
@@ -158,7 +162,7 @@ fn refuses_huge_file(name: &'static str) -> Duration {
         let cause =
             if command.starts_with("cluster") { "not a Tenure backup" } else { "too large" };
         let started = Instant::now();
-        scene.expect(
+        operated.expect(
             &format!("ulimit -v 1500000; ulimit -t 1; tenure {command}"),
             exit,
             &["huge", cause],
@@ -167,23 +171,23 @@ fn refuses_huge_file(name: &'static str) -> Duration {
     }
 
     let long_line = "printf '%0900000d' 0 > long.toml; tenure serve --config long.toml";
-    assert!(scene.expect(long_line, 2, &["long.toml"]).len() < 5_000);
+    assert!(operated.expect(long_line, 2, &["long.toml"]).len() < 5_000);
     longest
 }
 
 #[test]
 fn byte_order_mark_does_not_change_what_a_file_means() {
-    let scene = Scene::new("marked-files", 1);
-    scene.expect("tenure signing-key key && tenure certs authority && mkdir store && echo file:$PWD/store > url", 0, &[]);
+    let operated = OperatedGroup::new("marked-files", 1);
+    operated.expect("tenure signing-key key && tenure certs authority && mkdir store && echo file:$PWD/store > url", 0, &[]);
 
     for (command, file) in [
         ("signing-key", "key"),
         ("certs show", "certs/authority.pem"),
         ("sink check --url-file", "url"),
     ] {
-        let plain = scene.expect(&format!("tenure {command} {file}"), 0, &[]);
+        let plain = operated.expect(&format!("tenure {command} {file}"), 0, &[]);
         let script =
             format!(r"printf '\357\273\277' | cat - {file} > marked; tenure {command} marked");
-        assert_eq!(scene.expect(&script, 0, &[]).lines().next(), plain.lines().next());
+        assert_eq!(operated.expect(&script, 0, &[]).lines().next(), plain.lines().next());
     }
 }

@@ -15,7 +15,7 @@ use tenure_proto::v1;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::operate::scene::Scene;
+use crate::operate::group::OperatedGroup;
 
 const TOPICS: [&str; 2] = ["orders", "refunds"];
 
@@ -33,16 +33,16 @@ fn read_commands_work_at_the_default_limit_of_200_000_partitions() {
 
 fn check(count: u32) {
     let node = Cluster::start_with(1, "[cluster_settings]\nacquire_deadline_ms = 3600000\n");
-    let scene = Scene::on(node.into(), "large", 1);
-    scene.runtime.spawn(hold_grants(scene.node.client_address(1), count));
+    let operated = OperatedGroup::on(node.into(), "large", 1);
+    operated.runtime.spawn(hold_grants(operated.node.client_address(1), count));
     let is_granted = wait_until(3 * TIMEOUT, || {
-        let output = scene.shell("tenure members $G -o json").stdout;
+        let output = operated.shell("tenure members $G -o json").stdout;
         String::from_utf8_lossy(&output).contains(&format!("\"owned\":{count},"))
     });
-    assert!(is_granted, "{}", scene.node.output());
+    assert!(is_granted, "{}", operated.node.output());
 
     for command in ["describe $G", "partitions $G", "offsets show $G"] {
-        let text = timed(&scene, command);
+        let text = timed(&operated, command);
         let names: Vec<&str> = text
             .lines()
             .filter_map(|line| line.trim_start_matches("! ").split(' ').next())
@@ -55,7 +55,7 @@ fn check(count: u32) {
         );
     }
     for command in ["groups", "members $G", "why", "why $G", "why $G ann", "history $G"] {
-        let lines = timed(&scene, command).lines().count();
+        let lines = timed(&operated, command).lines().count();
         assert!((1..110).contains(&lines), "{command}: {lines} lines");
     }
 
@@ -63,17 +63,17 @@ fn check(count: u32) {
         ["why", "history", "pause --dry-run -r test", "offsets reset --to 5 --dry-run -r test"]
     {
         let (address, received) =
-            scene.runtime.block_on(counting_proxy(scene.node.client_address(1)));
-        timed(&scene, &format!("-c {address} {command} $G refunds/7777"));
+            operated.runtime.block_on(counting_proxy(operated.node.client_address(1)));
+        timed(&operated, &format!("-c {address} {command} $G refunds/7777"));
         let bytes = received.load(Ordering::SeqCst);
         assert!((1..20_000).contains(&bytes), "{command} received {bytes} bytes");
     }
 }
 
 #[allow(clippy::print_stdout, reason = "--show-output prints the durations")]
-fn timed(scene: &Scene, command: &str) -> String {
+fn timed(operated: &OperatedGroup, command: &str) -> String {
     let started = Instant::now();
-    let text = scene.expect(&format!("tenure {command} --timeout-ms 2m"), 0, &[]);
+    let text = operated.expect(&format!("tenure {command} --timeout-ms 2m"), 0, &[]);
     println!("{command}: {:.1?}", started.elapsed());
     text
 }

@@ -8,6 +8,7 @@
 mod commands;
 mod containment;
 mod faults;
+mod group;
 mod inputs;
 pub(crate) mod large;
 mod load;
@@ -15,5 +16,4 @@ mod next_steps;
 mod page;
 mod repeated;
 mod results;
-mod scene;
 mod shell;

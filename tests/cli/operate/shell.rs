@@ -5,9 +5,9 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use tenure_harness::process::tenure_bin;
 
-use crate::operate::scene::Scene;
+use crate::operate::group::OperatedGroup;
 
-impl Scene {
+impl OperatedGroup {
     /// Runs `script` in a directory of its own. `$G` is the group.
     pub(crate) fn shell(&self, script: &str) -> Output {
         let directory = self.node.folder().join(self.fault);

@@ -13,14 +13,14 @@ use serde_json::Value;
 use tenure_harness::servers::{Kafka, require, unique_name};
 use tenure_harness::wait::{TIMEOUT, happens, until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
-use tenure_model::{GroupId, LeaseSettings, TopicName};
+use tenure_model::{GroupId, TopicName};
 use tenure_sdk::consumer::Counters;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::{Consumer, Owned, Stopper};
 use tokio::runtime::Runtime;
 
-use super::{Dev, read_on};
+use super::{Dev, LEASE, read_on};
 
 /// Keys and values before the tail; no value: a tombstone.
 const RECORDS: [(&str, Option<&str>); 5] =
@@ -142,7 +142,7 @@ impl<'m> Member<'m> {
             Arc::new(KafkaSource::new(KafkaSettings::new(kafka.bootstrap())).unwrap()),
             vec![dev.address.clone()],
         )
-        .lease(LeaseSettings::for_ttl(3_000))
+        .lease(LEASE)
         .build()
         .unwrap();
         let (stopper, counters) = (consumer.stopper(), consumer.counters());

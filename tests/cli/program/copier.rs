@@ -15,7 +15,7 @@ use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::{Dev, said};
+use super::{Dev, LEASE, said};
 
 /// A group that has the name of its topic.
 pub(super) struct Copier {
@@ -71,6 +71,7 @@ impl Copier {
         let source = Arc::new(KafkaSource::new(self.settings.clone()).unwrap());
         Consumer::builder(group, vec![topic], source, vec![self.dev.address.clone()])
             .home(self.sink.clone())
+            .lease(LEASE)
     }
 
     pub(super) fn start(&self, builder: ConsumerBuilder<SqliteSink>) -> Instance {

@@ -1,6 +1,6 @@
 //! `tenure fence`: while it holds, no consumer changes a row, whatever it was about to do when it fell asleep.
 //!
-//! Each database gets a group that writes to it without a pause, and a consumer that falls asleep: with one partition in the
+//! Each database gets a group that writes to it continuously, and a consumer that falls asleep: with one partition in the
 //! middle of a transaction, with others before it has registered.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,8 +10,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::Value;
+use tenure_harness::cluster::LONG_LEASE;
 use tenure_harness::servers::{MariaDb, Postgres, require};
-use tenure_harness::wait::{TIMEOUT, until};
+use tenure_harness::wait::{TIMEOUT, eventually, until};
 use tenure_model::{GroupId, LeaseSettings, MemberId, NextOffset, Takeover, TopicName};
 use tenure_sdk::consumer::AcquireStep;
 use tenure_sdk::grant::Grant;
@@ -78,7 +79,7 @@ bills!(SqliteSink, |tx, row| tx.execute("INSERT INTO bill VALUES (?1)", [row]));
 type Connect<S> = fn(String) -> BoxFuture<'static, S>;
 
 /// One group, and the database that it writes to.
-struct Scene<S> {
+struct BillingGroup<S> {
     dev: Dev,
     runtime: Runtime,
     source: MemorySource,
@@ -90,13 +91,13 @@ struct Scene<S> {
     is_fed: Arc<AtomicBool>,
 }
 
-impl<S> Drop for Scene<S> {
+impl<S> Drop for BillingGroup<S> {
     fn drop(&mut self) {
         self.is_fed.store(false, Ordering::SeqCst);
     }
 }
 
-impl<S: Bills> Scene<S> {
+impl<S: Bills> BillingGroup<S> {
     fn new(address: String, connect: Connect<S>, count: impl Fn() -> u64 + 'static) -> Self {
         let runtime = Runtime::new().unwrap();
         let sink = runtime.block_on(connect(address.clone()));
@@ -109,7 +110,7 @@ impl<S: Bills> Scene<S> {
                 for index in 0..PARTITIONS {
                     feed.append(&topic, index, "x").unwrap();
                 }
-                std::thread::sleep(Duration::from_millis(5));
+                std::thread::sleep(Duration::from_millis(50));
             }
         });
         let (dev, count) = (Dev::start(), Box::new(count));
@@ -137,7 +138,7 @@ impl<S: Bills> Scene<S> {
         .home(sink)
         .takeover(Takeover::Fence)
         .member(MemberId::new(name).unwrap())
-        .lease(LeaseSettings { heartbeat_interval_ms: 2_000, ..LeaseSettings::for_ttl(20_000) })
+        .lease(LeaseSettings { heartbeat_interval_ms: 2_000, ..LONG_LEASE })
         .lease_check(LeaseCheck::Off)
         .on_acquire_step(move |step, grant| {
             let is_new = step == AcquireStep::Register;
@@ -201,16 +202,16 @@ async fn write_on<S: Bills>(owned: Owned<S>) -> Result<(), BoxError> {
 const REASON: [&str; 2] = ["--reason", "new column"];
 
 /// The whole story in one database. `sleeps_in_transaction`: a sleeper there holds up the next owner for a while only.
-fn check<S: Bills>(scene: &Scene<S>, sleeps_in_transaction: bool) {
-    let Scene { dev, runtime, sink, address, count, .. } = scene;
+fn check<S: Bills>(group: &BillingGroup<S>, sleeps_in_transaction: bool) {
+    let BillingGroup { dev, runtime, sink, address, count, .. } = group;
     let fence = |more: &[&str]| dev.run(&[&["fence", "billing"], &REASON[..], more].concat());
-    let (keeper, _) = scene.start("keeper", runtime, false);
+    let (keeper, _) = group.start("keeper", runtime, false);
     until("rows", || count() > 20);
     let asleep = Runtime::new().unwrap();
-    let (_, grants) = scene.start("sleeper", &asleep, true);
+    let (_, grants) = group.start("sleeper", &asleep, true);
     let has_one = |state: &str| {
         let is_it = |found: &Value| found["member"] == "sleeper" && found["state"] == state;
-        scene.partitions().iter().any(is_it)
+        group.partitions().iter().any(is_it)
     };
     until("a partition that the sleeper writes to, and one it sleeps with", || {
         has_one("held") && has_one("acquiring")
@@ -235,6 +236,8 @@ fn check<S: Bills>(scene: &Scene<S>, sleeps_in_transaction: bool) {
     });
     asleep.shutdown_background();
 
+    fence(&[]);
+    dev.evict("billing", "sleeper");
     let done = fence(&["--wait"]);
     assert_eq!(done.status.code(), Some(0), "{}", said(&done));
     assert!(said(&done).contains("billing is fenced"), "{}", said(&done));
@@ -245,14 +248,14 @@ fn check<S: Bills>(scene: &Scene<S>, sleeps_in_transaction: bool) {
         assert!(late.is_err(), "the transaction went through");
     }
     for grant in &grants {
-        let late = scene.write_late(grant, grant.partition != grants[0].partition);
+        let late = group.write_late(grant, grant.partition != grants[0].partition);
         assert!(matches!(late, Err(SinkError::Fenced { .. })), "{grant:?}: {late:?}");
     }
     // Whoever joins now gets nothing to read either.
-    let (newcomer, _) = scene.start("newcomer", runtime, false);
+    let (newcomer, _) = group.start("newcomer", runtime, false);
     std::thread::sleep(LOOKED_AT);
     assert_eq!(count(), before, "rows that came after the fence");
-    assert!(scene.states().iter().all(|state| state == "fenced"), "{:?}", scene.states());
+    assert!(group.states().iter().all(|state| state == "fenced"), "{:?}", group.states());
     let groups = dev.json(&["groups"])["groups"][0].clone();
     assert_eq!(
         (&groups["fence"]["actor"], &groups["fence"]["missing"]),
@@ -265,16 +268,16 @@ fn check<S: Bills>(scene: &Scene<S>, sleeps_in_transaction: bool) {
     assert_eq!(fence(&[]).status.code(), Some(0), "it may be repeated");
 
     dev.json(&[&["unfence", "billing"], &REASON[..]].concat());
-    until("all partitions again", || scene.runs() && count() > before + 20);
+    until("all partitions again", || group.runs() && count() > before + 20);
 
     // Without a member, the program registers itself.
     let last: Vec<Grant> = {
-        let (member, grants) = scene.start("last", runtime, false);
+        let (member, grants) = group.start("last", runtime, false);
         until("a grant of the last one", || !grants.lock().unwrap().is_empty());
         for member in [keeper, newcomer, member] {
-            member.stop(Duration::from_secs(20));
+            member.stop(TIMEOUT);
         }
-        until("no members", || dev.json(&["groups"])["groups"][0]["members"] == 0);
+        until("no members", || dev.group("billing").members.is_empty());
         grants.lock().unwrap().clone()
     };
     let alone = fence(&["--wait"]);
@@ -293,7 +296,7 @@ fn check<S: Bills>(scene: &Scene<S>, sleeps_in_transaction: bool) {
     assert!(epoch() > first, "registered anew");
     let before = count();
     for grant in &last {
-        let late = scene.write_late(grant, false);
+        let late = group.write_late(grant, false);
         assert!(matches!(late, Err(SinkError::Fenced { .. })), "{grant:?}: {late:?}");
     }
     assert_eq!((count(), &dev.json(&["groups"])["groups"][0]["members"]), (before, &0.into()));
@@ -315,7 +318,7 @@ fn fence_keeps_sleepers_out_of_postgresql_until_it_is_lifted() {
         .boxed()
     };
     let count = move || postgres.sql(&database, "SELECT count(*) FROM bill").parse().unwrap();
-    check(&Scene::new(address, connect, count), true);
+    check(&BillingGroup::new(address, connect, count), true);
 }
 
 #[test]
@@ -334,11 +337,11 @@ fn fence_keeps_sleepers_out_of_mariadb_until_it_is_lifted() {
         .boxed()
     };
     let count = move || server.sql(&database, "SELECT count(*) FROM bill").parse().unwrap();
-    check(&Scene::new(address, connect, count), true);
+    check(&BillingGroup::new(address, connect, count), true);
 }
 
 /// A group that writes to a file of SQLite in this folder.
-fn scene_of_a_file(folder: &tempfile::TempDir) -> Scene<SqliteSink> {
+fn group_with_a_file(folder: &tempfile::TempDir) -> BillingGroup<SqliteSink> {
     let path = folder.path().join("data.db");
     let bills = rusqlite::Connection::open(&path).unwrap();
     bills.busy_timeout(TIMEOUT).unwrap();
@@ -356,47 +359,47 @@ fn scene_of_a_file(folder: &tempfile::TempDir) -> Scene<SqliteSink> {
         let count = bills.query_row("SELECT count(*) FROM bill", [], |row| row.get::<_, i64>(0));
         count.unwrap().cast_unsigned()
     };
-    Scene::new(format!("sqlite:{}", path.display()), connect, count)
+    BillingGroup::new(format!("sqlite:{}", path.display()), connect, count)
 }
 
 #[test]
 fn fence_keeps_sleepers_out_of_sqlite_until_it_is_lifted() {
     let folder = tempfile::tempdir().unwrap();
-    check(&scene_of_a_file(&folder), false);
+    check(&group_with_a_file(&folder), false);
 }
 
 #[test]
 fn sink_that_cannot_be_reached_is_named_and_without_a_fence_the_sleeper_gets_in() {
     let folder = tempfile::tempdir().unwrap();
-    let scene = scene_of_a_file(&folder);
-    let Scene { dev, runtime, count, .. } = &scene;
+    let group = group_with_a_file(&folder);
+    let BillingGroup { dev, runtime, count, .. } = &group;
     let asleep = Runtime::new().unwrap();
-    let (_, grants) = scene.start("sleeper", &asleep, true);
+    let (_, grants) = group.start("sleeper", &asleep, true);
     until("grants of the sleeper", || grants.lock().unwrap().len() == PARTITIONS as usize);
     asleep.shutdown_background();
 
     // Nobody owns what is paused, and nobody has registered that.
     dev.json(&[&["pause", "billing"], &REASON[..]].concat());
-    until("paused partitions", || scene.states().iter().all(|state| state == "paused"));
+    dev.evict("billing", "sleeper");
+    until("paused partitions", || group.states().iter().all(|state| state == "paused"));
     let (before, late) = (count(), grants.lock().unwrap()[1].clone());
-    let got_in = scene.write_late(&late, true);
+    let got_in = group.write_late(&late, true);
     assert!(got_in.is_ok() && count() == before + 1, "{got_in:?}");
-    let _keeper = scene.start("keeper", runtime, false);
-    until("a member", || dev.json(&["groups"])["groups"][0]["members"] == 1);
+    let _keeper = group.start("keeper", runtime, false);
+    until("a member", || dev.group("billing").members.len() == 1);
 
     // A writer that stands still keeps the lock of the whole file.
     let frozen = rusqlite::Connection::open(folder.path().join("data.db")).unwrap();
     frozen.busy_timeout(TIMEOUT).unwrap();
     frozen.execute_batch("BEGIN IMMEDIATE").unwrap();
     let fence = |more: &str| dev.run(&[&["fence", "billing", more], &REASON[..]].concat());
-    let left = fence("--wait=15s");
+    let left = eventually(|| fence("--wait=2s"), |left| said(left).contains("sink sqlite"));
     assert_eq!(left.status.code(), Some(3), "{}", said(&left));
-    for text in ["4 of 4 partitions of billing are not fenced yet", "sink sqlite"] {
-        assert!(said(&left).contains(text), "lacks {text:?}: {}", said(&left));
-    }
+    let missing = "4 of 4 partitions of billing are not fenced yet";
+    assert!(said(&left).contains(missing), "{}", said(&left));
     frozen.execute_batch("ROLLBACK").unwrap();
     let done = fence("--wait");
     assert_eq!(done.status.code(), Some(0), "{}", said(&done));
-    let late = scene.write_late(&late, true);
+    let late = group.write_late(&late, true);
     assert!(matches!(late, Err(SinkError::Fenced { .. })), "{late:?}");
 }

@@ -10,11 +10,11 @@ use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::{Kafka, Postgres, free_port, require, unique_name};
 use tenure_harness::wait::{TIMEOUT, happens};
 use tenure_kafka::{KafkaMirror, KafkaSettings, KafkaSource, MIRROR_METADATA};
-use tenure_model::{GroupId, LeaseSettings, TopicName};
+use tenure_model::{GroupId, TopicName};
 use tenure_sdk::Consumer;
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 
-use super::{Dev, read_on, said};
+use super::{Dev, LEASE, read_on, said};
 
 /// A client of a consumer group that joins nothing unless it is told to.
 fn client(kafka: &Kafka, group: &str) -> BaseConsumer {
@@ -319,7 +319,7 @@ fn committed_offsets_are_copied_to_kafka_with_their_epoch() {
         Arc::new(KafkaSource::new(settings).unwrap()),
         vec![dev.address.clone()],
     )
-    .lease(LeaseSettings::for_ttl(10_000))
+    .lease(LEASE)
     .mirror(Arc::new(mirror))
     .build()
     .unwrap();

@@ -8,11 +8,11 @@ use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::servers::{Kafka, require};
 use tenure_harness::wait::{TIMEOUT, until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
-use tenure_model::{GroupId, LeaseSettings, TopicName};
+use tenure_model::{GroupId, TopicName};
 use tenure_sdk::Consumer;
 use tokio::runtime::Runtime;
 
-use super::{Dev, read_on, said};
+use super::{Dev, LEASE, read_on, said};
 
 #[test]
 fn lag_without_members_is_told_and_grows_old_instead_of_vanishing() {
@@ -27,7 +27,7 @@ fn lag_without_members_is_told_and_grows_old_instead_of_vanishing() {
         Arc::new(KafkaSource::new(settings).unwrap()),
         vec![dev.address.clone()],
     );
-    let consumer = consumer.lease(LeaseSettings::for_ttl(10_000)).build().unwrap();
+    let consumer = consumer.lease(LEASE).build().unwrap();
     let stopper = consumer.stopper();
     let run = runtime.spawn(consumer.run(read_on));
     let committed = || {

@@ -10,8 +10,12 @@ use tenure_harness::wait::{TIMEOUT, assert_elapsed, eventually};
 use super::{Dev, said};
 
 fn lock(dev: &Dev, options: &[&str], command: &[&str]) -> Command {
+    lock_with_ttl(dev, "10m", options, command)
+}
+
+fn lock_with_ttl(dev: &Dev, ttl: &str, options: &[&str], command: &[&str]) -> Command {
     let mut lock = Command::new(tenure_bin());
-    lock.args(["lock", "nightly", "--coordinators", &dev.address])
+    lock.args(["lock", "nightly", "--ttl-ms", ttl, "--coordinators", &dev.address])
         .args(options)
         .arg("--")
         .args(command)
@@ -49,8 +53,7 @@ fn second_command_waits_for_the_first_and_gives_up_in_time() {
     assert_eq!(late.status.code(), Some(75), "{}", said(&late));
     assert!(late.stdout.is_empty(), "it must not have begun: {}", said(&late));
     let second = Process::spawn("second", &mut lock(&dev, &[], &["echo", "second"]));
-    let members = || dev.json(&["groups"])["groups"][0]["members"].as_u64();
-    eventually(members, |count| *count >= Some(2));
+    eventually(|| dev.group("locks").members, |members| members.len() >= 2);
     std::thread::sleep(Duration::from_millis(600));
     assert!(!second.lines().iter().any(|line| line == "second"));
     std::fs::write(&end, "").unwrap();
@@ -70,24 +73,6 @@ fn lock_without_a_coordinator_is_not_said_to_be_anothers() {
 }
 
 #[test]
-fn command_is_stopped_before_the_lock_of_a_coordinator_that_is_gone_may_be_anothers() {
-    let dev = Dev::start();
-    // It does not mind SIGTERM, and so does the child that it leaves behind.
-    let script =
-        "trap '' TERM; (while :; do sleep 0.05; done) & echo begun; while :; do sleep 0.05; done";
-    let mut run =
-        Process::spawn("stubborn", &mut lock(&dev, &["--ttl-ms", "1500"], &["sh", "-c", script]));
-    run.wait_for_line(|line| line == "begun", TIMEOUT).unwrap();
-    let paused = Instant::now();
-    dev.node.pause();
-    run.wait_for_line(|line| line.contains("the command was stopped"), TIMEOUT).unwrap();
-    // The lease: the ttl, counted from the last heartbeat that was answered, less the drift.
-    assert_elapsed("stopping the command", paused.elapsed(), Duration::from_millis(1500));
-    dev.node.resume();
-    assert_eq!(run.wait(TIMEOUT).and_then(|status| status.code()), Some(79), "{}", run.tail());
-}
-
-#[test]
 fn signal_to_the_lock_reaches_the_command() {
     let dev = Dev::start();
     let script = "trap 'echo told; exit 3' TERM; echo begun; while :; do sleep 0.05; done";
@@ -96,4 +81,27 @@ fn signal_to_the_lock_reaches_the_command() {
     run.terminate();
     run.wait_for_line(|line| line == "told", TIMEOUT).unwrap();
     assert_eq!(run.wait(TIMEOUT).and_then(|status| status.code()), Some(3));
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn command_is_stopped_before_the_lock_of_a_coordinator_that_is_gone_may_be_anothers() {
+        let dev = Dev::start();
+        // It does not mind SIGTERM, and so does the child that it leaves behind.
+        let script = "trap '' TERM; (while :; do sleep 0.05; done) & echo begun; while :; do sleep 0.05; done";
+        let mut run = Process::spawn(
+            "stubborn",
+            &mut lock_with_ttl(&dev, "1500", &[], &["sh", "-c", script]),
+        );
+        run.wait_for_line(|line| line == "begun", TIMEOUT).unwrap();
+        let paused = Instant::now();
+        dev.node.pause();
+        run.wait_for_line(|line| line.contains("the command was stopped"), TIMEOUT).unwrap();
+        // The lease: the ttl, counted from the last heartbeat that was answered, less the drift.
+        assert_elapsed("stopping the command", paused.elapsed(), Duration::from_millis(1500));
+        dev.node.resume();
+        assert_eq!(run.wait(TIMEOUT).and_then(|status| status.code()), Some(79), "{}", run.tail());
+    }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use serde_json::Value;
 use tenure_harness::wait::{TIMEOUT, until};
 use tenure_model::limits::METADATA_BYTES_MAX;
-use tenure_model::{GroupId, LeaseSettings, TopicName};
+use tenure_model::{GroupId, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Owned};
 
-use super::{Dev, said};
+use super::{Dev, LEASE, said};
 
 /// What the owner of each partition puts beside its offset, by the partition's index.
 fn metadata(index: u32) -> Vec<u8> {
@@ -45,7 +45,7 @@ fn metadata_is_shown_with_the_offset_and_cannot_play_tricks_on_a_terminal() {
         Arc::new(source.reader()),
         vec![dev.address.clone()],
     )
-    .lease(LeaseSettings::for_ttl(10_000))
+    .lease(LEASE)
     .build()
     .unwrap();
     let stopper = consumer.stopper();

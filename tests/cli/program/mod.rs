@@ -6,10 +6,13 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use serde_json::Value;
+use tenure_harness::cluster::{self, LONG_LEASE, block_on};
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::wait::{TIMEOUT, until};
 use tenure_model::{GroupId, LeaseSettings, MemberId, TopicName};
+use tenure_proto::v1;
 use tenure_sdk::offsets::CoordinatorOffsets;
+use tenure_sdk::session::CoordinatorClient;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::testing::MemorySource;
 use tenure_sdk::{Consumer, Limits, Owned, Stopper};
@@ -41,9 +44,13 @@ mod unclean_election;
 mod version;
 mod why;
 
+const LEASE: LeaseSettings = LeaseSettings { heartbeat_interval_ms: 900, ..LONG_LEASE };
+
+/// `tenure serve --dev`.
 struct Dev {
     node: Process,
     address: String,
+    client: CoordinatorClient,
 }
 
 impl Dev {
@@ -70,7 +77,16 @@ impl Dev {
         let line =
             node.wait_for_line(|line| line.contains("serving clients at "), TIMEOUT).unwrap();
         let address = line.rsplit(' ').next().unwrap().to_owned();
-        Self { node, address }
+        let client = CoordinatorClient::new(vec![address.clone()]);
+        Self { node, address, client }
+    }
+
+    fn group(&self, name: &str) -> v1::DescribeGroupResponse {
+        block_on(cluster::group(&self.client, name))
+    }
+
+    fn evict(&self, group: &str, member: &str) {
+        block_on(cluster::evict(&self.client, group, |info| info.member == member));
     }
 
     fn run(&self, arguments: &[&str]) -> Output {
@@ -112,17 +128,7 @@ fn member(
     name: &str,
     source: &MemorySource,
 ) -> Stopper {
-    leased_member(runtime, dev, name, source, 10_000)
-}
-
-fn leased_member(
-    runtime: &tokio::runtime::Runtime,
-    dev: &Dev,
-    name: &str,
-    source: &MemorySource,
-    ttl_ms: u64,
-) -> Stopper {
-    group_member(runtime, dev, ("billing", "orders"), name, source, ttl_ms)
+    group_member(runtime, dev, ("billing", "orders"), name, source)
 }
 
 fn group_member(
@@ -131,7 +137,6 @@ fn group_member(
     (group, topic): (&str, &str),
     name: &str,
     source: &MemorySource,
-    ttl_ms: u64,
 ) -> Stopper {
     let consumer = Consumer::builder(
         GroupId::new(group).unwrap(),
@@ -140,7 +145,7 @@ fn group_member(
         vec![dev.address.clone()],
     )
     .member(MemberId::new(name).unwrap())
-    .lease(LeaseSettings { heartbeat_interval_ms: 900, ..LeaseSettings::for_ttl(ttl_ms) })
+    .lease(LEASE)
     .build()
     .unwrap();
     let stopper = consumer.stopper();
@@ -148,17 +153,16 @@ fn group_member(
     stopper
 }
 
-fn owner(dev: &Dev, index: u64) -> String {
-    let partitions = dev.json(&["partitions", "billing"]);
-    let found = partitions["partitions"].as_array().unwrap().iter().find(|p| p["index"] == index);
-    found.unwrap()["member"].as_str().unwrap().to_owned()
+fn owner(dev: &Dev, index: u32) -> String {
+    let is_wanted =
+        |info: &v1::PartitionInfo| info.partition.as_ref().is_some_and(|it| it.index == index);
+    dev.group("billing").partitions.into_iter().find(is_wanted).unwrap().member
 }
 
 /// How many partitions a member has.
 fn owned(dev: &Dev, name: &str) -> u64 {
-    let members = dev.json(&["members", "billing"]);
-    let found = members["members"].as_array().unwrap().iter().find(|m| m["member"] == name);
-    found.map_or(0, |member| member["owned"].as_u64().unwrap())
+    let found = dev.group("billing").members.into_iter().find(|member| member.member == name);
+    found.map_or(0, |member| member.owned.into())
 }
 
 #[test]
@@ -177,10 +181,9 @@ fn groups_are_looked_at_and_operated_from_the_command_line() {
     let _ann = member(&runtime, &dev, "ann", &source);
     let bob = member(&runtime, &dev, "bob", &source);
     let owned = |name: &str| owned(&dev, name);
-    until("shares of two", || {
-        let groups = dev.json(&["groups"]);
-        groups["groups"][0]["members"] == 2 && owned("ann") == 2 && owned("bob") == 2
-    });
+    until("shares of two", || owned("ann") == 2 && owned("bob") == 2);
+    assert_eq!(dev.json(&["groups"])["groups"][0]["members"], 2);
+    assert_eq!(dev.json(&["members", "billing"])["members"][0]["owned"], 2);
     until("committed offsets", || {
         let described = dev.json(&["describe", "billing"]);
         described["partitions"].as_array().unwrap().iter().all(|p| p["committed"] == 1)

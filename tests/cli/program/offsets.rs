@@ -9,7 +9,7 @@ use tenure_harness::feed::{Feed, Rate};
 use tenure_harness::servers::{Kafka, Postgres, require, unique_name};
 use tenure_harness::wait::{TIMEOUT, until};
 use tenure_kafka::{KafkaSettings, KafkaSource};
-use tenure_model::{GroupId, LeaseSettings, TopicName};
+use tenure_model::{GroupId, TopicName};
 use tenure_sdk::consumer::{Backoff, ErrorPolicy, Stopped, Then};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
@@ -18,7 +18,7 @@ use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::{Dev, said};
+use super::{Dev, LEASE, said};
 
 const GROUP: &str = "billing";
 
@@ -34,7 +34,7 @@ fn builder(dev: &Dev, kafka: &Kafka, topic: &str) -> ConsumerBuilder<Coordinator
         Arc::new(KafkaSource::new(KafkaSettings::new(kafka.bootstrap())).unwrap()),
         vec![dev.address.clone()],
     )
-    .lease(LeaseSettings { heartbeat_interval_ms: 900, ..LeaseSettings::for_ttl(20_000) })
+    .lease(LEASE)
 }
 
 pub(super) struct Member {

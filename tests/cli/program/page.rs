@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use tenure_model::TopicName;
 use tenure_sdk::testing::MemorySource;
 
-use super::{Dev, leased_member, owner};
+use super::{Dev, member, owned, owner};
 use tenure_harness::wait::{TIMEOUT, until};
 use ui::Ui;
 
@@ -19,14 +19,11 @@ mod problems;
 mod timeline;
 mod ui;
 
-/// Nobody is to lose a lease here, however busy the machine is beside a browser.
-const TTL_MS: u64 = 20_000;
-
 const TAB: (&str, u32) = ("Tab", 9);
 const ENTER: (&str, u32) = ("Enter", 13);
 
 /// A node with a group, and its page.
-struct Rig {
+struct OpenPage {
     browser: Ui,
     dev: Dev,
     source: MemorySource,
@@ -34,7 +31,7 @@ struct Rig {
 }
 
 /// Each of the members owns `share` partitions.
-fn rig(members: &[&str], share: usize) -> Option<Rig> {
+fn open_page(members: &[&str], share: usize) -> Option<OpenPage> {
     let browser = Ui::start()?;
     let count = members.len() * share;
     let dev = Dev::start_patient();
@@ -42,20 +39,15 @@ fn rig(members: &[&str], share: usize) -> Option<Rig> {
     let source = MemorySource::new();
     source.create_topic(&TopicName::new("orders").unwrap(), u32::try_from(count).unwrap());
     for name in members {
-        drop(leased_member(&runtime, &dev, name, &source, TTL_MS));
+        drop(member(&runtime, &dev, name, &source));
     }
-    until("group", || dev.json(&["groups"])["groups"][0]["members"] == members.len());
-    until("shares", || {
-        dev.json(&["members", "billing"])["members"]
-            .as_array()
-            .is_some_and(|all| all.iter().all(|member| member["owned"] == share))
-    });
+    until("shares", || members.iter().all(|name| owned(&dev, name) == share as u64));
     browser.open(&format!("http://{}/#billing", dev.address));
     browser.has(count, "#partitions [data-level=ok]");
-    Some(Rig { browser, dev, source, runtime })
+    Some(OpenPage { browser, dev, source, runtime })
 }
 
-impl Rig {
+impl OpenPage {
     fn press(&self, (key, number): (&str, u32)) {
         self.browser.press(key, number);
     }
@@ -74,12 +66,12 @@ impl Rig {
 
 #[test]
 fn page_shows_a_change_at_once_with_its_cause_and_asks_no_other_host() {
-    let Some(rig) = rig(&["ann", "bob"], 2) else { return };
-    let Rig { browser, dev, source, runtime } = &rig;
+    let Some(opened) = open_page(&["ann", "bob"], 2) else { return };
+    let OpenPage { browser, dev, source, runtime } = &opened;
     browser.shows("#title [data-level=ok]", "Healthy");
 
     browser.stop_polling();
-    drop(leased_member(runtime, dev, "eve", source, TTL_MS));
+    drop(member(runtime, dev, "eve", source));
     until("member", || dev.json(&["groups"])["groups"][0]["members"] == 3);
     browser.shows("#members", "eve");
 
@@ -115,20 +107,20 @@ fn page_shows_a_change_at_once_with_its_cause_and_asks_no_other_host() {
 #[test]
 #[ignore = "full tier"]
 fn page_is_used_by_keyboard_alone() {
-    let Some(rig) = rig(&["ann", "bob"], 2) else { return };
-    let Rig { browser, dev, .. } = &rig;
-    rig.tab_to(".timeline button:nth-of-type(2)");
-    rig.press(ENTER);
+    let Some(opened) = open_page(&["ann", "bob"], 2) else { return };
+    let OpenPage { browser, dev, .. } = &opened;
+    opened.tab_to(".timeline button:nth-of-type(2)");
+    opened.press(ENTER);
     browser.shows("#details[open] h2", "orders/1");
     browser.shows("#details", "Current owner");
 
     let to = if owner(dev, 1) == "ann" { "bob" } else { "ann" };
-    rig.tab_to("#details .stack > .tools button");
-    rig.press(ENTER);
+    opened.tab_to("#details .stack > .tools button");
+    opened.press(ENTER);
     browser.shows(".preview", "1 partition");
-    rig.tab_to("[name=reason]");
+    opened.tab_to("[name=reason]");
     browser.write("by keyboard");
-    rig.press(ENTER);
+    opened.press(ENTER);
     until("moved partition", || owner(dev, 1) == to);
     let history = dev.json(&["history", "billing", "orders/1"]).to_string();
     assert!(history.contains("by keyboard"), "{history}");
@@ -136,8 +128,8 @@ fn page_is_used_by_keyboard_alone() {
 
 #[test]
 fn another_site_can_link_to_the_page_but_cannot_call_a_node() {
-    let Some(rig) = rig(&["ann", "bob"], 2) else { return };
-    let Rig { browser, dev, .. } = &rig;
+    let Some(opened) = open_page(&["ann", "bob"], 2) else { return };
+    let OpenPage { browser, dev, .. } = &opened;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let other = listener.local_addr().unwrap();
     std::thread::spawn(move || {
@@ -176,10 +168,10 @@ fn another_site_can_link_to_the_page_but_cannot_call_a_node() {
 #[ignore = "full tier"]
 fn page_fits_light_dark_and_narrow_screens() {
     let members = ["ann", "bob", "eve-with-a-name-as-long-as-those-that-orchestrators-give-7f9c"];
-    let Some(rig) = rig(&members, 4) else { return };
-    rig.browser.check_layouts("group");
+    let Some(opened) = open_page(&members, 4) else { return };
+    opened.browser.check_layouts("group");
 
-    rig.browser.click("#partitions", "orders/0");
-    rig.browser.shows("#details", "Current owner");
-    rig.browser.check_layouts("details");
+    opened.browser.click("#partitions", "orders/0");
+    opened.browser.shows("#details", "Current owner");
+    opened.browser.check_layouts("details");
 }

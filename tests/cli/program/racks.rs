@@ -23,6 +23,7 @@ fn partitions_go_to_members_in_the_racks_of_their_replicas_and_why_says_so() {
             vec![dev.address.clone()],
         )
         .member(MemberId::new(name).unwrap())
+        .lease(LEASE)
         .label(LabelName::new("rack").unwrap(), rack)
         .build()
         .unwrap();

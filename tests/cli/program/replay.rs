@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 use tenure_harness::servers::{Postgres, require};
 use tenure_harness::wait::until;
-use tenure_model::{GroupId, LeaseSettings, MemberId, TopicName};
+use tenure_model::{GroupId, MemberId, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::testing::MemorySource;
@@ -15,7 +15,7 @@ use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tokio::runtime::Runtime;
 
 use super::offsets::{Member, bill, resets};
-use super::{Dev, said};
+use super::{Dev, LEASE, said};
 
 const GROUP: &str = "billing";
 
@@ -50,7 +50,7 @@ fn has_the_records_of_a_bad_release_handled_again<S, F, R>(
         )
         .member(MemberId::new(&format!("v{version}")).unwrap())
         .label("version".parse().unwrap(), version)
-        .lease(LeaseSettings { heartbeat_interval_ms: 900, ..LeaseSettings::for_ttl(20_000) });
+        .lease(LEASE);
         Member::start(runtime, home(consumer), handler.clone())
     };
     let append = |records: Range<u64>| {

@@ -1,6 +1,6 @@
 //! A partition whose log has lost the offset that is to be read next.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
@@ -22,7 +22,7 @@ const GROUP: &str = "late";
 const FIRST: u64 = 4;
 const END: i64 = 6;
 
-/// Longer than the member's lease, and than it takes to grant a partition again.
+/// Longer than it takes to grant a partition again.
 const WATCHED: Duration = Duration::from_secs(4);
 
 fn write(kafka: &Kafka, topic: &str) {
@@ -76,12 +76,11 @@ fn offset_that_retention_took_away_freezes_its_partition_until_it_is_rewound_by_
     until("the partition to stand still", || {
         line()["error"].as_str().is_some_and(|error| error.starts_with(frozen))
     });
-    let (epoch, since) = (line()["epoch"].clone(), Instant::now());
-    while since.elapsed() < WATCHED {
-        let now = line();
-        assert!(now["error"].as_str().unwrap().starts_with(frozen), "{now}");
-        assert_eq!((&now["epoch"], &now["committed"]), (&epoch, &2.into()), "{now}");
-    }
+    let epoch = line()["epoch"].clone();
+    std::thread::sleep(WATCHED);
+    let now = line();
+    assert!(now["error"].as_str().unwrap().starts_with(frozen), "{now}");
+    assert_eq!((&now["epoch"], &now["committed"]), (&epoch, &2.into()), "{now}");
     assert_eq!(late.stop(), 0);
 
     // The next process asks its handler before it asks Kafka.

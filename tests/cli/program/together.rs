@@ -20,6 +20,7 @@ fn partitions_of_one_index_have_one_owner_and_move_together() {
             vec![dev.address.clone()],
         )
         .member(MemberId::new(name).unwrap())
+        .lease(LEASE)
         .topics_interval(Duration::from_millis(200))
         .co_partitioned(topics.clone())
         .build()

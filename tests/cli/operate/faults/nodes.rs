@@ -8,18 +8,18 @@ use tenure_harness::cluster::Cluster;
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::wait::TIMEOUT;
 
+use crate::operate::group::OperatedGroup;
 use crate::operate::page::says;
-use crate::operate::scene::Scene;
 
 /// A group with one member on a node of its own, which is then changed.
-fn on_own_node(fault: &'static str, change: impl FnOnce(&mut Cluster)) -> Scene {
-    let scene = Scene::on(Arc::new(Cluster::start(1)), fault, 1);
-    scene.member("ann");
-    scene.until_runs("ann", 1);
-    let Scene { fault, node, source, runtime } = scene;
+fn on_own_node(fault: &'static str, change: impl FnOnce(&mut Cluster)) -> OperatedGroup {
+    let operated = OperatedGroup::on(Arc::new(Cluster::start_patient(1)), fault, 1);
+    operated.member("ann");
+    operated.until_runs("ann", 1);
+    let OperatedGroup { fault, node, source, runtime } = operated;
     let mut node = Arc::into_inner(node).unwrap();
     change(&mut node);
-    Scene { fault, node: Arc::new(node), source, runtime }
+    OperatedGroup { fault, node: Arc::new(node), source, runtime }
 }
 
 #[test]
@@ -42,19 +42,19 @@ fn majority_lost() {
 
 #[test]
 fn group_unknown() {
-    Scene::new("group-unknown", 1).says(&[]);
+    OperatedGroup::new("group-unknown", 1).says(&[]);
 }
 
 #[test]
 fn disk_full() {
-    let scene = on_own_node("disk-full", |node| {
+    let operated = on_own_node("disk-full", |node| {
         let disk = rustix::fs::statvfs(node.folder()).unwrap();
         let free_mib = disk.f_bavail * disk.f_frsize / 1024 / 1024;
         node.set_settings(&format!("[limits]\ndisk_reserve_mib = {}", free_mib * 2));
         node.kill(1);
         node.run(1);
     });
-    scene.says(&[]);
+    operated.says(&[]);
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn cluster_restored() {
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("backup");
     let file = file.to_str().unwrap();
-    let scene = on_own_node("cluster-restored", |node| {
+    let operated = on_own_node("cluster-restored", |node| {
         let run = |node: &Cluster, arguments: &[&str]| {
             let output = node.tenure(&[&["cluster"], arguments].concat());
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -73,7 +73,7 @@ fn cluster_restored() {
         run(node, &["restore", file, "--config", node.file(1).to_str().unwrap()]);
         node.run(1);
     });
-    scene.says(&["orders/0"]);
+    operated.says(&["orders/0"]);
 }
 
 /// Of the operator himself; a member is refused in the same way, and its log says so.

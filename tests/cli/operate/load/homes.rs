@@ -22,7 +22,7 @@ use tenure_sink_postgres::{PostgresSettings, PostgresSink};
 use tokio::runtime::Runtime;
 
 use super::records::Record;
-use crate::operate::scene::lease;
+use crate::operate::group::LEASE;
 
 const LIMITS: Limits = Limits { records: 50, bytes: usize::MAX, wait: Duration::from_millis(20) };
 
@@ -75,7 +75,7 @@ impl Service<'_> {
         Consumer::builder(group.parse().unwrap(), topics, Arc::new(source), self.nodes.clone())
             .member(member.parse().unwrap())
             // Longer than any wait: an owner whose lease runs out repeats what it had not committed.
-            .lease(lease(120_000))
+            .lease(LEASE)
             .on_error(policy)
     }
 

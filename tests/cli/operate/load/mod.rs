@@ -24,7 +24,7 @@ use tokio::runtime::Runtime;
 use self::homes::{AT_COORDINATOR, Group, IS_MENDED, Service};
 use self::records::{Moved, wrong};
 use crate::operate::commands::all_commands;
-use crate::operate::scene::Scene;
+use crate::operate::group::OperatedGroup;
 
 const PARTITIONS: u16 = 3;
 const RATE: Rate = Rate { pause: Duration::from_millis(100), records: 3 };
@@ -314,11 +314,11 @@ fn every_command_is_applied_once_under_load_although_the_raft_leader_dies_and_no
 /// The control of the test above.
 #[test]
 fn request_repeated_under_another_name_is_applied_twice_and_found() {
-    let scene = Scene::new("repeated", 1);
-    scene.member("ann");
-    scene.until_runs("ann", 1);
-    let nodes = scene.node.addresses().join(",");
-    let request = Request::new(0, ("rebalance", ""), scene.fault, "");
+    let operated = OperatedGroup::new("repeated", 1);
+    operated.member("ann");
+    operated.until_runs("ann", 1);
+    let nodes = operated.node.addresses().join(",");
+    let request = Request::new(0, ("rebalance", ""), operated.fault, "");
     for (id, times) in [("one", 1), ("one", 1), ("another", 2)] {
         request.send_as(id, &nodes);
         assert_eq!(times_applied(&nodes, std::slice::from_ref(&request.id)), [times], "after {id}");

@@ -14,7 +14,7 @@ use tenure_sdk::Consumer;
 use tenure_sdk::testing::MemorySource;
 
 use super::super::monitoring::value_in;
-use super::super::{read_on, said};
+use super::super::{LEASE, read_on, said};
 use super::ui::Ui;
 
 /// Name, role and groups. The name is also the token.
@@ -115,6 +115,7 @@ async fn start_node_and_member(directory: &Path) -> Node {
         Arc::new(source),
         vec![node.client_address().to_string()],
     )
+    .lease(LEASE)
     .credentials(Credentials::new(directory.join("authority.pem")).token(directory.join("token")));
     tokio::spawn(member.build().unwrap().run(read_on));
     node

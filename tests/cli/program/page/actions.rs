@@ -4,25 +4,25 @@ use tenure_harness::wait::until;
 
 use super::super::monitoring::metric;
 use super::super::{owned, owner};
-use super::{Rig, rig};
+use super::{OpenPage, open_page};
 
 #[test]
 #[ignore = "full tier"]
 fn each_action_and_its_undo_change_the_group() {
-    let Some(rig) = rig(&["ann", "bob"], 2) else { return };
-    pause_and_resume(&rig);
-    reset_and_undo(&rig);
-    move_and_unpin(&rig);
-    restrict_members(&rig);
-    undo_intents_of_the_cli(&rig);
+    let Some(opened) = open_page(&["ann", "bob"], 2) else { return };
+    pause_and_resume(&opened);
+    reset_and_undo(&opened);
+    move_and_unpin(&opened);
+    restrict_members(&opened);
+    undo_intents_of_the_cli(&opened);
 
     for name in ["expired_leases", "fenced_sink_writes"] {
         let series = format!("tenure_group_{name}_total{{group=\"billing\"}}");
-        assert_eq!(metric(&rig.dev.address, &series), Some(0.0), "{series}");
+        assert_eq!(metric(&opened.dev.address, &series), Some(0.0), "{series}");
     }
 }
 
-fn pause_and_resume(Rig { browser, dev, .. }: &Rig) {
+fn pause_and_resume(OpenPage { browser, dev, .. }: &OpenPage) {
     let owned_count = || owned(dev, "ann") + owned(dev, "bob");
     browser.click("#title", "Pause…");
     browser.shows(".preview", "Affects 4 partitions");
@@ -47,7 +47,7 @@ fn pause_and_resume(Rig { browser, dev, .. }: &Rig) {
     browser.click("#details", "Close");
 }
 
-fn reset_and_undo(Rig { browser, dev, source, .. }: &Rig) {
+fn reset_and_undo(OpenPage { browser, dev, source, .. }: &OpenPage) {
     for _ in 0..10 {
         source.append(&"orders".parse().unwrap(), 0, "x").unwrap();
     }
@@ -89,7 +89,7 @@ fn reset_and_undo(Rig { browser, dev, source, .. }: &Rig) {
     }
 }
 
-fn move_and_unpin(Rig { browser, dev, .. }: &Rig) {
+fn move_and_unpin(OpenPage { browser, dev, .. }: &OpenPage) {
     for index in 0..4 {
         browser.click("#partitions", &format!("orders/{index}"));
         browser.shows("#details .badge", "Running");
@@ -111,7 +111,7 @@ fn move_and_unpin(Rig { browser, dev, .. }: &Rig) {
     until("balanced group", || owned(dev, "bob") == 2);
 }
 
-fn restrict_members(Rig { browser, dev, .. }: &Rig) {
+fn restrict_members(OpenPage { browser, dev, .. }: &OpenPage) {
     browser.click("#members", "bob");
     browser.act("#details", "Drain");
     until("drained member", || owned(dev, "ann") == 4);
@@ -134,7 +134,7 @@ fn restrict_members(Rig { browser, dev, .. }: &Rig) {
     browser.click("#details", "Close");
 }
 
-fn undo_intents_of_the_cli(Rig { browser, dev, .. }: &Rig) {
+fn undo_intents_of_the_cli(OpenPage { browser, dev, .. }: &OpenPage) {
     let cases = [
         ("freeze billing orders", "Unfreeze"),
         ("cordon billing --label rack=r1", "Uncordon"),

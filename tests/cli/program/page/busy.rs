@@ -12,7 +12,6 @@ use tenure_sdk::testing::MemorySource;
 
 use super::super::names::use_up;
 use super::super::{Dev, group_member};
-use super::TTL_MS;
 use super::ui::Ui;
 
 /// Members and partitions of each group.
@@ -46,7 +45,7 @@ fn page_of_600_partitions_shows_a_change_within_a_second_and_does_not_grow_with_
         source.create_topic(&TopicName::new(topic).unwrap(), partitions);
         for number in 0..members {
             let name = format!("{group}-{number}");
-            drop(group_member(&runtime, &dev, (group, topic), &name, &source, TTL_MS));
+            drop(group_member(&runtime, &dev, (group, topic), &name, &source));
         }
     }
     browser.open(&format!("http://{}/#billing", dev.address));

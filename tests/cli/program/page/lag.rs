@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_harness::wait::until;
-use tenure_model::{LeaseSettings, TopicName};
+use tenure_model::TopicName;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::testing::MemorySource;
@@ -12,19 +12,21 @@ use tenure_sdk::{Consumer, Limits, Owned};
 
 use super::super::monitoring::metric;
 use super::super::{group_member, said};
-use super::{Rig, TTL_MS, rig};
+use super::{OpenPage, open_page};
+use crate::program::LEASE;
 
 const STEP: Duration = Duration::from_millis(250);
 
 #[test]
+#[ignore = "full tier"]
 fn lagging_group_is_first_and_not_green_and_its_member_is_named() {
-    let Some(rig) = rig(&["ann"], 1) else { return };
-    let Rig { browser, dev, source, runtime } = &rig;
+    let Some(opened) = open_page(&["ann"], 1) else { return };
+    let OpenPage { browser, dev, source, runtime } = &opened;
     dev.json(&["cluster", "settings", "--reason", "test", "stalled_after_ms=6000"]);
     let topic: TopicName = "parcels".parse().unwrap();
     source.create_topic(&topic, 3);
     source.create_topic(&"returns".parse().unwrap(), 1);
-    drop(group_member(runtime, dev, ("shipping", "returns"), "idle", source, TTL_MS));
+    drop(group_member(runtime, dev, ("shipping", "returns"), "idle", source));
 
     let slow = Consumer::builder(
         "shipping".parse().unwrap(),
@@ -33,7 +35,7 @@ fn lagging_group_is_first_and_not_green_and_its_member_is_named() {
         vec![dev.address.clone()],
     )
     .member("slow".parse().unwrap())
-    .lease(LeaseSettings { heartbeat_interval_ms: 900, ..LeaseSettings::for_ttl(TTL_MS) });
+    .lease(LEASE);
     runtime.spawn(slow.build().unwrap().run(read_slowly));
     runtime.spawn(produce(source.reader(), topic));
 

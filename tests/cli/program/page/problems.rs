@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_harness::cluster::LONG_LEASE;
 use tenure_harness::servers::wait_until;
 use tenure_harness::wait::{TIMEOUT, until};
 use tenure_model::{LeaseSettings, TopicName};
@@ -12,10 +13,10 @@ use tenure_sdk::{Consumer, HandlerError, Limits, Owned};
 
 use super::super::monitoring::metric;
 use super::super::said;
-use super::{Rig, TTL_MS, rig};
+use super::{OpenPage, open_page};
 
 /// Reads `parcels` and `returns`. It handles 20 records per second and partition, and fails at the value `bad`.
-fn ship(Rig { dev, source, runtime, .. }: &Rig, partition_count: u32) -> TopicName {
+fn ship(OpenPage { dev, source, runtime, .. }: &OpenPage, partition_count: u32) -> TopicName {
     let topics: [TopicName; 2] = ["parcels".parse().unwrap(), "returns".parse().unwrap()];
     source.create_topic(&topics[0], partition_count - 1);
     source.create_topic(&topics[1], 1);
@@ -24,10 +25,7 @@ fn ship(Rig { dev, source, runtime, .. }: &Rig, partition_count: u32) -> TopicNa
     let consumer = Consumer::builder(group, topics.to_vec(), Arc::new(source.reader()), nodes)
         .client("depot-7:4242")
         .acquire_deadline(Duration::from_secs(3_600))
-        .lease(LeaseSettings {
-            heartbeat_interval_ms: 2_000,
-            ..LeaseSettings::for_ttl(3 * TTL_MS)
-        });
+        .lease(LeaseSettings { heartbeat_interval_ms: 2_000, ..LONG_LEASE });
     runtime.spawn(consumer.build().unwrap().run(handle));
     topics[0].clone()
 }
@@ -48,11 +46,11 @@ async fn handle(owned: Owned<CoordinatorOffsets>) -> Result<(), BoxError> {
 #[test]
 #[ignore = "full tier"]
 fn lagging_one_of_1200_partitions_is_on_the_first_screen() {
-    let Some(rig) = rig(&["ann"], 1) else { return };
-    let Rig { browser, dev, source, .. } = &rig;
+    let Some(opened) = open_page(&["ann"], 1) else { return };
+    let OpenPage { browser, dev, source, .. } = &opened;
     let settings = ["stalled_after_ms=9000", "acquire_deadline_ms=3600000"];
     dev.json(&[&["cluster", "settings", "--reason", "test"], &settings[..]].concat());
-    let topic = ship(&rig, 1_200);
+    let topic = ship(&opened, 1_200);
     for _ in 0..90_000 {
         source.append(&topic, 777, "x").unwrap();
     }
@@ -94,10 +92,11 @@ fn lagging_one_of_1200_partitions_is_on_the_first_screen() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn diagnosed_record_is_skipped_from_its_diagnosis() {
-    let Some(rig) = rig(&["ann"], 1) else { return };
-    let Rig { browser, dev, source, .. } = &rig;
-    let topic = ship(&rig, 3);
+    let Some(opened) = open_page(&["ann"], 1) else { return };
+    let OpenPage { browser, dev, source, .. } = &opened;
+    let topic = ship(&opened, 3);
     for value in ["x", "bad", "x"] {
         source.append(&topic, 1, value).unwrap();
     }

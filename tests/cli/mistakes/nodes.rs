@@ -16,12 +16,12 @@ use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_sdk::session::{CallError, CoordinatorClient, Repeat};
 
 /// Three nodes. Ann holds the lock `job` throughout.
-pub(crate) struct Site {
+pub(crate) struct ThreeNodes {
     cluster: Cluster,
     epoch: u64,
 }
 
-impl Deref for Site {
+impl Deref for ThreeNodes {
     type Target = Cluster;
 
     fn deref(&self) -> &Cluster {
@@ -29,13 +29,13 @@ impl Deref for Site {
     }
 }
 
-impl DerefMut for Site {
+impl DerefMut for ThreeNodes {
     fn deref_mut(&mut self) -> &mut Cluster {
         &mut self.cluster
     }
 }
 
-impl Site {
+impl ThreeNodes {
     pub(crate) fn start() -> Self {
         Self::start_with("")
     }
@@ -49,9 +49,9 @@ impl Site {
         until("a cluster ID", || cluster.status().is_ok_and(is_settled));
 
         let epoch = hold(cluster.client(), "job", "ann");
-        let site = Self { cluster, epoch };
-        site.until_replicated();
-        site
+        let nodes = Self { cluster, epoch };
+        nodes.until_replicated();
+        nodes
     }
 
     /// Checks that no running node has stopped, the grant to Ann is kept, no other holder gets it, and writes succeed.
@@ -92,12 +92,18 @@ impl Site {
 
     #[track_caller]
     pub(crate) fn until_healthy(&self) -> String {
+        // The command below reports what is still wrong.
+        happens(|| self.status().is_ok_and(|status| status.problems.is_empty()));
         eventually(&mut self.command("cluster"), 0, "")
     }
 
     /// Waits until `tenure cluster` exits with 4 and reports the problem. Returns its message and next step.
     #[track_caller]
     pub(crate) fn until_problem(&self, kind: &str, node: u64) -> String {
+        happens(|| {
+            self.status().is_ok_and(|status| status.problems.iter().any(|it| it.kind == kind))
+        });
+
         let (mut last, mut found) = (String::new(), None);
         happens(|| {
             let output = self.command("cluster -o json").output().unwrap();

@@ -4,9 +4,10 @@ use std::process::Output;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use serde_json::Value;
-use tenure_harness::cluster::Cluster;
-use tenure_harness::wait::happens;
+use tenure_harness::cluster::{Cluster, LONG_LEASE};
+use tenure_harness::wait::{eventually, happens};
 use tenure_model::{LeaseSettings, MemberId, TopicName};
+use tenure_proto::v1;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::testing::MemorySource;
@@ -15,10 +16,15 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::operate::page;
 
+pub(crate) const LEASE: LeaseSettings =
+    LeaseSettings { heartbeat_interval_ms: 2_000, ..LONG_LEASE };
+
 /// Lengths that show faults soon, and outlast a busy machine.
 const LENGTHS: &str = "
 [cluster_settings]
 clock_drift_max_ms = 100
+acquire_deadline_ms = 600000
+prepare_deadline_ms = 600000
 rebalance_delay_ms = 100
 silence_slack_ms = 200
 stalled_after_ms = 5000
@@ -48,7 +54,7 @@ pub(crate) fn runtime() -> Runtime {
 }
 
 /// One fault in a group of its own.
-pub(crate) struct Scene {
+pub(crate) struct OperatedGroup {
     pub(crate) fault: &'static str,
     pub(crate) node: Arc<Cluster>,
     /// Has the topic `orders`.
@@ -57,13 +63,13 @@ pub(crate) struct Scene {
     pub(crate) runtime: Runtime,
 }
 
-impl Scene {
+impl OperatedGroup {
     pub(crate) fn new(fault: &'static str, partition_count: u32) -> Self {
         Self::on(shared_node(), fault, partition_count)
     }
 
     /// On a node of its own, for a test that affects the whole cluster.
-    pub(crate) fn alone(fault: &'static str, partition_count: u32) -> Self {
+    pub(crate) fn on_own_node(fault: &'static str, partition_count: u32) -> Self {
         Self::on(Arc::new(Cluster::start_with(1, LENGTHS)), fault, partition_count)
     }
 
@@ -84,10 +90,10 @@ impl Scene {
         let (group, addresses) = (self.fault.parse().unwrap(), self.node.addresses().to_vec());
         Consumer::builder(group, vec![orders()], source, addresses)
             .member(MemberId::new(member).unwrap())
-            .lease(lease(20_000))
+            .lease(LEASE)
     }
 
-    /// Starts a member, which ends with the runtime of this scene.
+    /// Starts a member, which ends with the runtime of this group.
     pub(crate) fn run<S, F, R>(&self, consumer: ConsumerBuilder<S>, handler: F) -> Stopper
     where
         S: FencedSink,
@@ -124,25 +130,23 @@ impl Scene {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
+    /// Waits until the description of the group satisfies `holds`.
+    #[track_caller]
+    pub(crate) fn until(&self, holds: impl Fn(&v1::DescribeGroupResponse) -> bool) {
+        eventually(|| self.node.group(self.fault), holds);
+    }
+
     /// Waits until `member` runs as many partitions.
+    #[track_caller]
     pub(crate) fn until_runs(&self, member: &str, count: usize) {
-        let runs = |info: &&Value| info["member"] == member && info["state"] == "held";
-        let mut last = Value::Null;
-        let met = happens(|| {
-            last = self.described();
-            let partitions = last["partitions"].as_array().into_iter().flatten();
-            partitions.filter(runs).count() == count
-        });
-        assert!(met, "{member} does not run {count} partitions: {last:#}");
+        let runs = |info: &&v1::PartitionInfo| info.member == member && is_running(info);
+        self.until(|group| group.partitions.iter().filter(runs).count() == count);
     }
 
     /// Waits until every partition has an owner that runs it.
+    #[track_caller]
     pub(crate) fn until_all_run(&self) {
-        let met = happens(|| {
-            let partitions = self.described()["partitions"].as_array().cloned();
-            partitions.is_some_and(|all| all.iter().all(|info| info["state"] == "held"))
-        });
-        assert!(met, "not all partitions run: {:#}", self.described());
+        self.until(|group| !group.partitions.is_empty() && group.partitions.iter().all(is_running));
     }
 
     /// Waits until `tenure why` says of the group, or of a member or a partition of it, what the page has.
@@ -159,9 +163,8 @@ impl Scene {
     }
 }
 
-pub(crate) fn lease(ttl_ms: u64) -> LeaseSettings {
-    // An answer that takes longer than 1.5 intervals breaks the session, which a busy machine does.
-    LeaseSettings { heartbeat_interval_ms: ttl_ms / 10, ..LeaseSettings::for_ttl(ttl_ms) }
+fn is_running(info: &v1::PartitionInfo) -> bool {
+    info.state() == v1::OwnershipState::Held && info.acquired
 }
 
 /// Commits whatever comes.

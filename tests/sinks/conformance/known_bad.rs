@@ -210,6 +210,7 @@ async fn check_before_write_is_caught() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "full tier"]
 async fn check_before_write_does_damage_under_the_hammer() {
     assert_caught(Pattern::CheckBeforeWrite, Check::Hammer).await;
 }

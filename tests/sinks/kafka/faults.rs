@@ -3,7 +3,8 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::BaseRecord;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
@@ -12,18 +13,20 @@ use tenure_harness::tier;
 use tenure_model::Home;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 
-use crate::kafka::scene::{Scene, acquire, numbers, offset, owner, write, write_surely};
+use crate::kafka::topic::{SinkTopic, acquire, numbers, offset, owner, write, write_surely};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelled_commit_is_in_doubt_and_its_producer_is_never_used_again() {
-    let Some(scene) = Scene::new("in_doubt") else { return };
-    let (mut writer, _) = acquire(&scene.sink(), &owner(1)).await.unwrap();
+    let Some(target) = SinkTopic::new("in_doubt") else { return };
+    let (mut writer, _) = acquire(&target.sink(), &owner(1)).await.unwrap();
     let rounds = tier::Tier::current().repetitions(60) as u64;
     let (mut at, mut landed) = (0, 0);
     for round in 0..rounds {
         let mut tx = writer.begin().await.unwrap();
         let payload = at.to_string();
-        tx.send(BaseRecord::to(&scene.topic).key("").payload(&payload).partition(0)).await.unwrap();
+        tx.send(BaseRecord::to(&target.topic).key("").payload(&payload).partition(0))
+            .await
+            .unwrap();
         // At once, and at moments around the usual length of a commit.
         let patience = Duration::from_micros(round % 10 * 1_500);
         let answer = tokio::time::timeout(patience, tx.commit(offset(at + 1))).await;
@@ -49,7 +52,7 @@ async fn cancelled_commit_is_in_doubt_and_its_producer_is_never_used_again() {
     tell(format_args!(
         "{rounds} commits cut off: {at} are in, {landed} of them were found by looking"
     ));
-    assert_eq!(scene.read().await, numbers(0..at));
+    assert_eq!(target.read().await, numbers(0..at));
 }
 
 const CHILD_BOOTSTRAP: &str = "TENURE_TEST_SINK_KAFKA_BOOTSTRAP";
@@ -66,17 +69,17 @@ async fn child_that_writes_until_it_is_killed() {
     else {
         return;
     };
-    let scene = Scene { bootstrap, topic };
+    let target = SinkTopic { bootstrap, topic };
     let grant = owner(value.parse().unwrap());
     let (mut writer, mut at) = loop {
-        match acquire(&scene.sink(), &grant).await {
+        match acquire(&target.sink(), &grant).await {
             Ok(acquired) => break acquired,
             Err(SinkError::Transient { .. }) => {}
             Err(error) => panic!("{error}"),
         }
     };
     loop {
-        write_surely(&scene, &mut writer, at, at + 3).await;
+        write_surely(&target, &mut writer, at, at + 3).await;
         at += 3;
         // For the process that started this one.
         println!("wrote up to {at}");
@@ -85,14 +88,14 @@ async fn child_that_writes_until_it_is_killed() {
 
 #[test]
 fn killed_owner_leaves_records_and_offset_at_one_point() {
-    let Some(scene) = Scene::new("killed") else { return };
+    let Some(target) = SinkTopic::new("killed") else { return };
     let kills = tier::Tier::current().repetitions(40) as u64;
-    let mut random = rand::rng();
+    let mut random = StdRng::seed_from_u64(tier::seed());
     for value in 1..=kills {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "kafka::faults::child_that_writes_until_it_is_killed", "--nocapture"])
-            .env(CHILD_BOOTSTRAP, &scene.bootstrap)
-            .env(CHILD_TOPIC, &scene.topic)
+            .env(CHILD_BOOTSTRAP, &target.bootstrap)
+            .env(CHILD_TOPIC, &target.topic)
             .env(CHILD_EPOCH, value.to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -113,24 +116,24 @@ fn killed_owner_leaves_records_and_offset_at_one_point() {
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let resumed = runtime.block_on(async {
-        let (writer, resumed) = acquire(&scene.sink(), &owner(kills + 1)).await.unwrap();
+        let (writer, resumed) = acquire(&target.sink(), &owner(kills + 1)).await.unwrap();
         drop(writer);
         resumed
     });
     tell(format_args!("{kills} owners killed, {resumed} records"));
     assert!(resumed > 0, "no owner wrote anything");
-    assert_eq!(scene.committed(), numbers(0..resumed));
+    assert_eq!(target.committed(), numbers(0..resumed));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offset_that_another_program_commits_freezes_the_partition() {
-    let Some(scene) = Scene::new("foreign") else { return };
-    let sink = scene.sink();
+    let Some(target) = SinkTopic::new("foreign") else { return };
+    let sink = target.sink();
     assert_eq!(sink.capabilities().home, Home::KafkaTransaction);
     let (mut writer, _) = acquire(&sink, &owner(1)).await.unwrap();
-    write(&scene, &mut writer, 0, 2).await.unwrap();
+    write(&target, &mut writer, 0, 2).await.unwrap();
     drop(writer);
-    let (foreign, id) = (scene.clone(), sink.transactional_id(&owner(1)));
+    let (foreign, id) = (target.clone(), sink.transactional_id(&owner(1)));
     tokio::task::spawn_blocking(move || {
         let other: BaseConsumer = ClientConfig::new()
             .set("bootstrap.servers", &foreign.bootstrap)

@@ -15,23 +15,23 @@ use tenure_sdk::sink::conformance::{
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
 
-use crate::kafka::scene::Scene;
+use crate::kafka::topic::SinkTopic;
 
 /// Rows are `PARTITION OFFSET EPOCH` in one topic.
 struct Topic {
-    scene: Scene,
+    target: SinkTopic,
     settings: KafkaSinkSettings,
     /// Where rows are sent. Only partition 0 exists.
     partition: AtomicI32,
 }
 
 impl Topic {
-    fn new(scene: Scene, settings: KafkaSinkSettings) -> Self {
-        Self { scene, settings, partition: AtomicI32::new(0) }
+    fn new(target: SinkTopic, settings: KafkaSinkSettings) -> Self {
+        Self { target, settings, partition: AtomicI32::new(0) }
     }
 
     fn record<'a>(&'a self, payload: &'a str) -> BaseRecord<'a, str, str> {
-        BaseRecord::to(&self.scene.topic)
+        BaseRecord::to(&self.target.topic)
             .key("")
             .payload(payload)
             .partition(self.partition.load(Ordering::SeqCst))
@@ -73,7 +73,7 @@ impl Subject for Topic {
 
     async fn read_back(&self, partition: u32) -> Result<Vec<Row>, BoxError> {
         let mut rows = Vec::new();
-        for text in self.scene.read().await {
+        for text in self.target.read().await {
             let fields: Vec<u64> = text.split(' ').map(str::parse).collect::<Result<_, _>>()?;
             let [at, offset, epoch] = fields[..] else {
                 return Err("a row has three fields".into());
@@ -119,9 +119,9 @@ impl FailingSubject for Topic {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_conforms_under_failures() {
-    let Some(scene) = Scene::new("failures") else { return };
-    let settings = scene.settings();
-    let report = conformance::run_failures(&Topic::new(scene, settings)).await;
+    let Some(target) = SinkTopic::new("failures") else { return };
+    let settings = target.settings();
+    let report = conformance::run_failures(&Topic::new(target, settings)).await;
     tell(&report);
     assert!(report.failed().is_empty(), "{report}");
 }
@@ -143,9 +143,9 @@ fn options() -> Options {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_conforms() {
-    let Some(scene) = Scene::new("conforms") else { return };
-    let settings = scene.settings();
-    let report = conformance::run(&Arc::new(Topic::new(scene, settings)), options()).await;
+    let Some(target) = SinkTopic::new("conforms") else { return };
+    let settings = target.settings();
+    let report = conformance::run(&Arc::new(Topic::new(target, settings)), options()).await;
     tell(&report);
     assert_eq!(report.failed(), Vec::new());
 }
@@ -153,9 +153,9 @@ async fn kafka_conforms() {
 #[tokio::test(flavor = "multi_thread")]
 async fn kit_catches_kafka_without_a_look_after_the_initialisation() {
     for check in [Check::StaleWrite, Check::LateRegistration, Check::Retire, Check::Restart] {
-        let Some(scene) = Scene::new("unfenced") else { return };
-        let settings = KafkaSinkSettings { dangerously_without_fencing: true, ..scene.settings() };
-        let subject = Arc::new(Topic::new(scene, settings));
+        let Some(target) = SinkTopic::new("unfenced") else { return };
+        let settings = KafkaSinkSettings { dangerously_without_fencing: true, ..target.settings() };
+        let subject = Arc::new(Topic::new(target, settings));
         let outcome = conformance::run_one(&subject, options(), check).await;
         tell(&outcome);
         assert!(matches!(outcome.verdict, Verdict::Failed(_)), "{outcome}");

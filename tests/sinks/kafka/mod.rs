@@ -11,4 +11,4 @@ mod faults;
 mod kit;
 mod late;
 mod records;
-mod scene;
+mod topic;

@@ -11,6 +11,7 @@ use tenure_harness::servers::{Kafka, Missing, Postgres, require};
 use tenure_harness::wait::{TIMEOUT, eventually, happens};
 use tenure_sink_postgres::sql;
 
+use crate::languages::KIP_848;
 use crate::languages::example::Example;
 
 const PARTITION_COUNT: u16 = 2;
@@ -37,7 +38,10 @@ impl Group {
     pub(crate) fn new(example: &Example, properties: &str) -> Option<Self> {
         let postgres = require(Postgres::shared())?;
         let mut command = require((**example).clone())?;
-        let kafka = require(KAFKA.as_ref().map_err(Missing::clone))?;
+        let kafka = require(match properties {
+            KIP_848 => KAFKA.as_ref().map_err(Missing::clone),
+            _ => Kafka::shared(),
+        })?;
 
         let database = postgres.new_database();
         postgres.sql(&database, &sql::schema("tenure_fence"));

@@ -8,7 +8,7 @@ use tenure_harness::wait::{assert_elapsed, until_some};
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 use tenure_sink_mysql::{Flavour, MysqlSettings, MysqlSink, MysqlWriter, sqlx};
 
-use crate::mysql::scene::{Database, at, grant, insert, owner, write};
+use crate::mysql::database::{Database, at, grant, insert, owner, write};
 
 /// COMMIT as the protocol carries it: length 7, number 0, a query.
 const COMMIT: &[u8] = b"\x07\0\0\0\x03COMMIT";

@@ -13,7 +13,7 @@ use tenure_sdk::sink::conformance::{
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlWriter, sqlx};
 
-use crate::mysql::scene::{Database, INSERT, insert};
+use crate::mysql::database::{Database, INSERT, insert};
 
 struct Kit {
     database: Database,

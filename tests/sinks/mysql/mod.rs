@@ -6,7 +6,7 @@
     reason = "clippy exempts only test functions, and figures are printed"
 )]
 
+mod database;
 mod faults;
 mod kit;
-mod scene;
 mod writes;

@@ -7,7 +7,7 @@ use tenure_sdk::sink::conformance;
 use tenure_sdk::sink::{FencedSink, SinkError};
 use tenure_sink_mysql::{MysqlSettings, sqlx};
 
-use crate::mysql::scene::{Database, at, grant, insert, owner, write};
+use crate::mysql::database::{Database, at, grant, insert, owner, write};
 
 #[tokio::test]
 async fn data_and_offset_move_together_and_outlive_the_process() {

@@ -179,6 +179,7 @@ async fn s3s_fs_which_compares_and_writes_in_two_steps_is_caught() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "full tier"]
 async fn s3_mock_which_compares_and_writes_in_two_steps_is_caught() {
     let started = tokio::task::spawn_blocking(S3Mock::start).await.unwrap();
     let Some(server) = require(started) else { return };

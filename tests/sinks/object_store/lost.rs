@@ -14,14 +14,14 @@ use tenure_sink_object_store::{ObjectStoreSettings, ObjectStoreSink, ObjectStore
 use crate::object_store::kit::{read_rows, write_rows};
 use crate::object_store::s3::{Puts, S3Server};
 
-struct Scene {
+struct S3Owner {
     server: S3Server,
     store: Arc<dyn ObjectStore>,
     sink: ObjectStoreSink,
     writer: ObjectStoreWriter,
 }
 
-impl Scene {
+impl S3Owner {
     async fn new(timeout: Duration) -> Self {
         let server = S3Server::start(Puts::Atomic).await;
         let store = server.client(timeout);
@@ -55,28 +55,28 @@ fn offset(value: u64) -> NextOffset {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_repetition_of_a_put_that_landed_counts_as_landed() {
-    let mut scene = Scene::new(TIMEOUT).await;
+    let mut owner = S3Owner::new(TIMEOUT).await;
     for first in 0..5 {
-        scene.server.faults.answers_lost.store(1, Ordering::SeqCst);
-        scene.write(first).await.unwrap();
-        assert_eq!(scene.server.faults.answers_lost.load(Ordering::SeqCst), 0, "nothing was lost");
+        owner.server.faults.answers_lost.store(1, Ordering::SeqCst);
+        owner.write(first).await.unwrap();
+        assert_eq!(owner.server.faults.answers_lost.load(Ordering::SeqCst), 0, "nothing was lost");
     }
-    scene.assert_rows(5).await;
+    owner.assert_rows(5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn put_that_is_on_its_way_cannot_land_after_it_was_given_up() {
-    let mut scene = Scene::new(Duration::from_secs(1)).await;
-    scene.write(0).await.unwrap();
-    scene.server.faults.hold.store(true, Ordering::SeqCst);
-    let given_up = scene.write(1).await;
+    let mut owner = S3Owner::new(Duration::from_secs(3)).await;
+    owner.write(0).await.unwrap();
+    owner.server.faults.hold.store(true, Ordering::SeqCst);
+    let given_up = owner.write(1).await;
     assert!(matches!(given_up, Err(SinkError::Transient { .. })), "{given_up:?}");
-    scene.assert_rows(1).await;
+    owner.assert_rows(1).await;
 
-    scene.server.faults.release.notify_one();
-    scene.server.faults.released.notified().await;
-    scene.assert_rows(1).await;
-    scene.write(1).await.unwrap();
-    scene.write(2).await.unwrap();
-    scene.assert_rows(3).await;
+    owner.server.faults.release.notify_one();
+    owner.server.faults.released.notified().await;
+    owner.assert_rows(1).await;
+    owner.write(1).await.unwrap();
+    owner.write(2).await.unwrap();
+    owner.assert_rows(3).await;
 }

@@ -61,7 +61,11 @@ async fn s3_servers_that_compare_and_write_in_two_steps_fail_the_check_by_name()
     let (code, report) = check(server.port(), &format!("s3://{BUCKET}")).await;
     assert_eq!((code, verdict(&report, "conditional put")), (1, Some("fail")), "{report:#}");
     assert_eq!(verdict(&report, "trial"), Some("skipped"));
+}
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "full tier"]
+async fn s3_mock_fails_the_check_by_name() {
     let started = tokio::task::spawn_blocking(S3Mock::start).await.unwrap();
     let Some(mock) = require(started) else { return };
     let (code, report) = check(mock.port(), &format!("s3://{}", S3Mock::BUCKET)).await;

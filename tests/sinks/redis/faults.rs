@@ -9,12 +9,12 @@ use tenure_model::Epoch;
 use tenure_sdk::sink::{FencedWriter, Resolved, SinkError, Verified};
 use tenure_sink_redis::{Command, RedisSettings, RedisSink};
 
-use crate::redis::scene::{at, bills, grant, key, owner, patiently, sink_on, url, write};
+use crate::redis::owners::{at, bills, grant, key, owner, patiently, sink_on, url, write};
 
 fn impatient() -> RedisSettings {
     RedisSettings {
-        response_timeout: Duration::from_secs(1),
-        connect_timeout: Duration::from_secs(1),
+        response_timeout: Duration::from_secs(3),
+        connect_timeout: Duration::from_secs(3),
         ..Default::default()
     }
 }

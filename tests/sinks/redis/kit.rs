@@ -13,7 +13,7 @@ use tenure_sdk::sink::conformance::{
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_redis::{Command, RedisSettings, RedisSink, RedisWriter, redis};
 
-use crate::redis::scene::{key, url};
+use crate::redis::owners::{key, url};
 
 struct Kit {
     server: Redis,

@@ -8,6 +8,6 @@
 
 mod faults;
 mod kit;
+mod owners;
 mod replica;
-mod scene;
 mod writes;

@@ -9,7 +9,7 @@ use tenure_model::Epoch;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Resolved, SinkError};
 use tenure_sink_redis::{Command, RedisSettings};
 
-use crate::redis::scene::{at, bills, grant, owner, patiently, sink_on, write};
+use crate::redis::owners::{at, bills, grant, owner, patiently, sink_on, write};
 
 /// A primary, a replica, and the line between them.
 struct Pair {

@@ -5,7 +5,7 @@ use tenure_model::Epoch;
 use tenure_sdk::sink::{ErrorClass, FencedSink, SinkError};
 use tenure_sink_redis::{Command, RedisScript, RedisSettings, RedisWriter};
 
-use crate::redis::scene::{at, bills, grant, key, owner, sink_on, write};
+use crate::redis::owners::{at, bills, grant, key, owner, sink_on, write};
 
 #[tokio::test]
 async fn data_and_offset_move_together_and_outlive_the_process() {

@@ -7,8 +7,6 @@ use tenure_harness::wait::{eventually, until};
 
 use super::{Told, connect};
 
-const TTL_MS: &str = "400";
-
 /// Deletes the lock only if it is still ours, in one step.
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 
@@ -31,7 +29,9 @@ fn ask(port: &str, words: &[&str]) -> String {
 }
 
 fn take(port: &str, name: &str) {
-    until("a free lock", || ask(port, &["SET", "lock", name, "NX", "PX", TTL_MS]) == "+OK");
+    // Only the first holder's lock is to expire.
+    let ttl_ms = if name == "ann" { "400" } else { "600000" };
+    until("a free lock", || ask(port, &["SET", "lock", name, "NX", "PX", ttl_ms]) == "+OK");
 }
 
 fn until_set(port: &str, key: &str, value: &str) {
@@ -48,8 +48,6 @@ pub(crate) fn efficiency(told: &Told) -> u64 {
     } else {
         until_set(port, "begun", "1");
         take(port, "bob");
-        // Long enough for ann to have released what it took for its own.
-        ask(port, &["PEXPIRE", "lock", "600000"]);
         until_set(port, "ann-released", "1");
     }
     let released = ask(port, &["EVAL", RELEASE, "1", "lock", &told.name]);

@@ -83,7 +83,7 @@ pub(crate) async fn queue(told: &Told) -> u64 {
     let begun = "SELECT count(*) FROM job WHERE claim > 0";
     if !told.is_first() {
         let claims = async || client.query_one(begun, &[]).await.unwrap().get::<_, i64>(0);
-        eventually_async(claims, |count| *count > 0).await;
+        eventually_async(claims, |count| *count >= 5).await;
     }
     loop {
         assert!(started.elapsed() < TIMEOUT, "jobs are left");
@@ -102,8 +102,6 @@ pub(crate) async fn queue(told: &Told) -> u64 {
         // The claim is compared: a worker that was slow has lost the job.
         let finish = "UPDATE job SET done_by = $3 WHERE id = $1 AND claim = $2 AND done_by IS NULL";
         done += client.execute(finish, &[&id, &claim, &told.name]).await.unwrap();
-        // bob leaves some for ann.
-        tokio::time::sleep(Duration::from_millis(if told.is_first() { 1 } else { 20 })).await;
     }
 }
 

@@ -5,7 +5,6 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use super::guarded::{Guarded, User};
 use super::{Certificates, Missing, free_port};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tenure_harness::cluster::Cluster;
+use tenure_harness::cluster::{Cluster, LONG_LEASE};
 use tenure_harness::figures::tell;
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::{PASSWORD, PgBouncer, Postgres, SERVICE, require};
@@ -67,7 +67,7 @@ impl Deployment {
             source,
             self.cluster.addresses().to_vec(),
         );
-        let consumer = builder.home(sink).build().unwrap();
+        let consumer = builder.lease(LONG_LEASE).home(sink).build().unwrap();
 
         let readiness = consumer.readiness();
         self.runtime.spawn(consumer.run(handler));

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
-use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::cluster::{Cluster, LONG_DURATIONS};
 use tenure_harness::effects::{Audit, Database, EFFECTS, HISTORY};
 use tenure_harness::figures::tell;
 use tenure_harness::process::{Process, tenure_bin};
@@ -61,6 +61,8 @@ fn fifty_thousand_records_are_copied_once_through_a_suspension_a_kill_and_a_data
     // The worker stops itself with SIGSTOP between its data and its commit, until others have copied its partitions.
     pipeline.produce();
     wait_for(&suspended, What::Stopping);
+    assert!(happens(|| suspended.is_stopped()), "{}", suspended.tail());
+    pipeline.cluster.evict("pipeline", |member| member.client == "suspended");
     pipeline.wait_for_copy(&steady);
     suspended.resume();
     pipeline.produce();
@@ -69,6 +71,7 @@ fn fifty_thousand_records_are_copied_once_through_a_suspension_a_kill_and_a_data
 
     pipeline.produce();
     killed.kill();
+    pipeline.cluster.evict("pipeline", |member| member.client == "killed");
     pipeline.wait_for_copy(&steady);
 
     pipeline.produce();
@@ -77,6 +80,7 @@ fn fifty_thousand_records_are_copied_once_through_a_suspension_a_kill_and_a_data
     pipeline.wait_for_copy(&steady);
 
     drop((steady, suspended));
+    pipeline.cluster.evict("pipeline", |_| true);
     pipeline.fence();
     let audit = Audit::of(&pipeline.connect(), PARTITIONS.into(), pipeline.produced);
     tell(format_args!("{audit:?}"));
@@ -132,16 +136,7 @@ impl Pipeline {
 
     fn worker(&self, name: &str, arguments: &[&str]) -> Process {
         let mut command = Command::new(env!("CARGO_BIN_EXE_zombie-worker"));
-        command.args([
-            "--name",
-            name,
-            "--group",
-            "pipeline",
-            "--topic",
-            &self.topic,
-            "--ttl-ms",
-            "4000",
-        ]);
+        command.args(["--name", name, "--group", "pipeline", "--topic", &self.topic]);
         command
             .args(["--coordinators", &self.cluster.addresses().join(",")])
             .arg("--certificates")
@@ -220,7 +215,7 @@ fn start_coordinators(directory: &Path) -> Cluster {
     let file = |name| directory.join(name);
     std::fs::write(file("access.toml"), ACCESS).unwrap();
     let settings = format!(
-        "authority_file = {:?}\ncertificate_file = {:?}\nkey_file = {:?}\naccess_file = {:?}\n{SHORT_LENGTHS}",
+        "authority_file = {:?}\ncertificate_file = {:?}\nkey_file = {:?}\naccess_file = {:?}\n{LONG_DURATIONS}",
         file("authority.pem"),
         file("node-{node}.pem"),
         file("node-{node}.key"),

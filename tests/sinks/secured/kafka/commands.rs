@@ -32,10 +32,13 @@ fn consumed_topic(kafka: &SecuredKafka, user: &str) -> TopicName {
 #[test]
 fn group_commands_work_with_a_java_properties_file_and_cause_no_denials() {
     let Some((kafka, _turn)) = responsive_broker() else { return };
-    let (node, topic, file) =
-        (Node::start(), consumed_topic(kafka, SecuredKafka::USER), kafka.properties_file());
+    let (node, topic, file) = (
+        Node::start(),
+        consumed_topic(kafka, SecuredKafka::AUDITED_USER),
+        kafka.audited_properties_file(),
+    );
     let (name, config) = (topic.as_str(), ["--kafka-config", file.to_str().unwrap()]);
-    kafka.allow(SecuredKafka::USER, Access::ReadGroup(name));
+    kafka.allow(SecuredKafka::AUDITED_USER, Access::ReadGroup(name));
     let first_partition = |arguments: &[&str], config: &[&str]| {
         let output =
             node.command(arguments).args(config).args(["--output", "json"]).output().unwrap();
@@ -75,7 +78,7 @@ fn group_commands_work_with_a_java_properties_file_and_cause_no_denials() {
         first_partition(&["export-kafka-group", name, "--apply"], &config)["exported_offset"],
         1
     );
-    assert_eq!(kafka.denials(SecuredKafka::USER), [""; 0]);
+    assert_eq!(kafka.denials(SecuredKafka::AUDITED_USER), [""; 0]);
 }
 
 #[test]

@@ -71,8 +71,11 @@ impl<'a> Service<'a> {
 
     #[track_caller]
     fn assert_named(&self, cause: &str) {
+        let read_log = || std::fs::read_to_string(&self.log).unwrap();
+        eventually(read_log, |log| log.contains(cause));
+
         let read = || {
-            let log = std::fs::read_to_string(&self.log).unwrap();
+            let log = read_log();
             let why = text_of(&self.node.command(&["why", self.group]).output().unwrap());
             assert!(!format!("{log}{why}").contains(SecuredKafka::PASSWORD));
             assert!(!why.contains("offsets skip"), "{why}");

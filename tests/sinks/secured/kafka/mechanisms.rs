@@ -119,10 +119,11 @@ fn mutual_tls_properties(kafka: &SecuredKafka, lines: &str) -> String {
 #[tokio::test]
 async fn passwords_work_with_minimal_acls_and_cause_no_denials() {
     let Some(kafka) = require(SecuredKafka::shared()) else { return };
-    let user = SecuredKafka::USER;
+    let user = SecuredKafka::AUDITED_USER;
+    let from_file = KafkaSettings::from_file(kafka.audited_properties_file()).unwrap();
     let with = |mechanism| sasl_settings(kafka, &password_lines(mechanism, user));
 
-    for settings in [kafka.settings(), with("SCRAM-SHA-256"), with("PLAIN")] {
+    for settings in [from_file, with("SCRAM-SHA-256"), with("PLAIN")] {
         Clients::new(kafka, user, settings, None).copy_after(Duration::ZERO).await;
     }
     assert_eq!(kafka.denials(user), [""; 0]);

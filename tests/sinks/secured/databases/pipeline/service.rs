@@ -39,7 +39,6 @@ impl Pipeline {
         Service::new(settings.unwrap()).on(&*self.topic, bill)
     }
 
-    /// Uses another user, because other tests assert that the usual one causes no denials.
     fn properties_without_acls(&self) -> String {
         let properties = format!(
             "security.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=PLAIN\nsasl.username={}\nsasl.password={}",

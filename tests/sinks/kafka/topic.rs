@@ -16,12 +16,12 @@ use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
 
 /// A topic for records and the way to a sink; the offsets are kept under the same topic.
 #[derive(Clone)]
-pub(crate) struct Scene {
+pub(crate) struct SinkTopic {
     pub(crate) bootstrap: String,
     pub(crate) topic: String,
 }
 
-impl Scene {
+impl SinkTopic {
     /// Nothing, and the test is skipped, where there is no Kafka.
     pub(crate) fn new(name: &str) -> Option<Self> {
         let kafka = require(Kafka::shared())?;
@@ -77,8 +77,8 @@ impl Scene {
     }
 
     pub(crate) async fn read(&self) -> Vec<String> {
-        let scene = self.clone();
-        tokio::task::spawn_blocking(move || scene.committed()).await.unwrap()
+        let target = self.clone();
+        tokio::task::spawn_blocking(move || target.committed()).await.unwrap()
     }
 
     /// A producer outside the sink that initialises the transactional id of `grant`, as a sleeper would.
@@ -119,7 +119,7 @@ pub(crate) async fn acquire(
 
 /// Writes records `first` to `next - 1` and the offset, once.
 pub(crate) async fn write(
-    scene: &Scene,
+    target: &SinkTopic,
     writer: &mut KafkaWriter,
     first: u64,
     next: u64,
@@ -127,15 +127,20 @@ pub(crate) async fn write(
     let mut tx = writer.begin().await?;
     for value in first..next {
         let payload = value.to_string();
-        tx.send(BaseRecord::to(&scene.topic).key("").payload(&payload).partition(0)).await?;
+        tx.send(BaseRecord::to(&target.topic).key("").payload(&payload).partition(0)).await?;
     }
     tx.commit(offset(next)).await
 }
 
 /// As [`write`], until it is in: what is transient is repeated, what is unknown is resolved.
-pub(crate) async fn write_surely(scene: &Scene, writer: &mut KafkaWriter, first: u64, next: u64) {
+pub(crate) async fn write_surely(
+    target: &SinkTopic,
+    writer: &mut KafkaWriter,
+    first: u64,
+    next: u64,
+) {
     loop {
-        match write(scene, writer, first, next).await {
+        match write(target, writer, first, next).await {
             Ok(()) => return,
             Err(SinkError::Transient { .. }) => {}
             Err(SinkError::Unknown(_)) => loop {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::load::{Load, Report, Shape};
+use tenure_harness::tier::Tier;
 use tenure_harness::wait::until;
 use tenure_identity::fingerprint;
 use tenure_sdk::session::Credentials;
@@ -89,14 +90,23 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     restart_one_by_one(&mut cluster);
     assert_undisturbed(&load, &before, "another authority");
 
-    // A token that is replaced while it is used.
+    // An open connection keeps its token, so a commit is refused if it arrives before the node closes the connection.
+    if Tier::current() == Tier::Full {
+        replace_a_token_in_use(&cluster, files.path());
+    }
+    let report = load.finish();
+    assert!(report.complaints.is_empty(), "{:#?}", report.complaints);
+}
+
+fn replace_a_token_in_use(cluster: &Cluster, directory: &Path) {
+    let file = |name: &str| directory.join(name);
     let access = |tokens: &[&str]| {
         let tokens: Vec<String> =
             tokens.iter().map(|token| fingerprint(token.as_bytes())).collect();
         let bob =
             format!("name = \"bob\"\nrole = \"member\"\ngroups = [\"*\"]\ntokens = {tokens:?}\n");
         std::fs::write(file("next"), client("ann", "admin", "*") + "[[client]]\n" + &bob).unwrap();
-        read_again(&cluster, || std::fs::rename(file("next"), file("access.toml")).unwrap());
+        read_again(cluster, || std::fs::rename(file("next"), file("access.toml")).unwrap());
     };
     access(&["earlier"]);
     std::fs::write(file("token"), "earlier").unwrap();
@@ -112,8 +122,6 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     access(&["later"]);
     assert_undisturbed(&by_token, &held_by_token, "another token");
     let report = by_token.finish();
-    assert!(report.complaints.is_empty(), "{:#?}", report.complaints);
-    let report = load.finish();
     assert!(report.complaints.is_empty(), "{:#?}", report.complaints);
 }
 

@@ -1,7 +1,7 @@
 //! All points side by side, once per test process and kind of check.
 
 use std::fmt::Write as _;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread;
 
 use clap::ValueEnum as _;
@@ -49,6 +49,9 @@ pub(crate) fn outcome(
 }
 
 fn run_all(postgres: &'static Postgres, kafka: &'static Kafka, checks: Checks) -> Outcomes {
+    // Both kinds at once would run 28 workers.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let (stops, nodes) = match checks {
         Checks::On => (Tier::current().repetitions(STOPS_FULL), 3),
         Checks::Off => (STOPS_CONTROL, 1),

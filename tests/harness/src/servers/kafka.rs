@@ -334,7 +334,6 @@ impl Kafka {
             "-XX:+UseSerialGC",
             "-XX:TieredStopAtLevel=1",
             "-XX:-UsePerfData",
-            "-XX:-BytecodeVerificationRemote",
             "-Dlog4j2.configurationFile=log4j2.properties",
             "-cp",
             class_path,
@@ -413,8 +412,13 @@ auto.create.topics.enable=false
 
 pub fn format_storage(class_path: &str, settings: &Path, options: &[&str]) {
     let output = Command::new("java")
-        .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-BytecodeVerificationRemote"])
-        .args(["-cp", class_path, "kafka.tools.StorageTool"])
+        .args([
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            "-cp",
+            class_path,
+            "kafka.tools.StorageTool",
+        ])
         .args(["format", "-t", CLUSTER_ID, "-c"])
         .arg(settings)
         .args(options)

@@ -109,11 +109,7 @@ impl Workers {
 }
 
 fn configure<S: FencedSink>(builder: ConsumerBuilder<S>) -> ConsumerBuilder<S> {
-    if Tier::current() == Tier::Full {
-        builder
-    } else {
-        builder.lease(LONG_LEASE).acquire_deadline(Duration::from_secs(5))
-    }
+    if Tier::current() == Tier::Full { builder } else { builder.lease(LONG_LEASE) }
 }
 
 async fn copy_batch(batch: Vec<Message>, tx: &mut Tx, work: Duration) -> anyhow::Result<()> {
@@ -133,10 +129,11 @@ pub(crate) fn sink_settings() -> PostgresSettings {
         return PostgresSettings::default();
     }
 
-    let second = Duration::from_secs(1);
+    // The statement timeout remains, because it detects a black hole.
+    let patience = Duration::from_secs(30);
     PostgresSettings {
-        statement_timeout: second,
-        idle_in_transaction_timeout: second,
+        connect_timeout: patience,
+        idle_in_transaction_timeout: patience,
         ..PostgresSettings::default()
     }
 }

@@ -149,6 +149,7 @@ async fn work(args: Args) -> Result<(), BoxError> {
     let settings = PostgresSettings {
         dangerously_without_fencing: args.without_fencing,
         connections_max: args.connections,
+        connect_timeout: TIMEOUT,
         ..PostgresSettings::default()
     };
     let sink = PostgresSink::connect_url(&args.postgres, settings).await?;

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tenure::postgres::Tx;
 use tenure::prelude::*;
+use tenure_harness::pipeline::Pipeline;
 
-use crate::world::{BILLS, World, start};
+use crate::embedded::{BILLS, Embed, bills_pipeline, start};
 
 #[derive(Default)]
 struct Calls {
@@ -44,23 +45,24 @@ async fn store(cents: Message<i64, i64>, tx: &mut Tx) -> Result<()> {
     Ok(())
 }
 
-fn service(world: &World, calls: &Arc<Mutex<Calls>>) -> Service<Tx> {
+fn service(pipeline: &Pipeline, calls: &Arc<Mutex<Calls>>) -> Service<Tx> {
     let calls = Arc::clone(calls);
-    let topic = Topic::json(&world.name).before(4, move |cents| charge(cents, Arc::clone(&calls)));
-    world.service(&[]).on(topic, store)
+    let topic =
+        Topic::json(&pipeline.name).before(4, move |cents| charge(cents, Arc::clone(&calls)));
+    pipeline.service(&[]).on(topic, store)
 }
 
 #[test]
 fn steps_are_concurrent_up_to_the_bound_and_ordered_per_key() {
-    let Some(world) = World::new(2) else { return };
+    let Some(pipeline) = bills_pipeline(2) else { return };
     for value in 0..60 {
-        world.send(value / 5 % 2, &(value / 5).to_string(), Some(&value.to_string()));
+        pipeline.send(value / 5 % 2, &(value / 5).to_string(), Some(&value.to_string()));
     }
-    world.flush();
+    pipeline.flush();
 
     let calls = Arc::default();
-    let _running = start(service(&world, &calls));
-    world.db.reaches("SELECT count(*), sum(cents) FROM bills", "60|3540");
+    let _running = start(service(&pipeline, &calls));
+    pipeline.db.reaches("SELECT count(*), sum(cents) FROM bills", "60|3540");
 
     let calls = calls.lock().unwrap();
     let mut values = Vec::from_iter(calls.started.iter().map(|(value, _)| *value));
@@ -71,29 +73,29 @@ fn steps_are_concurrent_up_to_the_bound_and_ordered_per_key() {
 
 #[test]
 fn failed_step_repeats_with_its_idempotency_key_before_its_successors_start() {
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["1", "-2", "1000", "3"]);
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["1", "-2", "1000", "3"]);
     let calls = Arc::default();
-    let _running = start(service(&world, &calls));
+    let _running = start(service(&pipeline, &calls));
 
-    world.db.reaches(BILLS, "2 6 2000");
-    assert_eq!(world.db.sql("SELECT reason FROM tenure_dead_letter"), "declined");
+    pipeline.db.reaches(BILLS, "2 6 2000");
+    assert_eq!(pipeline.db.sql("SELECT reason FROM tenure_dead_letter"), "declined");
     let (values, keys): (Vec<_>, BTreeSet<_>) = calls.lock().unwrap().started.drain(..).unzip();
     assert_eq!((values, keys.len()), (vec![1, -2, 1000, 1000, 1000, 1000, 3], 4));
 }
 
 #[test]
 fn shutdown_commits_the_finished_steps_of_a_long_batch() {
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["1"; 400]);
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["1"; 400]);
     let calls = Arc::default();
-    let running = start(service(&world, &calls));
+    let running = start(service(&pipeline, &calls));
 
-    world.db.reaches("SELECT count(*) > 1 FROM bills", "t");
+    pipeline.db.reaches("SELECT count(*) > 1 FROM bills", "t");
     running.stop();
 
     let count = calls.lock().unwrap().started.len();
     assert!(count < 400);
     let stored = "SELECT (SELECT count(*) FROM bills), max(next_offset) FROM tenure_fence";
-    assert_eq!(world.db.sql(stored), format!("{count}|{count}"));
+    assert_eq!(pipeline.db.sql(stored), format!("{count}|{count}"));
 }

@@ -9,10 +9,9 @@ use tenure::postgres::{Combiner, CombinerSettings, Part, PostgresSettings, Postg
 use tenure::sdk::grant::{Grant, Resource};
 use tenure::sdk::model::{Epoch, NextOffset};
 use tenure::sdk::sink::{BoxError, ErrorClass, FenceWriter, FencedSink, FencedWriter, Verified};
-use tenure_harness::proxy::Proxy;
 use tenure_sink_postgres::{PgTransaction, sql};
 
-use crate::world::{BILLS, Database, RUNTIME, TIMEOUT};
+use crate::embedded::{BILLS, RUNTIME, TIMEOUT, bills_database};
 
 const INSERT: &str = "INSERT INTO bills VALUES (1)";
 const OFFSETS: &str = "SELECT next_offset FROM tenure_fence ORDER BY resource";
@@ -89,7 +88,7 @@ async fn acquire(sink: &Sink, grant: &Grant) -> FenceWriter<Sink> {
 
 #[test]
 fn hundred_partitions_write_a_guarded_table_in_two_transactions() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     let mut partitions = Partitions::new(&db.url, 100, 500);
     db.sql(&sql::guard("tenure_fence", "bills"));
     assert_eq!(db.sql("SELECT count(DISTINCT xmin::text) < 50 FROM tenure_fence"), "t");
@@ -102,7 +101,7 @@ fn hundred_partitions_write_a_guarded_table_in_two_transactions() {
 #[test]
 fn fenced_partition_is_refused_at_every_position_of_a_shared_transaction() {
     for fenced in 0..3 {
-        let Some(db) = Database::new() else { return };
+        let Some(db) = bills_database() else { return };
         let mut partitions = Partitions::new(&db.url, 3, 3);
         RUNTIME.block_on(partitions.sink.driver().register(&grant(fenced, 2))).unwrap();
 
@@ -115,7 +114,7 @@ fn fenced_partition_is_refused_at_every_position_of_a_shared_transaction() {
 
 #[test]
 fn partition_whose_last_commit_was_lost_by_the_database_does_not_skip_it() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     let mut partitions = Partitions::new(&db.url, 2, 2);
     partitions.write(&[INSERT; 2], 1);
     db.sql(
@@ -133,7 +132,7 @@ fn poisoned_or_slow_partition_costs_its_neighbours_one_retry() {
         ("COMMIT", Some(ErrorClass::Transient)),
         ("SELECT pg_sleep(2.5)", None),
     ] {
-        let Some(db) = Database::new() else { return };
+        let Some(db) = bills_database() else { return };
         let mut partitions = Partitions::new(&db.url, 3, 3);
 
         let scripts = [INSERT, INSERT, script];
@@ -145,7 +144,7 @@ fn poisoned_or_slow_partition_costs_its_neighbours_one_retry() {
 
 #[test]
 fn statement_timeout_in_a_shared_transaction_is_not_taken_for_a_conflict() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     let statement_timeout = Duration::from_millis(1500);
     let postgres = PostgresSettings { statement_timeout, ..PostgresSettings::default() };
     let mut partitions = Partitions::with(postgres, &db.url, 3, 3);
@@ -157,7 +156,7 @@ fn statement_timeout_in_a_shared_transaction_is_not_taken_for_a_conflict() {
 
 #[test]
 fn partition_whose_lease_ends_during_a_shared_transaction_commits_nothing() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     let mut partitions = Partitions::new(&db.url, 2, 2);
     let lease = partitions.grants[1].lease.clone();
     db.sql("BEGIN; LOCK bills");
@@ -177,9 +176,9 @@ fn partition_whose_lease_ends_during_a_shared_transaction_commits_nothing() {
 
 #[test]
 fn lost_commit_response_is_resolved_for_every_partition() {
-    let Some(db) = Database::new() else { return };
-    let proxy = Proxy::to_port(db.server.port());
-    let mut partitions = Partitions::new(&db.server.url_of(&db.name, proxy.port()), 3, 3);
+    let Some(db) = bills_database() else { return };
+    let (proxy, url) = db.proxy();
+    let mut partitions = Partitions::new(&url, 3, 3);
     proxy.hold_answers_after(b"CLOSE tenure_transaction");
 
     std::thread::scope(|scope| {
@@ -195,7 +194,7 @@ fn lost_commit_response_is_resolved_for_every_partition() {
 
 #[test]
 fn parallel_transactions_that_deadlock_are_repeated_in_turn() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     let mut partitions = Partitions::new(&db.url, 2, 1);
     db.sql("CREATE TABLE a (); CREATE TABLE b ()");
     let scripts = ["LOCK a; SELECT pg_sleep(0.8); LOCK b", "LOCK b; SELECT pg_sleep(0.8); LOCK a"];

@@ -6,73 +6,50 @@ mod everyday;
 mod long;
 mod outage;
 
-use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_harness::cluster::Cluster;
-use tenure_harness::pipeline::{Database, Pipeline, Script, Worker, eventually};
+use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::{LONG_LEASE, Pipeline, Script, Worker, eventually};
 use tenure_harness::proxy::{Direction, Proxy};
-use tenure_harness::servers::python::Package;
-use tenure_harness::servers::require;
+
+use crate::members::{PYTHON, RUST, settle};
 
 type Variables<'a> = &'a [(&'a str, &'a str)];
 
 const SHORT_LEASE: (&str, &str) = ("TENURE_LEASE_TTL", "4s");
 
-/// Outlasts every wait of a test, so a member that is replaced was not waited for.
-const LONG_LEASE: (&str, &str) = ("TENURE_LEASE_TTL", "10m");
-
 /// The epoch of every fence.
 const EPOCHS: &str = "SELECT epoch FROM tenure_fence ORDER BY resource";
 
-#[derive(Clone, Copy)]
-enum Language {
-    Rust,
-    Python,
-}
-
-impl Language {
-    fn program(self) -> Command {
-        let (mut program, arguments) = match self {
-            Self::Rust => {
-                (Command::new(env!("CARGO_BIN_EXE_contract-worker")), &["tokio_postgres"][..])
-            }
-            Self::Python => {
-                (Package::shared().unwrap().python(), &["workers/python/worker.py", "psycopg"][..])
-            }
-        };
-        program.args(arguments);
-        program
-    }
-}
-
-/// A pipeline whose workers are in one language.
-struct Site {
+/// A pipeline whose workers have one driver.
+struct WorkerGroup {
     pipeline: Pipeline,
-    language: Language,
+    driver: Driver,
     partition_count: u16,
 }
 
-impl Site {
+impl WorkerGroup {
     /// `None` if a server or Python is missing and the test is skipped.
-    fn new(language: Language, partition_count: u16) -> Option<Self> {
-        if let Language::Python = language {
-            require(Package::shared())?;
-        }
-        let pipeline = Pipeline::new(Database::postgres("")?, partition_count)?;
+    fn new(driver: Driver, partition_count: u16) -> Option<Self> {
+        let pipeline = driver.pipeline(partition_count)?;
         wait_for_level_4(&pipeline.cluster);
-        Some(Self { pipeline, language, partition_count })
+        Some(Self { pipeline, driver, partition_count })
     }
 
-    /// As [`Site::new`], with a node that the test may kill.
-    fn with_own_node(language: Language, partition_count: u16) -> Option<Self> {
-        let mut site = Self::new(language, partition_count)?;
-        site.pipeline.cluster = Arc::new(Cluster::start(1));
-        wait_for_level_4(&site.cluster);
-        Some(site)
+    /// As [`WorkerGroup::new`], with a node that the test may kill.
+    fn with_own_node(driver: Driver, partition_count: u16) -> Option<Self> {
+        let mut group = Self::new(driver, partition_count)?;
+        group.replace_cluster(Cluster::start(1));
+        Some(group)
+    }
+
+    fn replace_cluster(&mut self, cluster: Cluster) {
+        wait_for_level_4(&cluster);
+        self.pipeline.cluster = Arc::new(cluster);
     }
 
     fn node(&mut self) -> &mut Cluster {
@@ -80,7 +57,7 @@ impl Site {
     }
 
     fn start(&self, variables: Variables<'_>) -> Worker {
-        self.start_worker(self.language.program(), variables)
+        self.driver.start(self, variables)
     }
 
     /// Starts a worker that reaches the node only through the returned proxy.
@@ -97,14 +74,7 @@ impl Site {
     /// Waits until all partitions run where they belong, on `count` members.
     #[track_caller]
     fn settle(&self, count: usize) {
-        let partitions = || self.cluster.describe(&self.name).map(|group| group.partitions);
-        eventually(partitions, |partitions| {
-            let Ok(partitions) = partitions else { return false };
-            let owners = BTreeSet::from_iter(partitions.iter().map(|info| &info.member));
-            owners.len() == count
-                && partitions.iter().all(|info| info.acquired && info.member == info.target_member)
-        })
-        .unwrap();
+        settle(&self.cluster, &self.name, count);
     }
 
     /// Queues one record for each partition.
@@ -122,7 +92,7 @@ impl Site {
     }
 }
 
-impl Deref for Site {
+impl Deref for WorkerGroup {
     type Target = Pipeline;
 
     fn deref(&self) -> &Pipeline {

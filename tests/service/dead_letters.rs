@@ -7,7 +7,9 @@ use tenure::postgres::Tx;
 use tenure::prelude::*;
 use tenure_harness::servers::free_port;
 
-use crate::world::{BILLS, RUNTIME, TRACEPARENT, World, bill, eventually, get, start};
+use crate::embedded::{
+    BILLS, Embed, RUNTIME, TRACEPARENT, bill, bills_pipeline, eventually, get, start,
+};
 
 const LETTERS: &str = "SELECT record_offset FROM tenure_dead_letter ORDER BY 1";
 
@@ -19,20 +21,21 @@ async fn refund(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
 
 #[test]
 fn rejected_and_undecodable_records_are_listed_and_retried_once() {
-    let Some(world) = World::new(2) else { return };
+    let Some(pipeline) = bills_pipeline(2) else { return };
     let hostile = "'); DROP TABLE bills; --\\\0ü";
-    world.produce(0, &["1", "-2", "3", hostile, "5", "-6"]);
-    let running = start(world.service(&[]).on(&*world.name, bill));
-    world.db.reaches(BILLS, "1 3 5");
-    world.db.reaches(LETTERS, "1 3 5");
+    pipeline.produce(0, &["1", "-2", "3", hostile, "5", "-6"]);
+    let running = start(pipeline.service(&[]).on(&*pipeline.name, bill));
+    pipeline.db.reaches(BILLS, "1 3 5");
+    pipeline.db.reaches(LETTERS, "1 3 5");
 
     let with_offset =
         "SELECT record_offset FROM tenure_dead_letter l, tenure_fence f WHERE l.xmin = f.xmin";
-    assert!(world.db.sql(with_offset).contains('5'));
-    world.db.sql(&tenure_sink_postgres::sql::guard("tenure_fence", "bills"));
+    assert!(pipeline.db.sql(with_offset).contains('5'));
+    pipeline.db.sql(&tenure_sink_postgres::sql::guard("tenure_fence", "bills"));
 
     RUNTIME.block_on(async {
-        let letters = world.service(&[]).on(&*world.name, refund).dead_letters().await.unwrap();
+        let letters =
+            pipeline.service(&[]).on(&*pipeline.name, refund).dead_letters().await.unwrap();
         let listed = letters.list(10).await.unwrap();
         assert_eq!(listed[0].reason, "negative amount");
         assert_eq!(listed[0].id, listed[0].record.idempotency_key());
@@ -43,29 +46,32 @@ fn rejected_and_undecodable_records_are_listed_and_retried_once() {
         let report = letters.retry_all().await.unwrap();
         assert_eq!((report.handled, &report.failed[0].0), (1, &listed[1].id));
     });
-    assert_eq!((world.db.sql(BILLS), world.db.sql(LETTERS)), ("-6 -2 1 3 5".into(), "3".into()));
+    assert_eq!(
+        (pipeline.db.sql(BILLS), pipeline.db.sql(LETTERS)),
+        ("-6 -2 1 3 5".into(), "3".into())
+    );
     running.stop();
 }
 
 #[test]
 fn too_many_dead_letters_stop_one_partition_and_the_process_stays_ready() {
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["x", "-1", "1", "x", "-1", "x", "2"]);
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["x", "-1", "1", "x", "-1", "x", "2"]);
     let address = format!("127.0.0.1:{}", free_port());
     let variables = [("TENURE_DEAD_LETTERS_IN_A_ROW", "2"), ("TENURE_HTTP_LISTEN", &address)];
-    let _running = start(world.service(&variables).on(&*world.name, bill));
+    let _running = start(pipeline.service(&variables).on(&*pipeline.name, bill));
 
-    assert!(world.why_shows("--at 5").contains("2 dead letters in a row"));
-    world.produce(1, &["9"]);
-    world.db.reaches(BILLS, "1 9");
-    assert_eq!(world.db.sql(LETTERS), "0 1 3 4");
+    assert!(pipeline.why_shows("--at 5").contains("2 dead letters in a row"));
+    pipeline.produce(1, &["9"]);
+    pipeline.db.reaches(BILLS, "1 9");
+    assert_eq!(pipeline.db.sql(LETTERS), "0 1 3 4");
 
     assert!(get(&address, "/ready").contains(" 200 "));
-    let series = format!("tenure_consumer_dead_letters_total{{group=\"{}\"}} 4", world.name);
+    let series = format!("tenure_consumer_dead_letters_total{{group=\"{}\"}} 4", pipeline.name);
     eventually(|| get(&address, "/metrics"), |page| page.contains(&series));
 
-    world.operate("offsets skip @ @/0 --at 5 --timeout-ms 60000");
-    world.db.reaches(BILLS, "1 2 9");
+    pipeline.operate("offsets skip @ @/0 --at 5 --timeout-ms 60000");
+    pipeline.db.reaches(BILLS, "1 2 9");
 }
 
 #[test]
@@ -79,13 +85,14 @@ fn errors_and_panics_are_retried_and_make_no_dead_letter() {
         }
     }
 
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["1", "2"]);
-    world.produce(1, &["3", "4"]);
-    let _running = start(world.service(&[]).with_state(Arc::default()).on(&*world.name, flaky));
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["1", "2"]);
+    pipeline.produce(1, &["3", "4"]);
+    let _running =
+        start(pipeline.service(&[]).with_state(Arc::default()).on(&*pipeline.name, flaky));
 
-    world.db.reaches(BILLS, "1 2 3 4");
-    assert_eq!(world.db.sql(LETTERS), "");
+    pipeline.db.reaches(BILLS, "1 2 3 4");
+    assert_eq!(pipeline.db.sql(LETTERS), "");
 }
 
 #[test]
@@ -94,35 +101,35 @@ fn outage_makes_no_dead_letter_even_if_the_handler_rejects_every_error() {
         bill(cents, tx).await.map_err(|error| reject(error.to_string()))
     }
 
-    let Some(world) = World::new(2) else { return };
-    world.db.sql("ALTER TABLE bills RENAME TO renamed");
-    world.produce(0, &["1", "2"]);
-    let _running = start(world.service(&[]).on(&*world.name, careless));
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.db.sql("ALTER TABLE bills RENAME TO renamed");
+    pipeline.produce(0, &["1", "2"]);
+    let _running = start(pipeline.service(&[]).on(&*pipeline.name, careless));
 
-    let why = world.why_shows("42P01");
+    let why = pipeline.why_shows("42P01");
     assert!(why.contains("a sink is unavailable") && !why.contains("offsets skip"), "{why}");
-    let skip = world.tenure("offsets skip @ @/0 --reason test");
+    let skip = pipeline.tenure("offsets skip @ @/0 --reason test");
     assert!(!skip.status.success(), "{skip:?}");
-    world.db.sql("ALTER TABLE renamed RENAME TO bills");
-    world.db.reaches(BILLS, "1 2");
-    assert_eq!(world.db.sql(LETTERS), "");
+    pipeline.db.sql("ALTER TABLE renamed RENAME TO bills");
+    pipeline.db.reaches(BILLS, "1 2");
+    assert_eq!(pipeline.db.sql(LETTERS), "");
 }
 
 #[test]
 fn dead_letter_that_a_replay_handles_cannot_be_retried_as_well() {
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["-1", "x"]);
-    let first = start(world.service(&[]).on(&*world.name, bill));
-    world.db.reaches("SELECT to_regclass('tenure_dead_letter')", "tenure_dead_letter");
-    world.db.reaches(LETTERS, "0 1");
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["-1", "x"]);
+    let first = start(pipeline.service(&[]).on(&*pipeline.name, bill));
+    pipeline.db.reaches("SELECT to_regclass('tenure_dead_letter')", "tenure_dead_letter");
+    pipeline.db.reaches(LETTERS, "0 1");
 
     first.stop();
-    world.db.sql("UPDATE tenure_fence SET next_offset = 0");
-    let fixed = || world.service(&[]).on(&*world.name, refund);
+    pipeline.db.sql("UPDATE tenure_fence SET next_offset = 0");
+    let fixed = || pipeline.service(&[]).on(&*pipeline.name, refund);
     let letters = RUNTIME.block_on(fixed().dead_letters()).unwrap();
     assert_eq!(RUNTIME.block_on(letters.retry_all()).unwrap().handled, 0);
 
     let _second = start(fixed());
-    world.db.reaches(BILLS, "-1");
-    assert_eq!(world.db.sql(LETTERS), "1");
+    pipeline.db.reaches(BILLS, "-1");
+    assert_eq!(pipeline.db.sql(LETTERS), "1");
 }

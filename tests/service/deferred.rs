@@ -18,7 +18,7 @@ use tenure_harness::pipeline::{Database, Dialect, Pipeline};
 use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::unique_name;
 
-use crate::world::{BILLS, RUNTIME, SCHEMA, World, bill, eventually, start};
+use crate::embedded::{BILLS, Embed, RUNTIME, SCHEMA, bill, bills_pipeline, eventually, start};
 
 const DEFERRED: &str = "SELECT record_offset FROM tenure_deferred ORDER BY 1";
 const MAKE_DUE: &str = "UPDATE tenure_deferred SET due_ms = 0";
@@ -65,23 +65,22 @@ fn attempts_are_counted_up_to_the_limit_on_every_database() {
         let Some(pipeline) = Database::new(dialect).and_then(|db| Pipeline::new(db, 2)) else {
             return;
         };
-        let world = World::of(pipeline);
-        world.db.sql(SCHEMA);
+        pipeline.db.sql(SCHEMA);
         // More deferrals in a row than dead letters are allowed.
-        world.produce(0, &["1", "1", "2", "9", "0"]);
-        world.produce(1, &["2"]);
+        pipeline.produce(0, &["1", "1", "2", "9", "0"]);
+        pipeline.produce(1, &["2"]);
 
         let variables = [("TENURE_ATTEMPTS_MAX", "3"), ("TENURE_DEAD_LETTERS_IN_A_ROW", "1")];
-        let topic = &*world.name;
+        let topic = &*pipeline.name;
         let running = match dialect {
-            Dialect::Postgres => start(world.service(&variables).on(topic, count_in_postgres)),
-            Dialect::Mysql => start(world.service(&variables).on(topic, count_in_mysql)),
-            Dialect::Sqlite => start(world.service(&variables).on(topic, count_in_sqlite)),
+            Dialect::Postgres => start(pipeline.service(&variables).on(topic, count_in_postgres)),
+            Dialect::Mysql => start(pipeline.service(&variables).on(topic, count_in_mysql)),
+            Dialect::Sqlite => start(pipeline.service(&variables).on(topic, count_in_sqlite)),
         };
 
-        world.db.reaches(BILLS, "1 12 12 23 23");
-        world.db.reaches(DEFERRED, "");
-        let letters = world.db.sql("SELECT record_offset, reason FROM tenure_dead_letter");
+        pipeline.db.reaches(BILLS, "1 12 12 23 23");
+        pipeline.db.reaches(DEFERRED, "");
+        let letters = pipeline.db.sql("SELECT record_offset, reason FROM tenure_dead_letter");
         assert!(letters.starts_with("3|still deferred at attempt 3"), "{dialect:?}: {letters}");
         running.stop();
     }
@@ -89,28 +88,28 @@ fn attempts_are_counted_up_to_the_limit_on_every_database() {
 
 #[test]
 fn deferred_record_waits_for_its_time_and_for_a_paused_or_fenced_partition() {
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["-1", "2"]);
-    let _running = start(world.service(&[]).on(&*world.name, bill_later));
-    world.db.reaches(BILLS, "2");
-    let stored = world.db.sql("SELECT attempts, due_ms / 1000 - extract(epoch FROM now()) > 3000, reason FROM tenure_deferred");
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["-1", "2"]);
+    let _running = start(pipeline.service(&[]).on(&*pipeline.name, bill_later));
+    pipeline.db.reaches(BILLS, "2");
+    let stored = pipeline.db.sql("SELECT attempts, due_ms / 1000 - extract(epoch FROM now()) > 3000, reason FROM tenure_deferred");
     assert!(stored.starts_with("1|t|the order has not arrived"), "{stored}");
 
     // Both records become due together, so the row of the other partition shows that the service has polled.
-    world.operate("pause @ @/0");
-    let owner = || world.cluster.describe(&world.name).unwrap().partitions.remove(0).member;
+    pipeline.operate("pause @ @/0");
+    let owner = || pipeline.cluster.describe(&pipeline.name).unwrap().partitions.remove(0).member;
     eventually(owner, String::is_empty);
-    world.produce(1, &["-3", "4"]);
-    world.db.reaches(BILLS, "2 4");
-    world.db.sql(MAKE_DUE);
-    world.db.reaches(BILLS, "-3 2 4");
+    pipeline.produce(1, &["-3", "4"]);
+    pipeline.db.reaches(BILLS, "2 4");
+    pipeline.db.sql(MAKE_DUE);
+    pipeline.db.reaches(BILLS, "-3 2 4");
 
-    world.operate("fence @ --wait");
-    world.operate("resume @ @/0");
-    assert_eq!(world.db.sql(BILLS), "-3 2 4");
-    world.operate("unfence @");
-    world.db.reaches(BILLS, "-3 -1 2 4");
-    assert_eq!(world.db.sql(DEFERRED), "");
+    pipeline.operate("fence @ --wait");
+    pipeline.operate("resume @ @/0");
+    assert_eq!(pipeline.db.sql(BILLS), "-3 2 4");
+    pipeline.operate("unfence @");
+    pipeline.db.reaches(BILLS, "-3 -1 2 4");
+    assert_eq!(pipeline.db.sql(DEFERRED), "");
 }
 
 #[test]
@@ -124,22 +123,22 @@ fn failing_or_panicking_deferred_record_blocks_nothing_and_keeps_its_attempts() 
         }
     }
 
-    let Some(world) = World::new(1) else { return };
+    let Some(pipeline) = bills_pipeline(1) else { return };
     let is_fixed = Arc::new(AtomicBool::new(false));
-    world.produce(0, &["-1", "-2", "-3", "-4", "5"]);
+    pipeline.produce(0, &["-1", "-2", "-3", "-4", "5"]);
     let _running =
-        start(world.service(&[]).with_state(Arc::clone(&is_fixed)).on(&*world.name, broken));
-    world.db.reaches(BILLS, "5");
+        start(pipeline.service(&[]).with_state(Arc::clone(&is_fixed)).on(&*pipeline.name, broken));
+    pipeline.db.reaches(BILLS, "5");
 
-    world.db.sql(MAKE_DUE);
-    world.db.reaches("SELECT attempts, has_failed FROM tenure_deferred", "1|t 1|t 1|t");
-    world.produce(0, &["6"]);
-    world.db.reaches(BILLS, "-4 5 6");
-    world.why_shows("of 3 pending deferred rows, 3 were refused");
+    pipeline.db.sql(MAKE_DUE);
+    pipeline.db.reaches("SELECT attempts, has_failed FROM tenure_deferred", "1|t 1|t 1|t");
+    pipeline.produce(0, &["6"]);
+    pipeline.db.reaches(BILLS, "-4 5 6");
+    pipeline.why_shows("of 3 pending deferred rows, 3 were refused");
 
     is_fixed.store(true, Ordering::SeqCst);
-    world.db.sql(MAKE_DUE);
-    world.db.reaches(BILLS, "-4 -3 -2 -1 5 6");
+    pipeline.db.sql(MAKE_DUE);
+    pipeline.db.reaches(BILLS, "-4 -3 -2 -1 5 6");
 }
 
 #[test]
@@ -152,33 +151,33 @@ fn hanging_deferred_record_is_abandoned_and_named() {
         bill_later(cents, tx).await
     }
 
-    let Some(world) = World::new(1) else { return };
-    world.produce(0, &["-1", "5"]);
-    let _running = start(world.service(&[]).on(&*world.name, hanging));
-    world.db.reaches(BILLS, "5");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.produce(0, &["-1", "5"]);
+    let _running = start(pipeline.service(&[]).on(&*pipeline.name, hanging));
+    pipeline.db.reaches(BILLS, "5");
 
-    world.db.sql(MAKE_DUE);
-    world.db.reaches("SELECT has_failed, reason LIKE '%abandoned%' FROM tenure_deferred", "t|t");
-    world.produce(0, &["6"]);
-    world.db.reaches(BILLS, "5 6");
+    pipeline.db.sql(MAKE_DUE);
+    pipeline.db.reaches("SELECT has_failed, reason LIKE '%abandoned%' FROM tenure_deferred", "t|t");
+    pipeline.produce(0, &["6"]);
+    pipeline.db.reaches(BILLS, "5 6");
 }
 
 #[test]
 fn retry_of_a_record_that_is_discarded_meanwhile_rolls_back() {
-    let Some(world) = World::new(1) else { return };
-    world.produce(0, &["-1", "-2", "3"]);
-    let _running = start(world.service(&[]).on(&*world.name, bill_later));
-    world.db.reaches(BILLS, "3");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.produce(0, &["-1", "-2", "3"]);
+    let _running = start(pipeline.service(&[]).on(&*pipeline.name, bill_later));
+    pipeline.db.reaches(BILLS, "3");
 
     // The service reads both rows, and then waits for the lock.
-    world.db.sql("BEGIN; LOCK tenure_fence IN SHARE MODE");
+    pipeline.db.sql("BEGIN; LOCK tenure_fence IN SHARE MODE");
     let server = tenure_harness::servers::Postgres::shared().unwrap();
-    server.sql(&world.db.name, MAKE_DUE);
-    world.db.reaches("SELECT count(*) > 0 FROM pg_locks WHERE relation = 'tenure_fence'::regclass AND NOT granted", "t");
-    world.db.sql("DELETE FROM tenure_deferred WHERE record_offset = 0; COMMIT");
+    server.sql(&pipeline.db.name, MAKE_DUE);
+    pipeline.db.reaches("SELECT count(*) > 0 FROM pg_locks WHERE relation = 'tenure_fence'::regclass AND NOT granted", "t");
+    pipeline.db.sql("DELETE FROM tenure_deferred WHERE record_offset = 0; COMMIT");
 
-    world.db.reaches(DEFERRED, "");
-    assert_eq!(world.db.sql(BILLS), "-2 3");
+    pipeline.db.reaches(DEFERRED, "");
+    assert_eq!(pipeline.db.sql(BILLS), "-2 3");
 }
 
 #[test]
@@ -228,44 +227,47 @@ fn retry_of_a_letter_that_is_deleted_meanwhile_rolls_back_on_every_database() {
 
 #[test]
 fn deferred_record_is_handled_once_across_a_reset() {
-    let Some(world) = World::new(1) else { return };
-    world.produce(0, &["1", "-2", "3"]);
-    let first = start(world.service(&[]).on(&*world.name, bill_later));
-    world.db.reaches(BILLS, "1 3");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.produce(0, &["1", "-2", "3"]);
+    let first = start(pipeline.service(&[]).on(&*pipeline.name, bill_later));
+    pipeline.db.reaches(BILLS, "1 3");
     first.stop();
 
     async fn accept(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
         Ok(tx.execute("INSERT INTO bills VALUES ($1)", &[cents.value()]).await.map(drop)?)
     }
-    world.db.sql(&format!("TRUNCATE bills; UPDATE tenure_fence SET next_offset = 0; {MAKE_DUE}"));
-    let _second = start(world.service(&[]).on(&*world.name, accept));
+    pipeline
+        .db
+        .sql(&format!("TRUNCATE bills; UPDATE tenure_fence SET next_offset = 0; {MAKE_DUE}"));
+    let _second = start(pipeline.service(&[]).on(&*pipeline.name, accept));
 
-    world.db.reaches(DEFERRED, "");
-    world.db.reaches(BILLS, "-2 1 3");
+    pipeline.db.reaches(DEFERRED, "");
+    pipeline.db.reaches(BILLS, "-2 1 3");
 }
 
 #[test]
 fn role_that_cannot_create_the_table_waits_and_names_the_command() {
-    let Some(world) = World::new(1) else { return };
+    let Some(pipeline) = bills_pipeline(1) else { return };
     let role = unique_name("payer");
     let script = |command: &str| {
         let output = Command::new(tenure_bin()).args(command.split(' ')).output().unwrap();
         String::from_utf8(output.stdout).unwrap()
     };
-    world.db.sql(&script("sink sql postgres"));
-    world.db.sql(&format!(
+    pipeline.db.sql(&script("sink sql postgres"));
+    pipeline.db.sql(&format!(
         "CREATE ROLE {role} LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC; \
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {role}"
     ));
-    let url = world.db.url.replace("tenure@", &format!("{role}@"));
-    world.produce(0, &["-1", "2"]);
-    let _running = start(world.service(&[("DATABASE_URL", &url)]).on(&*world.name, bill_later));
+    let url = pipeline.db.url.replace("tenure@", &format!("{role}@"));
+    pipeline.produce(0, &["-1", "2"]);
+    let _running =
+        start(pipeline.service(&[("DATABASE_URL", &url)]).on(&*pipeline.name, bill_later));
 
-    world.why_shows("--deferred");
-    world.db.sql(&script("sink sql postgres --deferred"));
+    pipeline.why_shows("--deferred");
+    pipeline.db.sql(&script("sink sql postgres --deferred"));
 
-    world.db.reaches(BILLS, "2");
-    assert_eq!(world.db.sql(DEFERRED), "0");
+    pipeline.db.reaches(BILLS, "2");
+    assert_eq!(pipeline.db.sql(DEFERRED), "0");
 }
 
 #[test]
@@ -277,10 +279,11 @@ fn without_a_database_the_partition_waits_instead() {
         if *seen == [1, 2] { Err(retry_after(Duration::from_millis(50))) } else { Ok(()) }
     }
 
-    let Some(world) = World::new(1) else { return };
+    let Some(pipeline) = bills_pipeline(1) else { return };
     let seen = Seen::default();
-    world.produce(0, &["1", "2", "3"]);
-    let _running = start(world.service(&[]).with_state(Arc::clone(&seen)).on(&*world.name, note));
+    pipeline.produce(0, &["1", "2", "3"]);
+    let _running =
+        start(pipeline.service(&[]).with_state(Arc::clone(&seen)).on(&*pipeline.name, note));
 
     let calls = eventually(|| seen.lock().unwrap().clone(), |seen| seen.contains(&3));
     assert!(calls.ends_with(&[2, 3]) && calls.starts_with(&[1, 2]) && calls.len() > 3, "{calls:?}");
@@ -331,17 +334,17 @@ fn backlog_of_slow_due_records_takes_turns_with_the_topic() {
         bill_later(cents, tx).await
     }
 
-    let Some(world) = World::new(1) else { return };
-    let _service = start(world.service(&[]).on(&*world.name, slow_when_due));
-    world.produce(0, &["1"]);
-    world.db.reaches(BILLS, "1");
-    world.produce(0, &["-1"; 400]);
-    world.db.reaches("SELECT count(*) FROM tenure_deferred", "400");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let _service = start(pipeline.service(&[]).on(&*pipeline.name, slow_when_due));
+    pipeline.produce(0, &["1"]);
+    pipeline.db.reaches(BILLS, "1");
+    pipeline.produce(0, &["-1"; 400]);
+    pipeline.db.reaches("SELECT count(*) FROM tenure_deferred", "400");
 
-    world.db.sql(MAKE_DUE);
-    world.db.reaches("SELECT count(*) > 1 FROM bills", "t");
-    world.produce(0, &["7"]);
+    pipeline.db.sql(MAKE_DUE);
+    pipeline.db.reaches("SELECT count(*) > 1 FROM bills", "t");
+    pipeline.produce(0, &["7"]);
 
-    eventually(|| world.db.rows(BILLS), |bills| bills.iter().any(|bill| bill == "7"));
-    assert_ne!(world.db.sql("SELECT count(*) FROM tenure_deferred"), "0");
+    eventually(|| pipeline.db.rows(BILLS), |bills| bills.iter().any(|bill| bill == "7"));
+    assert_ne!(pipeline.db.sql("SELECT count(*) FROM tenure_deferred"), "0");
 }

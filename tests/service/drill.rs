@@ -9,7 +9,7 @@ use tenure::testing::{Drill, Report};
 use tenure::{Transaction, mysql, postgres_sqlx, sqlite};
 use tenure_harness::servers::{MariaDb, require};
 
-use crate::world::{BILLS, Database, RUNTIME, SCHEMA, bill};
+use crate::embedded::{BILLS, RUNTIME, SCHEMA, bill, bills_database};
 
 const HOSTILE: &[u8] = b"'); DROP TABLE bills; --\\\0\xff";
 
@@ -61,7 +61,7 @@ async fn correct_handler_passes_on_sqlite() {
 
 #[test]
 fn correct_handler_passes_on_both_postgres_drivers_in_one_database() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     check(RUNTIME.block_on(drill(&db.url).run(service().on("orders", bill))));
 
     db.sql("TRUNCATE bills");

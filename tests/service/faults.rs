@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
+use tenure_harness::pipeline::Pipeline;
 use tenure_harness::process::Process;
 use tenure_harness::tier::Tier;
 
-use crate::world::{TIMEOUT, World, eventually};
+use crate::embedded::{TIMEOUT, bills_pipeline, eventually};
 
 const PARTITIONS: u16 = 24;
 const CUSTOMERS: i32 = 480;
 const PHASES: i32 = 5;
 
 struct Ledger {
-    world: World,
+    pipeline: Pipeline,
     produced: i32,
     /// The cents and the number of valid orders of each customer.
     balances: BTreeMap<String, (i32, i32)>,
@@ -23,7 +24,7 @@ struct Ledger {
 impl Ledger {
     fn start_instance(&self) -> Process {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ledger-service"));
-        command.envs(self.world.variables()).env("TOPIC", &self.world.name);
+        command.envs(self.pipeline.variables()).env("TOPIC", &self.pipeline.name);
         // Only the database stands between a stale owner and the balances.
         command.env("TENURE_LEASE_CHECK", "off").env("TENURE_LEASE_TTL", "4s");
         Process::spawn("ledger", command.env("TENURE_LOG", "warn"))
@@ -35,9 +36,9 @@ impl Ledger {
             let index = self.produced % CUSTOMERS;
             let customer = format!("c{index:03}");
             let value = self.next_order(&customer);
-            self.world.send(index % i32::from(PARTITIONS), &customer, Some(&value));
+            self.pipeline.send(index % i32::from(PARTITIONS), &customer, Some(&value));
         }
-        self.world.flush();
+        self.pipeline.flush();
     }
 
     fn next_order(&mut self, customer: &str) -> String {
@@ -55,12 +56,12 @@ impl Ledger {
     }
 
     fn wait_for_three_owners(&self) {
-        self.world.db.reaches("SELECT count(DISTINCT holder) FROM tenure_fence", "3");
+        self.pipeline.db.reaches("SELECT count(DISTINCT holder) FROM tenure_fence", "3");
     }
 
     #[track_caller]
     fn audit(&self) {
-        let db = &self.world.db;
+        let db = &self.pipeline.db;
         let committed = || db.sql("SELECT sum(next_offset) FROM tenure_fence");
 
         // The timeout applies to each advance.
@@ -78,12 +79,12 @@ impl Ledger {
 
     /// Suspends `instance` while it holds records, until others have committed them.
     fn suspend(&mut self, instance: &Process) {
-        self.world.db.sql("BEGIN; LOCK balances");
+        self.pipeline.db.sql("BEGIN; LOCK balances");
         self.produce();
         let waiting = "SELECT count(*) >= 3 FROM pg_locks WHERE relation = 'balances'::regclass AND NOT granted";
-        self.world.db.reaches(waiting, "t");
+        self.pipeline.db.reaches(waiting, "t");
         instance.pause();
-        self.world.db.sql("COMMIT");
+        self.pipeline.db.sql("COMMIT");
 
         self.audit();
         instance.resume();
@@ -93,20 +94,21 @@ impl Ledger {
         for index in 0..3 {
             let owner = format!("SELECT holder FROM tenure_fence WHERE resource LIKE '%/{index}'");
             let other = format!("SELECT min(holder) FROM tenure_fence WHERE holder <> ({owner})");
-            self.world.operate(&format!("move @ @/{index} --to {}", self.world.db.sql(&other)));
+            self.pipeline
+                .operate(&format!("move @ @/{index} --to {}", self.pipeline.db.sql(&other)));
         }
     }
 }
 
 #[test]
 fn balances_stay_exact_and_ordered_through_a_reset_moves_suspensions_and_kills() {
-    let Some(world) = World::new(PARTITIONS) else { return };
-    world.db.sql(
+    let Some(pipeline) = bills_pipeline(PARTITIONS) else { return };
+    pipeline.db.sql(
         "CREATE TABLE balances (customer text PRIMARY KEY, cents int8, last int8, misordered int)",
     );
-    let mut ledger = Ledger { world, produced: 0, balances: BTreeMap::new(), invalid: 0 };
+    let mut ledger = Ledger { pipeline, produced: 0, balances: BTreeMap::new(), invalid: 0 };
     let mut instances = [(); 3].map(|()| ledger.start_instance());
-    ledger.world.db.reaches("SELECT to_regclass('tenure_dead_letter')", "tenure_dead_letter");
+    ledger.pipeline.db.reaches("SELECT to_regclass('tenure_dead_letter')", "tenure_dead_letter");
     ledger.wait_for_three_owners();
 
     ledger.produce();
@@ -114,10 +116,10 @@ fn balances_stay_exact_and_ordered_through_a_reset_moves_suspensions_and_kills()
     ledger.audit();
 
     ledger.produce();
-    ledger.world.operate("fence @ --wait");
-    ledger.world.db.sql("TRUNCATE balances");
-    ledger.world.operate("offsets reset @ --to earliest --timeout-ms 60000");
-    ledger.world.operate("unfence @");
+    ledger.pipeline.operate("fence @ --wait");
+    ledger.pipeline.db.sql("TRUNCATE balances");
+    ledger.pipeline.operate("offsets reset @ --to earliest --timeout-ms 60000");
+    ledger.pipeline.operate("unfence @");
     ledger.audit();
 
     ledger.wait_for_three_owners();
@@ -130,7 +132,7 @@ fn balances_stay_exact_and_ordered_through_a_reset_moves_suspensions_and_kills()
     }
     ledger.audit();
 
-    let members = || ledger.world.cluster.describe(&ledger.world.name).unwrap().members.len();
+    let members = || ledger.pipeline.cluster.describe(&ledger.pipeline.name).unwrap().members.len();
     eventually(members, |count| *count == 3);
     for instance in &mut instances {
         instance.terminate();

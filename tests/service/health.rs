@@ -19,7 +19,7 @@ use tenure_harness::servers::{Kafka, kafka, require};
 use tenure_harness::truth::{Auditor, Subject};
 
 use self::prometheus::Prometheus;
-use crate::world::{TIMEOUT, eventually};
+use crate::embedded::{TIMEOUT, eventually};
 
 const NO_PROGRESS: &str = "TenureNoProgress";
 

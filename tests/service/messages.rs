@@ -8,7 +8,7 @@ use tenure::NoTx;
 use tenure::postgres::Tx;
 use tenure::prelude::*;
 
-use crate::world::{BILLS, World, bill, eventually, start};
+use crate::embedded::{BILLS, Embed, bill, bills_pipeline, eventually, start};
 
 #[test]
 fn two_topics_have_their_own_handlers_and_an_option_receives_tombstones() {
@@ -18,18 +18,20 @@ fn two_topics_have_their_own_handlers_and_an_option_receives_tombstones() {
         if amounts.contains(&Some(-1)) { Err(reject("in a batch")) } else { Ok(()) }
     }
 
-    let (Some(world), Some(other)) = (World::new(2), World::new(2)) else { return };
-    for topic in [&world, &other] {
+    let (Some(pipeline), Some(other)) = (bills_pipeline(2), bills_pipeline(2)) else { return };
+    for topic in [&pipeline, &other] {
         topic.send(0, "key", None);
         topic.produce(0, &["1", "2"]);
     }
     other.produce(1, &["3", "4", "-1", "5"]);
     let _running =
-        start(world.service(&[]).on(&*world.name, bill).on_batch(&*other.name, bill_all));
+        start(pipeline.service(&[]).on(&*pipeline.name, bill).on_batch(&*other.name, bill_all));
 
-    world.db.reaches(BILLS, "1 2 10 20 30 40 50 NULL");
+    pipeline.db.reaches(BILLS, "1 2 10 20 30 40 50 NULL");
     assert_eq!(
-        world.db.sql("SELECT record_offset, left(reason, 25) FROM tenure_dead_letter ORDER BY 1"),
+        pipeline
+            .db
+            .sql("SELECT record_offset, left(reason, 25) FROM tenure_dead_letter ORDER BY 1"),
         "0|the record is a tombstone 2|in a batch"
     );
 }
@@ -43,17 +45,17 @@ fn unavailable_decoder_pauses_the_partition_without_blaming_a_record() {
         Ok(cents)
     }
 
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["1", "2", "x", "3"]);
-    let _running = start(world.service(&[]).on(Topic::decoded(&world.name, decode), bill));
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["1", "2", "x", "3"]);
+    let _running = start(pipeline.service(&[]).on(Topic::decoded(&pipeline.name, decode), bill));
 
-    let why = world.why_shows("the registry is down");
+    let why = pipeline.why_shows("the registry is down");
     assert!(!why.contains("offsets skip"), "{why}");
-    assert_eq!(world.db.sql(BILLS), "1");
+    assert_eq!(pipeline.db.sql(BILLS), "1");
 
     IS_UP.store(true, Ordering::SeqCst);
-    world.db.reaches(BILLS, "1 2 3");
-    assert_eq!(world.db.sql("SELECT record_offset FROM tenure_dead_letter"), "2");
+    pipeline.db.reaches(BILLS, "1 2 3");
+    assert_eq!(pipeline.db.sql("SELECT record_offset FROM tenure_dead_letter"), "2");
 }
 
 #[test]
@@ -67,18 +69,18 @@ fn without_a_database_offsets_survive_a_restart_and_a_rejection_stops_the_partit
         Ok(())
     }
 
-    let Some(world) = World::new(2) else { return };
+    let Some(pipeline) = bills_pipeline(2) else { return };
     let seen = Seen::default();
-    let service = || world.service(&[]).with_state(Arc::clone(&seen)).on(&*world.name, note);
+    let service = || pipeline.service(&[]).with_state(Arc::clone(&seen)).on(&*pipeline.name, note);
 
-    world.produce(0, &["1", "2"]);
+    pipeline.produce(0, &["1", "2"]);
     let first = start(service());
     eventually(|| seen.lock().unwrap().len(), |count| *count == 2);
     first.stop();
 
-    world.produce(0, &["3", "-4", "5"]);
+    pipeline.produce(0, &["3", "-4", "5"]);
     let _second = start(service());
-    world.why_shows("keeps no dead letters");
+    pipeline.why_shows("keeps no dead letters");
     assert_eq!(*seen.lock().unwrap(), [1, 2, 3]);
 }
 
@@ -93,9 +95,9 @@ fn without_a_database_a_shutdown_stops_between_two_messages() {
         Ok(())
     }
 
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["1"; 400]);
-    let running = start(world.service(&[]).on(&*world.name, slow));
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["1"; 400]);
+    let running = start(pipeline.service(&[]).on(&*pipeline.name, slow));
     eventually(|| STEPS.load(Ordering::SeqCst), |steps| *steps > 4);
 
     running.stop();

@@ -10,44 +10,44 @@ use tenure_harness::cluster::Cluster;
 use tenure_harness::pipeline::{Database, Pipeline};
 use tenure_harness::process::{Process, tenure_bin};
 
-use crate::world::{BILLS, SCHEMA, TIMEOUT, World, eventually};
+use crate::embedded::{BILLS, SCHEMA, TIMEOUT, bills_pipeline, eventually};
 
 const STORED_OFFSET: &str = "SELECT next_offset FROM tenure_fence";
 
 struct Billing {
-    world: World,
+    pipeline: Pipeline,
     cluster: Arc<Cluster>,
 }
 
 impl Billing {
     fn new(partition_count: u16) -> Option<Self> {
-        let world = World::new(partition_count)?;
-        Some(Self { cluster: Arc::clone(&world.cluster), world })
+        let pipeline = bills_pipeline(partition_count)?;
+        Some(Self { cluster: Arc::clone(&pipeline.cluster), pipeline })
     }
 
     fn start(&self, variables: &[(&str, &str)]) -> Process {
         let mut command = Command::new(env!("CARGO_BIN_EXE_amount-service"));
-        command.envs(self.world.variables()).env("TOPIC", &self.world.name);
+        command.envs(self.pipeline.variables()).env("TOPIC", &self.pipeline.name);
         command.env("TENURE_COORDINATORS", self.cluster.addresses().join(","));
         command.env("TENURE_LEASE_TTL", "4s").envs(variables.iter().copied());
         Process::spawn("amounts", &mut command)
     }
 
     fn produce(&self, partition: i32, amounts: RangeInclusive<u32>) {
-        amounts.for_each(|amount| self.world.send(partition, "key", Some(&amount.to_string())));
-        self.world.flush();
+        amounts.for_each(|amount| self.pipeline.send(partition, "key", Some(&amount.to_string())));
+        self.pipeline.flush();
     }
 
     #[track_caller]
     fn stores_once(&self, amounts: RangeInclusive<u32>) {
         let expected = Vec::from_iter(amounts.map(|amount| amount.to_string())).join(" ");
-        self.world.db.reaches(BILLS, &expected);
+        self.pipeline.db.reaches(BILLS, &expected);
     }
 
     /// The output and the warnings of a command in which `@` stands for the group and the topic.
     fn run(&self, command: &str) -> (String, String) {
         let words = command.split(' ').map(|word| match word.strip_prefix('@') {
-            Some(rest) => format!("{}{rest}", self.world.name),
+            Some(rest) => format!("{}{rest}", self.pipeline.name),
             None => word.to_owned(),
         });
         let words = Vec::from_iter(words);
@@ -76,11 +76,12 @@ impl Billing {
     #[track_caller]
     fn export(&self, options: &str, is_exact: bool) -> String {
         let (csv, warnings) = self.run(&format!("offsets export @{options}"));
-        let expected = format!("{},0,{}\n", self.world.name, self.world.db.sql(STORED_OFFSET));
+        let expected =
+            format!("{},0,{}\n", self.pipeline.name, self.pipeline.db.sql(STORED_OFFSET));
         assert_eq!(csv, expected, "{warnings}");
         assert_eq!(warnings.contains("may process records again"), !is_exact, "{warnings}");
 
-        let file = self.cluster.folder().join(format!("{}.csv", self.world.name));
+        let file = self.cluster.folder().join(format!("{}.csv", self.pipeline.name));
         std::fs::write(&file, csv).unwrap();
         file.display().to_string()
     }
@@ -88,7 +89,7 @@ impl Billing {
     /// Resets to an export once the old process is gone, and starts a new one.
     fn restore(&self, file: &str) -> Process {
         self.until_shown(|shown| shown["member"] == "");
-        self.world.operate(&format!("offsets reset @ --from-file {file}"));
+        self.pipeline.operate(&format!("offsets reset @ --from-file {file}"));
         self.start(&[])
     }
 
@@ -110,7 +111,7 @@ fn export_under_a_backlog_and_after_a_kill_skips_nothing() {
     // `report-lag` reports on every group of its cluster, also on those that read from another broker.
     pipeline.cluster = Arc::new(Cluster::start(1));
     pipeline.db.sql(SCHEMA);
-    let billing = Billing { cluster: Arc::clone(&pipeline.cluster), world: World::of(pipeline) };
+    let billing = Billing { cluster: Arc::clone(&pipeline.cluster), pipeline: pipeline };
 
     let mut service = billing.start(&[("HANG_AT", "11")]);
     billing.produce(0, 1..=10);
@@ -123,7 +124,7 @@ fn export_under_a_backlog_and_after_a_kill_skips_nothing() {
             && shown["committed"] == 10
     });
     assert_eq!(shown["lag"], 20);
-    billing.export(&format!(" --sink {}", billing.world.db.url), true);
+    billing.export(&format!(" --sink {}", billing.pipeline.db.url), true);
     let file = billing.export("", false);
 
     service.kill();
@@ -131,7 +132,13 @@ fn export_under_a_backlog_and_after_a_kill_skips_nothing() {
     billing.export("", false);
 
     let mut report = Command::new(tenure_bin());
-    report.args(["report-lag", "--kafka", billing.world.kafka.bootstrap(), "--interval-ms", "1s"]);
+    report.args([
+        "report-lag",
+        "--kafka",
+        billing.pipeline.kafka.bootstrap(),
+        "--interval-ms",
+        "1s",
+    ]);
     report.args(["--coordinators", &billing.cluster.addresses().join(",")]);
     let reporter = Process::spawn("reporter", &mut report);
     billing.until_shown(|shown| shown["lag"] == 20);
@@ -153,7 +160,7 @@ fn export_of_a_paused_fenced_or_stopped_group_is_exact() {
         let stored = round * 20 - 10;
         billing.produce(0, stored - 9..=stored);
         billing.stores_once(1..=stored);
-        billing.world.operate(stop);
+        billing.pipeline.operate(stop);
         billing.until_shown(|shown| shown["member"] == "");
         billing.produce(0, stored + 1..=stored + 10);
 
@@ -161,7 +168,7 @@ fn export_of_a_paused_fenced_or_stopped_group_is_exact() {
         service.kill();
         eventually(|| billing.json("members @")["members"].clone(), |all| all[0].is_null());
         service = billing.restore(&file);
-        billing.world.operate(resume);
+        billing.pipeline.operate(resume);
         billing.until_reset_moved_nothing();
         billing.stores_once(1..=stored + 10);
     }
@@ -186,7 +193,7 @@ fn shift_starts_from_the_database_and_equals_its_dry_run() {
 
     billing.until_shown(|shown| shown["committed"] == 20 && shown["lag"] == 0);
     billing.produce(0, 21..=40);
-    billing.world.db.reaches(STORED_OFFSET, "40");
+    billing.pipeline.db.reaches(STORED_OFFSET, "40");
     let result = billing.json(shift);
     assert_eq!(result["partitions"][0]["reset"]["to_offset"], 35, "{result}");
 }
@@ -200,7 +207,7 @@ fn renamed_group_continues_where_the_old_one_stopped() {
     old.terminate();
     old.wait(TIMEOUT).unwrap();
 
-    let (url, kafka) = (&billing.world.db.url, billing.world.kafka.bootstrap());
+    let (url, kafka) = (&billing.pipeline.db.url, billing.pipeline.kafka.bootstrap());
     let common = format!("--home {url} --kafka {kafka} --timeout-ms 60s --apply");
     for command in [
         format!("export-kafka-group @ --kafka-group @-rename {common}"),
@@ -212,7 +219,7 @@ fn renamed_group_continues_where_the_old_one_stopped() {
     }
 
     let _restarted = billing.start(&[]);
-    let _new = billing.start(&[("GROUP", &format!("{}-new", billing.world.name))]);
+    let _new = billing.start(&[("GROUP", &format!("{}-new", billing.pipeline.name))]);
     billing.produce(0, 11..=20);
     billing.stores_once(1..=20);
 }
@@ -236,11 +243,11 @@ fn record_that_crashes_the_only_member_is_quarantined_and_the_others_finish() {
         billing.run("why @").0
     };
     let why = eventually(supervise, |why| why.contains("members crash only when they own it"));
-    assert!(why.contains(&format!("{}/2 has no owner", billing.world.name)), "{why}");
+    assert!(why.contains(&format!("{}/2 has no owner", billing.pipeline.name)), "{why}");
 
     billing.produce(1, 21..=30);
     eventually(
-        || (supervise(), billing.world.db.sql("SELECT count(*) FROM bills")).1,
+        || (supervise(), billing.pipeline.db.sql("SELECT count(*) FROM bills")).1,
         |n| n == "30",
     );
     billing.stores_once(1..=30);

@@ -14,12 +14,11 @@ use tenure::postgres_sqlx::sqlx;
 use tenure::prelude::*;
 use tenure::testing::Drill;
 use tenure::{NoTx, postgres_sqlx, sqlite};
-use tenure_harness::pipeline;
+use tenure_harness::pipeline::{Database, Output, Pipeline};
 use tenure_harness::servers::unique_name;
 use tenure_sink_postgres::tables;
 
-use crate::world::{BILLS, Database, RUNTIME, SCHEMA, World, bill, start};
-use tenure_harness::pipeline::Output;
+use crate::embedded::{BILLS, Embed, RUNTIME, SCHEMA, bill, bills_database, bills_pipeline, start};
 
 const EPOCH: &str = "SELECT epoch FROM tenure_fence WHERE resource LIKE 'outbox/%'";
 
@@ -27,13 +26,13 @@ const EPOCH: &str = "SELECT epoch FROM tenure_fence WHERE resource LIKE 'outbox/
 const OUTBOX_0_1_3: &str = include_str!("publish/outbox-0.1.3.sql");
 
 /// Lets the group `billing` publish to `invoices`, without a service.
-fn install_outbox(db: &pipeline::Database) {
+fn install_outbox(db: &Database) {
     db.sql(tables::OUTBOX);
     db.sql("INSERT INTO tenure_outbox_topic VALUES ('billing', 'invoices', 1000)");
 }
 
 /// The SQLSTATE with which `statements` fail.
-fn failure(db: &pipeline::Database, statements: &str) -> String {
+fn failure(db: &Database, statements: &str) -> String {
     db.sql(&format!(
         "CREATE OR REPLACE FUNCTION failure(statements text) RETURNS text LANGUAGE plpgsql AS \
          $$ BEGIN EXECUTE statements; RETURN 'none'; EXCEPTION WHEN OTHERS THEN RETURN SQLSTATE; END $$; \
@@ -47,14 +46,18 @@ async fn forward(cents: Message<i64>, tx: &mut Tx, topic: Arc<str>) -> Result<()
     bill(cents, tx).await
 }
 
-fn forwarding(world: &World, output: &Output, variables: &[(&str, &str)]) -> Service<Tx, Arc<str>> {
-    let service = world.service(variables).publishes(&output.topic);
-    service.with_state(Arc::from(&*output.topic)).on(&*world.name, forward)
+fn forwarding(
+    pipeline: &Pipeline,
+    output: &Output,
+    variables: &[(&str, &str)],
+) -> Service<Tx, Arc<str>> {
+    let service = pipeline.service(variables).publishes(&output.topic);
+    service.with_state(Arc::from(&*output.topic)).on(&*pipeline.name, forward)
 }
 
 /// Publishes as a web handler would.
-fn publish_sql(world: &World, output: &Output, key: &str, value: &str) -> String {
-    OutputRecord::new(&output.topic).key(key).value(value).to_sql(&world.name)
+fn publish_sql(pipeline: &Pipeline, output: &Output, key: &str, value: &str) -> String {
+    OutputRecord::new(&output.topic).key(key).value(value).to_sql(&pipeline.name)
 }
 
 #[test]
@@ -70,28 +73,29 @@ fn only_committed_records_are_published_and_a_retried_letter_publishes_too() {
         Ok(tx.publish(&topic, "key", cents.value()).await?)
     }
 
-    let Some(world) = World::new(2) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
-    world.produce(0, &["1", "-2", "3", "x", "4"]);
-    world.produce(1, &["-5"]);
-    let running = start(forwarding(&world, &output, &[]));
-    world.db.reaches(BILLS, "1 3 4");
-    world.db.reaches("SELECT count(*) FROM tenure_dead_letter", "3");
-    output.has(&world, "1 3 4");
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    pipeline.produce(0, &["1", "-2", "3", "x", "4"]);
+    pipeline.produce(1, &["-5"]);
+    let running = start(forwarding(&pipeline, &output, &[]));
+    pipeline.db.reaches(BILLS, "1 3 4");
+    pipeline.db.reaches("SELECT count(*) FROM tenure_dead_letter", "3");
+    output.has(&pipeline, "1 3 4");
 
-    let fixed = world.service(&[]).publishes(&output.topic).with_state(Arc::from(&*output.topic));
-    let letters = RUNTIME.block_on(fixed.on(&*world.name, refund).dead_letters()).unwrap();
+    let fixed =
+        pipeline.service(&[]).publishes(&output.topic).with_state(Arc::from(&*output.topic));
+    let letters = RUNTIME.block_on(fixed.on(&*pipeline.name, refund).dead_letters()).unwrap();
     assert_eq!(RUNTIME.block_on(letters.retry_all()).unwrap().handled, 2);
-    output.has(&world, "1 3 4 -2 -5");
+    output.has(&pipeline, "1 3 4 -2 -5");
 
     // A relay that stops sends what is committed, and hands over.
-    world.db.sql(&publish_sql(&world, &output, "key", "6"));
+    pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "6"));
     running.stop();
     assert_eq!(
-        world.db.sql("SELECT holder FROM tenure_fence WHERE resource LIKE 'outbox/%'"),
+        pipeline.db.sql("SELECT holder FROM tenure_fence WHERE resource LIKE 'outbox/%'"),
         "released"
     );
-    output.has(&world, "1 3 4 -2 -5 6");
+    output.has(&pipeline, "1 3 4 -2 -5 6");
 }
 
 #[test]
@@ -113,19 +117,19 @@ fn bytes_headers_and_tombstones_arrive_unchanged_on_the_partition_that_java_woul
         Ok(())
     }
 
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 7, &[]);
-    let (group, topic) = (&world.name, &*output.topic);
-    world.produce(0, &["1"]);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 7, &[]);
+    let (group, topic) = (&pipeline.name, &*output.topic);
+    pipeline.produce(0, &["1"]);
     let _running = start(
-        world.service(&[]).publishes(topic).with_state(Arc::from(topic)).on(&**group, publish),
+        pipeline.service(&[]).publishes(topic).with_state(Arc::from(topic)).on(&**group, publish),
     );
     output.wait_for(3);
 
     for record in records(topic) {
-        world.db.sql(&record.to_sql(group));
+        pipeline.db.sql(&record.to_sql(group));
     }
-    world.db.sql(&format!(
+    pipeline.db.sql(&format!(
         r#"SELECT tenure_publish_json('{group}', '{topic}', '21', '["\\"]', '{{"a": "ü"}}')"#
     ));
 
@@ -166,32 +170,34 @@ fn savepoints_and_sql_functions_mix_with_a_handler_that_buffers() {
     }
 
     for case in [r#""savepoint""#, r#""client""#, r#""function""#] {
-        let Some(world) = World::new(1) else { return };
-        let output = Output::new(world.kafka, 1, &[]);
-        world.produce(0, &[case]);
-        let service = world.service(&[]).publishes(&output.topic);
+        let Some(pipeline) = bills_pipeline(1) else { return };
+        let output = Output::new(pipeline.kafka, 1, &[]);
+        pipeline.produce(0, &[case]);
+        let service = pipeline.service(&[]).publishes(&output.topic);
         let _running = start(
-            service.with_state((world.name.clone(), output.topic.clone())).on(&*world.name, mix),
+            service
+                .with_state((pipeline.name.clone(), output.topic.clone()))
+                .on(&*pipeline.name, mix),
         );
 
-        output.has(&world, "1 2 3");
+        output.has(&pipeline, "1 2 3");
     }
 }
 
 #[test]
 fn row_that_commits_late_with_an_early_id_is_sent() {
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
-    world.produce(0, &["1"]);
-    let _running = start(forwarding(&world, &output, &[]));
-    output.has(&world, "1");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    pipeline.produce(0, &["1"]);
+    let _running = start(forwarding(&pipeline, &output, &[]));
+    output.has(&pipeline, "1");
 
-    world.db.sql(&format!("BEGIN; {}", publish_sql(&world, &output, "other", "late")));
-    world.produce(0, &["2", "3"]);
+    pipeline.db.sql(&format!("BEGIN; {}", publish_sql(&pipeline, &output, "other", "late")));
+    pipeline.produce(0, &["2", "3"]);
     output.wait_for(3);
-    world.db.sql("COMMIT");
+    pipeline.db.sql("COMMIT");
 
-    output.has(&world, "1 2 3 late");
+    output.has(&pipeline, "1 2 3 late");
 }
 
 #[test]
@@ -200,43 +206,44 @@ fn oversized_record_fails_in_the_handler_and_the_largest_one_is_sent() {
         tx.publish_record(OutputRecord::new(&*topic).value(vec![b'x'; *size])).await.map_err(reject)
     }
 
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 1, &[("max.message.bytes", "5000")]);
-    world.produce(0, &["4900", "4901", "4900", "4900"]);
-    let service = world.service(&[]).publishes(&output.topic).with_state(Arc::from(&*output.topic));
-    let _running = start(service.on(&*world.name, pad));
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[("max.message.bytes", "5000")]);
+    pipeline.produce(0, &["4900", "4901", "4900", "4900"]);
+    let service =
+        pipeline.service(&[]).publishes(&output.topic).with_state(Arc::from(&*output.topic));
+    let _running = start(service.on(&*pipeline.name, pad));
 
     assert_eq!(output.wait_for(3).len(), 3);
-    let letters = world.db.sql("SELECT record_offset, reason FROM tenure_dead_letter");
+    let letters = pipeline.db.sql("SELECT record_offset, reason FROM tenure_dead_letter");
     assert!(letters.starts_with("1|") && letters.contains("takes at most 5000"), "{letters}");
 }
 
 #[test]
 fn record_that_kafka_refuses_holds_back_only_its_key_until_an_operator_acts() {
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 1, &[("max.message.bytes", "1000")]);
-    world.produce(0, &["0"]);
-    let _running = start(forwarding(&world, &output, &[]));
-    output.has(&world, "0");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[("max.message.bytes", "1000")]);
+    pipeline.produce(0, &["0"]);
+    let _running = start(forwarding(&pipeline, &output, &[]));
+    output.has(&pipeline, "0");
 
     // As if the topic's limit had been lowered after the start.
     let raise = "UPDATE tenure_outbox_topic SET bytes_max = 9000";
     let large = "x".repeat(2000);
     let records = [("a", "a1"), ("a", &large), ("b", "b1"), ("a", "a3"), ("b", "b2")];
-    let records = records.map(|(key, value)| publish_sql(&world, &output, key, value));
-    world.db.sql(&format!("{raise}; {}", records.join(";")));
+    let records = records.map(|(key, value)| publish_sql(&pipeline, &output, key, value));
+    pipeline.db.sql(&format!("{raise}; {}", records.join(";")));
 
-    world.db.reaches(
+    pipeline.db.reaches(
         "SELECT length(record_value), error IS NOT NULL FROM tenure_outbox ORDER BY id",
         "2000|t 2|f",
     );
     assert_eq!(output.values(4), "0 a1 b1 b2");
-    assert!(world.why_shows("outbox").contains("too large"));
+    assert!(pipeline.why_shows("outbox").contains("too large"));
 
-    world
+    pipeline
         .db
         .sql("UPDATE tenure_outbox SET record_value = 'a2', error = NULL WHERE error IS NOT NULL");
-    output.has(&world, "0 a1 b1 b2 a2 a3");
+    output.has(&pipeline, "0 a1 b1 b2 a2 a3");
 }
 
 #[test]
@@ -245,14 +252,14 @@ fn undeclared_topic_is_an_outage_even_if_the_handler_rejects_every_error() {
         tx.publish("invoices", "key", cents.value()).await.map_err(reject)
     }
 
-    let Some(world) = World::new(1) else { return };
-    world.produce(0, &["1"]);
-    let _running = start(world.service(&[]).on(&*world.name, careless));
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.produce(0, &["1"]);
+    let _running = start(pipeline.service(&[]).on(&*pipeline.name, careless));
 
-    world.why_shows("declare it with `publishes`");
-    assert_eq!(world.db.sql("SELECT count(*) FROM tenure_dead_letter"), "0");
+    pipeline.why_shows("declare it with `publishes`");
+    assert_eq!(pipeline.db.sql("SELECT count(*) FROM tenure_dead_letter"), "0");
     assert_eq!(
-        world.db.sql("SELECT to_regclass('tenure_outbox'), to_regclass('tenure_deferred')"),
+        pipeline.db.sql("SELECT to_regclass('tenure_outbox'), to_regclass('tenure_deferred')"),
         "NULL|NULL"
     );
 }
@@ -266,46 +273,46 @@ fn startup_refuses_other_databases_and_a_missing_topic() {
         Ok(())
     }
 
-    let Some(world) = World::new(1) else { return };
-    let topic = &*world.name;
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let topic = &*pipeline.name;
     for error in [
-        start(world.service(&[]).publishes(topic).on(topic, in_sqlite)).error(),
-        start(world.service(&[]).publishes(topic).on(topic, nowhere)).error(),
+        start(pipeline.service(&[]).publishes(topic).on(topic, in_sqlite)).error(),
+        start(pipeline.service(&[]).publishes(topic).on(topic, nowhere)).error(),
     ] {
         assert!(error.contains("publishing requires PostgreSQL"), "{error}");
     }
 
-    let error = start(world.service(&[]).publishes("absent").on(topic, bill)).error();
+    let error = start(pipeline.service(&[]).publishes("absent").on(topic, bill)).error();
     assert!(error.contains("topic absent does not exist"), "{error}");
 }
 
 #[test]
 fn role_without_privileges_publishes_after_the_printed_sql() {
-    let Some(world) = World::new(1) else { return };
-    let (output, role) = (Output::new(world.kafka, 1, &[]), unique_name("publisher"));
-    world.db.sql(&format!("CREATE ROLE {role} LOGIN; GRANT INSERT ON bills TO {role}"));
-    world.db.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC");
-    let url = world.db.url.replace("tenure@", &format!("{role}@"));
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let (output, role) = (Output::new(pipeline.kafka, 1, &[]), unique_name("publisher"));
+    pipeline.db.sql(&format!("CREATE ROLE {role} LOGIN; GRANT INSERT ON bills TO {role}"));
+    pipeline.db.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC");
+    let url = pipeline.db.url.replace("tenure@", &format!("{role}@"));
 
-    let error = start(forwarding(&world, &output, &[("DATABASE_URL", &url)])).error();
-    world.db.sql(error.split_once("run this SQL:").unwrap().1);
+    let error = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)])).error();
+    pipeline.db.sql(error.split_once("run this SQL:").unwrap().1);
     let may_defer = format!("SELECT has_table_privilege('{role}', 'tenure_deferred', 'INSERT')");
-    assert_eq!(world.db.sql(&may_defer), "t");
-    assert_eq!(world.db.sql(&may_defer.replace("deferred", "outbox")), "t");
+    assert_eq!(pipeline.db.sql(&may_defer), "t");
+    assert_eq!(pipeline.db.sql(&may_defer.replace("deferred", "outbox")), "t");
 
     // An existing service begins to publish.
-    world.db.sql(&format!("REVOKE ALL ON tenure_outbox FROM {role}"));
-    let error = start(forwarding(&world, &output, &[("DATABASE_URL", &url)])).error();
-    world.db.sql(error.split_once("run this SQL:").unwrap().1);
+    pipeline.db.sql(&format!("REVOKE ALL ON tenure_outbox FROM {role}"));
+    let error = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)])).error();
+    pipeline.db.sql(error.split_once("run this SQL:").unwrap().1);
 
-    world.produce(0, &["1"]);
-    let _running = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));
-    output.has(&world, "1");
+    pipeline.produce(0, &["1"]);
+    let _running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
+    output.has(&pipeline, "1");
 }
 
 #[test]
 fn drill_asserts_published_records_without_kafka() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     let run = |expected: &str| {
         let service = Service::new(Settings::new("billing").unwrap()).schema(SCHEMA);
         let service = service.publishes("invoices").with_state(Arc::from("invoices"));

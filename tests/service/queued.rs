@@ -7,8 +7,9 @@ use tenure::prelude::*;
 use tenure::sdk::sink::BoxError;
 use tenure::testing::{Drill, Report};
 use tenure::{Handler, Publish};
+use tenure_harness::pipeline::Database;
 
-use crate::world::{BILLS, Database, RUNTIME};
+use crate::embedded::{BILLS, RUNTIME, bills_database};
 
 const INSERT: &str = "INSERT INTO bills VALUES ($1)";
 const VIOLATION: &str = "INSERT INTO bills VALUES (1 / ($1::bigint - $1))";
@@ -43,7 +44,7 @@ fn later_statements_savepoints_and_the_client_see_the_writes() {
         tx.queue("DELETE FROM bills WHERE cents IS NULL", &[]).await?;
         Ok(tx.publish("invoices", "key", &1).await?)
     }
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
 
     assert_eq!(drill(&db, bill).unwrap().published.len(), 1);
     assert_eq!(db.sql(BILLS), "1 2");
@@ -61,7 +62,7 @@ fn handler_can_neither_catch_a_failure_nor_reject_it_by_mistake() {
         tx.queue(VIOLATION, &[&1_i64]).await?;
         tx.execute(INSERT, &[&1_i64]).await.map(drop).map_err(reject)
     }
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
 
     for error in [drill(&db, catches), drill(&db, rejects)].map(Result::unwrap_err) {
         let text = error.to_string();
@@ -93,7 +94,7 @@ fn value_that_cannot_be_encoded_is_a_rejection_and_a_wrong_type_or_count_is_not(
     async fn wrong_count(_: Message<i64>, tx: &mut Tx) -> Result<()> {
         Ok(tx.queue_or_reject(INSERT, &[&1_i64, &2_i64]).await?)
     }
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
 
     assert_eq!(drill(&db, overflows).unwrap().dead_letters.len(), 1);
     assert!(drill(&db, wrong_type).unwrap_err().to_string().contains("int8"));

@@ -20,7 +20,9 @@ use tenure_sink_http::{Claim, FenceLayer, MemoryFences, Receiver, StampLayer};
 use tower_layer::Layer;
 use tower_service::Service as _;
 
-use crate::world::{BILLS, RUNTIME, SCHEMA, World, bill, eventually, get, start};
+use crate::embedded::{
+    BILLS, Embed, RUNTIME, SCHEMA, bill, bills_pipeline, eventually, get, start,
+};
 
 type Seen<T> = Arc<Mutex<Vec<T>>>;
 
@@ -102,17 +104,18 @@ fn other_event_types_are_counted_and_never_stop_a_partition() {
         Ok(())
     }
 
-    let Some(world) = World::new(1) else { return };
+    let Some(pipeline) = bills_pipeline(1) else { return };
     let address = format!("127.0.0.1:{}", free_port());
-    world.produce(0, &[r#"{"kind": "refund", "cents": 1}"#, r#"{"kind": "refund"}"#]);
-    world.produce(0, &[r#"{"kind": "new"}"#; 30]);
-    world.produce(0, &[r#"{"kind": "refund", "cents": 2}"#]);
-    let topic = Topic::json(&world.name).when_field("kind", "refund");
-    let _running = start(world.service(&[("TENURE_HTTP_LISTEN", &address)]).on(topic, store));
+    pipeline.produce(0, &[r#"{"kind": "refund", "cents": 1}"#, r#"{"kind": "refund"}"#]);
+    pipeline.produce(0, &[r#"{"kind": "new"}"#; 30]);
+    pipeline.produce(0, &[r#"{"kind": "refund", "cents": 2}"#]);
+    let topic = Topic::json(&pipeline.name).when_field("kind", "refund");
+    let _running = start(pipeline.service(&[("TENURE_HTTP_LISTEN", &address)]).on(topic, store));
 
-    world.db.reaches(BILLS, "1 2");
-    assert_eq!(world.db.sql("SELECT record_offset FROM tenure_dead_letter"), "1");
-    let series = format!("tenure_consumer_filtered_records_total{{group=\"{}\"}} 30", world.name);
+    pipeline.db.reaches(BILLS, "1 2");
+    assert_eq!(pipeline.db.sql("SELECT record_offset FROM tenure_dead_letter"), "1");
+    let series =
+        format!("tenure_consumer_filtered_records_total{{group=\"{}\"}} 30", pipeline.name);
     eventually(|| get(&address, "/metrics"), |page| page.contains(&series));
 }
 
@@ -141,13 +144,13 @@ fn callback_runs_once_after_the_commit_and_never_after_a_rollback() {
         bill(cents, tx).await
     }
 
-    let Some(world) = World::new(2) else { return };
+    let Some(pipeline) = bills_pipeline(2) else { return };
     let seen = Seen::default();
-    world.produce(0, &["1", "2", "-3", "4"]);
-    world.produce(1, &["5", "-6", "7"]);
-    let service = world.service(&[]).with_state((world.db.url.clone(), Arc::clone(&seen)));
-    let running = start(service.on(&*world.name, notify));
-    world.db.reaches(BILLS, "1 2 4 5 7");
+    pipeline.produce(0, &["1", "2", "-3", "4"]);
+    pipeline.produce(1, &["5", "-6", "7"]);
+    let service = pipeline.service(&[]).with_state((pipeline.db.url.clone(), Arc::clone(&seen)));
+    let running = start(service.on(&*pipeline.name, notify));
+    pipeline.db.reaches(BILLS, "1 2 4 5 7");
     running.stop();
 
     seen.lock().unwrap().sort_unstable();
@@ -184,7 +187,7 @@ async fn ship(warehouse: Router, grant: &Grant) -> bool {
 
 #[test]
 fn grant_of_a_message_fences_an_earlier_owner_in_another_system() {
-    let Some(world) = World::new(1) else { return };
+    let Some(pipeline) = bills_pipeline(1) else { return };
     let (warehouse, grants) = (warehouse(), Seen::<Grant>::default());
 
     for (cents, bills) in [("1", "1"), ("2", "1 2")] {
@@ -201,16 +204,17 @@ fn grant_of_a_message_fences_an_earlier_owner_in_another_system() {
                 Ok(())
             }
         };
-        world.produce(0, &[cents]);
-        let running = start(world.service(&[]).on(Topic::json(&world.name).before(1, step), bill));
-        world.db.reaches(BILLS, bills);
+        pipeline.produce(0, &[cents]);
+        let running =
+            start(pipeline.service(&[]).on(Topic::json(&pipeline.name).before(1, step), bill));
+        pipeline.db.reaches(BILLS, bills);
         running.stop();
     }
 
     let grants = grants.lock().unwrap().clone();
     let (earlier, later) = (&grants[0], grants.last().unwrap());
     assert_eq!(
-        world.db.sql("SELECT resource, epoch FROM tenure_fence"),
+        pipeline.db.sql("SELECT resource, epoch FROM tenure_fence"),
         format!("{}|{}", later.resource, later.epoch.get())
     );
     assert!(!RUNTIME.block_on(ship(warehouse.clone(), earlier)));

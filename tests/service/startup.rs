@@ -6,7 +6,9 @@ use tenure::prelude::*;
 use tenure_harness::servers::{MariaDb, free_port, require, unique_name};
 
 use crate::drill::{bill_in_mysql, bill_with_sqlx};
-use crate::world::{BILLS, RUNTIME, SCHEMA, TIMEOUT, World, bill, eventually, get, start};
+use crate::embedded::{
+    BILLS, Embed, RUNTIME, SCHEMA, TIMEOUT, bill, bills_pipeline, eventually, get, start,
+};
 
 fn printed_sql(error: &str) -> &str {
     error.split_once("run this SQL:").unwrap_or_else(|| panic!("{error}")).1
@@ -33,36 +35,36 @@ fn all_invalid_variables_are_listed_at_once() {
 
 #[test]
 fn permanent_fault_ends_the_service_with_its_fix_before_it_joins() {
-    let Some(world) = World::new(2) else { return };
-    let misspelled = format!("{}x", world.db.url);
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    let misspelled = format!("{}x", pipeline.db.url);
     for (variable, fix) in [
         (("DATABASE_URL", ""), "set DATABASE_URL"),
         (("DATABASE_URL", &*misspelled), "check the database name"),
         (("DATABASE_URL", "sqlite:bills.db"), "postgres://"),
         (("KAFKA_BOOTSTRAP", ""), "set KAFKA_BOOTSTRAP"),
     ] {
-        let error = start(world.service(&[variable]).on(&*world.name, bill)).error();
+        let error = start(pipeline.service(&[variable]).on(&*pipeline.name, bill)).error();
         assert!(error.contains(fix), "{error}");
     }
 
     for (service, fix) in [
-        (world.service(&[]).on("ordres", bill), "topic ordres does not exist"),
-        (world.service(&[]).on("a", bill).on("a", bill), "two handlers"),
-        (world.service(&[]).on(&*world.name, bill).schema("CREATE TABEL"), "syntax error"),
-        (world.service(&[]), "no handler"),
+        (pipeline.service(&[]).on("ordres", bill), "topic ordres does not exist"),
+        (pipeline.service(&[]).on("a", bill).on("a", bill), "two handlers"),
+        (pipeline.service(&[]).on(&*pipeline.name, bill).schema("CREATE TABEL"), "syntax error"),
+        (pipeline.service(&[]), "no handler"),
     ] {
         let error = start(service).error();
         assert!(error.contains(fix), "{error}");
     }
-    assert!(world.cluster.describe(&world.name).is_err());
+    assert!(pipeline.cluster.describe(&pipeline.name).is_err());
 }
 
 #[test]
 fn service_without_a_coordinator_is_live_but_not_ready_and_gives_up() {
-    let Some(world) = World::new(2) else { return };
+    let Some(pipeline) = bills_pipeline(2) else { return };
     let closed = format!("127.0.0.1:{}", free_port());
     let variables = [("TENURE_COORDINATORS", &*closed), ("TENURE_STARTUP_TIMEOUT", "2s")];
-    let service = world.service(&variables).on(&*world.name, bill);
+    let service = pipeline.service(&variables).on(&*pipeline.name, bill);
 
     let listener = RUNTIME.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -78,61 +80,64 @@ fn service_without_a_coordinator_is_live_but_not_ready_and_gives_up() {
 
 #[test]
 fn postgres_role_without_privileges_works_after_the_printed_sql() {
-    let Some(world) = World::new(2) else { return };
+    let Some(pipeline) = bills_pipeline(2) else { return };
     let role = unique_name("Billing");
-    world.db.sql(&format!("CREATE ROLE \"{role}\" LOGIN; GRANT INSERT ON bills TO \"{role}\""));
-    world.db.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC");
-    let url = world.db.url.replace("tenure@", &format!("{role}@"));
-    let service = || world.service(&[("DATABASE_URL", &url)]).on(&*world.name, bill_with_sqlx);
+    pipeline.db.sql(&format!("CREATE ROLE \"{role}\" LOGIN; GRANT INSERT ON bills TO \"{role}\""));
+    pipeline.db.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC");
+    let url = pipeline.db.url.replace("tenure@", &format!("{role}@"));
+    let service =
+        || pipeline.service(&[("DATABASE_URL", &url)]).on(&*pipeline.name, bill_with_sqlx);
 
-    world.db.sql(printed_sql(&start(service()).error()));
+    pipeline.db.sql(printed_sql(&start(service()).error()));
 
-    world.produce(0, &["1", "x", "2"]);
-    world.produce(1, &["3"]);
+    pipeline.produce(0, &["1", "x", "2"]);
+    pipeline.produce(1, &["3"]);
     let _running = start(service());
-    world.db.reaches(BILLS, "1 2 3");
+    pipeline.db.reaches(BILLS, "1 2 3");
     let stored = "SELECT next_offset, leader_epoch FROM tenure_fence_leader_epoch ORDER BY 1";
-    assert_eq!(world.db.sql(stored), "1|0 3|0");
+    assert_eq!(pipeline.db.sql(stored), "1|0 3|0");
 }
 
 #[test]
 fn mariadb_user_without_privileges_works_after_the_printed_sql() {
-    let (Some(world), Some(server)) = (World::new(2), require(MariaDb::shared())) else { return };
+    let (Some(pipeline), Some(server)) = (bills_pipeline(2), require(MariaDb::shared())) else {
+        return;
+    };
     let (database, user) = (server.new_database(), "billing@'127.0.0.1'");
     server
         .sql(&database, &format!("{SCHEMA}; CREATE USER {user}; GRANT INSERT ON bills TO {user}"));
     let url = format!("mysql://billing@127.0.0.1:{}/{database}", server.port());
-    let service = || world.service(&[("DATABASE_URL", &url)]).on(&*world.name, bill_in_mysql);
+    let service = || pipeline.service(&[("DATABASE_URL", &url)]).on(&*pipeline.name, bill_in_mysql);
 
     server.sql(&database, printed_sql(&start(service()).error()));
 
-    world.produce(0, &["1", "x", "2"]);
+    pipeline.produce(0, &["1", "x", "2"]);
     let _running = start(service());
     eventually(|| server.sql(&database, BILLS), |bills| bills == "1\n2");
 }
 
 #[test]
 fn variables_take_over_a_kafka_group_mirror_the_offsets_and_label_the_member() {
-    let Some(world) = World::new(2) else { return };
-    world.produce(0, &["1", "2", "3"]);
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["1", "2", "3"]);
     let plain: BaseConsumer =
-        world.kafka.client_config().set("group.id", &world.name).create().unwrap();
+        pipeline.kafka.client_config().set("group.id", &pipeline.name).create().unwrap();
     let mut offsets = TopicPartitionList::new();
-    offsets.add_partition_offset(&world.name, 0, Offset::Offset(2)).unwrap();
+    offsets.add_partition_offset(&pipeline.name, 0, Offset::Offset(2)).unwrap();
     eventually(|| plain.commit(&offsets, CommitMode::Sync), Result::is_ok).unwrap();
 
     let variables = [
-        ("TENURE_SUCCEEDS", &*world.name),
+        ("TENURE_SUCCEEDS", &*pipeline.name),
         ("TENURE_SETTLING_PERIOD", "1s"),
-        ("TENURE_MIRROR", &*world.name),
+        ("TENURE_MIRROR", &*pipeline.name),
         ("TENURE_LABELS", "rack=a, version=1.4.2"),
     ];
-    let _running = start(world.service(&variables).on(&*world.name, bill));
+    let _running = start(pipeline.service(&variables).on(&*pipeline.name, bill));
 
-    world.db.reaches(BILLS, "3");
+    pipeline.db.reaches(BILLS, "3");
     let mirrored = || plain.committed_offsets(offsets.clone(), TIMEOUT).unwrap();
     eventually(mirrored, |list| list.elements()[0].offset() == Offset::Offset(3));
 
-    let labels = world.cluster.describe(&world.name).unwrap().members.remove(0).labels;
+    let labels = pipeline.cluster.describe(&pipeline.name).unwrap().members.remove(0).labels;
     assert!(format!("{labels:?}").contains("1.4.2"), "{labels:?}");
 }

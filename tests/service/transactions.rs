@@ -6,7 +6,7 @@ use tenure::postgres::Tx;
 use tenure::prelude::*;
 use tenure::testing::Drill;
 
-use crate::world::{Database, RUNTIME, World, bill, start};
+use crate::embedded::{Embed, RUNTIME, bill, bills_database, bills_pipeline, start};
 
 const INSERT: &str = "INSERT INTO bills VALUES ($1)";
 
@@ -22,13 +22,13 @@ fn count_transactions(
     variables: &[(&str, &str)],
     add: fn(Service<Tx>, Topic<i64>) -> Service<Tx>,
 ) -> Option<u32> {
-    let world = World::new(1)?;
+    let pipeline = bills_pipeline(1)?;
     let amounts = Vec::from_iter((1..=20).map(|cents| cents.to_string()));
-    world.produce(0, &Vec::from_iter(amounts.iter().map(String::as_str)));
+    pipeline.produce(0, &Vec::from_iter(amounts.iter().map(String::as_str)));
 
-    let _service = start(add(world.service(variables), Topic::json(&world.name)));
-    world.db.reaches("SELECT count(*) FROM bills", "20");
-    world.db.sql(COUNTS).strip_prefix("20/").unwrap().parse().ok()
+    let _service = start(add(pipeline.service(variables), Topic::json(&pipeline.name)));
+    pipeline.db.reaches("SELECT count(*) FROM bills", "20");
+    pipeline.db.sql(COUNTS).strip_prefix("20/").unwrap().parse().ok()
 }
 
 #[test]
@@ -54,22 +54,22 @@ fn handler_that_shares_never_takes_in_the_message_of_one_that_does_not() {
         tx.execute(INSERT, &[&event["cents"].as_i64()]).await?;
         Ok(())
     }
-    let Some(world) = World::new(2) else { return };
+    let Some(pipeline) = bills_pipeline(2) else { return };
     for cents in 0..60 {
         let kind = if cents % 5 == 0 { "own" } else { "shared" };
-        world.send(cents % 2, "", Some(&format!(r#"{{"type": "{kind}", "cents": {cents}}}"#)));
+        pipeline.send(cents % 2, "", Some(&format!(r#"{{"type": "{kind}", "cents": {cents}}}"#)));
     }
-    world.flush();
+    pipeline.flush();
 
-    let topic = |kind| Topic::json(&world.name).when_field("type", kind);
-    let service = world.service(&[]).on(topic("own"), store);
+    let topic = |kind| Topic::json(&pipeline.name).when_field("type", kind);
+    let service = pipeline.service(&[]).on(topic("own"), store);
     let _service = start(service.on(topic("shared").share_transactions(true), store));
 
-    world.db.reaches("SELECT count(*) FROM bills", "60");
+    pipeline.db.reaches("SELECT count(*) FROM bills", "60");
     let sizes =
         "SELECT DISTINCT count(*) FROM bills GROUP BY xmin::text HAVING bool_or(cents % 5 = 0)";
-    assert_eq!(world.db.sql(sizes), "1");
-    assert_ne!(world.db.sql(COUNTS), "60/60");
+    assert_eq!(pipeline.db.sql(sizes), "1");
+    assert_ne!(pipeline.db.sql(COUNTS), "60/60");
 }
 
 #[test]
@@ -84,12 +84,13 @@ fn callback_runs_before_the_next_handler_of_its_partition() {
         });
         bill(cents, tx).await
     }
-    let Some(world) = World::new(1) else { return };
-    world.produce(0, &["1", "2"]);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.produce(0, &["1", "2"]);
 
     let events = Events::default();
-    let service = start(world.service(&[]).with_state(Arc::clone(&events)).on(&*world.name, note));
-    world.db.reaches("SELECT count(*) FROM bills", "2");
+    let service =
+        start(pipeline.service(&[]).with_state(Arc::clone(&events)).on(&*pipeline.name, note));
+    pipeline.db.reaches("SELECT count(*) FROM bills", "2");
     service.stop();
 
     // A slow machine may repeat a handler.
@@ -107,8 +108,8 @@ fn deferred_trigger_sees_the_settings_and_the_search_path_of_its_message() {
         tx.execute("INSERT INTO public.bills VALUES ($1)", &[cents.value()]).await?;
         Ok(())
     }
-    let Some(world) = World::new(1) else { return };
-    world.db.sql(
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.db.sql(
         "CREATE TABLE audit (line text);
          CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
              INSERT INTO public.audit
@@ -118,11 +119,11 @@ fn deferred_trigger_sees_the_settings_and_the_search_path_of_its_message() {
          CREATE CONSTRAINT TRIGGER audit AFTER INSERT ON bills DEFERRABLE INITIALLY DEFERRED
          FOR EACH ROW EXECUTE FUNCTION audit()",
     );
-    world.produce(0, &["1", "2", "3"]);
+    pipeline.produce(0, &["1", "2", "3"]);
 
-    let _service = start(world.service(&[]).on(&*world.name, store));
+    let _service = start(pipeline.service(&[]).on(&*pipeline.name, store));
 
-    world.db.reaches("SELECT line FROM audit ORDER BY 1", "1/1/t1 2/2/t2 3/3/t3");
+    pipeline.db.reaches("SELECT line FROM audit ORDER BY 1", "1/1/t1 2/2/t2 3/3/t3");
 }
 
 /// Reads a sum and writes it back, as code from a single loop may.
@@ -133,14 +134,14 @@ async fn add(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
 }
 
 fn sum_of_40_ones(setup: &str, variables: &[(&str, &str)]) -> Option<String> {
-    let world = World::new(4)?;
-    world.db.sql("CREATE TABLE total AS SELECT 0::bigint AS sum");
-    world.db.sql(setup);
-    (0..4).for_each(|partition| world.produce(partition, &["1"; 10]));
+    let pipeline = bills_pipeline(4)?;
+    pipeline.db.sql("CREATE TABLE total AS SELECT 0::bigint AS sum");
+    pipeline.db.sql(setup);
+    (0..4).for_each(|partition| pipeline.produce(partition, &["1"; 10]));
 
-    let _service = start(world.service(variables).on(&*world.name, add));
-    world.db.reaches("SELECT count(*) FROM bills", "40");
-    Some(world.db.sql("SELECT sum FROM total"))
+    let _service = start(pipeline.service(variables).on(&*pipeline.name, add));
+    pipeline.db.reaches("SELECT count(*) FROM bills", "40");
+    Some(pipeline.db.sql("SELECT sum FROM total"))
 }
 
 #[test]
@@ -160,22 +161,22 @@ fn serialization_failures_on_one_row_are_repeated_until_all_records_commit() {
 
 #[test]
 fn why_names_the_option_when_a_lagging_service_waits_for_commits() {
-    let Some(world) = World::new(1) else { return };
-    world.db.sql(
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.db.sql(
         "CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.2); RETURN NULL; END $$;
          CREATE CONSTRAINT TRIGGER delay AFTER INSERT ON bills DEFERRABLE INITIALLY DEFERRED
          FOR EACH ROW EXECUTE FUNCTION delay()",
     );
-    world.produce(0, &["1"; 5000]);
+    pipeline.produce(0, &["1"; 5000]);
 
-    let _service = start(world.service(&[]).on(&*world.name, bill));
+    let _service = start(pipeline.service(&[]).on(&*pipeline.name, bill));
 
-    world.why_shows("share_transactions");
+    pipeline.why_shows("share_transactions");
 }
 
 #[test]
 fn drill_shows_that_a_handler_has_begun_to_share() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     let service = Service::new(Settings::new("billing").unwrap())
         .on("orders", queue_bill)
         .on("refunds", bill);

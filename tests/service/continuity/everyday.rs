@@ -2,51 +2,51 @@
 
 use tenure_harness::wait::assert_elapsed;
 
-use super::Language::{Python, Rust};
 use super::*;
+use crate::embedded::{Embed, bill, bills_pipeline, start};
 
-fn killed_member_is_replaced_during_its_lease(language: Language) {
-    let Some(site) = Site::new(language, 2) else { return };
-    let [mut killed, _survivor] = [(); 2].map(|()| site.start(&[LONG_LEASE]));
-    site.settle(2);
-    site.flows();
+fn killed_member_is_replaced_during_its_lease(driver: Driver) {
+    let Some(group) = WorkerGroup::new(driver, 2) else { return };
+    let [mut killed, _survivor] = [(); 2].map(|()| group.start(&[LONG_LEASE]));
+    group.settle(2);
+    group.flows();
 
     killed.process.kill();
 
-    site.flows();
+    group.flows();
 }
 
 #[test]
 fn killed_rust_member_is_replaced_during_its_lease() {
-    killed_member_is_replaced_during_its_lease(Rust);
+    killed_member_is_replaced_during_its_lease(RUST);
 }
 
 #[test]
 fn killed_python_member_is_replaced_during_its_lease() {
-    killed_member_is_replaced_during_its_lease(Python);
+    killed_member_is_replaced_during_its_lease(PYTHON);
 }
 
 #[test]
 fn only_member_is_replaced_by_its_restart() {
-    let Some(site) = Site::new(Rust, 1) else { return };
-    let mut killed = site.start(&[LONG_LEASE]);
-    site.flows();
+    let Some(group) = WorkerGroup::new(RUST, 1) else { return };
+    let mut killed = group.start(&[LONG_LEASE]);
+    group.flows();
 
     killed.process.kill();
-    let _restarted = site.start(&[]);
+    let _restarted = group.start(&[]);
 
-    site.flows();
+    group.flows();
 }
 
 #[test]
 fn restarting_proxy_moves_nothing() {
-    let Some(site) = Site::new(Rust, 3) else { return };
-    let proxy = site.proxy();
+    let Some(group) = WorkerGroup::new(RUST, 3) else { return };
+    let proxy = group.proxy();
     let address = proxy.address().to_string();
-    let _workers = [(); 3].map(|()| site.start(&[LONG_LEASE, ("TENURE_COORDINATORS", &address)]));
-    site.settle(3);
+    let _workers = [(); 3].map(|()| group.start(&[LONG_LEASE, ("TENURE_COORDINATORS", &address)]));
+    group.settle(3);
     let grants = || {
-        let partitions = site.cluster.describe(&site.name).unwrap().partitions;
+        let partitions = group.cluster.describe(&group.name).unwrap().partitions;
         Vec::from_iter(partitions.into_iter().map(|info| (info.member, info.epoch)))
     };
     let before = grants();
@@ -57,24 +57,24 @@ fn restarting_proxy_moves_nothing() {
     std::thread::sleep(Duration::from_secs(1));
     proxy.release();
 
-    site.flows();
+    group.flows();
     assert_eq!(grants(), before);
 }
 
-fn deployment_is_warm(language: Language) {
-    let Some(site) = Site::new(language, 2) else { return };
-    let mut current = site.start(&[]);
-    site.flows();
+fn deployment_is_warm(driver: Driver) {
+    let Some(group) = WorkerGroup::new(driver, 2) else { return };
+    let mut current = group.start(&[]);
+    group.flows();
 
     let deploy = || {
-        let new = site.start(&[]);
+        let new = group.start(&[]);
         new.prints("preparing to take over");
-        site.settle(2);
-        site.flows();
+        group.settle(2);
+        group.flows();
 
         std::mem::replace(&mut current, new).stop();
         current.prints("preparing to take over");
-        site.flows();
+        group.flows();
         metric(&current, "continued_early_total")
     };
     // A successor does not wait for a prefetch that a busy broker answers late.
@@ -84,40 +84,40 @@ fn deployment_is_warm(language: Language) {
 
 #[test]
 fn rust_successor_prefetches_at_a_join_and_at_a_shutdown() {
-    deployment_is_warm(Rust);
+    deployment_is_warm(RUST);
 }
 
 #[test]
 fn python_successor_prefetches_at_a_join_and_at_a_shutdown() {
-    deployment_is_warm(Python);
+    deployment_is_warm(PYTHON);
 }
 
 /// Depends on the machine: the record must be processed within the 5 s that a member waits.
 #[test]
 #[ignore = "full tier"]
 fn stopping_member_processes_records_until_it_gives_up_on_its_successor() {
-    let Some(site) = Site::new(Rust, 1) else { return };
-    let old = site.start(&[LONG_LEASE]);
-    site.flows();
-    let successor = site.start(&[LONG_LEASE]);
+    let Some(group) = WorkerGroup::new(RUST, 1) else { return };
+    let old = group.start(&[LONG_LEASE]);
+    group.flows();
+    let successor = group.start(&[LONG_LEASE]);
     successor.process.pause();
 
     old.process.terminate();
-    let members = || site.cluster.describe(&site.name).unwrap().members;
+    let members = || group.cluster.describe(&group.name).unwrap().members;
     eventually(members, |members| members.iter().any(|member| member.draining));
-    site.flows();
+    group.flows();
 
     old.stop();
     successor.process.resume();
-    site.flows();
+    group.flows();
 }
 
 #[test]
 #[ignore = "full tier"]
 fn whole_group_stops_without_waiting_for_successors() {
-    let Some(site) = Site::new(Rust, 12) else { return };
-    let workers = [(); 3].map(|()| site.start(&[]));
-    site.settle(3);
+    let Some(group) = WorkerGroup::new(RUST, 12) else { return };
+    let workers = [(); 3].map(|()| group.start(&[]));
+    group.settle(3);
 
     let started = std::time::Instant::now();
     workers.iter().for_each(|worker| worker.process.terminate());
@@ -128,13 +128,12 @@ fn whole_group_stops_without_waiting_for_successors() {
 
 #[test]
 fn service_without_a_coordinator_names_the_development_server() {
-    let Some(world) = crate::world::World::new(1) else { return };
+    let Some(pipeline) = bills_pipeline(1) else { return };
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let overrides = [("TENURE_COORDINATORS", address.as_str()), ("TENURE_STARTUP_TIMEOUT", "1s")];
 
-    let error =
-        crate::world::start(world.service(&overrides).on(&*world.name, crate::world::bill)).error();
+    let error = start(pipeline.service(&overrides).on(&*pipeline.name, bill)).error();
 
     assert!(error.contains("tenure serve --dev"), "{error}");
 }

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use tenure_harness::pipeline::Stage::Handler;
 use tenure_harness::process::Process;
-use tenure_harness::servers::{Kafka, Postgres, free_port};
+use tenure_harness::servers::python::Package;
+use tenure_harness::servers::{Kafka, Postgres, free_port, require};
 
-use super::Language::{Python, Rust};
 use super::*;
 
 const OUTAGE: Duration = Duration::from_secs(600);
@@ -38,8 +38,8 @@ fn ten_minutes_with_handler_errors_and_restarts_of_database_and_broker_lose_and_
 
     let mut cluster = Cluster::start(1);
     wait_for_level_4(&cluster);
-    let _workers = [Rust, Python].map(|language| {
-        let mut program = language.program();
+    let _workers = [RUST, PYTHON].map(|driver| {
+        let mut program = driver.program();
         program.env("GROUP", &topic).env("TOPICS", &topic);
         program.env("DATABASE_URL", postgres.url_of(&database, postgres.port()));
         program.env("KAFKA_BOOTSTRAP", kafka.bootstrap());
@@ -100,9 +100,9 @@ fn released(name: &str) -> String {
 #[test]
 #[ignore = "full tier"]
 fn service_stops_with_its_lease_on_a_node_of_level_2() {
-    let Some(site) = Site::new(Rust, 1) else { return };
+    let Some(group) = WorkerGroup::new(RUST, 1) else { return };
     let address = format!("127.0.0.1:{}", free_port());
-    let (directory, raft) = (site.cluster.folder().join(&site.name), free_port());
+    let (directory, raft) = (group.cluster.folder().join(&group.name), free_port());
     let settings = format!(
         "cluster = \"old\"\nstart = \"bootstrap\"\ndata_dir = {directory:?}\n\
          client_listen = \"{address}\"\nraft_listen = \"127.0.0.1:{raft}\"\n"
@@ -112,8 +112,8 @@ fn service_stops_with_its_lease_on_a_node_of_level_2() {
     let mut serve = Command::new(released("tenure"));
     let mut node = Process::spawn("node", serve.arg("serve").arg("--config").arg(file));
 
-    let worker = site.start(&[SHORT_LEASE, ("TENURE_COORDINATORS", &address)]);
-    site.flows();
+    let worker = group.start(&[SHORT_LEASE, ("TENURE_COORDINATORS", &address)]);
+    group.flows();
     node.kill();
 
     loses_all(&worker);

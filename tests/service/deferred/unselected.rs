@@ -7,7 +7,7 @@ use tenure_harness::pipeline::{Database, Dialect, Pipeline};
 
 use super::letters::{LETTERS, letters, listed};
 use super::{DEFERRED, HOUR, MAKE_DUE};
-use crate::world::{RUNTIME, World, eventually, start};
+use crate::embedded::{Embed, RUNTIME, bills_pipeline, eventually, start};
 
 pub(super) const DIALECTS: [Dialect; 3] = [Dialect::Postgres, Dialect::Mysql, Dialect::Sqlite];
 
@@ -23,8 +23,8 @@ macro_rules! with_transaction {
 }
 pub(super) use with_transaction;
 
-pub(super) fn world_on(dialect: Dialect, partition_count: u16) -> Option<World> {
-    Pipeline::new(Database::new(dialect)?, partition_count).map(World::of)
+pub(super) fn pipeline_on(dialect: Dialect, partition_count: u16) -> Option<Pipeline> {
+    Pipeline::new(Database::new(dialect)?, partition_count)
 }
 
 pub(super) async fn ignore<X>(_: Message, _: &mut X) -> Result<()> {
@@ -43,16 +43,16 @@ fn selecting_nothing(topic: &str) -> Topic<()> {
 }
 
 /// Stores each value in a partition, and leaves no running service.
-pub(super) fn store<X: Transaction>(world: &World, partition: i32, values: &[&str]) {
-    world.produce(partition, values);
-    let running = start(world.service::<X>(&[]).on(storing(&world.name), ignore));
-    reaches_offset(world, values.len());
+pub(super) fn store<X: Transaction>(pipeline: &Pipeline, partition: i32, values: &[&str]) {
+    pipeline.produce(partition, values);
+    let running = start(pipeline.service::<X>(&[]).on(storing(&pipeline.name), ignore));
+    reaches_offset(pipeline, values.len());
     running.stop();
 }
 
-pub(super) fn reaches_offset(world: &World, offset: usize) {
+pub(super) fn reaches_offset(pipeline: &Pipeline, offset: usize) {
     let committed = || {
-        let partitions = world.cluster.describe(&world.name).ok()?.partitions;
+        let partitions = pipeline.cluster.describe(&pipeline.name).ok()?.partitions;
         partitions.iter().filter_map(|info| info.committed).max()
     };
     eventually(committed, |committed| *committed == Some(offset as u64));
@@ -60,36 +60,38 @@ pub(super) fn reaches_offset(world: &World, offset: usize) {
 
 #[test]
 fn due_record_that_no_handler_selects_becomes_a_letter_on_every_database() {
-    fn check<X: Transaction>(world: &World) {
-        store::<X>(world, 0, &["defer", "defer"]);
-        world.db.sql(MAKE_DUE);
+    fn check<X: Transaction>(pipeline: &Pipeline) {
+        store::<X>(pipeline, 0, &["defer", "defer"]);
+        pipeline.db.sql(MAKE_DUE);
 
         let variables = [("TENURE_DEAD_LETTERS_IN_A_ROW", "1")];
-        let service = world.service::<X>(&variables).on(selecting_nothing(&world.name), ignore);
+        let service =
+            pipeline.service::<X>(&variables).on(selecting_nothing(&pipeline.name), ignore);
         let running = start(service);
-        world.db.reaches(DEFERRED, "");
-        assert_eq!(world.db.sql(LETTERS), "0 1");
-        let reasons = world.db.sql("SELECT DISTINCT reason FROM tenure_dead_letter");
+        pipeline.db.reaches(DEFERRED, "");
+        assert_eq!(pipeline.db.sql(LETTERS), "0 1");
+        let reasons = pipeline.db.sql("SELECT DISTINCT reason FROM tenure_dead_letter");
         assert_eq!(reasons, r#"no handler selects the record: header "type" is absent"#);
         running.stop();
     }
 
     for dialect in DIALECTS {
-        let Some(world) = world_on(dialect, 1) else { return };
-        with_transaction!(dialect, check(&world));
+        let Some(pipeline) = pipeline_on(dialect, 1) else { return };
+        with_transaction!(dialect, check(&pipeline));
     }
 }
 
 #[test]
 fn letter_that_an_operator_retries_and_no_handler_selects_returns_to_the_list() {
-    let Some(world) = World::new(1) else { return };
-    store::<postgres::Tx>(&world, 0, &["reject"]);
-    letters(&world, "retry", &["--all", "-r", "test"]);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    store::<postgres::Tx>(&pipeline, 0, &["reject"]);
+    letters(&pipeline, "retry", &["--all", "-r", "test"]);
 
-    let service = world.service::<postgres::Tx>(&[]).on(selecting_nothing(&world.name), ignore);
+    let service =
+        pipeline.service::<postgres::Tx>(&[]).on(selecting_nothing(&pipeline.name), ignore);
     let _running = start(service);
-    world.db.reaches(DEFERRED, "");
-    assert_eq!(listed(&world, &["--matching", "no handler selects"]).len(), 1);
+    pipeline.db.reaches(DEFERRED, "");
+    assert_eq!(listed(&pipeline, &["--matching", "no handler selects"]).len(), 1);
 }
 
 #[test]
@@ -127,64 +129,66 @@ fn retry_in_code_keeps_a_letter_that_no_handler_selects_on_every_database() {
 
 #[test]
 fn reset_over_stored_records_that_no_handler_selects_keeps_them() {
-    let Some(world) = World::new(1) else { return };
-    store::<postgres::Tx>(&world, 0, &["defer", "reject"]);
-    world.db.sql("UPDATE tenure_fence SET next_offset = 0");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    store::<postgres::Tx>(&pipeline, 0, &["defer", "reject"]);
+    pipeline.db.sql("UPDATE tenure_fence SET next_offset = 0");
 
-    let service = world.service::<postgres::Tx>(&[]).on(selecting_nothing(&world.name), ignore);
+    let service =
+        pipeline.service::<postgres::Tx>(&[]).on(selecting_nothing(&pipeline.name), ignore);
     let _running = start(service);
-    world.db.reaches("SELECT next_offset FROM tenure_fence", "2");
-    assert_eq!([world.db.sql(DEFERRED), world.db.sql(LETTERS)], ["0", "1"]);
+    pipeline.db.reaches("SELECT next_offset FROM tenure_fence", "2");
+    assert_eq!([pipeline.db.sql(DEFERRED), pipeline.db.sql(LETTERS)], ["0", "1"]);
 }
 
 #[test]
 fn stored_record_outlives_another_one_that_has_taken_its_offset() {
-    let Some(world) = World::new(1) else { return };
-    store::<postgres::Tx>(&world, 0, &["defer", "reject", "reject"]);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    store::<postgres::Tx>(&pipeline, 0, &["defer", "reject", "reject"]);
     // As after a log truncation, two rows hold older records than the log has at their offsets.
-    world.db.sql(
+    pipeline.db.sql(
         "UPDATE tenure_deferred SET timestamp_ms = 1; UPDATE tenure_fence SET next_offset = 0; \
          UPDATE tenure_dead_letter SET timestamp_ms = 1 WHERE record_offset = 1",
     );
 
-    let _running = start(world.service::<postgres::Tx>(&[]).on(Topic::raw(&world.name), ignore));
-    world.db.reaches("SELECT next_offset FROM tenure_fence", "3");
-    assert_eq!([world.db.sql(DEFERRED), world.db.sql(LETTERS)], ["0", "1"]);
+    let _running =
+        start(pipeline.service::<postgres::Tx>(&[]).on(Topic::raw(&pipeline.name), ignore));
+    pipeline.db.reaches("SELECT next_offset FROM tenure_fence", "3");
+    assert_eq!([pipeline.db.sql(DEFERRED), pipeline.db.sql(LETTERS)], ["0", "1"]);
 }
 
 #[test]
 fn without_dead_letters_a_record_that_no_handler_selects_stays_deferred_and_is_reported() {
-    let Some(world) = World::new(1) else { return };
-    store::<postgres::Tx>(&world, 0, &["defer"]);
-    world.db.sql(MAKE_DUE);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    store::<postgres::Tx>(&pipeline, 0, &["defer"]);
+    pipeline.db.sql(MAKE_DUE);
 
-    let service = world.service::<postgres::Tx>(&[("TENURE_DEAD_LETTERS_IN_A_ROW", "0")]);
-    let _running = start(service.on(selecting_nothing(&world.name), ignore));
-    world.db.reaches("SELECT count(*) FROM tenure_deferred WHERE NOT has_failed", "0");
-    assert_eq!(world.db.sql(DEFERRED), "0");
-    world.why_shows("no handler selects the record");
+    let service = pipeline.service::<postgres::Tx>(&[("TENURE_DEAD_LETTERS_IN_A_ROW", "0")]);
+    let _running = start(service.on(selecting_nothing(&pipeline.name), ignore));
+    pipeline.db.reaches("SELECT count(*) FROM tenure_deferred WHERE NOT has_failed", "0");
+    assert_eq!(pipeline.db.sql(DEFERRED), "0");
+    pipeline.why_shows("no handler selects the record");
 }
 
 #[test]
 fn stored_records_of_a_partition_that_is_gone_become_letters_on_every_database() {
-    fn restart<X: Transaction>(world: &World) -> crate::world::Running {
-        store::<X>(world, 1, &["defer", "defer"]);
-        world.kafka.delete_topic(&world.name);
-        world.kafka.create_topic(&world.name, 1);
-        world.db.sql(&format!("{MAKE_DUE} WHERE record_offset = 0"));
-        start(world.service::<X>(&[]).on(Topic::raw(&world.name), ignore))
+    fn restart<X: Transaction>(pipeline: &Pipeline) -> crate::embedded::Running {
+        store::<X>(pipeline, 1, &["defer", "defer"]);
+        pipeline.kafka.delete_topic(&pipeline.name);
+        pipeline.kafka.create_topic(&pipeline.name, 1);
+        pipeline.db.sql(&format!("{MAKE_DUE} WHERE record_offset = 0"));
+        start(pipeline.service::<X>(&[]).on(Topic::raw(&pipeline.name), ignore))
     }
 
     // The services wait for their first check together.
     let mut all = Vec::new();
     for dialect in DIALECTS {
-        let Some(world) = world_on(dialect, 2) else { return };
-        all.push((with_transaction!(dialect, restart(&world)), world));
+        let Some(pipeline) = pipeline_on(dialect, 2) else { return };
+        all.push((with_transaction!(dialect, restart(&pipeline)), pipeline));
     }
 
-    for (running, world) in all {
-        world.db.reaches(DEFERRED, "1");
-        let letters = world.db.sql("SELECT record_offset, reason FROM tenure_dead_letter");
+    for (running, pipeline) in all {
+        pipeline.db.reaches(DEFERRED, "1");
+        let letters = pipeline.db.sql("SELECT record_offset, reason FROM tenure_dead_letter");
         assert!(letters.starts_with("0|the partition no longer exists"), "{letters}");
         running.stop();
     }
@@ -192,23 +196,24 @@ fn stored_records_of_a_partition_that_is_gone_become_letters_on_every_database()
 
 #[test]
 fn stored_records_of_a_topic_become_letters_once_no_member_reads_it() {
-    let Some(world) = World::new(1) else { return };
-    store::<postgres::Tx>(&world, 0, &["defer", "reject", "defer"]);
-    world.operate("pause @ @/0");
-    let reader = start(world.service::<postgres::Tx>(&[]).on(Topic::raw(&world.name), ignore));
-    let members = || world.cluster.describe(&world.name).unwrap().members.len();
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    store::<postgres::Tx>(&pipeline, 0, &["defer", "reject", "defer"]);
+    pipeline.operate("pause @ @/0");
+    let reader =
+        start(pipeline.service::<postgres::Tx>(&[]).on(Topic::raw(&pipeline.name), ignore));
+    let members = || pipeline.cluster.describe(&pipeline.name).unwrap().members.len();
     eventually(members, |count| *count == 1);
 
     // The row of a topic that no member reads shows that the second member has examined all rows.
-    letters(&world, "retry", &["--all", "-r", "test"]);
-    world.db.sql(MAKE_DUE);
-    world.db.sql("UPDATE tenure_deferred SET topic = 'retired' WHERE record_offset = 2");
-    let other = world.kafka.new_topic("other", 1);
-    let _running = start(world.service::<postgres::Tx>(&[]).on(Topic::raw(other), ignore));
-    world.db.reaches(LETTERS, "2");
-    assert_eq!(world.db.sql(DEFERRED), "0 1");
+    letters(&pipeline, "retry", &["--all", "-r", "test"]);
+    pipeline.db.sql(MAKE_DUE);
+    pipeline.db.sql("UPDATE tenure_deferred SET topic = 'retired' WHERE record_offset = 2");
+    let other = pipeline.kafka.new_topic("other", 1);
+    let _running = start(pipeline.service::<postgres::Tx>(&[]).on(Topic::raw(other), ignore));
+    pipeline.db.reaches(LETTERS, "2");
+    assert_eq!(pipeline.db.sql(DEFERRED), "0 1");
 
     reader.stop();
-    world.db.reaches(DEFERRED, "");
-    assert_eq!(listed(&world, &["--matching", "no member reads the topic"]).len(), 3);
+    pipeline.db.reaches(DEFERRED, "");
+    assert_eq!(listed(&pipeline, &["--matching", "no member reads the topic"]).len(), 3);
 }

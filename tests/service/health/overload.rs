@@ -8,7 +8,7 @@ use tenure::prelude::*;
 use tenure_harness::proxy::Proxy;
 
 use super::*;
-use crate::world::{World, start};
+use crate::embedded::{Embed, bills_pipeline, start};
 
 const EPOCHS: &str = "SELECT epoch FROM tenure_fence ORDER BY resource";
 
@@ -52,28 +52,33 @@ async fn defer(_cents: Message<i64>, _tx: &mut Tx) -> Result<()> {
 }
 
 pub(super) fn deferrals_and_a_pause(incident: &Incident) {
-    let Some(world) = World::new(2) else { return };
-    let _service = start(world.service(&[]).on(&*world.name, defer));
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    let _service = start(pipeline.service(&[]).on(&*pipeline.name, defer));
     let summary = || {
-        world.cluster.describe(&world.name).ok().and_then(|group| group.summary).unwrap_or_default()
+        pipeline
+            .cluster
+            .describe(&pipeline.name)
+            .ok()
+            .and_then(|group| group.summary)
+            .unwrap_or_default()
     };
-    let alerts = || incident.prometheus.alerts(&world.name);
+    let alerts = || incident.prometheus.alerts(&pipeline.name);
 
-    world.produce(0, &["1"; 150]);
-    world.why_shows("150 records in a row");
-    world.why_shows("150 rows wait for a retry; the last reason: the provider is down");
+    pipeline.produce(0, &["1"; 150]);
+    pipeline.why_shows("150 records in a row");
+    pipeline.why_shows("150 rows wait for a retry; the last reason: the provider is down");
     eventually(alerts, |fired| fired.contains("TenureDeferralFlood"));
 
     // The rows of a paused partition are not overdue, although the group runs.
-    world.operate("pause @ @/0");
-    let partitions = || world.cluster.describe(&world.name).unwrap().partitions;
+    pipeline.operate("pause @ @/0");
+    let partitions = || pipeline.cluster.describe(&pipeline.name).unwrap().partitions;
     eventually(partitions, |all| all[0].member.is_empty());
-    world.db.sql("UPDATE tenure_deferred SET due_ms = 1");
+    pipeline.db.sql("UPDATE tenure_deferred SET due_ms = 1");
     let rows =
         eventually(|| summary().deferred.unwrap_or_default(), |rows| rows.oldest_ms > 60_000);
     assert_eq!((rows.pending, rows.overdue), (150, 0));
 
-    world.operate("pause @");
+    pipeline.operate("pause @");
     eventually(
         || summary().diagnosis.unwrap_or_default().problem,
         |problem| problem == "partition-paused",

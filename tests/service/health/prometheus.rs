@@ -9,7 +9,7 @@ use serde_json::Value;
 use tenure_harness::process::Process;
 use tenure_harness::servers::{Missing, free_port};
 
-use crate::world::{eventually, get};
+use crate::embedded::{eventually, get};
 
 const RULES: &str = include_str!("../../../docs/monitoring/alerts.yml");
 

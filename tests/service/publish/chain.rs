@@ -12,7 +12,7 @@ use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Kafka, PgBouncer, Postgres, SERVICE, require};
 
-use crate::world::{TIMEOUT, World, eventually};
+use crate::embedded::{TIMEOUT, bills_pipeline, eventually};
 
 pub(super) const ORDERS: &str = "CREATE TABLE orders (id bigint, attempt bigint)";
 const PARTITIONS: u16 = 8;
@@ -258,20 +258,24 @@ fn long_chain_also_survives_a_broker_restart() {
 }
 
 fn driver_publishes_defers_filters_and_calls_back(driver: &str) {
-    let (Some(world), Some(_)) = (World::new(1), require(Package::shared())) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
-    world.db.sql(ORDERS);
-    world.produce(0, &[&order(0), &order(1), &order(3), r#"{"kind":"refund"}"#, &order(4)]);
+    let (Some(pipeline), Some(_)) = (bills_pipeline(1), require(Package::shared())) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    pipeline.db.sql(ORDERS);
+    pipeline.produce(0, &[&order(0), &order(1), &order(3), r#"{"kind":"refund"}"#, &order(4)]);
     let worker =
-        world.start_worker(link_program(driver), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
+        pipeline.start_worker(link_program(driver), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
 
-    output.has(&world, &[0, 4, 3].map(order).join(" "));
-    assert_eq!(world.db.sql("SELECT * FROM orders ORDER BY id"), "0|1 3|3 4|1");
-    assert_eq!(world.db.sql("SELECT record_offset, reason FROM tenure_dead_letter"), "1|unlucky");
+    output.has(&pipeline, &[0, 4, 3].map(order).join(" "));
+    assert_eq!(pipeline.db.sql("SELECT * FROM orders ORDER BY id"), "0|1 3|3 4|1");
+    assert_eq!(
+        pipeline.db.sql("SELECT record_offset, reason FROM tenure_dead_letter"),
+        "1|unlucky"
+    );
 
     worker.prints("committed 3 ");
-    let fence =
-        world.db.sql("SELECT resource || ' ' || epoch FROM tenure_fence WHERE resource LIKE '%/0'");
+    let fence = pipeline
+        .db
+        .sql("SELECT resource || ' ' || epoch FROM tenure_fence WHERE resource LIKE '%/0'");
     let mut calls = worker.process.lines();
     calls.retain(|line| line.starts_with("committed "));
     assert_eq!(calls, [0, 4, 3].map(|id| format!("committed {id} {fence}")));

@@ -11,12 +11,11 @@ use tenure::postgres_sqlx;
 use tenure::prelude::*;
 use tenure::sdk::sink::SinkError;
 use tenure::testing::Drill;
-use tenure_harness::pipeline;
-use tenure_harness::pipeline::Output;
+use tenure_harness::pipeline::{Database, Output};
 use tracing_subscriber::prelude::*;
 
 use super::{failure, install_outbox};
-use crate::world::{Database, TRACEPARENT, World, start};
+use crate::embedded::{Embed, TRACEPARENT, bills_database, bills_pipeline, start};
 
 const VALUES: &str = "SELECT convert_from(record_value, 'UTF8') FROM tenure_outbox ORDER BY id";
 
@@ -41,21 +40,22 @@ fn forwarded_floats_arrive_unchanged_even_if_they_are_not_finite() {
         Ok(tx.publish(&topic, "key", reading.value()).await?)
     }
 
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
     let numbers = ["Infinity", "-Infinity", "NaN", "0.1", "-0.0"];
     for number in numbers {
-        world.produce(0, &[&format!(r#"{{"ratio": {number}, "single": {number}}}"#)]);
+        pipeline.produce(0, &[&format!(r#"{{"ratio": {number}, "single": {number}}}"#)]);
     }
-    let service = world.service(&[]).publishes(&output.topic).with_state(Arc::from(&*output.topic));
-    let _running = start(service.on(&*world.name, forward));
+    let service =
+        pipeline.service(&[]).publishes(&output.topic).with_state(Arc::from(&*output.topic));
+    let _running = start(service.on(&*pipeline.name, forward));
 
     for (json, number) in output.values(numbers.len()).split(' ').zip(numbers) {
         let field = |name| format!("('{json}'::json ->> '{name}')");
         let (ratio, single) = (field("ratio"), field("single"));
         assert_eq!(
-            world.db.sql(&format!("SELECT {ratio}::float8, {single}::float4")),
-            world.db.sql(&format!("SELECT '{number}'::float8, '{number}'::float4")),
+            pipeline.db.sql(&format!("SELECT {ratio}::float8, {single}::float4")),
+            pipeline.db.sql(&format!("SELECT '{number}'::float8, '{number}'::float4")),
         );
     }
 }
@@ -83,7 +83,7 @@ fn every_shape_of_serde_is_read_back() {
         rest: BTreeMap<&'static str, f64>,
     }
 
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     let x = f64::INFINITY;
     let raw = RawValue::from_string(r#"{"x": 1.10}"#.into()).unwrap();
     for (json, path, expected) in [
@@ -167,8 +167,7 @@ fn some_null_is_refused_unless_it_is_a_member_that_could_be_absent() {
 
 #[test]
 fn header_name_that_the_database_cannot_store_is_refused() {
-    let Some(db) = pipeline::Database::postgres("ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
-    else {
+    let Some(db) = Database::postgres("ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0") else {
         return;
     };
     install_outbox(&db);
@@ -182,7 +181,7 @@ fn header_name_that_the_database_cannot_store_is_refused() {
 #[test]
 fn json_text_and_its_headers_are_stored_as_written() {
     const JSON: &str = r#"{"$type":"Refund", "id": 1e3, "note": "\u0000"}"#;
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     install_outbox(&db);
     let call = "SELECT tenure_publish_json_text('billing', 'invoices', 'key'";
 
@@ -203,7 +202,7 @@ fn json_text_and_its_headers_are_stored_as_written() {
 /// A driver encodes a parameter by the type that the server infers, so an overload for text would break its callers.
 #[test]
 fn released_calls_resolve_as_before_whichever_release_has_installed_the_functions_last() {
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     install_outbox(&db);
 
     for script in ["", super::OUTBOX_0_1_3, tenure_sink_postgres::tables::OUTBOX] {
@@ -247,7 +246,7 @@ fn published_record_continues_the_trace_unless_it_names_its_own() {
         Service::new(Settings::new("billing").unwrap()).publishes("invoices")
     }
 
-    let Some(db) = Database::new() else { return };
+    let Some(db) = bills_database() else { return };
     // The subscriber belongs to this thread.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     // With only one subscriber, a span is disabled for good if a thread without it gets there first.

@@ -2,15 +2,15 @@
 
 use rdkafka::admin::{AdminClient, AdminOptions};
 use tenure_harness::cluster::Cluster;
-use tenure_harness::pipeline::Output;
 use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
+use tenure_harness::pipeline::{Output, Pipeline};
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::kafka::{self, KafkaProxy};
 use tenure_harness::servers::{Access, Postgres, SecuredKafka, require};
 
 use super::chain::{ORDERS, order};
 use super::{EPOCH, forwarding, publish_sql};
-use crate::world::{BILLS, Database, SCHEMA, TIMEOUT, World, eventually, start};
+use crate::embedded::{BILLS, SCHEMA, TIMEOUT, bills_database, bills_pipeline, eventually, start};
 
 /// Spares the wait for a takeover.
 const RELEASE: &str = "UPDATE tenure_fence SET holder = 'released' WHERE resource LIKE 'outbox/%'";
@@ -19,8 +19,8 @@ const WAITING: &str = "SELECT DISTINCT objid FROM pg_locks JOIN pg_database ON d
     WHERE locktype = 'advisory' AND classid = 0 AND NOT granted AND datname = current_database() ORDER BY 1";
 
 /// Makes each claim wait, before it takes any lock, while the test holds the advisory lock that `gate` names.
-fn install_gate(world: &World, gate: &str, check: &str) {
-    world.db.sql(&format!(
+fn install_gate(pipeline: &Pipeline, gate: &str, check: &str) {
+    pipeline.db.sql(&format!(
         "ALTER FUNCTION tenure_fence_begin RENAME TO checked_begin;
         CREATE FUNCTION tenure_fence_begin(name text, given bigint) RETURNS tenure_fence LANGUAGE plpgsql AS $$
         DECLARE
@@ -37,33 +37,33 @@ fn install_gate(world: &World, gate: &str, check: &str) {
 
 /// A claim of epoch 1 arrives after epoch 2 has sent the same row, and before it has deleted it.
 fn values_after_a_late_claim(is_fenced: bool) -> Option<String> {
-    let world = World::new(1)?;
-    let output = Output::new(world.kafka, 1, &[]);
-    world.produce(0, &["1"]);
-    let _running = start(forwarding(&world, &output, &[]));
-    output.has(&world, "1");
+    let pipeline = bills_pipeline(1)?;
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    pipeline.produce(0, &["1"]);
+    let _running = start(forwarding(&pipeline, &output, &[]));
+    output.has(&pipeline, "1");
 
-    let first = world.db.sql(EPOCH);
+    let first = pipeline.db.sql(EPOCH);
     let gate = format!("CASE WHEN given = {first} THEN 1 WHEN has_batch THEN 2 ELSE 3 END");
-    install_gate(&world, &gate, if is_fenced { "" } else { "RETURN NULL;" });
+    install_gate(&pipeline, &gate, if is_fenced { "" } else { "RETURN NULL;" });
     if !is_fenced {
-        world.db.sql(
+        pipeline.db.sql(
             "CREATE OR REPLACE FUNCTION tenure_fence_end(next bigint) RETURNS tenure_fence \
              LANGUAGE sql AS 'SELECT NULL::tenure_fence'",
         );
     }
 
-    world.db.sql("SELECT pg_advisory_lock(1), pg_advisory_lock(2)");
-    world.db.sql(&publish_sql(&world, &output, "key", "2"));
-    world.db.reaches(WAITING, "1 2");
+    pipeline.db.sql("SELECT pg_advisory_lock(1), pg_advisory_lock(2)");
+    pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "2"));
+    pipeline.db.reaches(WAITING, "1 2");
     output.wait_for(2);
 
     // The second lock is granted only after the late claim has ended.
-    world.db.sql(
+    pipeline.db.sql(
         "SELECT pg_advisory_unlock(1); SELECT pg_advisory_lock(1); SELECT pg_advisory_unlock_all()",
     );
-    world.db.sql(&publish_sql(&world, &output, "key", "3"));
-    world.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+    pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "3"));
+    pipeline.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
     Some(output.values(if is_fenced { 3 } else { 4 }))
 }
 
@@ -81,126 +81,130 @@ fn late_claim_repeats_a_record_without_the_fence() {
 
 #[test]
 fn relay_that_dies_after_any_step_neither_repeats_nor_loses_a_record() {
-    let Some(world) = World::new(1) else { return };
-    let (output, (proxy, url)) = (Output::new(world.kafka, 1, &[]), world.db.proxy());
-    world.produce(0, &["0"]);
-    let first = start(forwarding(&world, &output, &[]));
-    output.has(&world, "0");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let (output, (proxy, url)) = (Output::new(pipeline.kafka, 1, &[]), pipeline.db.proxy());
+    pipeline.produce(0, &["0"]);
+    let first = start(forwarding(&pipeline, &output, &[]));
+    output.has(&pipeline, "0");
     first.stop();
-    install_gate(&world, "has_batch::int", "");
+    install_gate(&pipeline, "has_batch::int", "");
 
     let die_after = |pattern: &str, value: &str| {
-        world.db.sql(&publish_sql(&world, &output, "key", value));
+        pipeline.db.sql(&publish_sql(&pipeline, &output, "key", value));
         proxy.hold_answers_after(pattern.as_bytes());
-        let running = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));
+        let running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
         assert!(proxy.answer_kept(TIMEOUT));
 
         running.abort();
         proxy.cut();
         proxy.release();
-        world.db.sql(RELEASE);
+        pipeline.db.sql(RELEASE);
     };
     die_after("tenure_fence_register('outbox/", "taken");
     die_after("WITH first AS", "claimed");
 
     // This one dies after its send, and its delete never arrives.
-    world.db.sql("UPDATE tenure_outbox SET batch = NULL; SELECT pg_advisory_lock(1)");
-    let running = start(forwarding(&world, &output, &[]));
-    world.db.reaches(WAITING, "1");
+    pipeline.db.sql("UPDATE tenure_outbox SET batch = NULL; SELECT pg_advisory_lock(1)");
+    let running = start(forwarding(&pipeline, &output, &[]));
+    pipeline.db.reaches(WAITING, "1");
     running.abort();
-    world.db.sql(
+    pipeline.db.sql(
         "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity \
          WHERE datname = current_database() AND wait_event = 'advisory'",
     );
-    assert_eq!(world.db.sql("SELECT count(batch) FROM tenure_outbox"), "2");
-    world.db.sql(&format!("SELECT pg_advisory_unlock_all(); {RELEASE}"));
+    assert_eq!(pipeline.db.sql("SELECT count(batch) FROM tenure_outbox"), "2");
+    pipeline.db.sql(&format!("SELECT pg_advisory_unlock_all(); {RELEASE}"));
 
-    let _running = start(forwarding(&world, &output, &[]));
-    output.has(&world, "0 taken claimed");
+    let _running = start(forwarding(&pipeline, &output, &[]));
+    output.has(&pipeline, "0 taken claimed");
 }
 
 #[test]
 fn lost_responses_of_both_servers_neither_repeat_nor_lose_a_record() {
-    let Some(world) = World::new(1) else { return };
-    let (output, (database, url)) = (Output::new(world.kafka, 1, &[]), world.db.proxy());
-    let broker = KafkaProxy::start(world.kafka);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let (output, (database, url)) = (Output::new(pipeline.kafka, 1, &[]), pipeline.db.proxy());
+    let broker = KafkaProxy::start(pipeline.kafka);
     let variables = [("DATABASE_URL", &*url), ("KAFKA_BOOTSTRAP", &broker.bootstrap())];
-    world.produce(0, &["0"]);
-    let _running = start(forwarding(&world, &output, &variables));
-    output.has(&world, "0");
+    pipeline.produce(0, &["0"]);
+    let _running = start(forwarding(&pipeline, &output, &variables));
+    output.has(&pipeline, "0");
 
     database.hold_answers_after(b"WITH first AS");
-    world.db.sql(&publish_sql(&world, &output, "key", "1"));
+    pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "1"));
     assert!(database.answer_kept(TIMEOUT));
     database.cut();
     database.release();
-    output.has(&world, "0 1");
+    output.has(&pipeline, "0 1");
 
     // The withheld request arrives only after the next record.
     for (api, value) in [(KafkaProxy::TXN_OFFSET_COMMIT, "2"), (KafkaProxy::END_TXN, "3")] {
         broker.delay_next(api);
-        world.db.sql(&publish_sql(&world, &output, "key", value));
+        pipeline.db.sql(&publish_sql(&pipeline, &output, "key", value));
         eventually(|| broker.has_delayed(), |has_delayed| *has_delayed);
-        world.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+        pipeline.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
 
-        world.db.sql(&publish_sql(&world, &output, "key", "next"));
+        pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "next"));
         broker.deliver_delayed();
-        world.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+        pipeline.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
     }
-    output.has(&world, "0 1 2 next 3 next");
+    output.has(&pipeline, "0 1 2 next 3 next");
 }
 
 #[test]
 fn relay_runs_through_a_fence_and_a_coordinator_outage_and_a_reset_publishes_again() {
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
-    let node = Proxy::start(world.cluster.addresses()[0].parse().unwrap());
-    world.produce(0, &["1"]);
-    let _running =
-        start(forwarding(&world, &output, &[("TENURE_COORDINATORS", &node.address().to_string())]));
-    output.has(&world, "1");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    let node = Proxy::start(pipeline.cluster.addresses()[0].parse().unwrap());
+    pipeline.produce(0, &["1"]);
+    let _running = start(forwarding(
+        &pipeline,
+        &output,
+        &[("TENURE_COORDINATORS", &node.address().to_string())],
+    ));
+    output.has(&pipeline, "1");
 
-    world.operate("fence @ --wait");
-    world.db.sql(&publish_sql(&world, &output, "key", "fenced"));
-    output.has(&world, "1 fenced");
+    pipeline.operate("fence @ --wait");
+    pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "fenced"));
+    output.has(&pipeline, "1 fenced");
 
-    world.operate("offsets reset @ --to earliest --timeout-ms 60000");
-    world.operate("unfence @");
-    output.has(&world, "1 fenced 1");
+    pipeline.operate("offsets reset @ --to earliest --timeout-ms 60000");
+    pipeline.operate("unfence @");
+    output.has(&pipeline, "1 fenced 1");
 
     // Nothing listens on port 0.
     node.redirect(0);
     node.cut();
-    world.db.sql(&format!("{RELEASE}; {}", publish_sql(&world, &output, "key", "alone")));
-    output.has(&world, "1 fenced 1 alone");
+    pipeline.db.sql(&format!("{RELEASE}; {}", publish_sql(&pipeline, &output, "key", "alone")));
+    output.has(&pipeline, "1 fenced 1 alone");
 }
 
 #[test]
 fn recreated_database_under_an_existing_stamp_is_reported_and_loses_nothing() {
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
-    let start_link =
-        || world.start_worker(link_program(RUST_LINK), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
-    world.db.sql(ORDERS);
-    world.produce(0, &[&order(0)]);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    let start_link = || {
+        pipeline.start_worker(link_program(RUST_LINK), &[("LINK", "1"), ("OUTPUT", &output.topic)])
+    };
+    pipeline.db.sql(ORDERS);
+    pipeline.produce(0, &[&order(0)]);
     let first = start_link();
     output.wait_for(1);
     first.stop();
 
-    world
+    pipeline
         .db
         .sql("DROP TABLE tenure_outbox; DELETE FROM tenure_fence WHERE resource LIKE 'outbox/%'");
-    world.produce(0, &[&order(10), &order(11)]);
+    pipeline.produce(0, &[&order(10), &order(11)]);
     let second = start_link();
 
     second.prints("Kafka is ahead of the outbox");
-    output.has(&world, &[0, 10, 11].map(order).join(" "));
+    output.has(&pipeline, &[0, 10, 11].map(order).join(" "));
 }
 
 #[test]
 #[ignore = "full tier"]
 fn documented_acls_suffice_and_a_missing_one_blames_no_row() {
-    let (Some(db), Some(secured)) = (Database::new(), require(SecuredKafka::shared())) else {
+    let (Some(db), Some(secured)) = (bills_database(), require(SecuredKafka::shared())) else {
         return;
     };
     let (output, input) =
@@ -235,8 +239,10 @@ fn documented_acls_suffice_and_a_missing_one_blames_no_row() {
 
 #[test]
 fn nothing_is_sent_before_a_synchronous_standby_has_it_even_if_the_service_commits_locally() {
-    let (Some(world), Some(primary)) = (World::new(1), require(Postgres::start())) else { return };
-    let (output, proxy) = (Output::new(world.kafka, 1, &[]), Proxy::to_port(primary.port()));
+    let (Some(pipeline), Some(primary)) = (bills_pipeline(1), require(Postgres::start())) else {
+        return;
+    };
+    let (output, proxy) = (Output::new(pipeline.kafka, 1, &[]), Proxy::to_port(primary.port()));
     let url = primary.url_of("postgres", proxy.port());
     let set = |server: &Postgres, setting: &str| {
         server.sql("postgres", &format!("ALTER SYSTEM SET {setting}"));
@@ -247,8 +253,8 @@ fn nothing_is_sent_before_a_synchronous_standby_has_it_even_if_the_service_commi
     let standby = primary.start_standby().unwrap();
     set(&primary, "synchronous_standby_names = '*'");
 
-    world.produce(0, &["1"]);
-    let _running = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));
+    pipeline.produce(0, &["1"]);
+    let _running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
     output.wait_for(1);
     eventually(
         || standby.sql("postgres", "SELECT count(*) FROM tenure_outbox"),
@@ -257,72 +263,74 @@ fn nothing_is_sent_before_a_synchronous_standby_has_it_even_if_the_service_commi
 
     // The standby is cut off, so the next record's claim cannot commit.
     standby.sql("postgres", "SELECT pg_promote()");
-    primary.sql("postgres", &publish_sql(&world, &output, "key", "lost"));
+    primary.sql("postgres", &publish_sql(&pipeline, &output, "key", "lost"));
     let waiting = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     eventually(|| primary.sql("postgres", waiting), |is_waiting| is_waiting == "t");
 
     proxy.redirect(standby.port());
     proxy.cut();
-    standby.sql("postgres", &publish_sql(&world, &output, "key", "2"));
+    standby.sql("postgres", &publish_sql(&pipeline, &output, "key", "2"));
     assert_eq!(output.values(2), "1 2");
 }
 
 #[test]
 fn expired_stamp_repeats_at_most_the_last_batch() {
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
-    world.produce(0, &["1"]);
-    let first = start(forwarding(&world, &output, &[]));
-    output.has(&world, "1");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    pipeline.produce(0, &["1"]);
+    let first = start(forwarding(&pipeline, &output, &[]));
+    output.has(&pipeline, "1");
 
-    install_gate(&world, "has_batch::int", "");
-    world.db.sql("SELECT pg_advisory_lock(1)");
-    world.db.sql(&publish_sql(&world, &output, "key", "2"));
-    world.db.reaches(WAITING, "1");
+    install_gate(&pipeline, "has_batch::int", "");
+    pipeline.db.sql("SELECT pg_advisory_lock(1)");
+    pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "2"));
+    pipeline.db.reaches(WAITING, "1");
     first.abort();
-    world.db.sql("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'");
-    world.db.sql(&format!("SELECT pg_advisory_unlock_all(); {RELEASE}"));
+    pipeline.db.sql("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'");
+    pipeline.db.sql(&format!("SELECT pg_advisory_unlock_all(); {RELEASE}"));
 
-    let admin: AdminClient<_> = world.kafka.client_config().create().unwrap();
-    let stamp = format!("tenure/{0}/outbox/{0}/{1}", world.name, output.topic);
+    let admin: AdminClient<_> = pipeline.kafka.client_config().create().unwrap();
+    let stamp = format!("tenure/{0}/outbox/{0}/{1}", pipeline.name, output.topic);
     let delete = || kafka::block_on(admin.delete_groups(&[&stamp], &AdminOptions::new())).unwrap();
     eventually(delete, |results| results[0].is_ok());
 
-    let _second = start(forwarding(&world, &output, &[]));
-    output.has(&world, "1 2 2");
+    let _second = start(forwarding(&pipeline, &output, &[]));
+    output.has(&pipeline, "1 2 2");
 }
 
 #[test]
 fn deleted_topic_blames_no_row_and_does_not_stop_another_topic() {
-    let Some(world) = World::new(1) else { return };
-    let [output, deleted] = [(); 2].map(|()| Output::new(world.kafka, 1, &[]));
-    world.produce(0, &["1"]);
-    let _running = start(forwarding(&world, &output, &[]).publishes(&deleted.topic));
-    output.has(&world, "1");
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let [output, deleted] = [(); 2].map(|()| Output::new(pipeline.kafka, 1, &[]));
+    pipeline.produce(0, &["1"]);
+    let _running = start(forwarding(&pipeline, &output, &[]).publishes(&deleted.topic));
+    output.has(&pipeline, "1");
 
-    world.kafka.delete_topic(&deleted.topic);
-    world.db.sql(&publish_sql(&world, &deleted, "key", "waits"));
-    world.produce(0, &["2"]);
+    pipeline.kafka.delete_topic(&deleted.topic);
+    pipeline.db.sql(&publish_sql(&pipeline, &deleted, "key", "waits"));
+    pipeline.produce(0, &["2"]);
     assert_eq!(output.values(2), "1 2");
 
-    assert!(world.why_shows("outbox rows").contains(&deleted.topic));
-    assert_eq!(world.db.sql("SELECT count(*), count(error) FROM tenure_outbox"), "1|0");
-    world.kafka.create_topic(&deleted.topic, 1);
-    deleted.has(&world, "waits");
+    assert!(pipeline.why_shows("outbox rows").contains(&deleted.topic));
+    assert_eq!(pipeline.db.sql("SELECT count(*), count(error) FROM tenure_outbox"), "1|0");
+    pipeline.kafka.create_topic(&deleted.topic, 1);
+    deleted.has(&pipeline, "waits");
 }
 
 #[test]
 fn failover_to_a_lagging_replica_repeats_records_and_loses_no_surviving_row() {
-    let (Some(world), Some(primary)) = (World::new(1), require(Postgres::start())) else { return };
-    let (output, proxy) = (Output::new(world.kafka, 1, &[]), Proxy::to_port(primary.port()));
+    let (Some(pipeline), Some(primary)) = (bills_pipeline(1), require(Postgres::start())) else {
+        return;
+    };
+    let (output, proxy) = (Output::new(pipeline.kafka, 1, &[]), Proxy::to_port(primary.port()));
     let url = primary.url_of("postgres", proxy.port());
     let publish = |server: &Postgres, value| {
-        server.sql("postgres", &publish_sql(&world, &output, "key", value))
+        server.sql("postgres", &publish_sql(&pipeline, &output, "key", value))
     };
     primary.sql("postgres", SCHEMA);
 
-    world.produce(0, &["1"]);
-    let first = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));
+    pipeline.produce(0, &["1"]);
+    let first = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
     output.wait_for(1);
     first.stop();
 
@@ -331,7 +339,7 @@ fn failover_to_a_lagging_replica_repeats_records_and_loses_no_surviving_row() {
     let replica = primary.start_standby().unwrap();
     replica.sql("postgres", "SELECT pg_promote()");
 
-    let _second = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));
+    let _second = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
     publish(&primary, "unreplicated");
     assert_eq!(output.values(3), "1 replicated unreplicated");
 

@@ -1,22 +1,21 @@
 //! Who can write Tenure's tables, and from which `search_path`.
 
-use tenure_harness::pipeline;
-use tenure_harness::pipeline::Output;
 use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
+use tenure_harness::pipeline::{Database, Output, Pipeline};
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{require, unique_name};
 use tenure_sink_postgres::{sql, tables};
 
 use super::chain::ORDERS;
 use super::{OUTBOX_0_1_3, failure, forwarding};
-use crate::world::{Database, World, start};
+use crate::embedded::{bills_database, bills_pipeline, start};
 
 const WARNING: &str = "other roles can write Tenure's tables";
 
 /// The exit code, and the line of the check.
-fn check(world: &World) -> (Option<i32>, String) {
+fn check(pipeline: &Pipeline) -> (Option<i32>, String) {
     let mut command = std::process::Command::new(tenure_harness::process::tenure_bin());
-    let output = command.args(["sink", "check", &world.db.url]).output().unwrap();
+    let output = command.args(["sink", "check", &pipeline.db.url]).output().unwrap();
     let report = String::from_utf8(output.stdout).unwrap();
     let line = report.lines().find(|line| line.starts_with("other roles"));
     (output.status.code(), line.unwrap_or_else(|| panic!("{report}")).to_owned())
@@ -24,24 +23,24 @@ fn check(world: &World) -> (Option<i32>, String) {
 
 #[test]
 fn startup_and_sink_check_name_the_roles_that_default_privileges_let_write() {
-    let (Some(world), Some(_)) = (World::new(1), require(Package::shared())) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
+    let (Some(pipeline), Some(_)) = (bills_pipeline(1), require(Package::shared())) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
     let [anon, reader, web] = ["anon", "reader", "web"].map(unique_name);
     let warnings = |driver| {
-        let worker =
-            world.start_worker(link_program(driver), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
+        let worker = pipeline
+            .start_worker(link_program(driver), &[("LINK", "1"), ("OUTPUT", &output.topic)]);
         worker.prints("startup checks passed");
         Vec::from_iter(worker.process.lines().into_iter().filter(|line| line.contains(WARNING)))
     };
-    world.db.sql(&format!(
+    pipeline.db.sql(&format!(
         "{ORDERS}; CREATE ROLE {anon}; CREATE ROLE {reader}; CREATE ROLE {web}; \
          ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO {anon}; \
          ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO {reader}"
     ));
 
     let rust = warnings(RUST_LINK).concat();
-    world.db.sql(&format!("GRANT INSERT ON tenure_outbox TO {web}"));
-    let (code, checked) = check(&world);
+    pipeline.db.sql(&format!("GRANT INSERT ON tenure_outbox TO {web}"));
+    let (code, checked) = check(&pipeline);
     assert!(code == Some(0) && checked.contains(" warn "), "{code:?}: {checked}");
     for text in [&rust, &warnings("psycopg").concat(), &checked] {
         for name in [&*anon, "tenure_fence,", "tenure_dead_letter", "tenure_outbox,"] {
@@ -50,16 +49,16 @@ fn startup_and_sink_check_name_the_roles_that_default_privileges_let_write() {
         assert!(!text.contains(&reader) && !text.contains(&web), "{text}");
     }
 
-    world.db.sql(checked.split('`').nth(1).unwrap());
-    assert!(check(&world).1.contains(" ok "));
+    pipeline.db.sql(checked.split('`').nth(1).unwrap());
+    assert!(check(&pipeline).1.contains(" ok "));
     assert_eq!(warnings(RUST_LINK), [""; 0]);
 
-    world.db.sql("GRANT UPDATE ON tenure_fence TO PUBLIC");
-    assert!(check(&world).1.contains("FROM PUBLIC"));
+    pipeline.db.sql("GRANT UPDATE ON tenure_fence TO PUBLIC");
+    assert!(check(&pipeline).1.contains("FROM PUBLIC"));
 }
 
 /// Calls each function of `schema` from an empty path, and from one whose tables must stay empty.
-fn call_all_functions(db: &pipeline::Database, schema: &str, fence: &str) {
+fn call_all_functions(db: &Database, schema: &str, fence: &str) {
     let (f, publish) = (format!("{schema}.{fence}"), format!("{schema}.tenure_publish"));
     db.sql(&format!(
         "INSERT INTO {schema}.tenure_outbox_topic VALUES ('billing', 'invoices', 1000);
@@ -91,7 +90,7 @@ fn call_all_functions(db: &pipeline::Database, schema: &str, fence: &str) {
 #[test]
 fn functions_work_under_any_search_path() {
     for (schema, fence) in [("public", "tenure_fence"), (r#""Our, own""#, "fence")] {
-        let Some(db) = Database::new() else { return };
+        let Some(db) = bills_database() else { return };
         db.sql(&format!(
             "CREATE SCHEMA IF NOT EXISTS {schema}; SET LOCAL search_path = {schema}; {}{}",
             sql::schema(fence),
@@ -102,50 +101,50 @@ fn functions_work_under_any_search_path() {
 }
 
 /// Installs the tables and functions as release 0.1.3 does.
-fn install_0_1_3(world: &World) {
-    world.db.sql(&format!("{}{}{OUTBOX_0_1_3}", sql::MIGRATE, tables::DEAD_LETTERS));
+fn install_0_1_3(pipeline: &Pipeline) {
+    pipeline.db.sql(&format!("{}{}{OUTBOX_0_1_3}", sql::MIGRATE, tables::DEAD_LETTERS));
     let reset = "SELECT format('ALTER FUNCTION %s RESET search_path;', oid::regprocedure) \
         FROM pg_proc WHERE proname LIKE 'tenure%'";
-    world.db.sql(&world.db.sql(reset));
+    pipeline.db.sql(&pipeline.db.sql(reset));
 }
 
 #[test]
 fn service_upgrades_the_functions_of_0_1_3_and_keeps_the_version_of_the_fence() {
-    let Some(world) = World::new(1) else { return };
-    let output = Output::new(world.kafka, 1, &[]);
-    install_0_1_3(&world);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    install_0_1_3(&pipeline);
 
     // The second time, a process of 0.1.3 has replaced the functions again.
     for values in ["1", "1 1"] {
-        world.db.sql(OUTBOX_0_1_3);
-        world.produce(0, &["1"]);
-        let running = start(forwarding(&world, &output, &[]));
-        output.has(&world, values);
+        pipeline.db.sql(OUTBOX_0_1_3);
+        pipeline.produce(0, &["1"]);
+        let running = start(forwarding(&pipeline, &output, &[]));
+        output.has(&pipeline, values);
         running.stop();
     }
 
-    assert_eq!(world.db.sql("SELECT tenure_fence_version()"), "3");
-    call_all_functions(&world.db, "public", "tenure_fence");
+    assert_eq!(pipeline.db.sql("SELECT tenure_fence_version()"), "3");
+    call_all_functions(&pipeline.db, "public", "tenure_fence");
 }
 
 #[test]
 fn role_that_may_not_upgrade_relays_and_retries_with_the_tables_of_0_1_3() {
-    let Some(world) = World::new(1) else { return };
-    let (output, role) = (Output::new(world.kafka, 1, &[]), unique_name("publisher"));
-    install_0_1_3(&world);
-    world.db.sql(&format!(
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let (output, role) = (Output::new(pipeline.kafka, 1, &[]), unique_name("publisher"));
+    install_0_1_3(&pipeline);
+    pipeline.db.sql(&format!(
         "CREATE ROLE {role} LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC; \
          GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO {role}; \
          GRANT DELETE ON tenure_outbox, tenure_dead_letter TO {role}; \
          INSERT INTO tenure_outbox (group_name, topic, record_key, record_value, header_names, header_values, error) \
          VALUES ('{}', '{}', 'key', '0', '{{}}', '{{}}', 'too large')",
-        world.name, output.topic
+        pipeline.name, output.topic
     ));
 
-    world.produce(0, &["1"]);
-    let url = world.db.url.replace("tenure@", &format!("{role}@"));
-    let _running = start(forwarding(&world, &output, &[("DATABASE_URL", &url)]));
+    pipeline.produce(0, &["1"]);
+    let url = pipeline.db.url.replace("tenure@", &format!("{role}@"));
+    let _running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
 
-    output.has(&world, "0 1");
-    assert_eq!(world.db.sql("SELECT to_regproc('tenure_publish_json_text')"), "NULL");
+    output.has(&pipeline, "0 1");
+    assert_eq!(pipeline.db.sql("SELECT to_regproc('tenure_publish_json_text')"), "NULL");
 }

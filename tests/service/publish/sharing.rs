@@ -2,19 +2,19 @@
 
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use tenure_harness::pipeline::Output;
-use tenure_harness::pipeline::Worker;
 use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
+use tenure_harness::pipeline::{Output, Pipeline, Worker};
 
 use super::chain::ORDERS;
 use super::{EPOCH, failure, publish_sql};
-use crate::world::{TIMEOUT, World};
+use crate::embedded::{TIMEOUT, bills_pipeline};
 
 const REPORT: &str = "another database's outbox";
 
 /// The metadata of the offset that `group` has committed.
-fn stamp(world: &World, output: &Output, group: &str) -> String {
-    let client: BaseConsumer = world.kafka.client_config().set("group.id", group).create().unwrap();
+fn stamp(pipeline: &Pipeline, output: &Output, group: &str) -> String {
+    let client: BaseConsumer =
+        pipeline.kafka.client_config().set("group.id", group).create().unwrap();
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition(&output.topic, 0);
     client.committed_offsets(partitions, TIMEOUT).unwrap().elements()[0].metadata().to_owned()
@@ -22,19 +22,20 @@ fn stamp(world: &World, output: &Output, group: &str) -> String {
 
 #[test]
 fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them() {
-    let (Some(eu), Some(us)) = (World::new(1), World::new(1)) else { return };
+    let (Some(eu), Some(us)) = (bills_pipeline(1), bills_pipeline(1)) else { return };
     let (output, group) = (Output::new(eu.kafka, 1, &[]), &eu.name);
     // The members of one group on two databases stand in for two clusters. They get no record.
-    let start_link = |world: &World| -> Worker {
-        let variables = [("LINK", "1"), ("OUTPUT", &output.topic), ("DATABASE_URL", &world.db.url)];
+    let start_link = |pipeline: &Pipeline| -> Worker {
+        let variables =
+            [("LINK", "1"), ("OUTPUT", &output.topic), ("DATABASE_URL", &pipeline.db.url)];
         eu.start_worker(link_program(RUST_LINK), &variables)
     };
-    let publish = |world: &World, value: &str| {
-        world.db.sql(&publish_sql(&eu, &output, "key", value));
-        world.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+    let publish = |pipeline: &Pipeline, value: &str| {
+        pipeline.db.sql(&publish_sql(&eu, &output, "key", value));
+        pipeline.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
     };
-    for world in [&eu, &us] {
-        world.db.sql(ORDERS);
+    for pipeline in [&eu, &us] {
+        pipeline.db.sql(ORDERS);
     }
 
     let first = start_link(&eu);
@@ -63,9 +64,9 @@ fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them()
     output.has(&us, "1 2 3 4 5 6");
 
     let named = format!("tenure/{group}/us/outbox/{group}/{}", output.topic);
-    for (world, group) in [(&eu, unnamed), (&us, named)] {
-        let stamp = stamp(world, &output, &group);
-        assert!(stamp.starts_with(&format!("tenure1;{};", world.db.sql(EPOCH))), "{stamp}");
+    for (pipeline, group) in [(&eu, unnamed), (&us, named)] {
+        let stamp = stamp(pipeline, &output, &group);
+        assert!(stamp.starts_with(&format!("tenure1;{};", pipeline.db.sql(EPOCH))), "{stamp}");
     }
     let log = second.process.lines().join("\n");
     assert!(!log.contains(REPORT) && !log.contains("may repeat"), "{log}");

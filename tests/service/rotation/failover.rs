@@ -15,14 +15,14 @@ use super::{Driver, PARTITIONS, RECOVERY_MAX, all_run, assert_in_time, recovers,
 const RECORD_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A primary behind a proxy, and its synchronous standby.
-struct Pair {
+struct PrimaryAndStandby {
     pipeline: Pipeline,
     proxy: Proxy,
     primary: Postgres,
     standby: Postgres,
 }
 
-impl Pair {
+impl PrimaryAndStandby {
     fn new(driver: Driver) -> Option<Self> {
         let primary = require(Postgres::start())?;
         let mut pipeline = driver.pipeline_on(Database::connect(&primary.url()), PARTITIONS)?;
@@ -100,26 +100,26 @@ fn first_partition_runs(database: &Database) {
 }
 
 pub(super) fn demoted_primary_is_passed_over(driver: Driver) {
-    let Some(pair) = Pair::new(driver) else { return };
+    let Some(pair) = PrimaryAndStandby::new(driver) else { return };
     let url = pair.url();
     pair.fail_over(driver, &url, |primary, _| primary.demote());
 }
 
 pub(super) fn frozen_primary_is_passed_over(driver: Driver) {
-    let Some(pair) = Pair::new(driver) else { return };
+    let Some(pair) = PrimaryAndStandby::new(driver) else { return };
     let url = pair.url();
     pair.fail_over(driver, &url, |primary, _| primary.freeze());
 }
 
 pub(super) fn primary_that_drops_packets_is_passed_over(driver: Driver) {
-    let Some(pair) = Pair::new(driver) else { return };
+    let Some(pair) = PrimaryAndStandby::new(driver) else { return };
     let url = pair.url();
     pair.fail_over(driver, &url, |_, proxy| proxy.drop_all_packets());
 }
 
 /// A Kubernetes service, a DNS record or a virtual IP address moves, and the old connections get no reset.
 pub(super) fn moved_address_leads_to_the_new_primary(driver: Driver) {
-    let Some(pair) = Pair::new(driver) else { return };
+    let Some(pair) = PrimaryAndStandby::new(driver) else { return };
     let (url, port) = (pair.primary.url_of("postgres", pair.proxy.port()), pair.standby.port());
     pair.fail_over(driver, &url, |_, proxy| {
         proxy.redirect(port);
@@ -128,7 +128,7 @@ pub(super) fn moved_address_leads_to_the_new_primary(driver: Driver) {
 }
 
 pub(super) fn service_starts_while_the_first_host_drops_packets(driver: Driver) {
-    let Some(mut pair) = Pair::new(driver) else { return };
+    let Some(mut pair) = PrimaryAndStandby::new(driver) else { return };
     pair.proxy.drop_all_packets();
     pair.standby.promote();
     pair.pipeline.db = Database::connect(&pair.standby.url());

@@ -14,14 +14,14 @@ fn second() -> String {
     format!("db:5432/?Action=connect&X-Signature={}", "%2F".repeat(60))
 }
 
-/// A database that requires a password, behind a proxy.
-struct Rig {
+/// A user with a password, on a pipeline's database behind a proxy.
+struct DatabaseAccount {
     pipeline: Pipeline,
     proxy: Proxy,
     user: String,
 }
 
-impl Rig {
+impl DatabaseAccount {
     fn new(driver: Driver) -> Option<Self> {
         static SECURED: OnceLock<Result<Postgres, Missing>> = OnceLock::new();
         let database = if driver.dialect == Dialect::Postgres {
@@ -34,9 +34,9 @@ impl Rig {
 
         let proxy = database.proxy().0;
         let pipeline = driver.pipeline_on(database, PARTITIONS)?;
-        let rig = Self { pipeline, proxy, user: unique_name("u") };
-        rig.create_user(&rig.user, FIRST);
-        Some(rig)
+        let account = Self { pipeline, proxy, user: unique_name("u") };
+        account.create_user(&account.user, FIRST);
+        Some(account)
     }
 
     fn is_postgres(&self) -> bool {
@@ -86,63 +86,64 @@ fn assert_no_password(worker: &Worker) {
 
 /// The server changes first, as it does when the kubelet takes its time.
 pub(super) fn password_file_is_read_again(driver: Driver) {
-    let Some(rig) = Rig::new(driver) else { return };
+    let Some(account) = DatabaseAccount::new(driver) else { return };
     let mount = Mount::new(&[("password", &format!("{FIRST}\n"))]);
-    let url = rig.url(&format!("{}:outdated", rig.user), "");
-    let worker = rig.start(driver, &url, &[("DATABASE_PASSWORD_FILE", &mount.path("password"))]);
+    let url = account.url(&format!("{}:outdated", account.user), "");
+    let worker =
+        account.start(driver, &url, &[("DATABASE_PASSWORD_FILE", &mount.path("password"))]);
 
-    rig.set_password(&second());
-    rig.is_refused(&worker);
+    account.set_password(&second());
+    account.is_refused(&worker);
     mount.replace(&[("password", &second())]);
 
-    recovers(&rig.pipeline);
+    recovers(&account.pipeline);
     assert_no_password(&worker);
 }
 
 /// A file stands in for the service that issues tokens.
 pub(super) fn token_comes_from_a_command_that_may_fail(driver: Driver) {
-    let Some(rig) = Rig::new(driver) else { return };
+    let Some(account) = DatabaseAccount::new(driver) else { return };
     let issuer = Mount::new(&[("token", FIRST)]);
     let command = format!("sleep 0.2 && cat '{}'", issuer.path("token"));
     let variables = [("DATABASE_PASSWORD_COMMAND", &*command)];
-    let worker = rig.start(driver, &rig.url(&rig.user, ""), &variables);
+    let worker = account.start(driver, &account.url(&account.user, ""), &variables);
 
     issuer.replace(&[]);
-    rig.proxy.cut();
-    recovers(&rig.pipeline);
+    account.proxy.cut();
+    recovers(&account.pipeline);
 
-    rig.set_password(&second());
-    rig.is_refused(&worker);
+    account.set_password(&second());
+    account.is_refused(&worker);
     issuer.replace(&[("token", &second())]);
 
-    recovers(&rig.pipeline);
+    recovers(&account.pipeline);
     assert_no_password(&worker);
 }
 
 /// Vault's database engine issues a new user for each lease, and revokes the last one.
 pub(super) fn user_name_changes_with_the_password(driver: Driver) {
-    let Some(rig) = Rig::new(driver) else { return };
-    let mount = Mount::new(&[("username", &rig.user), ("password", FIRST)]);
+    let Some(account) = DatabaseAccount::new(driver) else { return };
+    let mount = Mount::new(&[("username", &account.user), ("password", FIRST)]);
     let (user_file, password_file) = (mount.path("username"), mount.path("password"));
     let variables =
         [("DATABASE_USER_FILE", &*user_file), ("DATABASE_PASSWORD_FILE", &password_file)];
-    let _worker = rig.start(driver, &rig.url("unused", ""), &variables);
+    let _worker = account.start(driver, &account.url("unused", ""), &variables);
 
     let next_user = unique_name("u");
-    rig.create_user(&next_user, &second());
+    account.create_user(&next_user, &second());
     mount.replace(&[("username", &next_user), ("password", &second())]);
-    rig.set_password("revoked");
+    account.set_password("revoked");
 
-    recovers(&rig.pipeline);
+    recovers(&account.pipeline);
 }
 
 pub(super) fn fixed_password_that_is_refused_ends_readiness(driver: Driver) {
-    let Some(rig) = Rig::new(driver) else { return };
-    rig.set_password("fixed");
-    let worker = rig.start(driver, &rig.url(&format!("{}:fixed", rig.user), ""), &[]);
+    let Some(account) = DatabaseAccount::new(driver) else { return };
+    account.set_password("fixed");
+    let worker = account.start(driver, &account.url(&format!("{}:fixed", account.user), ""), &[]);
 
     // No record arrives, so only the idle check notices it.
-    rig.set_password(FIRST);
+    account.set_password(FIRST);
     worker.prints("a restart is needed");
     let response = worker.get("/ready");
     assert!(response.contains(" 503 ") && response.contains("being refused"), "{response}");
@@ -151,30 +152,33 @@ pub(super) fn fixed_password_that_is_refused_ends_readiness(driver: Driver) {
         |line: &str| line.starts_with("tenure_consumer_ready{") && line.ends_with(" 0");
     eventually(|| worker.get("/metrics"), |metrics| metrics.lines().any(is_unready));
 
-    rig.set_password("fixed");
-    recovers(&rig.pipeline);
+    account.set_password("fixed");
+    recovers(&account.pipeline);
     eventually(|| worker.get("/ready"), |response| response.contains(" 200 "));
 }
 
 pub(super) fn passfile_is_read_again(driver: Driver) {
-    let Some(rig) = Rig::new(driver) else { return };
-    rig.set_password("one");
+    let Some(account) = DatabaseAccount::new(driver) else { return };
+    account.set_password("one");
     let mount = Mount::new(&[("pgpass", "*:*:*:*:one\n")]);
-    let worker =
-        rig.start(driver, &rig.url(&rig.user, ""), &[("PGPASSFILE", &mount.path("pgpass"))]);
+    let worker = account.start(
+        driver,
+        &account.url(&account.user, ""),
+        &[("PGPASSFILE", &mount.path("pgpass"))],
+    );
 
-    rig.set_password("two");
-    rig.is_refused(&worker);
+    account.set_password("two");
+    account.is_refused(&worker);
     mount.replace(&[("pgpass", "*:*:*:*:two\n")]);
 
-    recovers(&rig.pipeline);
+    recovers(&account.pipeline);
 }
 
 /// The trust store is wrong for a while, and then the client's certificate has expired.
 pub(super) fn certificates_are_read_again(driver: Driver) {
-    let Some(rig) = Rig::new(driver) else { return };
+    let Some(account) = DatabaseAccount::new(driver) else { return };
     let certificates = Certificates::shared();
-    rig.pipeline.db.sql(&format!(
+    account.pipeline.db.sql(&format!(
         "GRANT ALL ON SCHEMA public TO {0}; GRANT ALL ON handled, handled_id_seq TO {0}",
         Certificates::CLIENT
     ));
@@ -183,19 +187,19 @@ pub(super) fn certificates_are_read_again(driver: Driver) {
     let mount = Mount::new(&valid);
     let [ca, chain, key] = valid.map(|(name, _)| mount.path(name));
     let query = format!("?sslmode=verify-full&sslrootcert={ca}&sslcert={chain}&sslkey={key}");
-    let worker = rig.start(driver, &rig.url(Certificates::CLIENT, &query), &[]);
+    let worker = account.start(driver, &account.url(Certificates::CLIENT, &query), &[]);
 
     mount.replace(&[("ca.crt", certificates.pem("other-ca.pem")), valid[1], valid[2]]);
-    rig.proxy.cut();
-    rig.is_refused(&worker);
+    account.proxy.cut();
+    account.is_refused(&worker);
     mount.replace(&valid);
-    recovers(&rig.pipeline);
+    recovers(&account.pipeline);
 
     let (chain, key) = certificates.client_until(std::time::UNIX_EPOCH + super::RECOVERY_MAX);
     mount.replace(&[valid[0], ("tls.crt", &chain), ("tls.key", &key)]);
-    rig.proxy.cut();
-    submit_to_all(&rig.pipeline, &Script::default());
-    rig.pipeline.why_shows("sink");
+    account.proxy.cut();
+    submit_to_all(&account.pipeline, &Script::default());
+    account.pipeline.why_shows("sink");
     mount.replace(&valid);
-    recovers(&rig.pipeline);
+    recovers(&account.pipeline);
 }

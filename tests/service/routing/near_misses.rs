@@ -5,9 +5,10 @@ use std::process::Command;
 use tenure::prelude::*;
 use tenure::testing::Drill;
 use tenure::{NoTx, postgres, sqlite};
+use tenure_harness::pipeline::Pipeline;
 use tenure_harness::process::Process;
 
-use crate::world::{RUNTIME, TIMEOUT, World, start};
+use crate::embedded::{Embed, RUNTIME, TIMEOUT, bills_pipeline, start};
 
 const HEADERS: [(&str, &str); 5] = [
     ("type", "created"),
@@ -142,19 +143,19 @@ fn handler_without_a_condition_still_gets_what_no_other_selects() {
 
 #[test]
 fn record_that_seems_meant_is_skipped_and_reported_where_no_letter_can_be_stored() {
-    let Some(without_letters) = World::new(1) else { return };
-    let Some(without_database) = World::new(1) else { return };
-    let topic = |world: &World| {
-        world.produce(0, &[r#"{"type": ["created"]}"#, r#"{"type": "created"}"#]);
-        Topic::raw(&world.name).when_field("type", "created")
+    let Some(without_letters) = bills_pipeline(1) else { return };
+    let Some(without_database) = bills_pipeline(1) else { return };
+    let topic = |pipeline: &Pipeline| {
+        pipeline.produce(0, &[r#"{"type": ["created"]}"#, r#"{"type": "created"}"#]);
+        Topic::raw(&pipeline.name).when_field("type", "created")
     };
 
     let service = without_letters.service::<postgres::Tx>(&[("TENURE_DEAD_LETTERS_IN_A_ROW", "0")]);
     let _first = start(service.on(topic(&without_letters), ignore));
     let _second = start(without_database.service::<NoTx>(&[]).on(topic(&without_database), ignore));
 
-    for world in [&without_letters, &without_database] {
-        let why = world.why_shows("seemed meant for a handler");
+    for pipeline in [&without_letters, &without_database] {
+        let why = pipeline.why_shows("seemed meant for a handler");
         assert!(why.contains(r#"field "type" is ["created"]"#), "{why}");
     }
     without_letters.db.reaches("SELECT next_offset FROM tenure_fence", "2");
@@ -163,16 +164,16 @@ fn record_that_seems_meant_is_skipped_and_reported_where_no_letter_can_be_stored
 #[test]
 fn log_and_why_show_examples_when_everything_is_skipped_unless_reasons_are_withheld() {
     for reasons in ["on", "off"] {
-        let Some(world) = World::new(1) else { return };
+        let Some(pipeline) = bills_pipeline(1) else { return };
         for number in 0..40 {
-            world.send(0, "key", Some(&format!(r#"{{"kind": "secret-{}"}}"#, number / 2)));
+            pipeline.send(0, "key", Some(&format!(r#"{{"kind": "secret-{}"}}"#, number / 2)));
         }
-        world.flush();
+        pipeline.flush();
 
         let mut command = Command::new(env!("CARGO_BIN_EXE_amount-service"));
-        command.envs(world.variables()).env("TOPIC", &world.name).env("KIND", "order");
+        command.envs(pipeline.variables()).env("TOPIC", &pipeline.name).env("KIND", "order");
         let process = Process::spawn("amounts", command.env("TENURE_REPORT_REASONS", reasons));
-        let why = world.why_shows("no handler has selected any of the last 40 records");
+        let why = pipeline.why_shows("no handler has selected any of the last 40 records");
         assert_eq!(why.contains(r#"field "kind" is "secret-19""#), reasons == "on", "{why}");
 
         process.terminate();

@@ -6,7 +6,7 @@ use tenure::prelude::*;
 use tenure::testing::Drill;
 use tenure::{postgres, sqlite};
 
-use crate::world::{BILLS, RUNTIME, SCHEMA, World, start};
+use crate::embedded::{BILLS, Embed, RUNTIME, SCHEMA, bills_pipeline, start};
 
 #[test]
 fn name_precedes_the_patterns_and_conditions_fall_through() {
@@ -43,25 +43,26 @@ fn later_topics_are_read_from_their_start_and_an_output_is_never_read() {
         Ok(tx.publish(&output, "key", &(*cents * 100)).await?)
     }
 
-    let Some(world) = World::new(1) else { return };
-    let [output, first, second] = ["out", "eu", "us"].map(|end| format!("{}.{end}", world.name));
-    world.kafka.create_topic(&output, 1);
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let [output, first, second] = ["out", "eu", "us"].map(|end| format!("{}.{end}", pipeline.name));
+    pipeline.kafka.create_topic(&output, 1);
     let settings = [("TENURE_TOPICS_INTERVAL", "200ms")];
-    let service = world.service(&settings).publishes(&output).with_state(output.clone());
-    let running = start(service.on(format!(r"^{}\.", world.name), forward));
+    let service = pipeline.service(&settings).publishes(&output).with_state(output.clone());
+    let running = start(service.on(format!(r"^{}\.", pipeline.name), forward));
 
-    world.produce(0, &["9"]);
-    world.kafka.create_topic(&first, 1);
-    world.kafka.produce(&first, 0, &["1"]);
-    world.db.reaches(BILLS, "1");
-    world.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+    pipeline.produce(0, &["9"]);
+    pipeline.kafka.create_topic(&first, 1);
+    pipeline.kafka.produce(&first, 0, &["1"]);
+    pipeline.db.reaches(BILLS, "1");
+    pipeline.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
 
     // The lookup that finds this topic also lists the output, which has a record by now.
-    world.kafka.create_topic(&second, 2);
-    world.kafka.produce(&second, 1, &["2", "3"]);
-    world.db.reaches(BILLS, "1 2 3");
+    pipeline.kafka.create_topic(&second, 2);
+    pipeline.kafka.produce(&second, 1, &["2", "3"]);
+    pipeline.db.reaches(BILLS, "1 2 3");
     running.stop();
 
-    let read = format!("SELECT count(*) FROM tenure_fence WHERE resource LIKE '{}/%'", world.name);
-    assert_eq!((world.db.sql(&read), world.db.sql(BILLS)), ("3".into(), "1 2 3".into()));
+    let read =
+        format!("SELECT count(*) FROM tenure_fence WHERE resource LIKE '{}/%'", pipeline.name);
+    assert_eq!((pipeline.db.sql(&read), pipeline.db.sql(BILLS)), ("3".into(), "1 2 3".into()));
 }

@@ -197,13 +197,25 @@ fn parallel_transactions_that_deadlock_are_repeated_in_turn() {
     let Some(db) = bills_database() else { return };
     let mut partitions = Partitions::new(&db.url, 2, 1);
     db.sql("CREATE TABLE a (); CREATE TABLE b ()");
-    let scripts = ["LOCK a; SELECT pg_sleep(0.8); LOCK b", "LOCK b; SELECT pg_sleep(0.8); LOCK a"];
+    db.sql("SELECT pg_advisory_lock(1)");
 
-    let has_deadlocked = (1..10).any(|next| {
-        let outcomes = partitions.write(&scripts, next);
-        assert!(outcomes.iter().all(|(class, _)| class.is_none()), "{outcomes:?}");
-        outcomes != [(None, 1); 2]
+    let gated = [
+        "LOCK a; SELECT pg_advisory_xact_lock_shared(1); LOCK b",
+        "LOCK b; SELECT pg_advisory_xact_lock_shared(1); LOCK a",
+    ];
+    let outcomes = std::thread::scope(|scope| {
+        let write = scope.spawn(|| partitions.write(&gated, 1));
+        db.reaches(
+            "SELECT count(*) FROM pg_stat_activity \
+             WHERE datname = current_database() AND wait_event = 'advisory'",
+            "2",
+        );
+        db.sql("SELECT pg_advisory_unlock_all()");
+        write.join().unwrap()
     });
-    assert!(has_deadlocked);
-    assert_eq!(partitions.write(&scripts, 10), [(None, 1); 2]);
+    assert!(outcomes.iter().all(|(class, _)| class.is_none()), "{outcomes:?}");
+    assert_ne!(outcomes, [(None, 1); 2]);
+
+    let slow = ["LOCK a; SELECT pg_sleep(0.3); LOCK b", "LOCK b; SELECT pg_sleep(0.3); LOCK a"];
+    assert_eq!(partitions.write(&slow, 2), [(None, 1); 2]);
 }

@@ -1,10 +1,12 @@
 //! A service without its coordinators, and the cost of everyday events.
 
+mod alone;
 mod connections;
 mod cut_off;
 mod everyday;
 mod long;
 mod outage;
+mod warm;
 
 use std::ops::Deref;
 use std::process::Command;

@@ -153,7 +153,8 @@ fn hanging_deferred_record_is_abandoned_and_named() {
 
     let Some(pipeline) = bills_pipeline(1) else { return };
     pipeline.produce(0, &["-1", "5"]);
-    let _running = start(pipeline.service(&[]).on(&*pipeline.name, hanging));
+    let variables = [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", "3s")];
+    let _running = start(pipeline.service(&variables).on(&*pipeline.name, hanging));
     pipeline.db.reaches(BILLS, "5");
 
     pipeline.db.sql(MAKE_DUE);

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use tenure_harness::pipeline::Pipeline;
+use tenure_harness::pipeline::{LONG_LEASE, Pipeline};
 use tenure_harness::process::Process;
 use tenure_harness::tier::Tier;
 
 use crate::embedded::{TIMEOUT, bills_pipeline, eventually};
+use crate::members::{evict_client, settle};
 
 const PARTITIONS: u16 = 24;
 const CUSTOMERS: i32 = 480;
@@ -22,16 +23,21 @@ struct Ledger {
 }
 
 impl Ledger {
-    fn start_instance(&self) -> Process {
+    fn start_instance(&self, index: usize) -> Process {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ledger-service"));
         command.envs(self.pipeline.variables()).env("TOPIC", &self.pipeline.name);
+        command.envs([LONG_LEASE]).env("TENURE_CLIENT_NAME", index.to_string());
         // Only the database stands between a stale owner and the balances.
-        command.env("TENURE_LEASE_CHECK", "off").env("TENURE_LEASE_TTL", "4s");
+        command.env("TENURE_LEASE_CHECK", "off");
         Process::spawn("ledger", command.env("TENURE_LOG", "warn"))
     }
 
+    fn evict(&self, index: usize) {
+        evict_client(&self.pipeline.cluster, &self.pipeline.name, &index.to_string());
+    }
+
     fn produce(&mut self) {
-        let total = if Tier::current() == Tier::Full { 300_000 } else { 10_000 };
+        let total = if Tier::current() == Tier::Full { 300_000 } else { 5_000 };
         for _ in 0..total / PHASES {
             let index = self.produced % CUSTOMERS;
             let customer = format!("c{index:03}");
@@ -56,7 +62,7 @@ impl Ledger {
     }
 
     fn wait_for_three_owners(&self) {
-        self.pipeline.db.reaches("SELECT count(DISTINCT holder) FROM tenure_fence", "3");
+        settle(&self.pipeline.cluster, &self.pipeline.name, 3);
     }
 
     #[track_caller]
@@ -77,14 +83,15 @@ impl Ledger {
         assert_eq!(db.sql("SELECT count(*) FROM tenure_dead_letter"), self.invalid.to_string());
     }
 
-    /// Suspends `instance` while it holds records, until others have committed them.
-    fn suspend(&mut self, instance: &Process) {
+    /// Suspends an instance while it holds records, until others have committed them.
+    fn suspend(&mut self, instance: &Process, index: usize) {
         self.pipeline.db.sql("BEGIN; LOCK balances");
         self.produce();
         let waiting = "SELECT count(*) >= 3 FROM pg_locks WHERE relation = 'balances'::regclass AND NOT granted";
         self.pipeline.db.reaches(waiting, "t");
         instance.pause();
         self.pipeline.db.sql("COMMIT");
+        self.evict(index);
 
         self.audit();
         instance.resume();
@@ -102,12 +109,14 @@ impl Ledger {
 
 #[test]
 fn balances_stay_exact_and_ordered_through_a_reset_moves_suspensions_and_kills() {
-    let Some(pipeline) = bills_pipeline(PARTITIONS) else { return };
+    let Some(mut pipeline) = bills_pipeline(PARTITIONS) else { return };
+    // It requires a lag of the last 15 s, and a long lease has rare heartbeats.
+    pipeline.auditor = None;
     pipeline.db.sql(
         "CREATE TABLE balances (customer text PRIMARY KEY, cents int8, last int8, misordered int)",
     );
     let mut ledger = Ledger { pipeline, produced: 0, balances: BTreeMap::new(), invalid: 0 };
-    let mut instances = [(); 3].map(|()| ledger.start_instance());
+    let mut instances = [0, 1, 2].map(|index| ledger.start_instance(index));
     ledger.pipeline.db.reaches("SELECT to_regclass('tenure_dead_letter')", "tenure_dead_letter");
     ledger.wait_for_three_owners();
 
@@ -123,17 +132,18 @@ fn balances_stay_exact_and_ordered_through_a_reset_moves_suspensions_and_kills()
     ledger.audit();
 
     ledger.wait_for_three_owners();
-    ledger.suspend(&instances[0]);
+    ledger.suspend(&instances[0], 0);
 
-    for instance in &mut instances[1..] {
+    for (index, instance) in instances.iter_mut().enumerate().skip(1) {
+        ledger.wait_for_three_owners();
         ledger.produce();
         instance.kill();
-        *instance = ledger.start_instance();
+        ledger.evict(index);
+        *instance = ledger.start_instance(index);
     }
     ledger.audit();
 
-    let members = || ledger.pipeline.cluster.describe(&ledger.pipeline.name).unwrap().members.len();
-    eventually(members, |count| *count == 3);
+    ledger.wait_for_three_owners();
     for instance in &mut instances {
         instance.terminate();
         assert!(

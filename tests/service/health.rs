@@ -3,7 +3,6 @@
 mod overload;
 mod prometheus;
 
-use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -11,27 +10,29 @@ use std::time::Duration;
 use rdkafka::ClientConfig;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use serde_json::Value;
 use tenure_harness::apart;
+use tenure_harness::pipeline::driver::Driver;
 use tenure_harness::pipeline::{Database, Outcome, Pipeline, Script, Stage, Worker};
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Kafka, kafka, require};
 use tenure_harness::truth::{Auditor, Subject};
+use tenure_proto::v1::{GroupSummary, Health};
 
 use self::prometheus::Prometheus;
 use crate::embedded::{TIMEOUT, eventually};
+use crate::members::{PYTHON, RUST};
 
 const NO_PROGRESS: &str = "TenureNoProgress";
 
 struct Incident {
     pipeline: Pipeline,
     prometheus: Arc<Prometheus>,
-    is_python: bool,
+    driver: Driver,
 }
 
 type Case = (&'static str, fn(&Incident));
 
-const CASES: [Case; 10] = [
+const CASES: [Case; 7] = [
     ("table lock", table_lock),
     ("open transaction", open_transaction),
     ("lost leader", lost_leader),
@@ -39,6 +40,10 @@ const CASES: [Case; 10] = [
     ("dead letters", dead_letter_flood),
     ("hanging handler", hanging_handler),
     ("ambiguous error", ambiguous_error),
+];
+
+/// These watch a trend or the absence of an alert for a minute. `tests/sim` plays them in virtual time.
+const SLOW_CASES: [Case; 3] = [
     ("overload", overload::behind_recycled_connections),
     ("deferrals", overload::deferrals_and_a_pause),
     ("deployment", rolling_deployment),
@@ -46,7 +51,14 @@ const CASES: [Case; 10] = [
 
 #[test]
 fn each_incident_alerts_and_why_names_its_cause() {
-    apart::run("health::each_incident_alerts_and_why_names_its_cause", || run(&CASES, false));
+    apart::run("health::each_incident_alerts_and_why_names_its_cause", || run(&CASES, RUST));
+}
+
+#[test]
+#[ignore = "full tier"]
+fn overload_and_deferrals_are_reported_and_a_deployment_is_not() {
+    let entry = "health::overload_and_deferrals_are_reported_and_a_deployment_is_not";
+    apart::run(entry, || run(&SLOW_CASES, RUST));
 }
 
 #[test]
@@ -54,7 +66,7 @@ fn each_incident_alerts_and_why_names_its_cause() {
 fn each_incident_of_a_python_service_alerts_and_why_names_its_cause() {
     if require(Package::shared()).is_some() {
         let entry = "health::each_incident_of_a_python_service_alerts_and_why_names_its_cause";
-        apart::run(entry, || run(&CASES, true));
+        apart::run(entry, || run(&[&CASES[..], &SLOW_CASES].concat(), PYTHON));
     }
 }
 
@@ -70,7 +82,7 @@ fn partition_on_a_failed_disk_of_a_real_broker_alerts() {
 
     let pipeline = Pipeline::on(Box::leak(Box::new(kafka)), db, 3);
     let Some(prometheus) = require(Prometheus::start(pipeline.cluster.addresses())) else { return };
-    let incident = Incident { pipeline, prometheus: Arc::new(prometheus), is_python: false };
+    let incident = Incident { pipeline, prometheus: Arc::new(prometheus), driver: RUST };
     let Pipeline { kafka, name, .. } = &incident.pipeline;
 
     lose_partition(&incident, kafka.bootstrap(), "it has no leader", || {
@@ -87,8 +99,8 @@ fn partition_on_a_failed_disk_of_a_real_broker_alerts() {
 }
 
 /// The cases mostly wait, so they run at once.
-fn run(cases: &[Case], is_python: bool) {
-    let pipeline = || Pipeline::new(Database::postgres("")?, 3);
+fn run(cases: &[Case], driver: Driver) {
+    let pipeline = || driver.pipeline(3);
     let Some(pipelines) = cases.iter().map(|_| pipeline()).collect::<Option<Vec<_>>>() else {
         return;
     };
@@ -99,7 +111,7 @@ fn run(cases: &[Case], is_python: bool) {
 
     thread::scope(|scope| {
         for ((name, case), pipeline) in cases.iter().zip(pipelines) {
-            let incident = Incident { pipeline, prometheus: Arc::clone(&prometheus), is_python };
+            let incident = Incident { pipeline, prometheus: Arc::clone(&prometheus), driver };
             let thread = thread::Builder::new().name((*name).to_owned());
             thread.spawn_scoped(scope, move || case(&incident)).unwrap();
         }
@@ -108,13 +120,7 @@ fn run(cases: &[Case], is_python: bool) {
 
 impl Incident {
     fn start(&self, variables: &[(&str, &str)]) -> Worker {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_contract-worker"));
-        if self.is_python {
-            program = Package::shared().unwrap().python();
-            program.arg("workers/python/worker.py");
-        }
-        program.arg(if self.is_python { "psycopg" } else { "tokio_postgres" });
-        self.pipeline.start_worker(program, variables)
+        self.driver.start(&self.pipeline, variables)
     }
 
     /// Starts a worker, and waits until it has stored a record of each partition.
@@ -150,10 +156,9 @@ impl Incident {
         eventually(|| self.prometheus.alerts(&self.pipeline.name), |fired| fired.contains(name));
     }
 
-    fn summary(&self) -> Value {
-        let described =
-            serde_json::from_slice::<Value>(&self.pipeline.tenure("describe @ -o json").stdout);
-        described.unwrap_or_default()["group"].clone()
+    fn summary(&self) -> GroupSummary {
+        let described = self.pipeline.cluster.describe(&self.pipeline.name);
+        described.unwrap_or_default().summary.unwrap_or_default()
     }
 
     #[track_caller]
@@ -161,7 +166,7 @@ impl Incident {
         self.pipeline.audit();
         eventually(
             || self.summary(),
-            |group| group["health"] == "healthy" && group["no_progress_ms"] == 0,
+            |group| group.health() == Health::Healthy && group.no_progress_ms == Some(0),
         );
     }
 }
@@ -196,7 +201,7 @@ fn open_transaction(incident: &Incident) {
 
     incident.pages(&auditor);
     pipeline.why_shows("a Kafka transaction is open at offset 1, and 10 records wait");
-    assert_eq!(incident.summary()["lag"], 10);
+    assert_eq!(incident.summary().lag.unwrap().records, 10);
 
     producer.abort_transaction(TIMEOUT).unwrap();
     incident.recovers();
@@ -223,7 +228,7 @@ fn lose_partition(incident: &Incident, bootstrap: &str, reason: &str, fail: impl
     let worker = incident.start(&[("KAFKA_BOOTSTRAP", bootstrap), ("TENURE_LEASE_TTL", "60s")]);
     eventually(
         || incident.summary(),
-        |group| group["lag"] == 0 && group["lag_unknown_partitions"] == 0,
+        |group| group.lag.as_ref().is_some_and(|lag| lag.records == 0 && lag.unknown == 0),
     );
     let auditor = incident.audit(bootstrap);
 
@@ -315,11 +320,12 @@ fn ambiguous_error(incident: &Incident) {
     let why = pipeline.why_shows("the record at offset 1 keeps failing");
     assert!(!why.contains("offsets skip"), "{why}");
 
-    let why = || {
+    let next = || {
+        thread::sleep(Duration::from_millis(200));
         incident.submit(&[1], &Script::default());
-        incident.summary()["diagnosis"]["next"].to_string()
+        incident.summary().diagnosis.unwrap_or_default().next
     };
-    eventually(why, |next| next.contains("offsets skip") && next.contains("--at 1 "));
+    eventually(next, |next| next.contains("offsets skip") && next.contains("--at 1 "));
     pipeline.operate("offsets skip @ @/0 --at 1");
     incident.recovers();
 }
@@ -330,7 +336,7 @@ fn rolling_deployment(incident: &Incident) {
     let observe = || {
         incident.submit(&[0, 1], &Script::default());
         let (group, why) = (incident.summary(), pipeline.tenure("why @").stdout);
-        assert!(group["health"] == "healthy" || group["health"] == "notice", "{group}");
+        assert!([Health::Healthy, Health::Notice].contains(&group.health()), "{group:?}");
         assert!(
             !String::from_utf8_lossy(&why).contains("unknown"),
             "{}",
@@ -359,11 +365,9 @@ fn send(producer: &BaseProducer, topic: &str, partition: i32) {
 
 #[test]
 fn new_group_warns_of_the_offsets_of_another_group_until_it_has_its_own() {
-    let Some(pipeline) = Database::postgres("").and_then(|db| Pipeline::new(db, 1)) else { return };
+    let Some(pipeline) = RUST.pipeline(1) else { return };
     let warnings = |group: &str| {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_contract-worker"));
-        program.arg("tokio_postgres");
-        let worker = pipeline.start_worker(program, &[("GROUP", group)]);
+        let worker = RUST.start(&pipeline, &[("GROUP", group)]);
         let offsets =
             format!("SELECT count(next_offset) FROM tenure_fence WHERE resource LIKE '{group}/%'");
         pipeline.db.reaches(&offsets, "1");

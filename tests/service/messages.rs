@@ -51,7 +51,7 @@ fn unavailable_decoder_pauses_the_partition_without_blaming_a_record() {
 
     let why = pipeline.why_shows("the registry is down");
     assert!(!why.contains("offsets skip"), "{why}");
-    assert_eq!(pipeline.db.sql(BILLS), "1");
+    pipeline.db.reaches(BILLS, "1");
 
     IS_UP.store(true, Ordering::SeqCst);
     pipeline.db.reaches(BILLS, "1 2 3");

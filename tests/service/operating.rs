@@ -6,31 +6,46 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use tenure_harness::cluster::Cluster;
-use tenure_harness::pipeline::{Database, Pipeline};
+use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
+use tenure_harness::pipeline::Pipeline;
 use tenure_harness::process::{Process, tenure_bin};
+use tenure_proto::v1::PartitionInfo;
 
-use crate::embedded::{BILLS, SCHEMA, TIMEOUT, bills_pipeline, eventually};
+use crate::embedded::{BILLS, TIMEOUT, bills_pipeline, eventually};
 
 const STORED_OFFSET: &str = "SELECT next_offset FROM tenure_fence";
 
+/// Only an expiry counts as a crash. With this lease, it follows soon after the exit.
+const CRASHING: [(&str, &str); 2] = [("EXIT_AT", "0"), ("TENURE_LEASE_TTL", "4s")];
+
+/// A pipeline whose members are processes of `amount-service`.
 struct Billing {
     pipeline: Pipeline,
-    cluster: Arc<Cluster>,
 }
 
 impl Billing {
     fn new(partition_count: u16) -> Option<Self> {
-        let pipeline = bills_pipeline(partition_count)?;
-        Some(Self { cluster: Arc::clone(&pipeline.cluster), pipeline })
+        Some(Self { pipeline: bills_pipeline(partition_count)? })
+    }
+
+    fn with_own_node(partition_count: u16, settings: &str) -> Option<Self> {
+        let mut billing = Self::new(partition_count)?;
+        billing.pipeline.cluster = Arc::new(Cluster::start_with(1, settings));
+        Some(billing)
     }
 
     fn start(&self, variables: &[(&str, &str)]) -> Process {
         let mut command = Command::new(env!("CARGO_BIN_EXE_amount-service"));
         command.envs(self.pipeline.variables()).env("TOPIC", &self.pipeline.name);
-        command.env("TENURE_COORDINATORS", self.cluster.addresses().join(","));
-        command.env("TENURE_LEASE_TTL", "4s").envs(variables.iter().copied());
-        Process::spawn("amounts", &mut command)
+        Process::spawn("amounts", command.envs(variables.iter().copied()))
+    }
+
+    /// Kills the only member, and ends its lease.
+    fn kill(&self, service: &mut Process) {
+        service.kill();
+        for member in self.pipeline.members() {
+            self.pipeline.evict(&member);
+        }
     }
 
     fn produce(&self, partition: i32, amounts: RangeInclusive<u32>) {
@@ -51,7 +66,8 @@ impl Billing {
             None => word.to_owned(),
         });
         let words = Vec::from_iter(words);
-        let output = self.cluster.tenure(&Vec::from_iter(words.iter().map(String::as_str)));
+        let output =
+            self.pipeline.cluster.tenure(&Vec::from_iter(words.iter().map(String::as_str)));
         (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
     }
 
@@ -59,17 +75,21 @@ impl Billing {
         serde_json::from_str(&self.run(&format!("{command} -o json")).0).unwrap_or_default()
     }
 
+    /// Waits until the node's view of partition 0 `holds`, and returns what `offsets show` then prints for it.
     #[track_caller]
-    fn until_shown(&self, holds: impl Fn(&Value) -> bool) -> Value {
-        eventually(|| self.json("offsets show @")["offsets"][0].clone(), holds)
+    fn show_when(&self, holds: impl Fn(&PartitionInfo) -> bool) -> Value {
+        eventually(|| self.partitions(), |all| all.first().is_some_and(&holds));
+        self.json("offsets show @")["offsets"][0].clone()
     }
 
     #[track_caller]
     fn until_ownerless(&self) {
-        eventually(
-            || self.json("offsets show @")["offsets"].clone(),
-            |all| all.as_array().is_some_and(|all| all.iter().all(|shown| shown["member"] == "")),
-        );
+        let is_free = |info: &PartitionInfo| info.member.is_empty();
+        eventually(|| self.partitions(), |all| !all.is_empty() && all.iter().all(is_free));
+    }
+
+    fn partitions(&self) -> Vec<PartitionInfo> {
+        self.pipeline.cluster.describe(&self.pipeline.name).unwrap_or_default().partitions
     }
 
     /// Exports the offsets, which must be those in the database, and returns the file.
@@ -81,21 +101,23 @@ impl Billing {
         assert_eq!(csv, expected, "{warnings}");
         assert_eq!(warnings.contains("may process records again"), !is_exact, "{warnings}");
 
-        let file = self.cluster.folder().join(format!("{}.csv", self.pipeline.name));
+        let file = self.pipeline.cluster.folder().join(format!("{}.csv", self.pipeline.name));
         std::fs::write(&file, csv).unwrap();
         file.display().to_string()
     }
 
     /// Resets to an export once the old process is gone, and starts a new one.
     fn restore(&self, file: &str) -> Process {
-        self.until_shown(|shown| shown["member"] == "");
+        self.until_ownerless();
         self.pipeline.operate(&format!("offsets reset @ --from-file {file}"));
         self.start(&[])
     }
 
     #[track_caller]
     fn until_reset_moved_nothing(&self) {
-        let reset = self.until_shown(|shown| shown["reset"]["done"] == true)["reset"].clone();
+        let shown = self.show_when(|info| info.offset_reset.as_ref().is_some_and(|it| it.done));
+        let reset = &shown["reset"];
+        assert_eq!(reset["done"], true, "{reset}");
         assert!(
             reset["to_offset"].is_u64() && reset["from_offset"] == reset["to_offset"],
             "{reset}"
@@ -103,32 +125,30 @@ impl Billing {
     }
 }
 
+fn lag(info: &PartitionInfo) -> Option<u64> {
+    info.lag.as_ref().map(|lag| lag.records)
+}
+
 #[test]
 fn export_under_a_backlog_and_after_a_kill_skips_nothing() {
-    let Some(mut pipeline) = Database::postgres("").and_then(|db| Pipeline::new(db, 1)) else {
-        return;
-    };
     // `report-lag` reports on every group of its cluster, also on those that read from another broker.
-    pipeline.cluster = Arc::new(Cluster::start(1));
-    pipeline.db.sql(SCHEMA);
-    let billing = Billing { cluster: Arc::clone(&pipeline.cluster), pipeline: pipeline };
+    let Some(billing) = Billing::with_own_node(1, SHORT_LENGTHS) else { return };
 
     let mut service = billing.start(&[("HANG_AT", "11")]);
     billing.produce(0, 1..=10);
     billing.stores_once(1..=10);
     billing.produce(0, 11..=30);
 
-    let shown = billing.until_shown(|shown| {
-        shown["position"].as_u64() > Some(10)
-            && shown["end_offset"] == 30
-            && shown["committed"] == 10
+    let shown = billing.show_when(|info| {
+        info.position > Some(10) && info.end_offset == Some(30) && info.committed == Some(10)
     });
-    assert_eq!(shown["lag"], 20);
+    assert!(shown["position"].as_u64() > Some(10), "{shown}");
+    assert_eq!(["end_offset", "committed", "lag"].map(|key| &shown[key]), [30, 10, 20], "{shown}");
     billing.export(&format!(" --sink {}", billing.pipeline.db.url), true);
     let file = billing.export("", false);
 
-    service.kill();
-    billing.until_shown(|shown| shown["member"] == "" && shown["committed"] == 10);
+    billing.kill(&mut service);
+    assert_eq!(billing.show_when(|info| info.member.is_empty())["committed"], 10);
     billing.export("", false);
 
     let mut report = Command::new(tenure_bin());
@@ -139,9 +159,9 @@ fn export_under_a_backlog_and_after_a_kill_skips_nothing() {
         "--interval-ms",
         "1s",
     ]);
-    report.args(["--coordinators", &billing.cluster.addresses().join(",")]);
+    report.args(["--coordinators", &billing.pipeline.cluster.addresses().join(",")]);
     let reporter = Process::spawn("reporter", &mut report);
-    billing.until_shown(|shown| shown["lag"] == 20);
+    assert_eq!(billing.show_when(|info| lag(info) == Some(20))["lag"], 20);
     drop(reporter);
 
     let _service = billing.restore(&file);
@@ -161,12 +181,11 @@ fn export_of_a_paused_fenced_or_stopped_group_is_exact() {
         billing.produce(0, stored - 9..=stored);
         billing.stores_once(1..=stored);
         billing.pipeline.operate(stop);
-        billing.until_shown(|shown| shown["member"] == "");
+        billing.until_ownerless();
         billing.produce(0, stored + 1..=stored + 10);
 
         let file = billing.export("", true);
-        service.kill();
-        eventually(|| billing.json("members @")["members"].clone(), |all| all[0].is_null());
+        billing.kill(&mut service);
         service = billing.restore(&file);
         billing.pipeline.operate(resume);
         billing.until_reset_moved_nothing();
@@ -184,14 +203,14 @@ fn shift_starts_from_the_database_and_equals_its_dry_run() {
     // Heartbeats are rare, so the reported offset is old when the second shift starts.
     let _service = billing.start(&[("TENURE_LEASE_TTL", "20s")]);
     billing.produce(0, 1..=20);
-    billing.until_shown(|shown| shown["committed"] == 20);
+    billing.show_when(|info| info.committed == Some(20));
 
     let shift = "offsets reset @ --shift-by -5 --reason test --timeout-ms 60s";
     let preview = billing.json(&format!("{shift} --dry-run"));
     assert_eq!(preview["records"]["reprocessed"], 5, "{preview}");
     assert_eq!(billing.json(shift)["records"], preview["records"]);
 
-    billing.until_shown(|shown| shown["committed"] == 20 && shown["lag"] == 0);
+    billing.show_when(|info| info.committed == Some(20) && lag(info) == Some(0));
     billing.produce(0, 21..=40);
     billing.pipeline.db.reaches(STORED_OFFSET, "40");
     let result = billing.json(shift);
@@ -225,20 +244,20 @@ fn renamed_group_continues_where_the_old_one_stopped() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn record_that_crashes_the_only_member_is_quarantined_and_the_others_finish() {
-    let Some(mut billing) = Billing::new(3) else { return };
     let settings = "[cluster_settings]\nquarantine_owners = 2\nquarantine_ms = 19200000";
-    billing.cluster = Arc::new(Cluster::start_with(1, settings));
+    let Some(billing) = Billing::with_own_node(3, settings) else { return };
     billing.produce(0, 1..=10);
     billing.produce(1, 11..=20);
     billing.produce(2, 0..=0);
 
-    let service = std::cell::RefCell::new(billing.start(&[("EXIT_AT", "0")]));
+    let service = std::cell::RefCell::new(billing.start(&CRASHING));
     let supervise = || {
         if service.borrow_mut().wait(Duration::from_millis(400)).is_some() {
             // A process that starts earlier shares the partitions with its predecessor, which needs no search.
             billing.until_ownerless();
-            service.replace(billing.start(&[("EXIT_AT", "0")]));
+            service.replace(billing.start(&CRASHING));
         }
         billing.run("why @").0
     };
@@ -255,18 +274,17 @@ fn record_that_crashes_the_only_member_is_quarantined_and_the_others_finish() {
 
 #[test]
 fn record_that_crashes_its_owners_is_named_and_can_be_skipped() {
-    let Some(mut billing) = Billing::new(1) else { return };
     let settings = "[cluster_settings]\nquarantine_ms = 19200000";
-    billing.cluster = Arc::new(Cluster::start_with(1, settings));
+    let Some(billing) = Billing::with_own_node(1, settings) else { return };
     billing.produce(0, 1..=7);
     billing.produce(0, 0..=0);
     billing.produce(0, 8..=20);
 
     for _ in 0..5 {
-        billing.start(&[("EXIT_AT", "0")]).wait(TIMEOUT).unwrap();
+        billing.start(&CRASHING).wait(TIMEOUT).unwrap();
         billing.until_ownerless();
     }
-    let _service = billing.start(&[("EXIT_AT", "0")]);
+    let _service = billing.start(&CRASHING);
     let why = eventually(|| billing.run("why @ @/0").0, |why| why.contains("were lost"));
     assert!(why.contains("the cause is the record at offset 7 "), "{why}");
 

@@ -61,6 +61,7 @@ fn check_growth(partition_bytes: usize, duration: Duration) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn slow_step_keeps_a_small_backlog_out_of_memory() {
     check_growth(2_500_000, Duration::from_secs(15));
 }

@@ -32,39 +32,37 @@ groups! { $
     restart: login::fixed_password_that_is_refused_ends_readiness;
     files: login::passfile_is_read_again, login::certificates_are_read_again;
     demoted: failover::demoted_primary_is_passed_over;
+    lost_host: failover::primary_that_drops_packets_is_passed_over;
     failovers:
         failover::frozen_primary_is_passed_over,
-        failover::primary_that_drops_packets_is_passed_over,
         failover::service_starts_while_the_first_host_drops_packets,
         failover::moved_address_leads_to_the_new_primary;
-    silence:
-        failover::firewall_drops_the_packets_of_open_connections,
-        failover::proxy_swallows_the_bytes_of_open_connections;
+    silence: failover::proxy_swallows_the_bytes_of_open_connections;
+    firewall: failover::firewall_drops_the_packets_of_open_connections;
     roles:
         eviction::stale_owner_is_evicted_whatever_role_is_set,
         eviction::stale_owner_of_another_login_is_evicted_with_the_privilege;
-    route:
-        kafka::member_that_loses_kafka_steps_aside_and_returns,
-        kafka::outage_of_kafka_moves_no_partition;
+    route: kafka::member_that_loses_kafka_steps_aside_and_returns;
+    outage: kafka::outage_of_kafka_moves_no_partition;
     brokers:
         kafka::secured_broker_gets_the_renewed_certificate,
         kafka::secured_broker_gets_a_new_token_after_a_refusal;
     node: coordinator::token_is_revoked_before_its_file_is_replaced;
 }
 
-// Outside the full tier, the other drivers repeat one renewal and one failover of the README's two.
+// CI has one case of each fault in Rust. Every driver renews a password there, and every client library follows a failover.
 drivers! {
-    tokio_postgres(Rust, Postgres): [password, tokens, restart, files, demoted, failovers, silence, roles, route, brokers, node];
-    sqlx_postgres(Rust, Postgres): [password, tokens, demoted], full [restart, files, failovers, silence];
-    sqlx_mysql(Rust, Mysql): [password], full [tokens, restart, silence];
+    tokio_postgres(Rust, Postgres): [password, tokens, restart, files, demoted, lost_host, silence, roles, route, node], full [failovers, firewall, outage, brokers];
+    sqlx_postgres(Rust, Postgres): [password, demoted], full [tokens, restart, files, lost_host, failovers, silence, firewall];
+    sqlx_mysql(Rust, Mysql): [password], full [tokens, restart, silence, firewall];
 
-    psycopg(Python, Postgres): [password, tokens, restart, files, demoted, failovers, silence, roles], full [route, brokers, node];
-    psycopg_async(Python, Postgres): [password, demoted], full [tokens, failovers, silence];
-    asyncpg(Python, Postgres): [password, demoted], full [tokens, restart, files, failovers, silence];
-    sqlalchemy_from_url(Python, Postgres): [password, demoted], full [failovers, silence];
-    sqlalchemy_async_from_url(Python, Postgres): [password, demoted], full [silence];
-    sqlalchemy_psycopg2_from_url(Python, Postgres): [password, demoted], full [silence];
-    sqlalchemy_asyncpg_from_url(Python, Postgres): [password, demoted], full [silence];
+    psycopg(Python, Postgres): [password, files, demoted, lost_host, silence, roles], full [tokens, restart, failovers, firewall, route, outage, brokers, node];
+    psycopg_async(Python, Postgres): [password], full [tokens, demoted, lost_host, failovers, silence, firewall];
+    asyncpg(Python, Postgres): [password, demoted], full [tokens, restart, files, lost_host, failovers, silence, firewall];
+    sqlalchemy_from_url(Python, Postgres): [password], full [demoted, lost_host, failovers, silence, firewall];
+    sqlalchemy_async_from_url(Python, Postgres): [password], full [demoted, silence, firewall];
+    sqlalchemy_psycopg2_from_url(Python, Postgres): [password, demoted], full [silence, firewall];
+    sqlalchemy_asyncpg_from_url(Python, Postgres): [password], full [demoted, silence, firewall];
 }
 
 /// Sends a record to each partition, and waits until `database` has them all.

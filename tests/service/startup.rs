@@ -103,10 +103,12 @@ fn mariadb_user_without_privileges_works_after_the_printed_sql() {
     let (Some(pipeline), Some(server)) = (bills_pipeline(2), require(MariaDb::shared())) else {
         return;
     };
-    let (database, user) = (server.new_database(), "billing@'127.0.0.1'");
+    let database = server.new_database();
+    let name = unique_name("billing");
+    let user = format!("{name}@'127.0.0.1'");
     server
         .sql(&database, &format!("{SCHEMA}; CREATE USER {user}; GRANT INSERT ON bills TO {user}"));
-    let url = format!("mysql://billing@127.0.0.1:{}/{database}", server.port());
+    let url = format!("mysql://{name}@127.0.0.1:{}/{database}", server.port());
     let service = || pipeline.service(&[("DATABASE_URL", &url)]).on(&*pipeline.name, bill_in_mysql);
 
     server.sql(&database, printed_sql(&start(service()).error()));

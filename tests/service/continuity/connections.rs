@@ -1,49 +1,11 @@
 //! Connections that break while their processes live, and processes that are suspended.
 
-use std::time::Instant;
-
 use tenure_harness::busy::BusyLoops;
 
 use super::*;
 
-/// The default lease of 10 s cannot expire in this time.
-const BELOW_LEASE: Duration = Duration::from_secs(6);
-
-fn suspended_member_is_replaced_before_its_lease_expires(driver: Driver) {
-    let Some(group) = WorkerGroup::new(driver, 2) else { return };
-    let [suspended, _other] = [(); 2].map(|()| group.start(&[]));
-    group.settle(2);
-
-    // On a busy machine the other member may be late too, and then the lease keeps its length.
-    let time_to_expiry = || {
-        let started = Instant::now();
-        suspended.process.pause();
-        eventually(
-            || group.cluster.describe(&group.name).unwrap().members,
-            |members| members.len() == 1,
-        );
-        let elapsed = started.elapsed();
-        group.flows();
-
-        suspended.process.resume();
-        group.settle(2);
-        elapsed
-    };
-    eventually(time_to_expiry, |elapsed| *elapsed < BELOW_LEASE);
-    group.flows();
-}
-
 #[test]
-fn suspended_rust_member_is_replaced_before_its_lease_expires() {
-    suspended_member_is_replaced_before_its_lease_expires(RUST);
-}
-
-#[test]
-fn suspended_python_member_is_replaced_before_its_lease_expires() {
-    suspended_member_is_replaced_before_its_lease_expires(PYTHON);
-}
-
-#[test]
+#[ignore = "full tier"]
 fn suspended_member_with_a_lease_setting_keeps_its_partitions() {
     let Some(group) = WorkerGroup::new(RUST, 2) else { return };
     let [suspended, _other] = [group.start(&[LONG_LEASE]), group.start(&[])];
@@ -59,6 +21,7 @@ fn suspended_member_with_a_lease_setting_keeps_its_partitions() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn suspended_node_moves_nothing() {
     let Some(group) = WorkerGroup::with_own_node(RUST, 3) else { return };
     let _workers = [(); 3].map(|()| group.start(&[]));
@@ -100,6 +63,7 @@ fn frozen_raft_leader_and_busy_processors_move_nothing() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn interrupted_member_is_no_crash_loop() {
     let Some(group) = WorkerGroup::new(RUST, 6) else { return };
     let _direct = group.start(&[]);

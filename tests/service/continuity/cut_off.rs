@@ -1,21 +1,20 @@
 //! A member that reaches its database, but not the node.
 
-use tenure_harness::pipeline::Stage::Before;
 use tenure_harness::process::tenure_bin;
 
 use super::*;
 
 const WARNING: &str = "former owner may still be writing";
 
-/// Starts the only member, and cuts it off until the node has ended its membership.
+/// Starts the only member, cuts it off and evicts it. It continues to process records.
 fn stale_owner(group: &WorkerGroup, variables: Variables<'_>) -> (Worker, Proxy) {
-    let (worker, proxy) = group.start_behind_proxy(&[variables, &[SHORT_LEASE]].concat());
+    let (worker, proxy) = group.start_behind_proxy(&[variables, &[LONG_LEASE]].concat());
     group.settle(1);
     group.flows();
 
     cut_off(&proxy);
-    let members = || group.cluster.describe(&group.name).unwrap().members;
-    eventually(members, Vec::is_empty);
+    group.evict(&group.owner(0));
+    eventually(|| group.members(), Vec::is_empty);
     group.flows();
     (worker, proxy)
 }
@@ -50,37 +49,6 @@ fn busy_owner_of_64_partitions_is_replaced_by_a_member_that_does_not_continue() 
         let _successor = successor.join().unwrap();
         group.flows();
     });
-}
-
-#[test]
-fn idle_owner_learns_of_its_successor() {
-    let Some(group) = WorkerGroup::new(RUST, 1) else { return };
-    let (stale, _proxy) = stale_owner(&group, &[]);
-
-    let _successor = group.start(&[]);
-
-    loses_all(&stale);
-    group.flows();
-}
-
-#[test]
-fn replaced_owner_starts_no_before_step() {
-    let Some(group) = WorkerGroup::new(RUST, 1) else { return };
-    let steps = [("STEPS", "1"), ("TENURE_CONTINUE_FOR", "1h")];
-    let (stale, _proxy) = stale_owner(&group, &steps);
-    outlives_its_lease(&stale);
-    stale.close_gate("step");
-
-    let _successor = group.start(&steps);
-    group.settle(1);
-    group.submit(0, &Script::at(Before).gate("step"));
-    group.audit();
-
-    eventually(
-        || (stale.has_reached("step"), metric(&stale, "partitions_owned")),
-        |(has_started, owned)| *has_started || *owned == 0.0,
-    );
-    assert!(!stale.has_reached("step"));
 }
 
 #[test]
@@ -132,10 +100,10 @@ fn evicted_owner_is_stopped_and_a_reset_applies_once() {
     let (stale, proxy) = group.start_behind_proxy(&[LONG_LEASE]);
     group.flows();
     group.settle(1);
-    let member = group.cluster.describe(&group.name).unwrap().members.remove(0).member;
+    let member = group.owner(0);
 
     cut_off(&proxy);
-    group.operate(&format!("evict @ {member}"));
+    group.evict(&member);
     group.operate("offsets reset @ --to earliest");
     let _successor = group.start(&[]);
 
@@ -157,7 +125,7 @@ fn restored_pause_stops_an_owner_that_the_backup_does_not_know() {
     assert!(group.tenure(&format!("cluster backup {}", backup.display())).status.success());
     group.operate("resume @");
 
-    let (stale, proxy) = group.start_behind_proxy(&[SHORT_LEASE]);
+    let (stale, proxy) = group.start_behind_proxy(&[LONG_LEASE]);
     group.flows();
     cut_off(&proxy);
     group.node().kill(1);
@@ -184,21 +152,6 @@ fn delete_warns_of_the_owner() {
 
     assert!(deleted.status.success(), "{deleted:?}");
     assert!(String::from_utf8_lossy(&deleted.stderr).contains(WARNING), "{deleted:?}");
-}
-
-#[test]
-fn replaced_owner_is_not_ready_until_it_rejoins() {
-    let Some(group) = WorkerGroup::new(RUST, 2) else { return };
-    let (stale, proxy) = stale_owner(&group, &[]);
-    outlives_its_lease(&stale);
-    assert!(is_ready(&stale));
-
-    let _successor = group.start(&[]);
-    eventually(|| is_ready(&stale), |is_ready| !is_ready);
-
-    proxy.release();
-    eventually(|| is_ready(&stale), |is_ready| *is_ready);
-    group.flows();
 }
 
 /// Fences a group that the node does not know, and requires that the fence holds until it is lifted.

@@ -1,4 +1,4 @@
-//! Kills, deployments and a proxy that restarts.
+//! Kills, shutdowns and a proxy that restarts.
 
 use tenure_harness::wait::assert_elapsed;
 
@@ -39,6 +39,7 @@ fn only_member_is_replaced_by_its_restart() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn restarting_proxy_moves_nothing() {
     let Some(group) = WorkerGroup::new(RUST, 3) else { return };
     let proxy = group.proxy();
@@ -59,37 +60,6 @@ fn restarting_proxy_moves_nothing() {
 
     group.flows();
     assert_eq!(grants(), before);
-}
-
-fn deployment_is_warm(driver: Driver) {
-    let Some(group) = WorkerGroup::new(driver, 2) else { return };
-    let mut current = group.start(&[]);
-    group.flows();
-
-    let deploy = || {
-        let new = group.start(&[]);
-        new.prints("preparing to take over");
-        group.settle(2);
-        group.flows();
-
-        std::mem::replace(&mut current, new).stop();
-        current.prints("preparing to take over");
-        group.flows();
-        metric(&current, "continued_early_total")
-    };
-    // A successor does not wait for a prefetch that a busy broker answers late.
-    eventually(deploy, |count| *count > 0.0);
-    current.stop();
-}
-
-#[test]
-fn rust_successor_prefetches_at_a_join_and_at_a_shutdown() {
-    deployment_is_warm(RUST);
-}
-
-#[test]
-fn python_successor_prefetches_at_a_join_and_at_a_shutdown() {
-    deployment_is_warm(PYTHON);
 }
 
 /// Depends on the machine: the record must be processed within the 5 s that a member waits.

@@ -17,15 +17,17 @@ impl WorkerGroup {
     }
 }
 
-fn outage_changes_no_epoch(driver: Driver) {
+fn outage_changes_no_epoch(driver: Driver, lease: (&str, &str)) {
     let Some(mut group) = WorkerGroup::with_own_node(driver, 2) else { return };
-    let workers = [(); 2].map(|()| group.start(&[SHORT_LEASE, ("TENURE_ACQUIRE_DEADLINE", "3s")]));
+    let workers = [(); 2].map(|()| group.start(&[lease, ("TENURE_ACQUIRE_DEADLINE", "3s")]));
     group.settle(2);
     group.flows();
     let epochs = group.db.sql(EPOCHS);
 
     group.node().kill(1);
-    workers.iter().for_each(outlives_its_lease);
+    if lease == SHORT_LEASE {
+        workers.iter().for_each(outlives_its_lease);
+    }
     group.submit(0, &Script::at(Handler).fail("a bug").times(2));
     group.flows();
 
@@ -39,7 +41,10 @@ fn outage_changes_no_epoch(driver: Driver) {
     group.flows();
     assert!(workers.iter().all(is_ready));
 
+    // Only a heartbeat tells the restarted node a position.
     group.node().run(1);
+    let partitions = || group.cluster.describe(&group.name).unwrap_or_default().partitions;
+    eventually(partitions, |all| all.len() == 2 && all.iter().all(|info| info.position.is_some()));
     for worker in &workers {
         metric_reaches(worker, "unconfirmed_seconds", |seconds| seconds == 0.0);
     }
@@ -49,12 +54,20 @@ fn outage_changes_no_epoch(driver: Driver) {
 
 #[test]
 fn rust_service_outlasts_handler_errors_and_a_database_outage_under_the_same_epochs() {
-    outage_changes_no_epoch(RUST);
+    outage_changes_no_epoch(RUST, LONG_LEASE);
 }
 
 #[test]
 fn python_service_outlasts_handler_errors_and_a_database_outage_under_the_same_epochs() {
-    outage_changes_no_epoch(PYTHON);
+    outage_changes_no_epoch(PYTHON, LONG_LEASE);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn services_outlast_the_same_faults_after_their_leases_have_ended() {
+    for driver in [RUST, PYTHON] {
+        outage_changes_no_epoch(driver, SHORT_LEASE);
+    }
 }
 
 #[test]

@@ -5,14 +5,16 @@ use std::ops::Range;
 
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tenure_harness::cluster::Cluster;
-use tenure_harness::pipeline::Output;
 use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
+use tenure_harness::pipeline::{Database, LONG_LEASE, Output};
 use tenure_harness::process::Process;
 use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Kafka, PgBouncer, Postgres, SERVICE, require};
+use tenure_harness::tier::Tier;
 
 use crate::embedded::{TIMEOUT, bills_pipeline, eventually};
+use crate::members::{evict_client, settle};
 
 pub(super) const ORDERS: &str = "CREATE TABLE orders (id bigint, attempt bigint)";
 const PARTITIONS: u16 = 8;
@@ -33,10 +35,10 @@ pub(super) fn order(id: i64) -> String {
 
 /// One service of the chain, with two processes.
 struct Link<'a> {
+    cluster: &'a Cluster,
     position: i64,
     drivers: [&'static str; 2],
-    server: &'a Postgres,
-    database: String,
+    db: Database,
     variables: Vec<(&'static str, String)>,
     processes: Vec<Process>,
 }
@@ -49,26 +51,39 @@ impl Link<'_> {
         command.env("TENURE_TRANSACTION_PER_MESSAGE", if at == 0 { "on" } else { "off" });
         command.env("TENURE_BATCH_RECORDS", "100");
         // Only the databases and Kafka stand between a stale process and the records.
-        command.env("TENURE_LEASE_CHECK", "off").env("TENURE_LEASE_TTL", "4s");
+        command.env("TENURE_LEASE_CHECK", "off");
+        command.envs([LONG_LEASE]).env("TENURE_CLIENT_NAME", at.to_string());
+        command.env("GROUP", self.group());
         Process::spawn(
             "link",
             command.env("TENURE_STARTUP_TIMEOUT", "2m").env("TENURE_LOG", "error"),
         )
     }
 
-    fn sql(&self, text: &str) -> String {
-        self.server.sql(&self.database, text)
+    fn group(&self) -> String {
+        format!("link-{}", self.position)
+    }
+
+    fn settle(&self) {
+        settle(self.cluster, &self.group(), 2);
+    }
+
+    fn evict(&self, at: usize) {
+        evict_client(self.cluster, &self.group(), &at.to_string());
+    }
+
+    fn kill_and_restart(&mut self, at: usize) {
+        self.processes[at].kill();
+        self.evict(at);
+        self.processes[at] = self.spawn(at);
     }
 
     fn relay(&self) -> String {
-        self.sql("SELECT holder FROM tenure_fence WHERE resource LIKE 'outbox/%'")
+        self.db.sql("SELECT holder FROM tenure_fence WHERE resource LIKE 'outbox/%'")
     }
 
     fn wait_for_rows(&self, count: usize) {
-        let rows = || {
-            std::thread::sleep(std::time::Duration::from_millis(500));
-            self.sql("SELECT count(*) FROM orders").parse::<usize>().unwrap()
-        };
+        let rows = || self.db.sql("SELECT count(*) FROM orders").parse::<usize>().unwrap();
         // The timeout applies to each advance.
         let mut known = 0;
         while known < count {
@@ -87,12 +102,12 @@ impl Link<'_> {
         let expected = self.passing(end);
         self.wait_for_rows(expected.len());
         let waiting = "SELECT count(*) FROM (SELECT id::text FROM tenure_outbox UNION ALL SELECT id FROM tenure_deferred) AS t";
-        eventually(|| self.sql(waiting), |count| count == "0");
+        eventually(|| self.db.sql(waiting), |count| count == "0");
 
         let attempt = |id| if is_deferred(id, self.position) { 3 } else { 1 };
         let rows = Vec::from_iter(expected.iter().map(|id| format!("{id}|{}", attempt(*id))));
         assert!(
-            self.sql("SELECT * FROM orders ORDER BY id") == rows.join("\n"),
+            self.db.sql("SELECT * FROM orders ORDER BY id") == rows.join(" "),
             "link {}: wrong rows",
             self.position
         );
@@ -116,7 +131,7 @@ impl Link<'_> {
             expected.len()
         );
 
-        let letters = || self.sql("SELECT count(*) FROM tenure_dead_letter");
+        let letters = || self.db.sql("SELECT count(*) FROM tenure_dead_letter");
         let rejected = (0..end).filter(|id| is_rejected(*id, self.position)).count();
         eventually(letters, |count| *count == rejected.to_string());
     }
@@ -169,10 +184,9 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
     let (cluster, proxy) = (Cluster::start(1), Proxy::to_port(plain.port()));
     let [orders, invoices, receipts, naive] = [(); 4].map(|()| Output::new(kafka, PARTITIONS, &[]));
 
-    let link = |position: i64, server, input: &Output, output: &Output| {
-        let database = Postgres::new_database(server);
+    let link = |position: i64, server: &Postgres, input: &Output, output: &Output| {
+        let database = server.new_database();
         let mut variables = vec![
-            ("GROUP", format!("link-{position}")),
             ("TOPICS", input.topic.clone()),
             ("OUTPUT", output.topic.clone()),
             ("KAFKA_BOOTSTRAP", kafka.bootstrap().to_owned()),
@@ -187,12 +201,14 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
         variables.push(("DATABASE_URL", url));
 
         let drivers = drivers[usize::from(position == 2)];
-        Link { position, drivers, server, database, variables, processes: Vec::new() }
+        let db = Database::connect(&server.url_of(&database, server.port()));
+        Link { cluster: &cluster, position, drivers, db, variables, processes: Vec::new() }
     };
     let mut links = [link(1, plain, &orders, &invoices), link(2, &secured, &invoices, &receipts)];
-    links[0].sql(ORDERS);
-    links[1]
-        .sql(&format!("GRANT CREATE ON SCHEMA public TO {SERVICE}; SET ROLE {SERVICE}; {ORDERS}"));
+    links[0].db.sql(ORDERS);
+    links[1].db.sql(&format!(
+        "GRANT CREATE ON SCHEMA public TO {SERVICE}; SET ROLE {SERVICE}; {ORDERS}; RESET ROLE"
+    ));
 
     let producer = kafka.client_config().set("enable.idempotence", "true").create().unwrap();
     let mut phases = (0..PHASES).map(|phase| phase * total / PHASES..(phase + 1) * total / PHASES);
@@ -210,6 +226,7 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
     for link in &mut links {
         link.processes.push(link.spawn(1));
     }
+    links.iter().for_each(Link::settle);
 
     for pattern in ["WITH first AS", "CLOSE tenure_transaction"] {
         proxy.hold_answers_after(pattern.as_bytes());
@@ -225,15 +242,14 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
     let relays = links.each_ref().map(Link::relay);
     let [paused, killed] = [0, 1].map(|at| usize::from(relays[at] != first_relays[at]));
     links[0].processes[paused].pause();
-    links[1].processes[killed].kill();
-    links[1].processes[killed] = links[1].spawn(killed);
+    links[0].evict(paused);
+    links[1].kill_and_restart(killed);
 
     next_phase();
     eventually(|| links[0].relay(), |holder| *holder != relays[0]);
     links[0].processes[paused].resume();
     own.iter_mut().for_each(Kafka::restart);
-    links[0].processes[1].kill();
-    links[0].processes[1] = links[0].spawn(1);
+    links[0].kill_and_restart(1);
 
     links[0].audit(&invoices, total);
     links[1].audit(&receipts, total);
@@ -246,7 +262,8 @@ fn run_chain(mut own: Option<Kafka>, total: i64, drivers: [[&'static str; 2]; 2]
 
 #[test]
 fn chained_services_store_and_publish_each_order_once_under_faults() {
-    run_chain(None, 10_000, [[RUST_LINK; 2], ["psycopg"; 2]]);
+    let total = if Tier::current() == Tier::Full { 10_000 } else { 2_500 };
+    run_chain(None, total, [[RUST_LINK; 2], ["psycopg"; 2]]);
 }
 
 /// The second group has a process in each language.

@@ -6,7 +6,7 @@ use std::process::Command;
 use tempfile::TempDir;
 use tenure::sdk::session::Credentials;
 use tenure_harness::cluster::Cluster;
-use tenure_harness::pipeline::TIMEOUT;
+use tenure_harness::pipeline::{TIMEOUT, eventually};
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_identity::fingerprint;
 
@@ -55,7 +55,7 @@ pub(super) fn token_is_revoked_before_its_file_is_replaced(driver: Driver) {
     allow("second");
     worker.prints("UNAUTHENTICATED");
     reports("UNAUTHENTICATED");
-    assert!(worker.get("/ready").contains(" 503 "));
+    eventually(|| worker.get("/ready"), |response| response.contains(" 503 "));
     mount.replace(&[("token", "second")]);
 
     recovers(&pipeline);

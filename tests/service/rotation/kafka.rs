@@ -158,7 +158,7 @@ pub(super) fn secured_broker_gets_a_new_token_after_a_refusal(driver: Driver) {
 
     issuer.replace(&[("token", &token("", 3600))]);
     worker.prints("a restart is needed");
-    assert!(worker.get("/ready").contains(" 503 "));
+    eventually(|| worker.get("/ready"), |response| response.contains(" 503 "));
     submit_to_all(&pipeline, &Script::default());
     issuer.replace(&[("token", &token("issued", 3600))]);
 

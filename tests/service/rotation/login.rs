@@ -145,8 +145,8 @@ pub(super) fn fixed_password_that_is_refused_ends_readiness(driver: Driver) {
     // No record arrives, so only the idle check notices it.
     account.set_password(FIRST);
     worker.prints("a restart is needed");
-    let response = worker.get("/ready");
-    assert!(response.contains(" 503 ") && response.contains("being refused"), "{response}");
+    let response = eventually(|| worker.get("/ready"), |response| response.contains(" 503 "));
+    assert!(response.contains("being refused"), "{response}");
     assert!(worker.get("/live").contains(" 200 "));
     let is_unready =
         |line: &str| line.starts_with("tenure_consumer_ready{") && line.ends_with(" 0");

@@ -4,13 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use tenure_harness::cluster::Cluster;
-use tenure_harness::pipeline::Database;
-use tenure_harness::pipeline::Output;
-use tenure_harness::pipeline::TIMEOUT;
+use tenure_harness::pipeline::{Database, Output, Pipeline, TIMEOUT};
 use tenure_harness::process::Process;
 use tenure_harness::servers::jvm::Module;
-use tenure_harness::servers::{Kafka, require, unique_name};
+use tenure_harness::servers::{Kafka, require};
 
 use crate::jdbc_url;
 
@@ -24,12 +21,11 @@ pub(super) const BY_KAFKA: &str = "bill WHERE customer = 'spring-kafka'";
 /// Spring Boot needs ten seconds of a processor, which it may share with many other tests.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The example's topics and servers. The pipeline's name is that of the group and of the topic of orders.
 pub(super) struct Billing {
-    pub(super) group: String,
-    pub(super) orders: String,
+    pub(super) pipeline: Pipeline,
     pub(super) invoices: Output,
-    pub(super) bootstrap: String,
-    pub(super) cluster: Cluster,
+    bootstrap: String,
     example: Module,
     producer: BaseProducer,
 }
@@ -38,38 +34,41 @@ pub(super) struct Billing {
 pub(super) struct Member(pub(super) Process);
 
 impl Billing {
-    pub(super) fn new() -> Option<Self> {
+    pub(super) fn new(db: Database) -> Option<Self> {
         let kafka = require(Kafka::shared())?;
-        Self::on(kafka, kafka.bootstrap())
+        Self::on(kafka, kafka.bootstrap(), db)
     }
 
     /// The example connects to the listener `bootstrap` of `kafka`.
-    pub(super) fn on(kafka: &Kafka, bootstrap: &str) -> Option<Self> {
+    pub(super) fn on(kafka: &'static Kafka, bootstrap: &str, db: Database) -> Option<Self> {
         let example = require(Module::built(EXAMPLE))?;
+
+        // The auditor requires recent lags, which a member with a long lease or with a predecessor does not report.
+        let mut pipeline = Pipeline::on(kafka, db, PARTITIONS);
+        pipeline.auditor = None;
 
         // A partition's share of one call of `send` is then one batch, which a consumer gets in one poll.
         let mut producer = kafka.client_config();
         producer.set("enable.idempotence", "true").set("linger.ms", "10000");
 
         Some(Self {
-            group: unique_name("billing"),
-            orders: kafka.new_topic("orders", PARTITIONS),
+            pipeline,
             invoices: Output::new(kafka, 1, &[]),
             bootstrap: bootstrap.to_owned(),
-            cluster: Cluster::start(1),
             example,
             producer: producer.create().unwrap(),
         })
     }
 
     /// Returns when the application has started. Each property is `name=value`.
-    pub(super) fn start(&self, db: &Database, properties: &[&str]) -> Member {
+    pub(super) fn start(&self, properties: &[&str]) -> Member {
+        let Pipeline { cluster, db, name, .. } = &self.pipeline;
         let common = [
             format!("spring.datasource.url={}", jdbc_url(db)),
             format!("spring.kafka.bootstrap-servers={}", self.bootstrap),
-            format!("spring.kafka.consumer.group-id={}", self.group),
-            format!("tenure.service.coordinators={}", self.cluster.addresses().join(",")),
-            format!("billing.orders={}", self.orders),
+            format!("spring.kafka.consumer.group-id={name}"),
+            format!("tenure.service.coordinators={}", cluster.addresses().join(",")),
+            format!("billing.orders={name}"),
             format!("billing.invoices={}", self.invoices.topic),
             "spring.kafka.consumer.auto-offset-reset=earliest".to_owned(),
             "tenure.service.startup-timeout=2m".to_owned(),
@@ -93,7 +92,7 @@ impl Billing {
                 r#"{{"kind":"order","id":{number},"number":{number},"customer":"c3","amount":12.50}}"#
             );
             let partition = i32::try_from(number % u32::from(PARTITIONS)).unwrap();
-            let record = BaseRecord::to(&self.orders).partition(partition).key("c3");
+            let record = BaseRecord::to(&self.pipeline.name).partition(partition).key("c3");
             self.producer.send(record.payload(&order)).map_err(|(error, _)| error).unwrap();
         }
         self.producer.flush(TIMEOUT).unwrap();

@@ -4,8 +4,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use tenure_harness::pipeline::Database;
-use tenure_harness::pipeline::{TIMEOUT, eventually, get};
+use tenure_harness::pipeline::{Database, TIMEOUT, eventually, get};
 use tenure_harness::servers::free_port;
 
 use super::billing::{BY_KAFKA, BY_TENURE, Billing, numbers};
@@ -15,11 +14,12 @@ const ROUND_RECORDS: u32 = 6;
 
 #[test]
 fn rolling_migration_from_spring_kafka_neither_loses_nor_repeats_a_record() {
-    let (Some(billing), Some(db)) = (Billing::new(), Database::postgres("")) else { return };
-    let kafka_group = format!("billing.kafka-group={}", billing.group);
+    let Some(billing) = Database::postgres("").and_then(Billing::new) else { return };
+    let db = &billing.pipeline.db;
+    let kafka_group = format!("billing.kafka-group={}", billing.pipeline.name);
     let old_release =
         [&kafka_group, "tenure.auto-startup=false", "spring.main.web-application-type=none"];
-    let mut old = billing.start(&db, &old_release);
+    let mut old = billing.start(&old_release);
 
     let count =
         |rows: &str| db.sql(&format!("SELECT count(*) FROM {rows}")).parse::<u32>().unwrap();
@@ -30,7 +30,7 @@ fn rolling_migration_from_spring_kafka_neither_loses_nor_repeats_a_record() {
         let listen = format!("server.port={port}");
         let new_release =
             [&listen, "server.address=127.0.0.1", "tenure.service.settling-period=2s"];
-        let new = billing.start(&db, &new_release);
+        let new = billing.start(&new_release);
         let health = || get(&format!("127.0.0.1:{port}"), "/actuator/health");
         eventually(health, |response| response.contains(r#""tenure":{"status":"UP""#));
 

@@ -3,20 +3,19 @@
 //! The example's process also runs a `@KafkaListener` in a group of its own, which meets the same faults.
 
 use std::collections::BTreeSet;
-use std::thread;
-use std::time::Duration;
+use std::sync::Arc;
 
-use tenure_harness::pipeline::Database;
+use tenure_harness::cluster::Cluster;
 use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
-use tenure_harness::pipeline::eventually;
+use tenure_harness::pipeline::{Database, LONG_LEASE, Pipeline, eventually};
 use tenure_harness::process::Process;
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Postgres, require};
 
-use super::billing::{BY_KAFKA, BY_TENURE, Billing, Member, PARTITIONS, numbers};
+use super::billing::{BY_KAFKA, BY_TENURE, Billing, Member, numbers};
 
 const PYTHON: &str = "psycopg";
-const LEASE: Duration = Duration::from_secs(5);
+const SPRING: &str = "spring";
 const PHASE_RECORDS: u32 = 60;
 
 /// The advisory locks for which the two listeners wait.
@@ -35,93 +34,113 @@ const SCHEMA: &str = "
     CREATE TRIGGER gate AFTER INSERT ON bill FOR EACH ROW WHEN (NEW.order_number % 60 >= 30)
         EXECUTE FUNCTION pass_gate()";
 
-struct Scenario {
+/// The example's servers, and the number of orders that were sent.
+struct MixedGroup {
     billing: Billing,
-    db: Database,
     total: u32,
 }
 
 #[test]
 fn mixed_group_handles_each_record_once_while_spring_kafka_repeats_some() {
-    let (Some(billing), Some(_)) = (Billing::new(), require(Package::shared())) else { return };
+    let Some(_) = require(Package::shared()) else { return };
     let Some(mut server) = require(Postgres::start()) else { return };
-    let mut scenario = Scenario { billing, db: Database::connect(&server.url()), total: 0 };
+    let Some(mut billing) = Billing::new(Database::connect(&server.url())) else { return };
+    billing.pipeline.cluster = Arc::new(Cluster::start(1));
+    let mut group = MixedGroup { billing, total: 0 };
 
-    let mut spring = scenario.start_spring();
-    scenario.db.sql(SCHEMA);
-    let (rust, mut python) = (scenario.start_link(RUST_LINK), scenario.start_link(PYTHON));
+    let mut spring = group.start_spring();
+    group.db().sql(SCHEMA);
+    let rust = group.start_link(RUST_LINK);
+    let mut python = group.start_link(PYTHON);
 
     // Suspensions. Spring's falls inside a transaction.
-    scenario.send_until_blocked(&[TENURE_GATE]);
+    group.send_until_blocked(&[TENURE_GATE]);
     spring.0.pause();
-    scenario.open_gates();
-    scenario.wait_for_rows();
+    group.open_gates();
+    group.evict(SPRING);
+    group.wait_for_rows();
     spring.0.resume();
 
-    scenario.wait_for_three_owners();
+    group.wait_for_three_owners();
     rust.0.pause();
-    scenario.send();
-    scenario.wait_for_rows();
+    group.send();
+    group.evict(RUST_LINK);
+    group.wait_for_rows();
     rust.0.resume();
 
     // Kills. Spring Kafka has stored a part of its poll, but not its offset.
-    scenario.wait_for_spring_kafka();
-    let repeats_before = scenario.repeats_of_spring_kafka();
-    scenario.send_until_blocked(&[TENURE_GATE, KAFKA_GATE]);
+    group.wait_for_spring_kafka();
+    let repeats_before = group.repeats_of_spring_kafka();
+    group.send_until_blocked(&[TENURE_GATE, KAFKA_GATE]);
     spring.0.kill();
     python.0.kill();
-    scenario.open_gates();
-    let _restarted = (scenario.start_link(PYTHON), scenario.start_spring());
-    scenario.wait_for_spring_kafka();
-    assert!(scenario.repeats_of_spring_kafka() > repeats_before);
+    group.open_gates();
+    group.evict(SPRING);
+    group.evict(PYTHON);
+    let _restarted = (group.start_link(PYTHON), group.start_spring());
+    group.wait_for_spring_kafka();
+    assert!(group.repeats_of_spring_kafka() > repeats_before);
 
     // A crash of the database, during a transaction.
-    scenario.send_until_blocked(&[TENURE_GATE]);
+    group.send_until_blocked(&[TENURE_GATE]);
     server.restart();
-    scenario.db = Database::connect(&server.url());
-    scenario.wait_for_rows();
+    group.billing.pipeline.db = Database::connect(&server.url());
+    group.wait_for_rows();
 
-    // The members continue after their leases have ended.
-    scenario.wait_for_three_owners();
-    let rows_before = scenario.rows().len();
-    scenario.billing.cluster.kill(1);
-    thread::sleep(LEASE);
-    scenario.send();
-    eventually(|| scenario.rows().len(), |rows| *rows > rows_before);
-    scenario.billing.cluster.run(1);
+    // The members continue without the node.
+    group.wait_for_three_owners();
+    group.node().kill(1);
+    group.send();
+    group.wait_for_rows();
+    group.node().run(1);
 
-    scenario.wait_for_three_owners();
-    scenario.send();
-    scenario.audit();
+    group.wait_for_three_owners();
+    group.send();
+    group.audit();
 }
 
-impl Scenario {
+impl MixedGroup {
+    fn db(&self) -> &Database {
+        &self.billing.pipeline.db
+    }
+
+    fn node(&mut self) -> &mut Cluster {
+        Arc::get_mut(&mut self.billing.pipeline.cluster).unwrap()
+    }
+
     fn start_spring(&self) -> Member {
-        let kafka_group = format!("billing.kafka-group={}-kafka", self.billing.group);
-        let lease = format!("tenure.service.lease-ttl={}s", LEASE.as_secs());
         let properties = [
-            &kafka_group,
-            &lease,
+            &format!("billing.kafka-group={}-kafka", self.billing.pipeline.name),
+            &format!("tenure.service.client-name={SPRING}"),
+            &format!("tenure.service.lease-ttl={}", LONG_LEASE.1),
             "tenure.service.lease-check=off",
             "spring.kafka.consumer.properties.session.timeout.ms=6000",
             "spring.main.web-application-type=none",
         ];
-        self.billing.start(&self.db, &properties)
+        self.billing.start(&properties)
     }
 
+    /// The driver is also its client name and its role.
     fn start_link(&self, driver: &str) -> Member {
-        let billing = &self.billing;
+        let Billing { pipeline, invoices, .. } = &self.billing;
         let mut link = link_program(driver);
-        link.env("GROUP", &billing.group).env("TOPICS", &billing.orders);
-        link.env("OUTPUT", &billing.invoices.topic);
-        link.env("DATABASE_URL", self.db.url.replace("//tenure@", &format!("//{driver}@")));
-        link.env("KAFKA_BOOTSTRAP", &billing.bootstrap);
-        link.env("TENURE_COORDINATORS", billing.cluster.addresses().join(","));
-        link.env("TENURE_LEASE_TTL", format!("{}s", LEASE.as_secs()));
+        link.envs(pipeline.variables()).env("GROUP", &pipeline.name).env("TOPICS", &pipeline.name);
+        link.env("OUTPUT", &invoices.topic);
+        link.env("DATABASE_URL", pipeline.db.url.replace("//tenure@", &format!("//{driver}@")));
+        link.envs([LONG_LEASE]).env("TENURE_CLIENT_NAME", driver);
         link.env("TENURE_LEASE_CHECK", "off").env("TENURE_STARTUP_TIMEOUT", "2m");
 
         // At this position, it rejects and defers no order.
         Member(Process::spawn(driver, link.env("LINK", "-9")))
+    }
+
+    /// Ends the lease of a process, unless the node has done so after its connection closed.
+    fn evict(&self, client: &str) {
+        let pipeline = &self.billing.pipeline;
+        let members = pipeline.cluster.describe(&pipeline.name).unwrap().members;
+        for found in members.iter().filter(|member| member.client == client) {
+            pipeline.evict(&found.member);
+        }
     }
 
     fn send(&mut self) {
@@ -129,40 +148,29 @@ impl Scenario {
         self.total += PHASE_RECORDS;
     }
 
-    /// Sends more if the example has lost its partitions to a busy machine.
+    /// Closes the gates, and sends orders, of which the example gets some that wait there.
     fn send_until_blocked(&mut self, gates: &[u32]) {
         self.wait_for_three_owners();
         for gate in gates {
-            self.db.sql(&format!("SELECT pg_advisory_lock({gate})"));
+            self.db().sql(&format!("SELECT pg_advisory_lock({gate})"));
         }
         self.send();
 
         let waiting = "SELECT count(DISTINCT objid) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
-        loop {
-            let state = || (self.db.sql(waiting) == gates.len().to_string(), self.has_all_rows());
-            if eventually(state, |(is_blocked, has_passed)| *is_blocked || *has_passed).0 {
-                return;
-            }
-            self.wait_for_three_owners();
-            self.send();
-        }
+        self.db().reaches(waiting, &gates.len().to_string());
     }
 
     fn open_gates(&self) {
-        self.db.sql("SELECT pg_advisory_unlock_all()");
+        self.db().sql("SELECT pg_advisory_unlock_all()");
     }
 
     fn wait_for_three_owners(&self) {
-        let owners = || {
-            let group = self.billing.cluster.describe(&self.billing.group).ok()?;
-            Some(Vec::from_iter(group.partitions.into_iter().map(|partition| partition.member)))
-        };
-        let is_balanced = |owners: &[String]| {
-            owners.len() == usize::from(PARTITIONS)
-                && !owners.contains(&String::new())
-                && BTreeSet::from_iter(owners).len() == 3
-        };
-        eventually(owners, |owners| owners.as_deref().is_some_and(is_balanced));
+        let Pipeline { cluster, name, .. } = &self.billing.pipeline;
+        let partitions = || cluster.describe(name).unwrap_or_default().partitions;
+        eventually(partitions, |all| {
+            BTreeSet::from_iter(all.iter().map(|info| &info.member)).len() == 3
+                && all.iter().all(|info| info.acquired && info.member == info.target_member)
+        });
     }
 
     /// The sorted order numbers that the group has stored.
@@ -170,7 +178,7 @@ impl Scenario {
         let query = format!(
             "SELECT order_number FROM {BY_TENURE} UNION ALL SELECT id FROM orders ORDER BY 1"
         );
-        numbers(&self.db.rows(&query))
+        numbers(&self.db().rows(&query))
     }
 
     fn has_all_rows(&self) -> bool {
@@ -183,17 +191,17 @@ impl Scenario {
 
     fn wait_for_spring_kafka(&self) {
         let query = format!("SELECT count(DISTINCT order_number) FROM {BY_KAFKA}");
-        self.db.reaches(&query, &self.total.to_string());
+        self.db().reaches(&query, &self.total.to_string());
     }
 
     fn repeats_of_spring_kafka(&self) -> u32 {
         let query = format!("SELECT count(*) - count(DISTINCT order_number) FROM {BY_KAFKA}");
-        self.db.sql(&query).parse().unwrap()
+        self.db().sql(&query).parse().unwrap()
     }
 
     fn audit(&self) {
         self.wait_for_rows();
-        self.db.reaches("SELECT count(*) FROM tenure_outbox", "0");
+        self.db().reaches("SELECT count(*) FROM tenure_outbox", "0");
 
         let expected = Vec::from_iter(0..self.total);
         assert_eq!(self.billing.published(expected.len()), expected);
@@ -201,6 +209,6 @@ impl Scenario {
 
         let writers =
             format!("SELECT writer FROM orders UNION SELECT 'spring' FROM {BY_TENURE} ORDER BY 1");
-        assert_eq!(self.db.sql(&writers), "psycopg rust spring");
+        assert_eq!(self.db().sql(&writers), "psycopg rust spring");
     }
 }

@@ -10,11 +10,13 @@ use super::billing::Billing;
 #[ignore = "full tier"]
 fn example_reads_and_publishes_with_an_ssl_bundle() {
     let Some(kafka) = require(SecuredKafka::shared()) else { return };
-    let Some(billing) = Billing::on(kafka.admin(), kafka.mutual_tls_bootstrap()) else { return };
     let Some(db) = Database::postgres("") else { return };
+    let Some(billing) = Billing::on(kafka.admin(), kafka.mutual_tls_bootstrap(), db) else {
+        return;
+    };
     for access in [
-        Access::ReadTopic(&billing.orders),
-        Access::ReadGroup(&billing.group),
+        Access::ReadTopic(&billing.pipeline.name),
+        Access::ReadGroup(&billing.pipeline.name),
         Access::ReadTopic(&billing.invoices.topic),
         Access::WriteTopic(&billing.invoices.topic),
         Access::ReadGroups("tenure/"),
@@ -33,7 +35,7 @@ fn example_reads_and_publishes_with_an_ssl_bundle() {
         &file("keystore.certificate", "client.pem"),
         &file("keystore.private-key", "client.key"),
     ];
-    let _example = billing.start(&db, &properties);
+    let _example = billing.start(&properties);
 
     assert_eq!(billing.published(3), [0, 1, 2]);
 }

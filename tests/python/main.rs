@@ -1,221 +1,149 @@
-//! Installs the wheel in a fresh virtual environment, and runs each file of `suite/` with servers of its own.
+//! Runs each file of `suite/` with pytest, against the installed wheel.
 //!
 //! `PYTEST_ADDOPTS='-k NAME'` selects tests within a file. `TEST_PYTHON_ENVIRONMENT=DIRECTORY` uses an existing virtual
 //! environment instead.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests are outside test functions")]
 
+mod environment;
 mod servers;
 
-use std::env;
+use std::collections::BTreeSet;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use tempfile::TempDir;
 use tenure_harness::process::{beside_this, tenure_bin};
-use tenure_harness::servers::{Missing, require};
+use tenure_harness::servers::python::Package;
+use tenure_harness::servers::{Missing, repository, require};
+use tenure_harness::tier::Tier;
 
-use crate::servers::Servers;
-
-const PYTHON: &str = "python3";
+use crate::environment::Environment;
+use crate::servers::{DatabaseServer, Servers};
 
 /// The oldest and the newest supported Python, each with such versions of the libraries.
 const VERSIONS: [(&str, &str); 2] = [("3.11", "oldest"), ("3.15", "newest")];
 
-/// A virtual environment.
-type Environment = dyn AsRef<Path> + Send + Sync;
+/// The files that restart their database server, or copy it for a standby.
+const WITH_OWN_SERVER: [&str; 3] = ["application", "examples", "faults"];
 
-#[test]
-fn docs_examples_run_as_printed() {
-    pytest(packaged(), "test_docs.py");
+/// Declares the test `NAME` for each file `test_NAME.py`.
+macro_rules! files {
+    ($($name:ident,)*) => {
+        const FILES: &[&str] = &[$(stringify!($name)),*];
+
+        $(
+            #[test]
+            fn $name() {
+                let Some(environment) = require(Environment::shared()) else { return };
+                pytest(environment, stringify!($name));
+            }
+        )*
+    };
+}
+
+files! {
+    application,
+    attempts,
+    decoders,
+    django,
+    docs,
+    drivers,
+    effects,
+    encoding,
+    examples,
+    faults,
+    handlers,
+    inputs,
+    lock,
+    package,
+    plain_loop,
+    ports,
+    processes,
+    queue,
 }
 
 #[test]
-fn json_is_decoded_exactly() {
-    pytest(packaged(), "test_decoders.py");
-}
+fn every_file_has_a_test() {
+    let name = |file: fs::DirEntry| {
+        let file = file.file_name().into_string().ok()?;
+        Some(file.strip_prefix("test_")?.strip_suffix(".py")?.to_owned())
+    };
+    let found = BTreeSet::from_iter(fs::read_dir(suite()).unwrap().flatten().filter_map(name));
 
-#[test]
-fn patterns_registries_and_change_events_reach_handlers() {
-    pytest(packaged(), "test_inputs.py");
-}
-
-#[test]
-fn attempts_share_nothing() {
-    pytest(packaged(), "test_attempts.py");
-}
-
-#[test]
-fn handlers_publish_defer_skip_and_call_back() {
-    pytest(packaged(), "test_effects.py");
-}
-
-#[test]
-fn handlers_publish_the_same_value_or_fail() {
-    pytest(packaged(), "test_encoding.py");
-}
-
-#[test]
-fn queued_writes_keep_their_order_and_their_errors() {
-    pytest(packaged(), "test_queue.py");
-}
-
-#[test]
-fn drivers_keep_the_behavior_of_their_libraries() {
-    pytest(packaged(), "test_drivers.py");
-}
-
-#[test]
-fn django_handlers_are_fenced() {
-    pytest(packaged(), "test_django.py");
-}
-
-#[test]
-fn service_fits_into_an_application() {
-    pytest(packaged(), "test_application.py");
-}
-
-#[test]
-fn fastapi_and_django_examples_survive_faults() {
-    pytest(packaged(), "test_examples.py");
-}
-
-#[test]
-fn faults_lose_and_duplicate_nothing_in_a_group_with_rust() {
-    pytest(packaged(), "test_faults.py");
-}
-
-#[test]
-fn handlers_stay_inside_the_fenced_transaction() {
-    pytest(packaged(), "test_handlers.py");
-}
-
-#[test]
-fn lock_has_one_holder_and_reports_its_loss() {
-    pytest(packaged(), "test_lock.py");
-}
-
-#[test]
-fn processes_survive_stalls_forks_and_signals() {
-    pytest(packaged(), "test_processes.py");
-}
-
-#[test]
-fn plain_loop_and_default_service_write_the_same_tables() {
-    pytest(packaged(), "test_plain_loop.py");
-}
-
-#[test]
-fn ported_consumers_keep_their_sessions_and_their_tests() {
-    pytest(packaged(), "test_ports.py");
-}
-
-#[test]
-fn package_is_linted_typed_and_self_contained() {
-    pytest(packaged(), "test_package.py");
+    let listed = BTreeSet::from_iter(FILES.iter().map(|name| (*name).to_owned()));
+    assert_eq!(found, listed, "add the file to `files!`");
 }
 
 #[test]
 #[ignore = "full tier"]
 fn pip_installs_from_a_git_url() {
-    let url = format!("git+file://{}#subdirectory=consumer-sdk/python", root().display());
-    pytest(require(has_python()).map(|()| install(&url, Path::new(PYTHON))), "test_docs.py");
+    let Some(_) = require(Package::shared()) else { return };
+    let url = format!("git+file://{}#subdirectory=consumer-sdk/python", repository().display());
+    let directory = tempfile::tempdir().unwrap();
+
+    pytest(&Environment::fresh(directory.path(), Path::new("python3"), url.as_ref()), "docs");
 }
 
 #[test]
 #[ignore = "full tier"]
 fn oldest_and_newest_python_and_libraries_work() {
     for (version, libraries) in VERSIONS {
-        let Some(interpreter) = require(conda_python(version)) else { return };
-        let environment = install(&module(), &interpreter.path().join("bin/python"));
-        let mut change = Command::new((*environment).as_ref().join("bin/python"));
-        succeed(change.arg(root().join("tests/python/install_libraries.py")).arg(libraries));
+        let directory = tempfile::tempdir().unwrap();
+        let prefix = directory.path().join("conda");
+        let Some(python) = require(conda_python(&prefix, version)) else { return };
+
+        let module = Package::module();
+        let environment =
+            Environment::fresh(&directory.path().join("venv"), &python, module.as_ref());
+        let script = repository().join("tests/python/install_libraries.py");
+        succeed(environment.python().arg(script).arg(libraries));
 
         let files = ["application", "attempts", "decoders", "django", "drivers", "encoding"];
-        for file in files.into_iter().chain(["handlers", "ports", "processes", "queue"]) {
-            pytest(Some(Arc::clone(&environment)), &format!("test_{file}.py"));
+        for name in files.into_iter().chain(["handlers", "ports", "processes", "queue"]) {
+            pytest(&environment, name);
         }
     }
 }
 
-fn pytest(environment: Option<Arc<Environment>>, file: &str) {
-    let Some(environment) = environment else { return };
-    let environment: &Path = (*environment).as_ref();
-    let Some(servers) = require(Servers::start()) else { return };
+fn pytest(environment: &Environment, name: &str) {
+    let database = if WITH_OWN_SERVER.contains(&name) {
+        DatabaseServer::start()
+    } else {
+        DatabaseServer::shared()
+    };
+    let Some(servers) = require(database.and_then(Servers::start)) else { return };
     let work = tempfile::tempdir().unwrap();
 
-    let mut pytest = Command::new(environment.join("bin/pytest"));
-    pytest.args(["-p", "no:cacheprovider", "--tb=short", "--basetemp=tmp"]).current_dir(&work);
-    pytest.arg(root().join("tests/python/suite").join(file));
-    pytest
-        .env("PYTHONPYCACHEPREFIX", environment.join("bytecode"))
-        .env_remove("PYTHONDONTWRITEBYTECODE");
+    let mut pytest = environment.python();
+    pytest.args(["-P", "-m", "pytest", "-p", "no:cacheprovider", "--tb=short", "--basetemp=tmp"]);
+    if Tier::current() != Tier::Full {
+        pytest.args(["-m", "not full"]);
+    }
+    pytest.arg(suite().join(format!("test_{name}.py"))).current_dir(&work);
     pytest.env("TENURE_BIN", tenure_bin()).env("TEST_RUST_MEMBER", beside_this("ledger-service"));
     succeed(pytest.env("TEST_SERVERS", servers.port().to_string()));
 }
 
-/// An environment with a wheel of the module that cargo has built.
-fn packaged() -> Option<Arc<Environment>> {
-    static SHARED: Mutex<Option<Weak<Environment>>> = Mutex::new(None);
-    require(has_python())?;
-    if let Some(existing) = env::var_os("TEST_PYTHON_ENVIRONMENT") {
-        return Some(Arc::new(existing));
-    }
-
-    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-    let environment = shared
-        .as_ref()
-        .and_then(Weak::upgrade)
-        .unwrap_or_else(|| install(&module(), Path::new(PYTHON)));
-    *shared = Some(Arc::downgrade(&environment));
-    Some(environment)
-}
-
-fn module() -> String {
-    beside_this(&format!("deps/libtenure_python{}", env::consts::DLL_SUFFIX)).display().to_string()
-}
-
-fn install(source: &str, python: &Path) -> Arc<Environment> {
-    let environment = tempfile::tempdir().unwrap();
-    succeed(
-        Command::new("bash")
-            .arg(root().join("tests/python/install"))
-            .arg(environment.path())
-            .arg(source)
-            .env("PYTHON", python),
-    );
-    Arc::new(environment)
-}
-
-fn conda_python(version: &str) -> Result<TempDir, Missing> {
+/// Installs an interpreter in `prefix`, and returns its path.
+fn conda_python(prefix: &Path, version: &str) -> Result<PathBuf, Missing> {
     if Command::new("micromamba").arg("--version").output().is_err() {
         return Err(Missing::new("micromamba", "install it to test other versions of Python"));
     }
 
-    let prefix = tempfile::tempdir().unwrap();
-    // micromamba creates the directory itself.
-    std::fs::remove_dir(&prefix).unwrap();
     let mut create = Command::new("micromamba");
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
-    succeed(create.arg("--prefix").arg(prefix.path()).arg(format!("python={version}")));
-    Ok(prefix)
+    succeed(create.arg("--prefix").arg(prefix).arg(format!("python={version}")));
+    Ok(prefix.join("bin/python"))
 }
 
-fn has_python() -> Result<(), Missing> {
-    let check = "import ensurepip, sys; assert sys.version_info >= (3, 11)";
-    match Command::new(PYTHON).args(["-c", check]).output() {
-        Ok(output) if output.status.success() => Ok(()),
-        Ok(_) | Err(_) => Err(Missing::new("Python", "install Python 3.11 or later, with venv")),
-    }
-}
-
+#[allow(clippy::print_stdout, reason = "the test runner captures it")]
 fn succeed(command: &mut Command) {
     let output = command.output().unwrap();
-    let text = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
+    println!("{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+    assert!(output.status.success(), "{command:?} ended with {}", output.status);
 }
 
-fn root() -> PathBuf {
-    Path::new("..").canonicalize().unwrap()
+fn suite() -> PathBuf {
+    repository().join("tests/python/suite")
 }

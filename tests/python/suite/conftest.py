@@ -3,6 +3,10 @@ import pytest
 from world import Database, Process
 
 
+def pytest_configure(config):
+    config.addinivalue_line("markers", "full: runs only in the full tier")
+
+
 @pytest.fixture
 def db():
     database = Database()

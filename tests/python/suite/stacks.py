@@ -18,6 +18,8 @@ from sqlalchemy.ext.asyncio import (
 )
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
+from world import LONG_PAUSES
+
 SCHEMA = "CREATE TABLE IF NOT EXISTS bills (id int); CREATE TABLE IF NOT EXISTS audit (id int)"
 BILLS = "SELECT id FROM bills ORDER BY 1"
 AUDIT = "SELECT id FROM audit ORDER BY 1"
@@ -104,7 +106,7 @@ class Stack:
             await body(argument, tx)
 
         place = "database_url" if isinstance(database, str) else "database"
-        service = tenure.Service(topic, **{place: database}, **settings)
+        service = tenure.Service(topic, **{place: database}, **LONG_PAUSES | settings)
         service.schema(SCHEMA)
         options = {"share_transactions": True} if shares else {}
         (service.on_batch if batches else service.on)(topic, **options)(

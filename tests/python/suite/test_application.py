@@ -28,7 +28,7 @@ from tenure.testing import Drill
 
 import stacks
 from stacks import BILLS, Bill
-from world import Topic, cli, eventually, free_address, request, running
+from world import TIMEOUT, Topic, cli, eventually, free_address, request, running
 
 OWN_CONNECTIONS = [stacks.PSYCOPG, stacks.ASYNCPG, stacks.CORE]
 
@@ -96,7 +96,7 @@ def test_script_for_the_administrator_is_raised_but_not_logged(db, caplog):
     topic, url = Topic(), make_conninfo(db.url, user=role, password="secret")
     service = storing(stacks.PSYCOPG, url, topic.name, **topic.settings())
     with pytest.raises(tenure.Error, match="GRANT SELECT"):
-        asyncio.run(asyncio.wait_for(service.run_async(), 60))
+        asyncio.run(asyncio.wait_for(service.run_async(), TIMEOUT))
 
     assert "Have an administrator run this SQL: (see the exception)" in caplog.text
     assert "GRANT" not in caplog.text

@@ -16,17 +16,18 @@ from tenure.testing import Drill
 
 import stacks
 from stacks import BILLS, SCHEMA, Bill, consuming
-from world import Topic, running
+from world import DEFAULT_PAUSES, LONG_PAUSES, Topic, running
 
 # One batch, which the rejection of record 6 splits.
 NUMBERS = range(8)
 ACCEPTED = [0, 1, 2, 3, 4, 5, 7]
 
 
-def consume(db, handler, values=NUMBERS, **options):
+def consume(db, handler, values=NUMBERS, pauses=LONG_PAUSES, **options):
     topic = Topic()
     topic.produce(values)
-    service = Service(topic.name, **topic.settings(database_url=db.url, batch_wait="500ms"))
+    settings = topic.settings(database_url=db.url, batch_wait="500ms", **pauses)
+    service = Service(topic.name, **settings)
     service.schema(SCHEMA)
     service.on(topic.name, share_transactions=True, **options)(handler)
 
@@ -128,7 +129,7 @@ def test_slow_or_failing_decoder_runs_outside_the_transaction_and_once_per_recor
         validate(order)
         tx.execute("INSERT INTO bills VALUES (%s)", order.value)
 
-    consume(db, store, decoder=decode)
+    consume(db, store, pauses=DEFAULT_PAUSES, decoder=decode)
     assert db.column(BILLS) == ACCEPTED
     assert decoded == list(NUMBERS)
     assert "the decoder failed at offset 3: ConnectionError" in caplog.text

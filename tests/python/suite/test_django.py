@@ -25,7 +25,7 @@ from tenure import Reject, Service
 from tenure.testing import Drill
 
 from stacks import AUDIT, BILLS, DEADLOCK, SCHEMA
-from world import SUITE, Topic, running
+from world import LONG_PAUSES, SUITE, Topic, running
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "file:a?mode=memory&cache=shared"}
 APPS = ["tenure.django", "django.contrib.contenttypes"]
@@ -75,7 +75,7 @@ def postgres(url, **more):
 
 
 def service_of(body, topic="orders", before=None, shares=None, **keywords):
-    service = Service(topic, **keywords)
+    service = Service(topic, **LONG_PAUSES | keywords)
     service.schema(SCHEMA)
 
     @service.on(topic, before=before, share_transactions=shares)
@@ -334,7 +334,7 @@ def test_handler_and_before_step_reconnect(db):
             db.has_committed(count)
             db.sql(
                 "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
-                "WHERE application_name = 'service'"
+                "WHERE application_name = 'service' AND datname = current_database()"
             )
     assert db.column(BILLS) == [0, 1]
 

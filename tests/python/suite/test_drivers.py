@@ -24,7 +24,7 @@ from tenure.testing import Drill
 
 import stacks
 from stacks import AUDIT, BILLS, DEADLOCK, SCHEMA, Audit, Base, Bill, consuming, resolve
-from world import Database, Topic, free_address
+from world import TIMEOUT, Database, Topic, free_address
 
 NEW = [stacks.ASYNCPG, stacks.ASYNCPG_POOL, stacks.SESSIONS[1], stacks.SESSIONS[3]]
 
@@ -368,7 +368,7 @@ def test_statement_cache_of_asyncpg_is_refused_behind_a_pooler(db, stack):
         async with stack.database(SimpleNamespace(url=db.pooler_url)) as database:
             topic = Topic(1)
             service = stack.service(body, database, topic.name, **topic.settings())
-            await asyncio.wait_for(service.run_async(), 60)
+            await asyncio.wait_for(service.run_async(), TIMEOUT)
 
     with pytest.raises(Error, match="pass statement_cache_size=0"):
         asyncio.run(main())

@@ -171,6 +171,7 @@ def calling_back(db, topic, callback):
     return running(service)
 
 
+@pytest.mark.full
 def test_slow_callbacks_stay_in_order_and_are_no_outage(db, caplog):
     topic, calls = Topic(), []
     topic.produce([14])

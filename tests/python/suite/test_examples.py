@@ -10,7 +10,7 @@ from urllib.request import urlopen
 import pytest
 from psycopg.conninfo import conninfo_to_dict
 
-from world import ROOT, TIMEOUT, Database, Topic, eventually, free_address, request
+from world import ROOT, TIMEOUT, UNCHECKED_LEASE, Database, Topic, eventually, free_address, request
 
 FASTAPI, DJANGO = ROOT / "examples/fastapi", ROOT / "examples/django"
 ORDERS_PER_STEP = 40
@@ -29,8 +29,7 @@ class Application:
         libpq = {f"PG{name.upper()}": text for name, text in conninfo_to_dict(self.db.url).items()}
         self.variables = self.topic.variables(self.db) | libpq
         self.variables |= {"PGDATABASE": libpq["PGDBNAME"], "ORDERS_TOPIC": self.topic.name}
-        # Only the database stands between a stale owner and the rows.
-        self.variables |= {"TENURE_LEASE_TTL": "4s", "TENURE_LEASE_CHECK": "off"}
+        self.variables |= UNCHECKED_LEASE
 
     def python(self, *arguments, **variables):
         self.processes.append(self.spawn(sys.executable, *arguments, **self.variables | variables))
@@ -65,7 +64,11 @@ class Application:
             eventually(lambda: last - set(self.receipts()), lambda missing: not missing)
 
     def wait_for_owners(self):
-        self.db.reaches("SELECT count(DISTINCT holder) FROM tenure_fence", self.member_count)
+        self.topic.wait_for_owners(self.member_count)
+
+    def remove_victim(self, signal_number):
+        self.victim.send_signal(signal_number)
+        self.topic.evict("victim")
 
 
 class FastApi(Application):
@@ -88,7 +91,7 @@ class FastApi(Application):
         return self.uvicorn(*options, *patience, TENURE_HTTP_LISTEN=free_address())
 
     def start_victim(self):
-        return self.uvicorn("--port", "0")
+        return self.uvicorn("--port", "0", TENURE_CLIENT_NAME="victim")
 
     def uvicorn(self, *options, **variables):
         return self.python("-m", "uvicorn", "app.main:app", *options, **variables)
@@ -107,10 +110,11 @@ class Django(Application):
     def check_migrations(self):
         return self.python(DJANGO / "manage.py", "makemigrations", "--check", "--dry-run")
 
-    def start_victim(self):
+    def start_survivor(self):
         return self.python(DJANGO / "manage.py", "runconsumer")
 
-    start_survivor = start_victim
+    def start_victim(self):
+        return self.python(DJANGO / "manage.py", "runconsumer", TENURE_CLIENT_NAME="victim")
 
 
 @pytest.fixture
@@ -156,13 +160,13 @@ def test_rows_listeners_and_callbacks_are_as_the_guide_promises(applications):
     assert "tenure_consumer_" in web.get("/metrics")
     checks = [each.check_migrations() for each in applications]
 
-    step(lambda each: each.victim.send_signal(signal.SIGSTOP))
+    step(lambda each: each.remove_victim(signal.SIGSTOP))
     for each in applications:
         each.victim.send_signal(signal.SIGCONT)
     for each in applications:
         each.wait_for_owners()
 
-    step(lambda each: each.victim.kill())
+    step(lambda each: each.remove_victim(signal.SIGKILL))
     # The checks would not survive the restart.
     assert [check.wait(TIMEOUT) for check in checks] == [0, 0]
 

@@ -1,11 +1,10 @@
 """Python and Rust members keep exact balances in one group."""
 
-import itertools
 import os
 import signal
 from pathlib import Path
 
-from world import IS_FULL_TIER, Topic, eventually, request
+from world import IS_FULL_TIER, UNCHECKED_LEASE, Topic, eventually, request
 
 PARTITIONS = 12
 CUSTOMERS = 48
@@ -26,9 +25,8 @@ class Ledger:
 
     def start(self, style, **variables):
         program = [os.environ["TEST_RUST_MEMBER"]] if style == "rust" else ["ledger.py", style]
-        # Only the database stands between a stale owner and the balances.
-        lease = {"TENURE_LEASE_CHECK": "off", "TENURE_LEASE_TTL": "4s"}
-        return self.spawn(*program, **self.topic.variables(self.db) | lease | variables)
+        common = self.topic.variables(self.db) | UNCHECKED_LEASE
+        return self.spawn(*program, TENURE_CLIENT_NAME=style, **common | variables)
 
     def produce(self):
         self.topic.produce(self.next_order() for _ in range(ORDERS_PER_STEP))
@@ -51,20 +49,14 @@ class Ledger:
         assert self.db.value("SELECT count(*) FROM tenure_dead_letter") == self.rejected
 
     def wait_for_owners(self):
-        self.db.reaches("SELECT count(DISTINCT holder) FROM tenure_fence", len(STYLES))
+        self.topic.wait_for_owners(len(STYLES))
 
     def suspend(self, process):
         """Returns when the process has stopped itself with records in hand."""
         flag = Path(f"suspend-{process.pid}")
         flag.touch()
-        ticks = itertools.count()
-
-        def has_stopped() -> bool:
-            if next(ticks) % 20 == 0:
-                self.produce()
-            return not flag.exists()
-
-        eventually(has_stopped)
+        self.produce()
+        eventually(lambda: not flag.exists())
         os.waitid(os.P_PID, process.pid, os.WSTOPPED)
 
 
@@ -91,13 +83,15 @@ def reset_offsets(ledger):
 
 
 def suspend_python_members(ledger):
-    members = [member for style, member in ledger.members.items() if style != "rust"]
-    for member in members:
-        ledger.suspend(member)
+    styles = [style for style in STYLES if style != "rust"]
+    for style in styles:
+        ledger.suspend(ledger.members[style])
+    for style in styles:
+        ledger.topic.evict(style)
     ledger.audit()
 
-    for member in members:
-        member.send_signal(signal.SIGCONT)
+    for style in styles:
+        ledger.members[style].send_signal(signal.SIGCONT)
 
 
 def restart_database(ledger):
@@ -110,6 +104,7 @@ def kill_members(ledger):
     for style in "psycopg", "rust":
         ledger.produce()
         ledger.members[style].kill()
+        ledger.topic.evict(style)
         ledger.members[style] = ledger.start(style)
 
 

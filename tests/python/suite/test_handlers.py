@@ -26,7 +26,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 from tenure import Message, Reject, Service
 from tenure.testing import Drill
 
-from world import Topic, eventually, request
+from world import DEFAULT_PAUSES, LONG_PAUSES, Topic, eventually, request
 
 BILLS = "SELECT cents FROM bills ORDER BY 1"
 INSERT = "INSERT INTO bills VALUES (1)"
@@ -51,7 +51,7 @@ class OrderModel(pydantic.BaseModel):
 
 
 def service_of(handler, options=None, topic="orders", **settings):
-    service = Service("billing", **settings)
+    service = Service("billing", **LONG_PAUSES | settings)
     service.schema("CREATE TABLE IF NOT EXISTS bills (cents bigint CHECK (cents < 100)) -- a; b")
     service.on(topic, **options or {})(handler)
     return service
@@ -295,10 +295,11 @@ def test_slow_work_fails_in_the_transaction_and_succeeds_before_it(db):
     with pytest.raises(
         AssertionError, match=r"`before` step .* TENURE_IDLE_IN_TRANSACTION_TIMEOUT"
     ):
-        drill(db.url, 1).run(service_of(slow))
+        drill(db.url, 1).run(service_of(slow, **DEFAULT_PAUSES))
 
     pauses = iter([4])
-    service = service_of(on_psycopg, {"before": lambda _: time.sleep(next(pauses, 0))})
+    before = {"before": lambda _: time.sleep(next(pauses, 0))}
+    service = service_of(on_psycopg, before, **DEFAULT_PAUSES)
     drill(db.url, 1).expect(BILLS, "1").run(service)
 
 

@@ -28,8 +28,12 @@ def test_package_passes_strict_mypy():
 
 @pytest.mark.parametrize(
     "checker",
-    [["mypy", "--strict"], ["pyright", "--pythonpath", sys.executable]],
-    ids=["mypy", "pyright"],
+    [
+        pytest.param(["mypy", "--strict"], id="mypy"),
+        pytest.param(
+            ["pyright", "--pythonpath", sys.executable], id="pyright", marks=pytest.mark.full
+        ),
+    ],
 )
 def test_type_checker_rejects_a_before_step_that_contradicts_its_handler(checker, monkeypatch):
     # Otherwise pyright asks the index for its newest version.

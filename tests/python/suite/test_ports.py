@@ -28,7 +28,7 @@ from tenure.testing import Drill, Published
 
 import stacks
 from stacks import AUDIT, BILLS, SCHEMA, Audit, Bill
-from world import ROOT, SUITE, TIMEOUT, Topic, running
+from world import LONG_PAUSES, ROOT, SUITE, TIMEOUT, Topic, running
 
 SYNC, ASYNC = stacks.SESSIONS[0], stacks.SESSIONS[3]
 
@@ -41,7 +41,7 @@ def drill(database, *values):
 
 
 def service_of(body, database, before=None):
-    service = Service("billing", database=database)
+    service = Service("billing", database=database, **LONG_PAUSES)
     service.schema(SCHEMA)
 
     @service.on("orders", before=before)

@@ -11,7 +11,7 @@ from tenure.testing import Drill
 
 import stacks
 from stacks import AUDIT, BILLS, consuming, resolve
-from world import Topic
+from world import DEFAULT_PAUSES, Topic
 
 ASYNC = [stacks.ASYNC_PSYCOPG, stacks.ASYNC_PSYCOPG_POOL, stacks.ASYNCPG, stacks.ASYNCPG_POOL]
 STACKS = [stacks.PSYCOPG, stacks.PSYCOPG_POOL, *ASYNC]
@@ -159,10 +159,10 @@ def test_timeout_around_a_query_does_not_lose_the_writes_before_it(db, stack):
     ("stack", "batches", "blocks"),
     [
         (stacks.PSYCOPG, False, True),
-        (stacks.PSYCOPG, True, True),
-        (stacks.ASYNCPG, False, True),
+        pytest.param(stacks.PSYCOPG, True, True, marks=pytest.mark.full),
+        pytest.param(stacks.ASYNCPG, False, True, marks=pytest.mark.full),
         (stacks.ASYNCPG, True, False),
-        (stacks.ASYNC_PSYCOPG, True, False),
+        pytest.param(stacks.ASYNC_PSYCOPG, True, False, marks=pytest.mark.full),
     ],
     ids=repr,
 )
@@ -178,7 +178,7 @@ def test_slow_handler_that_queues_is_not_idle(db, stack, batches, blocks):
             time.sleep(0.1) if blocks else await asyncio.sleep(0.1)
 
     async def main():
-        settings = topic.settings(batch_wait="500ms", shares=not batches)
+        settings = topic.settings(batch_wait="500ms", shares=not batches, **DEFAULT_PAUSES)
         async with consuming(stack.service(body, db.url, topic.name, batches, **settings)):
             await asyncio.to_thread(db.has_committed, 40)
 

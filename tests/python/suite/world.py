@@ -18,6 +18,13 @@ ROOT = SUITE.parents[2]
 TIMEOUT = 120
 IS_FULL_TIER = os.environ.get("TENURE_TEST_TIER") == "full"
 
+# A lease that only `Topic.evict` ends. Only the database then refuses late writes.
+UNCHECKED_LEASE = {"TENURE_LEASE_TTL": "10m", "TENURE_LEASE_CHECK": "off"}
+
+# On a busy machine, a first call that imports and compiles can pause for longer than the default.
+LONG_PAUSES = {"idle_in_transaction_timeout": "10m"}
+DEFAULT_PAUSES = {"idle_in_transaction_timeout": None}
+
 
 def request(line):
     """Calls tests/python/servers.rs."""
@@ -115,10 +122,21 @@ class Topic:
 
     def settings(self, **more):
         """The keywords of a service that reads this topic."""
-        return {"kafka_config": self.config, "coordinators": request("coordinator"), **more}
+        servers = {"kafka_config": self.config, "coordinators": request("coordinator")}
+        return servers | LONG_PAUSES | more
 
     def operate(self, command):
         cli(f"{command.replace('@', self.name)} --reason test")
+
+    def evict(self, client):
+        """Ends the lease of the process whose TENURE_CLIENT_NAME is `client`."""
+        member = request(f"member {self.name} {client}")
+        assert member, f"{client} is no member"
+        self.operate(f"evict @ {member}")
+
+    def wait_for_owners(self, count):
+        """Waits until all partitions run where they belong, on `count` members."""
+        eventually(lambda: request(f"owners {self.name}"), lambda found: found == count)
 
     def why_shows(self, text):
         eventually(lambda: cli(f"why {self.name}", check=False), lambda why: text in why, 0.5)

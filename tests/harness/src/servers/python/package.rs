@@ -52,8 +52,13 @@ impl Package {
             return Err(Missing::new(PART, "install Python 3.11 or later, with venv"));
         }
 
-        let module = format!("deps/libtenure_python{}", std::env::consts::DLL_SUFFIX);
-        Ok(SHARED.get_or_init(|| Self::of(&repository(), &beside_this(&module))))
+        Ok(SHARED.get_or_init(|| Self::of(&repository(), &Self::module())))
+    }
+
+    /// The extension module that cargo has built.
+    #[must_use]
+    pub fn module() -> PathBuf {
+        beside_this(&format!("deps/libtenure_python{}", std::env::consts::DLL_SUFFIX))
     }
 
     /// The package in the repository `source`, with the extension module `module`.
@@ -79,9 +84,21 @@ impl Package {
     pub fn python(&self) -> Command {
         let mut python = Command::new(self.environment.join("bin/python"));
         python.arg("-u").env("PYTHONPATH", &self.import_path);
-        python.env("PYTHONPYCACHEPREFIX", self.environment.join("bytecode"));
+        python.env("PYTHONPYCACHEPREFIX", self.bytecode());
         python.env_remove("PYTHONDONTWRITEBYTECODE");
         python
+    }
+
+    /// The virtual environment with the drivers. Its name is a hash of the requirements.
+    #[must_use]
+    pub fn environment(&self) -> &Path {
+        &self.environment
+    }
+
+    /// The bytecode cache of all tests, for `PYTHONPYCACHEPREFIX`.
+    #[must_use]
+    pub fn bytecode(&self) -> PathBuf {
+        self.environment.join("bytecode")
     }
 }
 

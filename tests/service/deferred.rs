@@ -340,7 +340,9 @@ fn backlog_of_slow_due_records_takes_turns_with_the_topic() {
     pipeline.produce(0, &["1"]);
     pipeline.db.reaches(BILLS, "1");
     pipeline.produce(0, &["-1"; 400]);
-    pipeline.db.reaches("SELECT count(*) FROM tenure_deferred", "400");
+    // The first deferral creates the table.
+    pipeline.db.reaches("SELECT next_offset FROM tenure_fence", "401");
+    assert_eq!(pipeline.db.sql("SELECT count(*) FROM tenure_deferred"), "400");
 
     pipeline.db.sql(MAKE_DUE);
     pipeline.db.reaches("SELECT count(*) > 1 FROM bills", "t");

@@ -46,6 +46,8 @@ impl Billing {
         // The auditor requires recent lags, which a member with a long lease or with a predecessor does not report.
         let mut pipeline = Pipeline::on(kafka, db, PARTITIONS);
         pipeline.auditor = None;
+        // Flyway requires an empty schema.
+        pipeline.db.sql("DROP TABLE handled");
 
         // A partition's share of one call of `send` is then one batch, which a consumer gets in one poll.
         let mut producer = kafka.client_config();

@@ -23,7 +23,7 @@ class Application:
     """Two members, of which `victim` meets the faults."""
 
     def __init__(self, spawn):
-        self.spawn, self.db, self.topic = spawn, Database(), Topic(4)
+        self.spawn, self.db, self.topic = spawn, Database(), Topic(4, group=self.group)
         self.processes, self.produced, self.accepted = [], 0, []
 
         libpq = {f"PG{name.upper()}": text for name, text in conninfo_to_dict(self.db.url).items()}
@@ -73,6 +73,7 @@ class Application:
 
 class FastApi(Application):
     bills, outbox, member_count = "bill", "outbox_event", 3
+    group = "fastapi-billing"
 
     def __init__(self, spawn):
         super().__init__(spawn)
@@ -103,6 +104,7 @@ class FastApi(Application):
 
 class Django(Application):
     bills, outbox, member_count = "shop_bill", "shop_outboxevent", 2
+    group = "django-billing"
 
     def migrate(self):
         return self.python(DJANGO / "manage.py", "migrate")

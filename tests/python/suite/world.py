@@ -97,11 +97,12 @@ class Database:
 
 
 class Topic:
-    """A topic on the secured broker, for a group of the same name."""
+    """A topic on the secured broker, by default for a group of the same name."""
 
-    def __init__(self, partition_count=1, name=""):
+    def __init__(self, partition_count=1, name="", group=None):
         vars(self).update(request(f"topic {partition_count} {name}"))
         self.partition_count = partition_count
+        self.group = group or self.name
         self.producer = Producer({"bootstrap.servers": self.admin, "enable.idempotence": True})
 
     def produce(self, values):
@@ -130,13 +131,13 @@ class Topic:
 
     def evict(self, client):
         """Ends the lease of the process whose TENURE_CLIENT_NAME is `client`."""
-        member = request(f"member {self.name} {client}")
+        member = request(f"member {self.group} {client}")
         assert member, f"{client} is no member"
-        self.operate(f"evict @ {member}")
+        self.operate(f"evict {self.group} {member}")
 
     def wait_for_owners(self, count):
         """Waits until all partitions run where they belong, on `count` members."""
-        eventually(lambda: request(f"owners {self.name}"), lambda found: found == count)
+        eventually(lambda: request(f"owners {self.group}"), lambda found: found == count)
 
     def why_shows(self, text):
         eventually(lambda: cli(f"why {self.name}", check=False), lambda why: text in why, 0.5)

@@ -10,6 +10,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext, Se
 
 from ._errors import Reject, causes, describe
 from ._native import Message
+from ._protobuf import TypeCheck, can_check, observing
 
 # The registry's code for "Schema not found".
 UNKNOWN_SCHEMA = 40403
@@ -19,13 +20,20 @@ MALFORMED = SerializationError, EOFError, IndexError, OverflowError, ValueError,
 
 
 def adapt(deserializer: Any) -> Callable[[bytes | None, Message[None]], Any]:
+    types = TypeCheck(deserializer) if can_check(deserializer) else None
+
+    def checked(value: object, payload: bytes | None, record: Message[None]) -> Any:
+        if types:
+            types.check(value, payload, _context(record))
+        return value
+
     def decode(payload: bytes | None, record: Message[None]) -> Any:
-        with _rejecting_invalid_records():
-            return deserializer(payload, _context(record))
+        with observing(), _rejecting_invalid_records():
+            return checked(deserializer(payload, _context(record)), payload, record)
 
     async def decode_async(payload: bytes | None, record: Message[None]) -> Any:
-        with _rejecting_invalid_records():
-            return await deserializer(payload, _context(record))
+        with observing(), _rejecting_invalid_records():
+            return checked(await deserializer(payload, _context(record)), payload, record)
 
     # Their `__call__` is a plain function that returns a coroutine.
     is_async = any(kind.__name__ == "AsyncBaseDeserializer" for kind in type(deserializer).__mro__)

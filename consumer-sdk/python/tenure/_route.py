@@ -44,6 +44,12 @@ class Route:
         self.decoder = None if decoder is None else custom_decoder(decoder)
         self._decode = None if self.decoder else decoder_for(value_type)
 
+    @property
+    def needs_threads(self) -> bool:
+        """The built-in decoder runs in a thread too."""
+        steps = [self.handler, self.decoder, *filter(None, [self.before])]
+        return not all(step and step.is_async for step in steps)
+
     def decode(self, payload: bytes | None) -> Any:
         """Runs the built-in decoder."""
         assert self._decode, "the topic has its own decoder"

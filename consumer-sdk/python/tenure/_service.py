@@ -11,6 +11,7 @@ from . import _drivers, _effects, _native, _publish, _settings
 from ._custom_decoder import Decoder
 from ._dispatcher import Dispatcher
 from ._errors import summarize
+from ._green_threads import refuse_green_threads
 from ._lane import Program
 from ._letters import DeadLetter, RetryReport
 from ._log import forward_log, log, logger
@@ -409,6 +410,8 @@ class Service:
         routes = routes or self._routes
         if not routes:
             raise Error("the service has no handler: add one with `on`")
+        if any(route.needs_threads for route in routes):
+            refuse_green_threads()
 
         first = routes[0]
         keywords, pool = self._settings, self._database if database is None else database

@@ -6,6 +6,12 @@ from typing import NamedTuple
 
 from ._native import Error
 
+HAS_BEGUN = (
+    "the fence begins the transaction before the handler, so set an isolation level on the pool, "
+    "the engine or Django's DATABASES, and move work that needs another transaction to a "
+    "`before` step"
+)
+
 
 class Reject(Exception):
     """Declares a record invalid: its writes are rolled back, and it becomes a dead letter.

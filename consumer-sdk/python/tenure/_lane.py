@@ -10,11 +10,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Literal, NamedTuple, TypeVar
 
-from . import _effects
+from . import _effects, _fork
 from ._context import run_in
 from ._drivers.base import Callback, Connection, Driver
-from ._errors import Diagnosis, decision_of, describe, ungroup
-from ._log import log, logger
+from ._errors import HAS_BEGUN, Diagnosis, decision_of, describe, ungroup
+from ._log import log, log_failed_callback, logger
 from ._middleware import Invocation, Middleware, around
 from ._native import Call, Error, Inbox, Message, is_transient
 from ._queue import Queue
@@ -27,6 +27,9 @@ T = TypeVar("T")
 Messages = list[Message[Any, Any]]
 # The message, the decision about the record, and the fields of a `Diagnosis`.
 Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | None]
+
+# The SQLSTATE of a statement that must precede or begin a transaction.
+ACTIVE_TRANSACTION = "25001"
 
 STEP_NAMES = {"handle": "handler", "flush": "handler", "before": "before step", "decode": "decoder"}
 
@@ -88,12 +91,17 @@ class Lane:
             self._serve().send(None)
 
     async def _serve(self) -> None:
+        if self._connection:
+            _fork.hooks.add(self._connection.after_fork)
+
         try:
             while (call := await self._next()) and call.kind != "close":
                 await self._respond(call)
         finally:
             # Also if the application has cancelled all tasks.
             await self._disconnect()
+            if self._connection:
+                _fork.hooks.discard(self._connection.after_fork)
             self.has_ended = True
             self._drop_calls()
 
@@ -163,8 +171,8 @@ class Lane:
             await connection.roll_back()
             return []
         if call.kind == "commit":
-            await connection.commit(call.text)
-            await self._run_commit_callbacks(call)
+            call_back = partial(self._run_commit_callbacks, call)
+            await connection.commit_and_call_back(call.text, call_back)
             return []
 
         if call.kind == "begin":
@@ -184,9 +192,10 @@ class Lane:
             call.note_callback()
             try:
                 await run_in(context, self._program.driver.around(callback(), None))
+                self._check_process()
             except Exception as error:
-                text = f"a commit callback failed, and is not retried: {describe(error, None)}"
-                log(logging.ERROR, text, {"group": self._program.group}, error)
+                self._exit_if_forked(error)
+                log_failed_callback(error, {"group": self._program.group})
         await self._program.driver.after_user_code()
 
     async def _decode(self, call: Call) -> None:
@@ -311,6 +320,8 @@ class Lane:
     def _raise_imposed(self, call: Call, raised: Exception | None) -> None:
         """Raises an error that the user's code must not swallow, unless `raised` reports it."""
         connection = self._connection
+        if connection and (refusal := connection.refusal) and refusal is not raised:
+            raise refusal
         if not connection or not connection.errors:
             return
 
@@ -361,10 +372,13 @@ class Lane:
         return await around(program.middleware, invocation, step.is_async, work)
 
     def _check_open(self) -> None:
-        if os.getpid() != self._process:
-            raise Error("a forked child must not return from the handler: end it with os._exit()")
+        self._check_process()
         if self._is_closing:
             raise Error("the call was cancelled")
+
+    def _check_process(self) -> None:
+        if os.getpid() != self._process:
+            raise Error("a forked child must not return from the handler: end it with os._exit()")
 
     def _exit_if_forked(self, error: BaseException) -> None:
         """A child shares the parent's connection, so it must neither continue nor clean up."""
@@ -384,6 +398,8 @@ class Lane:
             diagnosis = diagnose(error, self._program.driver.store) or Diagnosis()
         cause = ungroup(error)
         message, decision = describe(cause, diagnosis.code), decision_of(cause)
+        if call.kind == "handle" and diagnosis.code == ACTIVE_TRANSACTION and not decision:
+            message += f"; {HAS_BEGUN}"
         described: Described = (message, decision, *diagnosis)
 
         if call.kind in STEP_NAMES and not decision and not self._is_closing:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from . import _native
+from ._errors import describe
 
 POLL_SECONDS = 0.1
 
@@ -48,6 +49,11 @@ def log(
         name = f"tenure_{name}" if name in RESERVED else name
         setattr(record, name, escape(value) if isinstance(value, str) else value)
     logger.handle(record)
+
+
+def log_failed_callback(error: Exception, fields: Mapping[str, object]) -> None:
+    text = f"a commit callback failed, and is not retried: {describe(error, None)}"
+    log(logging.ERROR, text, fields, error)
 
 
 def escape(text: str) -> str:

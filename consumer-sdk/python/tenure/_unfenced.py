@@ -18,7 +18,7 @@ WRITE = re.compile(
 )
 
 # Their frames lie between the user's code and a statement.
-LIBRARIES = {"contextlib", "flask_sqlalchemy", "sqlalchemy", "sqlmodel", "tenure"}
+LIBRARIES = {"contextlib", "django", "flask_sqlalchemy", "sqlalchemy", "sqlmodel", "tenure"}
 
 # A drill sets this to the dictionary that its service fills.
 drilled: ContextVar[dict[str, str] | None] = ContextVar("tenure_unfenced", default=None)

@@ -50,7 +50,7 @@ def in_service(db, case):
 
     async def consume(application):
         service = Service(topic.name, **topic.settings(**application.settings, **case.settings))
-        service.on(topic.name)(application.handler)
+        service.on(topic.name, share_transactions=case.shares)(application.handler)
         async with consuming(service):
             await asyncio.to_thread(db.has_committed, len(EVENTS))
 

@@ -9,7 +9,7 @@ import asyncpg
 from .._native import Settings
 from .._queue import Queue
 from .._wires import Rows
-from .._wires.asyncpg import AsyncpgWire, check_parameters, connect
+from .._wires.asyncpg import AsyncpgWire, check_parameters, connect, disconnect
 from .asyncpg_queue import AsyncpgQueue, Flushing
 from .base import Driver
 from .hosts import Hosts
@@ -28,6 +28,13 @@ class Asyncpg(Layered):
 
     async def execute(self, sql: str) -> Rows:
         return await self._wire.execute(sql if self._wire.in_transaction else f"BEGIN; {sql}")
+
+    def after_fork(self) -> None:
+        super().after_fork()
+        # The parent can take any connection of the pool for its next transaction.
+        for holder in getattr(self._pool, "_holders", ()):
+            if holder._con is not None:
+                disconnect(holder._con)
 
     async def _connect(self) -> Any:
         connection = await self._acquire()

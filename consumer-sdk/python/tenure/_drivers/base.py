@@ -1,9 +1,11 @@
 """What a lane needs from a database driver."""
 
 from collections.abc import Callable, Collection, Coroutine
+from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from .._errors import Diagnosis, StatementError
+from .._native import Error
 from .._queue import Queue
 from .._wires import Rows
 
@@ -23,6 +25,11 @@ class Connection(Protocol):
     def errors(self) -> Collection[StatementError]:
         """The errors of statements since `start_call`, including those that were caught."""
         return ()
+
+    @property
+    def refusal(self) -> Error | None:
+        """A request since `start_call` that was not honoured, even if its error was caught."""
+        return None
 
     async def run(self, sql: str) -> Rows:
         """Runs statements and commits."""
@@ -56,6 +63,11 @@ class Connection(Protocol):
     async def commit(self, sql: str) -> None:
         """Runs statements in the open transaction and commits."""
 
+    async def commit_and_call_back(self, sql: str, call_back: Callback) -> None:
+        """Commits, and calls `call_back` where the library runs its own commit callbacks."""
+        await self.commit(sql)
+        await call_back()
+
     async def roll_back(self) -> None: ...
 
     async def close(self) -> None: ...
@@ -63,8 +75,17 @@ class Connection(Protocol):
     def interrupt(self) -> None:
         """Makes a running statement fail. Called from the event loop's thread."""
 
+    def after_fork(self) -> None:
+        """Runs in a forked child, which must not use or close a connection of its parent."""
+
     def diagnose(self, error: BaseException) -> Diagnosis:
         """Finds the database error behind an exception."""
+
+
+def run_blocking(work: Coroutine[Any, Any, None]) -> None:
+    """Runs a coroutine of a synchronous driver, which never suspends."""
+    with suppress(StopIteration):
+        work.send(None)
 
 
 async def nothing() -> None:

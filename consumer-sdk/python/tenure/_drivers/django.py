@@ -10,10 +10,12 @@ from typing import Any, NoReturn
 from asgiref.sync import sync_to_async
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 
-from .._log import log
+from .. import _fork
+from .._log import log, log_failed_callback
 from .._native import Error
+from .._unfenced import UnfencedWrites
 from .._wires import Rows, Wire, wire_of
-from .base import Callback, Driver
+from .base import Callback, Driver, run_blocking
 from .django_tenancy import Tenancy
 from .layered import Attempt, Layered
 
@@ -35,8 +37,6 @@ END $$"""
 
 
 class Django(Layered):
-    _commits_in_script = True
-
     def __init__(self, alias: str, wire_type: type[Wire], reported: set[str]) -> None:
         super().__init__(wire_type, is_borrowed=True)
         self._alias = alias
@@ -46,6 +46,9 @@ class Django(Layered):
         self._others: list[Any] = []
         self._tenancy: Tenancy | None = None
         self._is_shared = False
+        # Receives the hooks of the last call, which are still in Django's list.
+        self._hooks: list[object] | None = None
+        self._has_committed = False
 
     async def execute(self, sql: str) -> Rows:
         try:
@@ -58,6 +61,7 @@ class Django(Layered):
     def start_call(self, is_shared: bool) -> None:
         super().start_call(is_shared)
         self._is_shared = is_shared
+        self._set_hooks_aside()
         for each in self._database, *self._others:
             each.queries_log.clear()
 
@@ -81,10 +85,83 @@ class Django(Layered):
 
     def end_call(self, callbacks: list[Callback]) -> list[Callback]:
         self._check_block()
-        hooks, self._database.run_on_commit = self._database.run_on_commit, []
-        if hooks:
-            callbacks = [partial(self._run_hooks, hooks), *callbacks]
+        if self._database.run_on_commit:
+            self._hooks = []
+            callbacks = [partial(self._run_hooks, self._hooks), *callbacks]
         return list(map(self._tenancy.bind, callbacks)) if self._tenancy else callbacks
+
+    async def commit_and_call_back(self, sql: str, call_back: Callback) -> None:
+        """The callbacks run inside the exit of `atomic`, which libraries such as cacheops wrap."""
+        database = self._database
+        self._has_committed = False
+        self._commits_in_script = _has_own_commit(database)
+        # After a hook has failed, Django leaves this set, and would take a rollback for a commit.
+        database.run_commit_hooks_on_set_autocommit_on = False
+        database.run_and_clear_commit_hooks = partial(self._after_commit, call_back)
+
+        try:
+            await self.commit(sql)
+        except Exception as error:
+            if not self._has_committed:
+                raise
+            log_failed_callback(error, {})
+        finally:
+            vars(database).pop("run_and_clear_commit_hooks", None)
+
+        if not self._has_committed:
+            raise Error("atomic() has rolled back instead of committing: check what wraps it")
+
+    def after_fork(self) -> None:
+        """The child's ORM opens a connection of its own, as after `close_all()` in a plain loop."""
+        super().after_fork()
+        if (database := self._database) is None:
+            return
+
+        pool = getattr(database, "_connection_pools", {}).pop(self._alias, None)
+        _fork.keep(database.connection, pool)
+        for name in *GUARDS, "run_and_clear_commit_hooks":
+            vars(database).pop(name, None)
+        vars(database).update(
+            connection=None,
+            in_atomic_block=False,
+            atomic_blocks=[],
+            savepoint_ids=[],
+            needs_rollback=False,
+            run_on_commit=[],
+        )
+
+        if self._attempt:
+            # The user's context managers pop the last wrapper.
+            database.execute_wrappers.insert(0, partial(_note_write, UnfencedWrites()))
+        if self._tenancy:
+            self._tenancy.forget_path()
+
+    def _after_commit(self, call_back: Callback) -> None:
+        """Django calls this in place of its own method, and only if the commit has succeeded."""
+        database = self._database
+        del database.run_and_clear_commit_hooks
+        self._has_committed = True
+        self._attempt = None
+
+        # Closing a connection empties Django's list.
+        self._set_hooks_aside()
+        hooks_of_no_call = self._take_hooks()
+        # A callback that hangs must not keep a connection of the pool.
+        run_blocking(self._release_after_commit())
+
+        run_blocking(call_back())
+        run_blocking(self._run_hooks(hooks_of_no_call))
+
+    def _set_hooks_aside(self) -> None:
+        """In a shared transaction, a hook that fails must not discard those of other calls."""
+        if self._hooks is not None:
+            self._hooks += self._take_hooks()
+            self._hooks = None
+
+    def _take_hooks(self) -> list[object]:
+        hooks: list[object] = self._database.run_on_commit
+        self._database.run_on_commit = []
+        return hooks
 
     def _check_block(self) -> None:
         # `atomic` would roll back without an error.
@@ -114,6 +191,9 @@ class Django(Layered):
         return database.connection
 
     async def _begin(self) -> None:
+        # Django keeps the hooks of a commit that ends with an InterfaceError.
+        self._database.run_on_commit = []
+        self._hooks = None
         self._transaction.enter_context(transaction.atomic(self._alias))
         self._transaction.callback(self._remove_guards)
 
@@ -156,6 +236,20 @@ class Django(Layered):
             self._reported.add(alias)
             log(logging.WARNING, _describe_read(alias, self._alias), {})
         return execute(sql, params, many, context)
+
+
+def _has_own_commit(database: Any) -> bool:
+    """Whether only Django's code runs between the end of `atomic` and the commit."""
+    steps = transaction.Atomic.__exit__, database.commit, database._commit
+    modules = (getattr(each, "__globals__", {}).get("__name__", "") for each in steps)
+    return all(name.startswith("django.") for name in modules)
+
+
+def _note_write(
+    writes: UnfencedWrites, execute: Callable[..., Any], sql: object, *arguments: object
+) -> Any:
+    writes.note(str(sql))
+    return execute(sql, *arguments)
 
 
 def _keep_open() -> None:

@@ -5,6 +5,7 @@ from collections.abc import Collection
 from contextlib import AsyncExitStack
 from typing import Any
 
+from .. import _fork
 from .._errors import Diagnosis, StatementError
 from .._log import logger
 from .._native import Error
@@ -24,6 +25,8 @@ class Attempt:
         self.wire = wire
 
     def check_running(self) -> None:
+        if self.wire.is_inherited:
+            _fork.refuse()
         if self.has_ended:
             raise Error(
                 "the handler's transaction has ended: wait for every task and thread that uses it, "
@@ -187,6 +190,10 @@ class Layered(Connection):
     def interrupt(self) -> None:
         if wire := self._connected:
             wire.interrupt()
+
+    def after_fork(self) -> None:
+        if wire := self._connected:
+            wire.after_fork()
 
     def diagnose(self, error: BaseException) -> Diagnosis:
         if diagnosis := diagnose(error, self._wire_type.store):

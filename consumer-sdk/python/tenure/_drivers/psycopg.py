@@ -11,6 +11,7 @@ from psycopg.conninfo import conninfo_to_dict
 from .._native import Error, Settings
 from .._queue import Queue
 from .._wires import resolve
+from .._wires.libpq import disconnect
 from .._wires.psycopg import PsycopgWire
 from .base import Driver
 from .hosts import Hosts
@@ -32,6 +33,12 @@ class Psycopg(Layered):
         if self._wire.raw._num_transactions:
             raise Error("the handler has left a task or a thread inside `tx.transaction()`")
         await super().commit(sql)
+
+    def after_fork(self) -> None:
+        super().after_fork()
+        # The parent can take any idle connection for its next transaction.
+        for connection in getattr(self._pool, "_pool", ()):
+            disconnect(connection)
 
     async def _connect(self) -> Any:
         connection = await resolve(self._acquire())

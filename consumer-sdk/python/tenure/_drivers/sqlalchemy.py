@@ -11,7 +11,8 @@ from typing import Any, TypeVar
 from sqlalchemy import URL, Engine, NullPool, QueuePool, StaticPool, create_engine, event
 from sqlalchemy.orm import Session
 
-from .. import _effects
+from .. import _effects, _fork
+from .._errors import HAS_BEGUN
 from .._log import logger
 from .._native import Error, Settings
 from .._unfenced import UnfencedWrites
@@ -58,10 +59,23 @@ class SqlAlchemy(Layered):
         self._is_own = is_own
         self._connection: Any = None
         self._open_sessions: list[CallSession] = []
+        # The execution options with which the connection was checked out.
+        self._options: object = None
+        self._refusal: Error | None = None
+
+    @property
+    def refusal(self) -> Error | None:
+        return self._refusal
 
     @property
     def _synchronous(self) -> Any:
         return getattr(self._connection, "sync_connection", self._connection)
+
+    def start_call(self, is_shared: bool) -> None:
+        super().start_call(is_shared)
+        self._refusal = None
+        # An earlier call of a shared transaction may have chosen a schema.
+        self._synchronous._execution_options = self._options
 
     async def with_global_session(self, scoped: GlobalSession, call: Coroutine[Any, Any, T]) -> T:
         """Runs a handler and its middleware, for which the global session is the fenced one."""
@@ -100,10 +114,20 @@ class SqlAlchemy(Layered):
         # A later handler call may have changed an object of an earlier session.
         for session in self._open_sessions:
             if session.has_changes():
-                await self._after_call(session, session.flush)
+                await self._after_call(session, session.flush_after_call)
 
         await super().commit(sql)
         self._open_sessions = []
+
+    def after_fork(self) -> None:
+        """The child's engine gets an empty pool, as SQLAlchemy recommends."""
+        super().after_fork()
+        engine = getattr(self._engine, "sync_engine", self._engine)
+        _fork.keep(engine.pool)
+        engine.dispose(close=False)
+
+        if self._scoped:
+            self._scoped.after_fork()
 
     async def _connect(self) -> Any:
         self._connection = await enter(self._checkout, self._engine.connect())
@@ -125,6 +149,9 @@ class SqlAlchemy(Layered):
             pooled.info["tenure"] = True
 
     async def _begin(self) -> None:
+        self._options = self._synchronous._execution_options
+        self._synchronous._tenure_check_options = self._check_options
+
         # Within this block, SQLAlchemy refuses to start a second transaction.
         await enter(self._transaction, self._connection.begin())
         if self._engine.driver == "asyncpg":
@@ -145,6 +172,17 @@ class SqlAlchemy(Layered):
         attempt.check()
         if self._scoped and self._open_sessions:
             self._open_sessions[-1].note_statement(statement)
+
+    def _check_options(self, connection: Any, options: dict[str, Any]) -> None:
+        """Drops the options of a transaction that already apply, and refuses the others."""
+        for name, characteristic in connection.dialect.connection_characteristics.items():
+            if name not in options or not characteristic.transactional:
+                continue
+
+            value = options.pop(name)
+            if not _applies(connection, characteristic, value):
+                self._refusal = Error(f"cannot apply {name}={value!r}: {HAS_BEGUN}")
+                raise self._refusal
 
     def _open_session(self) -> CallSession:
         # close() drops pending rows, so a closed session must fail in `after_handler`.
@@ -228,6 +266,7 @@ def driver(
     # SQLAlchemy 2.0.30 also refuses listeners on connections of `engine.execution_options(...)`.
     if not event.contains(Engine, "before_cursor_execute", _before_statement):
         event.listen(Engine, "before_cursor_execute", _before_statement)
+        event.listen(Engine, "set_connection_execution_options", _before_options)
 
     connect = partial(SqlAlchemy, bound, sessions, scoped, UnfencedWrites(), database is None)
     if engine.name == "sqlite":
@@ -268,6 +307,26 @@ def _before_statement(connection: object, _cursor: object, statement: str, *_: o
     fenced, unfenced = found
     if connection is not fenced and (effects := _effects.current.get()) and effects.is_running:
         unfenced.note(statement)
+
+
+def _before_options(connection: Any, options: dict[str, Any]) -> None:
+    if (
+        check := getattr(connection, "_tenure_check_options", None)
+    ) and connection.in_transaction():
+        check(connection, options)
+
+
+def _applies(connection: Any, characteristic: Any, value: object) -> bool:
+    """Whether the open transaction has the isolation level or the flag `value`."""
+    if connection.dialect.name == "sqlite":
+        # Its transactions are serializable, which satisfies every level.
+        return str(value).upper() != "AUTOCOMMIT"
+
+    raw = connection.connection.dbapi_connection
+    current = characteristic.get_characteristic(connection.dialect, raw)
+    if isinstance(value, str):
+        return bool(current == value.replace("_", " ").upper())
+    return bool(current) == bool(value)
 
 
 def _create_engine(is_async: bool, settings: Settings) -> Any:

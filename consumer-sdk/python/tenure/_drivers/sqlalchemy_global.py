@@ -50,6 +50,10 @@ class GlobalSession:
             finally:
                 self._registry.fenced.reset(token)
 
+    def after_fork(self) -> None:
+        """Gives a forked child an ordinary session in place of the handler's."""
+        self._registry.fenced.set(None)
+
     async def remove(self) -> None:
         """Returns the connection of a session that a step or a callback has used."""
         if self.unfenced is not None:

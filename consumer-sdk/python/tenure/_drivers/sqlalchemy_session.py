@@ -32,14 +32,25 @@ class CallSession:
         self._statements: list[str] = []
         self._has_discarded_writes = False
 
+        self._connection: Any = self._session.bind
+        # Whether the handler's commit() was the last use, after which a plain session reconnects.
+        self._is_released = False
+        # The connection's options before the session added its own, and when the call ended.
+        self._replaced_options: object = None
+        self._final_options: object = None
+
     @property
     def awaits_outcome(self) -> bool:
         return any(getattr(self._session.dispatch, name) for name in END_EVENTS)
 
     def join(self) -> None:
-        """The rollback() of a session that has not joined would drop its rows unnoticed."""
+        """Begins as `sessionmaker.begin()` does, so the session connects at its first use.
+
+        `prepare` notices a rollback() because that replaces the root transaction.
+        """
         self._root = self._session.get_transaction() or self._session.begin()
-        self._session.connection()
+        # Statements, flushes and savepoints all get their connection from the root.
+        vars(self._root).update(_connection_for_bind=self._connect)
         vars(self._session).update(commit=self._commit_in_handler, begin=self._begin_in_handler)
 
     def allow_close(self) -> None:
@@ -59,16 +70,22 @@ class CallSession:
             )
         if session.get_transaction() is not self._root:
             raise Error(
-                "a handler must not end its transaction, and its session is permanently closed "
-                "by close() or `with tx`: use begin_nested() to undo writes"
+                "a handler must not end its transaction with rollback(), and its session is "
+                "permanently closed by close() or `with tx`: use begin_nested() to undo writes"
             )
 
         if not self._is_prepared or self._has_flushed_again or self.has_changes():
             self._flush_as_commit()
         if session.dispatch.after_commit:
             self._load_expired()
+        self._final_options = self._connection._execution_options
 
-    def flush(self) -> None:
+    def flush_after_call(self) -> None:
+        """Other calls have used the connection since, and may have chosen another schema."""
+        self._connection._execution_options = self._final_options
+        self._flush()
+
+    def _flush(self) -> None:
         for _ in range(FLUSHES_MAX):
             if not self.has_changes():
                 return
@@ -103,6 +120,27 @@ class CallSession:
     def _close(self) -> None:
         type(self._session).close(self._session)
 
+    def _connect(self, bind: Any, execution_options: Any) -> Any:
+        root = self._root
+        # For its engine, the session would open a second connection, which is not fenced.
+        if bind in (self._connection, self._connection.engine):
+            bind = self._connection
+            if self._is_released:
+                self._disconnect()
+            if execution_options and bind not in root._connections:
+                self._replaced_options = bind._execution_options
+        return type(root)._connection_for_bind(root, bind, execution_options)
+
+    def _disconnect(self) -> None:
+        """Makes the session apply new options and fire `after_begin` again."""
+        self._is_released = False
+        for key in self._connection, self._connection.engine:
+            self._root._connections.pop(key, None)
+
+        if self._replaced_options is not None:
+            self._connection._execution_options = self._replaced_options
+            self._replaced_options = None
+
     def _close_in_handler(self) -> None:
         # An error here would replace the exception that a `finally` block is passing on.
         self._has_discarded_writes |= self.has_changes() or any(map(write_in, self._statements))
@@ -122,6 +160,7 @@ class CallSession:
             event.listen(self._session, "after_flush", self._note_flush)
 
         self._flush_as_commit()
+        self._is_released = True
         if self._session.expire_on_commit:
             self._session.expire_all()
 
@@ -136,12 +175,14 @@ class CallSession:
         while savepoint := session.get_nested_transaction():
             savepoint.commit()
         session.dispatch.before_commit(session)
-        self.flush()
+        self._flush()
         self._is_prepared, self._has_flushed_again = True, False
         self._statements.clear()
 
     def _load_expired(self) -> None:
         """An `after_commit` listener cannot load what the handler's commit() has expired."""
+        # The objects are in the schema that the last connection had chosen.
+        self._is_released = False
         for instance in list(self._session):
             if inspect(instance, raiseerr=True).expired:
                 # A statement may have deleted the row.

@@ -2,11 +2,16 @@
 
 import sqlite3
 
+from .. import _fork
 from .._errors import Diagnosis, causes
 from .._native import Error
 from .._wires import Rows
 from .._wires.sqlite import PRAGMAS, SqliteWire
 from .base import Connection
+
+
+class SqliteConnection(sqlite3.Connection):
+    """Unlike its base, this takes attributes, which replace its methods in a forked child."""
 
 
 class Sqlite(Connection):
@@ -18,7 +23,9 @@ class Sqlite(Connection):
     def _wire(self) -> SqliteWire:
         if self._opened is None:
             # A cached statement would bypass the authorizer.
-            connection = sqlite3.connect(self._path, isolation_level=None, cached_statements=0)
+            connection = sqlite3.connect(
+                self._path, isolation_level=None, cached_statements=0, factory=SqliteConnection
+            )
             connection.executescript(PRAGMAS)
             self._opened = SqliteWire(connection)
         return self._opened
@@ -57,6 +64,15 @@ class Sqlite(Connection):
         if self._opened:
             self._opened.interrupt()
 
+    def after_fork(self) -> None:
+        if not self._opened:
+            return
+
+        self._opened.after_fork()
+        refused = dict.fromkeys(("cursor", "execute", "executemany", "executescript"), _fork.refuse)
+        # Closing would roll back the parent's changes to the files.
+        vars(self._opened.raw).update(refused, close=lambda: None)
+
     def diagnose(self, error: BaseException) -> Diagnosis:
         for cause in causes(error):
             if not (diagnosis := SqliteWire.diagnosis(cause)):
@@ -74,4 +90,6 @@ class Sqlite(Connection):
 
     def _authorize(self, action: int, *_: str | None) -> int:
         is_fenced = action != sqlite3.SQLITE_TRANSACTION and self._wire.in_transaction
-        return sqlite3.SQLITE_OK if is_fenced else sqlite3.SQLITE_DENY
+        return (
+            sqlite3.SQLITE_OK if is_fenced and not self._wire.is_inherited else sqlite3.SQLITE_DENY
+        )

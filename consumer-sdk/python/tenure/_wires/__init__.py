@@ -32,6 +32,8 @@ class Wire(ABC):
     def __init__(self, raw: Any) -> None:
         self.raw = raw
         self.is_interrupted = False
+        # Set in a forked child.
+        self.is_inherited = False
         # For each SQLSTATE, the statement that ran longest.
         self.errors: dict[str, StatementError] = {}
 
@@ -100,6 +102,10 @@ class Wire(ABC):
 
     def detach(self) -> None:  # noqa: B027
         """Frees what the wire holds, and undoes its changes to the connection."""
+
+    def after_fork(self) -> None:
+        """Runs in a forked child, whose statements and `close()` must not reach the server."""
+        self.is_inherited = True
 
     @staticmethod
     @abstractmethod

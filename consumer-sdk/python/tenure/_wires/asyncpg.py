@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 
 import asyncpg
 
+from .. import _fork
 from .._errors import Diagnosis
 from .._native import Error
 from . import CONNECTION_FAILURE, Rows, Wire
@@ -113,6 +114,10 @@ class AsyncpgWire(Wire):
     async def discard(self) -> None:
         self.interrupt()
 
+    def after_fork(self) -> None:
+        super().after_fork()
+        disconnect(self.connection)
+
     @staticmethod
     def diagnosis(error: BaseException) -> Diagnosis | None:
         if isinstance(error, asyncpg.PostgresError):
@@ -132,6 +137,12 @@ class AsyncpgWire(Wire):
         await self.raw.copy_from_query(query, output=write)
         lines = output.getvalue().decode().split("\n")[:-1]
         return [list(map(_copied_value, line.split("\t"))) for line in lines]
+
+
+def disconnect(connection: Any) -> None:
+    """Makes an inherited connection unusable in a forked child."""
+    if not connection.is_closed():
+        _fork.disconnect(connection._transport.get_extra_info("socket").fileno())
 
 
 def _has_passed_through_asyncpg(error: BaseException) -> bool:

@@ -7,6 +7,7 @@ import threading
 from contextlib import suppress
 from typing import Any
 
+from .. import _fork
 from .._errors import Diagnosis
 from . import CONNECTION_FAILURE, Wire
 
@@ -46,6 +47,18 @@ class LibpqWire(Wire):
             descriptor, self._descriptor = self._descriptor, None
             if descriptor is not None:
                 os.close(descriptor)
+
+    def after_fork(self) -> None:
+        super().after_fork()
+        disconnect(self.raw)
+        if self._descriptor is not None:
+            _fork.disconnect(self._descriptor)
+
+
+def disconnect(connection: Any) -> None:
+    """Makes an inherited connection unusable in a forked child."""
+    if not connection.closed:
+        _fork.disconnect(connection.fileno())
 
 
 def connection_failure(error: BaseException) -> Diagnosis:

@@ -45,3 +45,5 @@ class Case:
     # Columns that differ between two runs of the plain loop, or with the order of partitions.
     volatile: tuple[str, ...] = ()
     settings: dict = field(default_factory=dict)
+    # Set where the result must also hold if messages share transactions.
+    shares: bool | None = None

@@ -1,6 +1,6 @@
 """Sets up Django, and makes cases of functions that use its ORM."""
 
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 
 import django
 import tenure.django
@@ -27,8 +27,15 @@ settings.configure(
 django.setup()
 
 
-def on_django(prepare, engine=POSTGRES, aliases=("default",), django_settings=None, **fields):
-    """`prepare` creates the tables. All aliases name the same database."""
+def on_django(
+    prepare,
+    engine=POSTGRES,
+    aliases=("default",),
+    django_settings=None,
+    patches=nullcontext,
+    **fields,
+):
+    """`prepare` creates the tables, and `patches` surrounds a run. Aliases name one database."""
 
     def define(handle):
         def handler(event: Message[dict], tx: tenure.django.Connection):
@@ -48,7 +55,7 @@ def on_django(prepare, engine=POSTGRES, aliases=("default",), django_settings=No
                 {alias: dict(database) for alias in aliases}
             )
 
-            with override_settings(**django_settings or {}):
+            with override_settings(**django_settings or {}), patches():
                 prepare()
                 yield Application(loop, handler, {})
             disconnect()

@@ -1,7 +1,9 @@
 """Django, and libraries that keep state in its connection or transaction."""
 
 import logging
+from contextlib import contextmanager
 from functools import partial
+from unittest.mock import patch
 
 from .case import ACCOUNTS, COUNT
 from .project import create, on_django
@@ -11,11 +13,15 @@ from .project import create, on_django
 import pghistory
 import pgtrigger
 import reversion
+from cacheops.transaction import AtomicMixIn, queue_when_in_transaction
+from cacheops.utils import monkey_mix
 from django.contrib.contenttypes.models import ContentType
 from django.db import DatabaseError, connection, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import F
 from django_tenants.utils import schema_context
 from pghistory.models import Context
+from tenure import Reject
 
 from .shop import models
 
@@ -104,6 +110,82 @@ def callback_of_a_signal_precedes_the_next_record(event):
     models.Order.objects.create(
         id=event["id"], customer=event["customer"], confirmed_count=confirmed.count()
     )
+
+
+STEPS = "CREATE TABLE steps (id serial, event int, name text);"
+ORDERED_STEPS = f"""{STEPS} CREATE VIEW ordered AS
+    SELECT event, string_agg(name, ', ' ORDER BY id) FROM steps GROUP BY 1"""
+
+
+def note_step(event, name):
+    connection.cursor().execute("INSERT INTO steps VALUES (DEFAULT, %s, %s)", [event["id"], name])
+
+
+@contextmanager
+def with_cacheops():
+    """Wraps `atomic` as the library does when Django starts, but for one case only."""
+    atomic = transaction.Atomic
+    with patch.multiple(atomic, __enter__=atomic.__enter__, __exit__=atomic.__exit__):
+        monkey_mix(atomic, AtomicMixIn)
+        yield
+    del atomic._no_monkey
+
+
+@queue_when_in_transaction
+def invalidate(event, using):
+    note_step(event, "invalidated")
+
+
+def call_back_in_steps(event):
+    def fail():
+        raise Reject("the record has committed already")
+
+    note_step(event, "handled")
+    invalidate(event, using="default")
+    transaction.on_commit(fail, robust=True)
+    transaction.on_commit(lambda: note_step(event, "first"))
+    if event["id"] % 4 == 1:
+        transaction.on_commit(fail)
+    transaction.on_commit(lambda: note_step(event, "last"))
+    if event["id"] % 16 == 2:
+        raise Reject("invalid")
+
+
+on_cacheops = partial(
+    on_django,
+    lambda: None,
+    patches=with_cacheops,
+    schema=ORDERED_STEPS,
+    volatile=("id",),
+    counts={"public.steps": 4 * (COUNT - 3) - COUNT // 4},
+)
+cacheops_keeps_commit_callbacks = on_cacheops()(call_back_in_steps)
+cacheops_keeps_commit_callbacks_of_shared_transactions = on_cacheops(shares=True)(
+    call_back_in_steps
+)
+
+
+def with_step_before_commit():
+    commit = BaseDatabaseWrapper._commit
+
+    def write_and_commit(database):
+        if event := vars(database).pop("pending_event", None):
+            note_step(event, "committing")
+        commit(database)
+
+    return patch.object(BaseDatabaseWrapper, "_commit", write_and_commit)
+
+
+@on_django(
+    lambda: None,
+    patches=with_step_before_commit,
+    schema=f"{STEPS} CREATE VIEW commits AS SELECT min(event) FROM steps GROUP BY xmin::text",
+    volatile=("id",),
+    counts={"public.steps": 2 * COUNT, "public.commits": COUNT},
+)
+def wrapper_of_the_commit_writes_in_the_transaction(event):
+    note_step(event, "handled")
+    connection.pending_event = event
 
 
 def create_tracked():

@@ -2,6 +2,7 @@
 
 import logging
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from psycopg.conninfo import conninfo_to_dict
 from sqlalchemy import create_engine, event, insert, text, update
@@ -71,8 +72,9 @@ def on_session(library, listen=lambda _: None, kind=Session, **fields):
 
             def loop(events):
                 for each in events:
-                    with suppress(Reject), sessions.begin() as session:
+                    with suppress(Reject), sessions() as session:
                         handle(each, session)
+                        session.commit()
 
             yield Application(loop, handler, {"database": sessions})
             engine.dispose()
@@ -110,6 +112,48 @@ def session_events_fire_once_for_each_record(event, session):
     session.add(Bill(id=event["id"]))
     if event["id"] % 17 == 16:
         raise Reject("invalid")
+
+
+TENANTS = "".join(
+    f"CREATE SCHEMA {name}; CREATE TABLE {name}.bills (id int PRIMARY KEY);"
+    for name in ("acme", "globex")
+)
+on_tenants = partial(
+    on_session,
+    "psycopg",
+    schema=TENANTS,
+    counts={"acme.bills": 24, "globex.bills": 12, "public.bills": 12},
+)
+
+
+def bill_tenant(event, session):
+    if event["tenant"]:
+        session.connection(execution_options={"schema_translate_map": {None: event["tenant"]}})
+    session.add(Bill(id=event["id"]))
+
+
+options_of_the_first_use_select_a_schema = on_tenants()(bill_tenant)
+options_do_not_reach_the_next_record_of_a_shared_transaction = on_tenants(shares=True)(bill_tenant)
+
+
+@on_tenants(counts={"acme.bills": COUNT, "globex.bills": COUNT, "public.bills": COUNT})
+def options_end_with_each_commit_of_the_handler(event, session):
+    for tenant in "acme", "globex", None:
+        bill_tenant(event | {"tenant": tenant}, session)
+        session.commit()
+        session.expunge_all()
+
+
+def select_schema_at_begin(sessions):
+    @event.listens_for(sessions, "after_begin")
+    def select_schema(session, transaction, connection):
+        connection.execute(text(f"SET LOCAL search_path = {session.info.get('tenant', 'public')}"))
+
+
+@on_tenants(select_schema_at_begin)
+def after_begin_follows_the_setup_of_the_handler(event, session):
+    session.info["tenant"] = event["tenant"] or "public"
+    session.add(Bill(id=event["id"]))
 
 
 @on_session(

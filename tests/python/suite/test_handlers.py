@@ -251,7 +251,7 @@ def yields(_, tx: psycopg.Connection):
         (rolls_back_as_text, "the handler ended the transaction"),
         (swallows_error, "the handler ignored the error"),
         (rolls_back_before_flush, "a handler must not end its transaction"),
-        (restarts_session, "closed transaction"),
+        (restarts_session, "a handler must not end its transaction"),
         (rejects_an_outage, "57014"),
         (rejects_a_grouped_outage, "57014"),
         (closes_session, "permanently closed"),

@@ -53,6 +53,8 @@ files! {
     encoding,
     examples,
     faults,
+    forks,
+    frameworks,
     handlers,
     inputs,
     lock,
@@ -60,6 +62,7 @@ files! {
     plain_loop,
     ports,
     processes,
+    protobuf,
     queue,
 }
 
@@ -100,7 +103,14 @@ fn oldest_and_newest_python_and_libraries_work() {
         succeed(environment.python().arg(script).arg(libraries));
 
         let files = ["application", "attempts", "decoders", "django", "drivers", "encoding"];
-        for name in files.into_iter().chain(["handlers", "ports", "processes", "queue"]) {
+        for name in files.into_iter().chain([
+            "forks",
+            "frameworks",
+            "handlers",
+            "ports",
+            "processes",
+            "queue",
+        ]) {
             pytest(&environment, name);
         }
     }

@@ -18,7 +18,7 @@ impl Pipeline {
     /// The IDs of the group's members.
     #[must_use]
     pub fn members(&self) -> Vec<String> {
-        self.describe().members.into_iter().map(|member| member.member).collect()
+        self.cluster.group(&self.name).members.into_iter().map(|member| member.member).collect()
     }
 
     /// Waits until a member has acquired a partition of the first topic, and returns its ID.
@@ -29,24 +29,14 @@ impl Pipeline {
                 && info.partition.as_ref().is_some_and(|it| it.index == partition)
         };
         let read = || {
-            let info = self.describe().partitions.into_iter().find(is_wanted)?;
+            let info = self.cluster.group(&self.name).partitions.into_iter().find(is_wanted)?;
             info.acquired.then_some(info.member)
         };
         eventually(read, Option::is_some).expect("the partition has an owner")
     }
 
     /// Ends the lease of a member, unless it has ended already.
-    #[track_caller]
     pub fn evict(&self, member: &str) {
-        let output = self.tenure(&format!("evict @ {member} --reason test"));
-
-        // The node ends the lease of a killed service soon after its connection has closed.
-        let is_gone = || !self.members().iter().any(|id| id == member);
-        assert!(output.status.success() || is_gone(), "{output:?}");
-    }
-
-    /// Empty if the group does not exist yet.
-    fn describe(&self) -> v1::DescribeGroupResponse {
-        self.cluster.describe(&self.name).unwrap_or_default()
+        self.cluster.evict(&self.name, |info| info.member == member);
     }
 }

@@ -311,17 +311,22 @@ impl Subject for MemorySubject {
     }
 }
 
+/// The defaults, with the seed of this run.
+fn options() -> Options {
+    Options::with_seed(std::env::var("TENURE_SEED").map_or(1, |seed| seed.parse().unwrap()))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn right_sink_passes_every_check() {
     let subject = Arc::new(MemorySubject { fault: Fault::None, cells: Cells::default() });
-    let report = conformance::run(&subject, Options::with_seed(rand::random())).await;
+    let report = conformance::run(&subject, options()).await;
     println!("{report}");
     assert_eq!(report.failed(), Vec::new());
 }
 
 async fn assert_caught(fault: Fault, check: Check) {
     let subject = Arc::new(MemorySubject { fault, cells: Cells::default() });
-    let outcome = conformance::run_one(&subject, Options::with_seed(rand::random()), check).await;
+    let outcome = conformance::run_one(&subject, options(), check).await;
     println!("{fault:?}: {outcome}");
     assert!(matches!(outcome.verdict, conformance::Verdict::Failed(_)), "{outcome}");
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::Stream;
 use tenure_model::ErrorCode;
@@ -12,7 +12,7 @@ use tenure_proto::v1::session_down::Down;
 use tenure_proto::v1::session_up::Up;
 use tenure_proto::{status_of_error, v1};
 use tenure_wait::until;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -27,8 +27,8 @@ pub(crate) struct State {
     pub(crate) releases_cut: u32,
     /// Loses the answers of this many commits after they happened.
     pub(crate) commits_lost: u32,
-    /// Answers commits that much later.
-    pub(crate) commit_delay: Duration,
+    /// While true, commits get no response.
+    pub(crate) holds_commits: watch::Sender<bool>,
     /// Everything that came, in order.
     pub(crate) seen: Vec<(Instant, Up)>,
     pub(crate) commits: Vec<v1::OffsetCommit>,
@@ -205,13 +205,13 @@ impl Offsets for Node {
             }),
         });
         let verdicts = verdicts.collect();
-        let (is_lost, delay) = self.change(|state| {
+        let (is_lost, mut holds) = self.change(|state| {
             state.commits.extend(commits);
             let is_lost = state.commits_lost > 0;
             state.commits_lost = state.commits_lost.saturating_sub(1);
-            (is_lost, state.commit_delay)
+            (is_lost, state.holds_commits.subscribe())
         });
-        tokio::time::sleep(delay).await;
+        drop(holds.wait_for(|holds| !holds).await.unwrap());
         if is_lost {
             return Err(Status::unavailable("the answer is lost"));
         }

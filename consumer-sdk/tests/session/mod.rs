@@ -24,6 +24,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use node::Node;
 use tenure_wait::{TIMEOUT, assert_elapsed, eventually_async, until};
 
+/// A lease that outlasts every test.
+const LONG_TTL_MS: u64 = 600_000;
+
 fn partition(index: u32) -> Partition {
     Partition { topic_id: TopicId::from_bits(1), index: PartitionIndex::new(index).unwrap() }
 }
@@ -106,7 +109,7 @@ async fn answered_heartbeats_keep_a_lease_live_beyond_its_ttl() {
 #[tokio::test]
 async fn broken_stream_is_taken_up_again_and_the_membership_lives_on() {
     let node = node_with(vec![assigned(0, 4)]);
-    let (handle, mut events) = Session::start(config(&[&node], 6000));
+    let (handle, mut events) = Session::start(config(&[&node], LONG_TTL_MS));
     let grant = granted(&mut events).await;
     node.cut();
     let wanted = node.clone();
@@ -126,7 +129,7 @@ async fn redirect_leads_to_the_raft_leader() {
     let follower = Node::start();
     let leader = node_with(vec![assigned(0, 4)]);
     follower.change(|state| state.redirect = Some(leader.address.clone()));
-    let (handle, mut events) = Session::start(config(&[&follower], 6000));
+    let (handle, mut events) = Session::start(config(&[&follower], LONG_TTL_MS));
     granted(&mut events).await;
     assert_eq!(follower.change(|state| state.calls), 1);
     handle.leave(TIMEOUT).await;
@@ -136,7 +139,7 @@ async fn redirect_leads_to_the_raft_leader() {
 async fn release_is_said_over_reconnects_until_it_is_answered() {
     let node = node_with(vec![assigned(0, 4)]);
     node.change(|state| state.releases_cut = 2);
-    let (handle, mut events) = Session::start(config(&[&node], 6000));
+    let (handle, mut events) = Session::start(config(&[&node], LONG_TTL_MS));
     let grant = granted(&mut events).await;
     release(&handle, &grant, 41);
     assert!(
@@ -189,7 +192,7 @@ async fn blocked_runtime_does_not_delay_heartbeats() {
 #[tokio::test]
 async fn leave_says_goodbye_with_what_was_queued() {
     let node = node_with(vec![assigned(0, 4), assigned(1, 5)]);
-    let (handle, mut events) = Session::start(config(&[&node], 6000));
+    let (handle, mut events) = Session::start(config(&[&node], LONG_TTL_MS));
     let grant = granted(&mut events).await;
     node.change(|state| state.releases_cut = 1);
     release(&handle, &grant, 41);
@@ -224,7 +227,7 @@ async fn leave_returns_in_time_when_nobody_answers() {
     // Takes connections, and is silent.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let mut config = config(&[], 6000);
+    let mut config = config(&[], LONG_TTL_MS);
     config.coordinators = vec![address];
     let (handle, mut events) = Session::start(config);
     let _connection = tokio::task::spawn_blocking(move || silent.accept().unwrap()).await.unwrap();
@@ -241,7 +244,7 @@ async fn leave_returns_in_time_when_nobody_answers() {
 #[tokio::test]
 async fn session_whose_handles_are_dropped_leaves() {
     let node = node_with(vec![assigned(0, 4)]);
-    let (handle, mut events) = Session::start(config(&[&node], 6000));
+    let (handle, mut events) = Session::start(config(&[&node], LONG_TTL_MS));
     granted(&mut events).await;
     drop(handle);
     while let Some(event) = events.recv().await {
@@ -252,7 +255,7 @@ async fn session_whose_handles_are_dropped_leaves() {
 
 #[tokio::test]
 async fn contradicting_settings_end_the_session_at_once() {
-    let (_handle, mut events) = Session::start(config(&[], 6000));
+    let (_handle, mut events) = Session::start(config(&[], LONG_TTL_MS));
     let end = next(&mut events).await;
     let SessionEvent::Ended { cause: EndCause::Refused { code, .. } } = end else {
         panic!("not refused: {end:?}")
@@ -280,8 +283,8 @@ async fn commit_finds_the_raft_leader_and_repeats_a_lost_answer_with_the_same_se
     let leader = Node::start();
     follower.change(|state| state.redirect = Some(leader.address.clone()));
     leader.change(|state| state.commits_lost = 1);
-    // Nobody listens there.
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let reserved = reserve_address();
+    let nobody = reserved.local_addr().unwrap();
     let client = CoordinatorClient::new(vec![nobody.to_string(), follower.address.clone()]);
     let (group, member) = names();
     let commits = vec![offset(0, 4), offset(1, 1)];
@@ -312,10 +315,10 @@ async fn call_that_may_have_happened_is_not_repeated_unless_that_is_safe() {
     assert_eq!(node.change(|state| state.calls), 1);
 }
 
-/// A raft leader that answers commits late, a follower that knows it, and who comes after it.
-fn late_leader(delay: Duration) -> (Node, Node, Node, CoordinatorClient) {
+/// A raft leader that withholds its responses to commits, a follower that knows it, and who comes after it.
+fn late_leader() -> (Node, Node, Node, CoordinatorClient) {
     let [leader, follower, next] = [Node::start(), Node::start(), Node::start()];
-    leader.change(|state| state.commit_delay = delay);
+    leader.change(|state| state.holds_commits.send_replace(true));
     follower.change(|state| state.redirect = Some(leader.address.clone()));
     let addresses = vec![leader.address.clone(), follower.address.clone()];
     (leader, follower, next, CoordinatorClient::new(addresses))
@@ -323,7 +326,7 @@ fn late_leader(delay: Duration) -> (Node, Node, Node, CoordinatorClient) {
 
 #[tokio::test]
 async fn raft_leader_that_stands_still_holds_a_commit_up_until_another_is_known_and_no_longer() {
-    let (leader, follower, next, client) = late_leader(2 * TIMEOUT);
+    let (leader, follower, next, client) = late_leader();
     let (group, member) = names();
     let asked = Instant::now();
     let elected = async {
@@ -345,17 +348,22 @@ async fn raft_leader_that_stands_still_holds_a_commit_up_until_another_is_known_
 
 #[tokio::test]
 async fn slow_raft_leader_gets_a_commit_once() {
-    let (leader, follower, _next, client) = late_leader(Duration::from_secs(2));
+    let (leader, follower, _next, client) = late_leader();
     let (group, member) = names();
-    let verdicts = client.commit(&group, &member, vec![offset(0, 4)], TIMEOUT).await.unwrap();
-    assert_eq!(verdicts, [Ok(())]);
+    let respond = async {
+        eventually_async(async || follower.change(|state| state.calls), |calls| *calls > 1).await;
+        leader.change(|state| state.holds_commits.send_replace(false));
+    };
+
+    let commit = client.commit(&group, &member, vec![offset(0, 4)], TIMEOUT);
+    let (verdicts, ()) = tokio::join!(commit, respond);
+    assert_eq!(verdicts.unwrap(), [Ok(())]);
     assert_eq!(leader.change(|state| state.commits.len()), 1);
-    assert!(follower.change(|state| state.calls) > 1, "it was asked meanwhile");
 }
 
 #[tokio::test]
 async fn call_that_must_not_be_repeated_goes_nowhere_else_while_a_node_is_silent() {
-    let (leader, follower, _next, client) = late_leader(TIMEOUT);
+    let (leader, follower, _next, client) = late_leader();
     let answer = client
         .call(Repeat::OnlyWhenNothingHappened, Duration::from_secs(2), |channel| async move {
             let mut client = v1::offsets_client::OffsetsClient::new(channel);
@@ -383,10 +391,16 @@ async fn refusal_is_final_and_silence_is_never_a_no() {
     assert_elapsed("the commit", asked.elapsed(), Duration::from_secs(3));
 }
 
-/// A follower that names a leader at an address where nothing listens, and the socket that reserves that address.
-fn follower_of_unreachable_leader() -> (Node, tokio::net::TcpSocket) {
+/// A socket that refuses connections, and keeps the nodes of other tests from taking its address.
+fn reserve_address() -> tokio::net::TcpSocket {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
+}
+
+/// A follower that names a leader at an address where nothing listens, and the socket that reserves that address.
+fn follower_of_unreachable_leader() -> (Node, tokio::net::TcpSocket) {
+    let socket = reserve_address();
     let follower = Node::start();
     follower.change(|state| state.redirect = Some(socket.local_addr().unwrap().to_string()));
     (follower, socket)

@@ -110,31 +110,27 @@ async fn end_of_an_open_partition_is_known_and_follows_what_is_written() {
 #[tokio::test(flavor = "multi_thread")]
 async fn end_of_a_partition_that_is_written_to_all_the_time_is_never_far_behind() {
     const EACH: u64 = 50;
-    const ROUNDS: u64 = 30;
     let setup = Setup::new(1, 0).await;
     let partition = setup.partition(0);
+    let record = |number: u64| NewRecord::new(partition.index, "k", &number.to_string());
     let mut stream = setup.open(0, 0, 1000).await;
-    let reader = tokio::spawn(async move {
-        assert_eq!(read_through(&mut stream, 0, ROUNDS * EACH).await, ROUNDS * EACH);
-        stream
-    });
-    let (mut told, mut least) = (Vec::new(), 0);
-    for written in 1..=ROUNDS {
-        let number = |number: u64| (EACH * (written - 1) + number).to_string();
-        let record = |record: u64| NewRecord::new(partition.index, "k", &number(record));
-        setup.produce((0..EACH).map(record).collect()).await;
-        tokio::time::sleep(Duration::from_millis(40)).await;
-        if let Some(end) = setup.source.end_offset(partition).map(NextOffset::get) {
-            assert!(end <= written * EACH, "{end} of {written}");
-            assert!(end >= least, "{end} after {least}");
-            least = end;
-            told.push(end);
-        }
+
+    let started = Instant::now();
+    let mut written = 0;
+    let mut ends = Vec::new();
+    while ends.len() < 3 {
+        assert!(started.elapsed() < TIMEOUT, "only {ends:?} of {written}");
+        setup.produce((written..written + EACH).map(record).collect()).await;
+        written = read_through(&mut stream, written, written + EACH).await;
+
+        ends.extend(setup.source.end_offset(partition).map(NextOffset::get));
+        ends.dedup();
+        assert!(ends.is_sorted() && ends.last() <= Some(&written), "{ends:?} of {written}");
     }
-    told.dedup();
-    assert!(told.len() > 1 && told.first() < told.last(), "it moves meanwhile: {told:?}");
-    let _open = reader.await.unwrap();
-    setup.ends_at(partition, ROUNDS * EACH).await;
+
+    // The source updates its ends about once a second.
+    assert_elapsed("three ends", started.elapsed(), Duration::from_secs(10));
+    setup.ends_at(partition, written).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -122,15 +122,46 @@ fn decode(rows: &Rows) -> RowQueue {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+    use std::future::pending;
+
+    use tokio::time::timeout;
+
     use super::*;
 
-    #[test]
-    fn pause_follows_the_scan_but_grows_at_most_fourfold() {
-        let after = |pause_s, scan_ms| {
-            next_pause(Duration::from_secs(pause_s), Duration::from_millis(scan_ms)).as_secs()
+    /// Runs one scan for each duration in `scans_ms`, and returns the seconds of the pause before the first and after each.
+    async fn pauses_s(scans_ms: &[u64], succeeds: bool) -> Vec<u64> {
+        let pauses = RefCell::new(Vec::new());
+        let ended = RefCell::new(Instant::now());
+        let scan = || async {
+            let position = pauses.borrow().len();
+            pauses.borrow_mut().push(ended.borrow().elapsed().as_secs());
+            let Some(&scan_ms) = scans_ms.get(position) else { return pending().await };
+
+            sleep(Duration::from_millis(scan_ms)).await;
+            ended.replace(Instant::now());
+            anyhow::ensure!(succeeds, "the database is down");
+            Ok(())
         };
 
-        assert_eq!([after(5, 1), after(5, 50), after(5, 2_000)], [5, 10, 20]);
-        assert_eq!([after(320, 2_000), after(320, 1)], [400, 5]);
+        timeout(Duration::from_secs(86_400), repeat_scan("scan", scan)).await.unwrap_err();
+        pauses.into_inner()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pause_follows_the_scan_but_grows_at_most_fourfold() {
+        assert_eq!(pauses_s(&[1, 50, 1], true).await, [5, 5, 10, 5]);
+        assert_eq!(pauses_s(&[2_000; 5], true).await, [5, 20, 80, 320, 400, 400]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pause_is_at_most_ten_minutes_and_ends_with_the_slow_scans() {
+        let scans_ms = [9_000, 9_000, 9_000, 9_000, 1];
+        assert_eq!(pauses_s(&scans_ms, true).await, [5, 20, 80, 320, 600, 5]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_scan_is_repeated_within_half_a_minute() {
+        assert_eq!(pauses_s(&[9_000; 3], false).await, [5, 20, 30, 30]);
     }
 }

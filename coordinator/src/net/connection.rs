@@ -278,9 +278,14 @@ mod tests {
         assert!(closed.within(Duration::ZERO).await);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn end_of_the_peer_that_is_on_its_way_is_read_before_this_side_ends() {
-        let (mut peer, mut connection) = pair().await;
+        let pair = || {
+            let (peer, own) = tokio::io::duplex(4_096);
+            (peer, Connection::new(own))
+        };
+
+        let (mut peer, mut connection) = pair();
         let closed = connection.connect_info().closed;
         let peer = tokio::spawn(async move {
             peer.write_all(&[7; 2000]).await.unwrap();
@@ -291,7 +296,7 @@ mod tests {
         assert!(closed.within(Duration::ZERO).await, "its end came after what it had said");
         peer.await.unwrap();
 
-        let (_peer, mut connection) = pair().await;
+        let (_peer, mut connection) = pair();
         let closed = connection.connect_info().closed;
         connection.shutdown().await.unwrap();
         assert!(!closed.within(Duration::ZERO).await, "this side ended it");

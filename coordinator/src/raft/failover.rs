@@ -172,6 +172,9 @@ mod tests {
             () = refusing => {}
         }
 
+        // In real time, a busy machine could let the probe time out before the listener is dropped.
+        tokio::time::pause();
+
         // Taken by the system, and reset with the listener.
         let (gone, ()) = tokio::join!(is_gone(&address), async {
             sleep(PROBE / 5).await;

@@ -26,6 +26,16 @@ fn verdict_of_each_incident_is_true() {
     assert!(count < SEEDS_FOR_CHECKS || applied.len() == CHECK_COUNT, "only {applied:?} applied");
 }
 
+/// In the first two, five crashes within three seconds resemble a network fault. In the others, connections break in
+/// step with the crashes.
+#[test]
+fn crashing_record_is_quarantined_in_time_although_connections_break() {
+    for seed in [21_431, 25_049, 261_165_470, 261_164_488] {
+        let checks = Incident::draw(seed).play(NEWEST).unwrap();
+        assert!(checks.contains(&"crashing record is quarantined"), "seed {seed}: {checks:?}");
+    }
+}
+
 #[test]
 fn survivors_are_blamed_only_below_feature_level_4() {
     let incident = Incident {

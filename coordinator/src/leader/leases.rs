@@ -241,7 +241,7 @@ impl Leases {
             .silences()
             .filter(|(.., silence)| silence.until <= now && !silence.is_heard && !silence.is_due);
         let due: Vec<LeaseId> = due.map(|(id, ..)| id).collect();
-        let notice = self.weigh(due.len(), now, settings);
+        let notice = self.weigh(&due, now, settings);
         if self.paused_until.is_none() {
             for id in due {
                 if let Some(silence) =
@@ -262,10 +262,10 @@ impl Leases {
         })
     }
 
-    /// Decides whether expiry pauses, with `due_count` members due now.
+    /// Decides whether expiry pauses, with the leases in `due` ending now.
     fn weigh(
         &mut self,
-        due_count: usize,
+        due: &[LeaseId],
         now: ClusterTime,
         settings: &ClusterSettings,
     ) -> Option<Notice> {
@@ -285,17 +285,25 @@ impl Leases {
         if self.vanished.is_empty() {
             self.is_resumed = false;
         }
-        self.vanished.extend(std::iter::repeat_n(now, due_count));
-        let (vanished_count, member_count) = (self.vanished.len(), self.leases.len());
+        self.vanished.extend(std::iter::repeat_n(now, due.len()));
+
+        // A record crashes one owner after another, and each was still heard when the earlier ones had expired. Unlike a
+        // network fault, that is no reason to wait: a pause would delay the quarantine, and lengthen the trials of a search.
+        let heard = due.iter().filter_map(|id| self.heard(*id)).min()?;
+        let earlier_count = self.vanished.partition_point(|at| *at < heard.min(now));
+        let vanished_count = self.vanished.len() - earlier_count;
+
+        let member_count = self.leases.len();
         let share = (vanished_count as u64).saturating_mul(100)
             > (member_count as u64).saturating_mul(settings.vanished_share_percent);
-        let is_mass = due_count > 0
-            && vanished_count as u64 >= settings.vanished_least.max(1)
+        let is_mass = vanished_count as u64 >= settings.vanished_least.max(1)
             && share
             && settings.vanished_share_percent < 100;
         if !is_mass || self.is_resumed {
             return None;
         }
+
+        self.vanished.drain(..earlier_count);
         self.paused_until = Some(now.after(settings.vanished_pause_ms));
         Some(Notice::ExpiryPaused { vanished_count, member_count })
     }

@@ -301,6 +301,29 @@ fn expiry_pauses_when_too_many_vanish_and_goes_on_after_the_pause() {
 }
 
 #[test]
+fn members_vanish_together_only_if_none_was_heard_after_the_others_had_expired() {
+    let settings = ClusterSettings { vanished_least: 2, ..ClusterSettings::default() };
+    expect(
+        &settings,
+        "
+        0 silent-until ann 1000
+        900 silent-until bob 1750
+        1000 check -> expire ann
+        1750 check -> ExpiryPaused { vanished_count: 2, member_count: 2 }; expire ann
+        ",
+    );
+    expect(
+        &settings,
+        "
+        0 silent-until ann 1000
+        1000 check -> expire ann
+        1200 silent-until bob 1750
+        1750 check -> expire ann,bob
+        ",
+    );
+}
+
+#[test]
 fn one_of_three_members_expires_without_a_pause() {
     let settings = ClusterSettings {
         vanished_share_percent: 50,

@@ -7,7 +7,7 @@ use crate::common;
 use std::collections::BTreeMap;
 
 use common::*;
-use tenure_coordinator::settings::StartMode;
+use tenure_coordinator::settings::{RaftLengths, StartMode};
 use tenure_coordinator::{Node, NodeSettings, StartError};
 use tenure_proto::v1::cluster_client::ClusterClient;
 use tenure_proto::{error_of_status, v1};
@@ -80,6 +80,20 @@ impl Rig {
         let mut client = self.nodes_client().await;
         client.add_learner(request).await.unwrap();
         promote(&mut client, node).await.unwrap();
+    }
+
+    /// Stops a follower, and waits until the raft leader no longer counts on it.
+    async fn stop_follower(&mut self, id: u64) {
+        self.nodes.remove(&id).unwrap().stop().await;
+
+        until_some("the missing node to be noticed", || async {
+            let status = self.nodes[&self.leader().await].raft().status();
+            let away = status.nodes.iter().find(|node| node.node.0 == id).unwrap();
+            away.acked_ago
+                .is_none_or(|ago| ago.as_millis() > ELECTION_TIMEOUT_MS.into())
+                .then_some(())
+        })
+        .await;
     }
 
     /// Waits until all nodes have applied the same.
@@ -181,7 +195,7 @@ async fn wiped_voter_comes_back_under_a_new_id_and_nothing_acknowledged_is_lost(
     assert_eq!(client.commit("ann", &grant, 1, 10).await, Ok(()));
     let wiped = rig.follower().await;
     let settings = rig.settings[wiped as usize - 1].clone();
-    rig.nodes.remove(&wiped).unwrap().stop().await;
+    rig.stop_follower(wiped).await;
     std::fs::remove_dir_all(&settings.data_dir).unwrap();
     assert_eq!(client.commit("ann", &grant, 2, 20).await, Ok(()));
 
@@ -270,14 +284,8 @@ async fn minority_cannot_change_the_cluster() {
     let leader = rig.leader().await;
     let others: Vec<u64> = rig.nodes.keys().copied().filter(|id| *id != leader).collect();
     // One of three is absence: without the other one that answers there would be no majority of two.
-    rig.nodes.remove(&others[0]).unwrap().stop().await;
+    rig.stop_follower(others[0]).await;
     let mut nodes = rig.nodes_client().await;
-    until_some("the missing node to be noticed", || async {
-        let status = rig.nodes[&leader].raft().status();
-        let away = status.nodes.iter().find(|node| node.node.0 == others[0]).unwrap();
-        away.acked_ago.is_none_or(|ago| ago.as_millis() > 2_000).then_some(())
-    })
-    .await;
     assert_eq!(remove(&mut nodes, others[1]).await.unwrap_err().code, "OVERLOADED");
     rig.nodes.remove(&others[1]).unwrap().stop().await;
     let refused = remove(&mut nodes, others[0]).await.unwrap_err();
@@ -291,7 +299,7 @@ async fn minority_cannot_change_the_cluster() {
 async fn voter_that_was_removed_while_it_was_away_never_leads_and_disturbs_nobody() {
     let mut rig = Rig::start().await;
     let gone = rig.follower().await;
-    rig.nodes.remove(&gone).unwrap().stop().await;
+    rig.stop_follower(gone).await;
     remove(&mut rig.nodes_client().await, gone).await.unwrap();
     let mut client = rig.client().await;
     let mut ann = client.open(steady("ann", 1)).await.unwrap();
@@ -300,7 +308,9 @@ async fn voter_that_was_removed_while_it_was_away_never_leads_and_disturbs_nobod
     let term = rig.nodes[&leader].raft().leadership().borrow().term;
 
     // It still believes to vote, and asks for an election again and again.
-    let removed = Node::start(rig.settings[gone as usize - 1].clone()).await.unwrap();
+    let settings = rig.settings[gone as usize - 1].clone();
+    let with_short_elections = NodeSettings { raft: RaftLengths::default(), ..settings };
+    let removed = Node::start(with_short_elections).await.unwrap();
     let mut leads = removed.raft().leadership();
     let three_elections = std::time::Duration::from_secs(6);
     let led = timeout(three_elections, leads.wait_for(|now| now.is_me)).await;

@@ -26,7 +26,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
-pub(crate) const TTL_MS: u64 = 1_500;
+/// The lease of a member that a test waits out.
+pub(crate) const TTL_MS: u64 = 4_000;
+
+/// A lease that outlasts every test.
+pub(crate) const LONG_TTL_MS: u64 = 600_000;
+
+/// The longest election timeout of a cluster. Tests rely on one raft leader, which a busy machine must not replace.
+pub(crate) const ELECTION_TIMEOUT_MS: u64 = 3_000;
 
 /// Settings of one node that founds its own cluster.
 pub(crate) fn lone(folder: &Path) -> NodeSettings {
@@ -42,7 +49,7 @@ fn hasten(settings: &mut NodeSettings) {
         clock_drift_max_ms: 75,
         rebalance_delay_ms: 50,
         silence_slack_ms: 200,
-        drain_deadline_ms: 6_000,
+        drain_deadline_ms: 9_000,
         ..ClusterSettings::default()
     };
 }
@@ -86,6 +93,8 @@ pub(crate) fn cluster(folder: &Path, count: u64) -> Vec<NodeSettings> {
                 ..NodeSettings::dev()
             };
             hasten(&mut settings);
+            settings.raft.election_timeout_min_ms = ELECTION_TIMEOUT_MS / 2;
+            settings.raft.election_timeout_max_ms = ELECTION_TIMEOUT_MS;
             settings
         })
         .collect()
@@ -246,7 +255,7 @@ pub(crate) fn join(member: &str, partition_count: u32) -> v1::Join {
 
 /// A join whose lease no busy machine outlasts.
 pub(crate) fn steady(member: &str, partition_count: u32) -> v1::Join {
-    v1::Join { ttl_ms: 30_000, ..join(member, partition_count) }
+    v1::Join { ttl_ms: LONG_TTL_MS, ..join(member, partition_count) }
 }
 
 pub(crate) fn operator(reason: &str) -> Option<v1::OperatorContext> {
@@ -271,6 +280,22 @@ pub(crate) async fn together_until(
             other.heartbeat().await.unwrap();
         }
         wanted(&one.assignment, &other.assignment).then_some(())
+    })
+    .await;
+}
+
+/// Waits until both members own `count` partitions. The first may have been planned alone, so revoked grants are released.
+pub(crate) async fn until_each_owns(count: usize, mut sessions: [&mut Session; 2]) {
+    until_some("an even assignment", async || {
+        for session in &mut sessions {
+            session.heartbeat().await.unwrap();
+            for assigned in session.assignment.partitions.clone() {
+                if assigned.revoking {
+                    session.release(&assigned, None).await.unwrap();
+                }
+            }
+        }
+        sessions.iter().all(|session| session.assignment.partitions.len() == count).then_some(())
     })
     .await;
 }

@@ -19,9 +19,6 @@ use tonic::transport::Channel;
 const GROUP: &str = "jobs";
 const RESOURCE: &str = "nightly-report";
 
-/// Longer than any test: these leases do not run out by themselves.
-const LONG_MS: u64 = 30_000;
-
 struct Rig {
     node: Node,
     leases: LeasesClient<Channel>,
@@ -47,7 +44,7 @@ fn ask(resource: &str, holder: &str) -> v1::AcquireRequest {
         group: GROUP.to_owned(),
         resource: resource.to_owned(),
         holder: holder.to_owned(),
-        ttl_ms: LONG_MS,
+        ttl_ms: LONG_TTL_MS,
         wait_ms: 500,
         client: "test".to_owned(),
         secret: SECRET.to_vec(),
@@ -131,7 +128,7 @@ async fn first_call_to_a_new_cluster_finds_its_settings_and_its_first_epoch() {
             answer.ok().and_then(|answer| answer.into_inner().lease)
         });
         let lease = lease.await;
-        assert_eq!((lease.epoch, lease.valid_ms), (7_000, LONG_MS - 75), "round {round}");
+        assert_eq!((lease.epoch, lease.valid_ms), (7_000, LONG_TTL_MS - 75), "round {round}");
     }
 }
 
@@ -139,7 +136,7 @@ async fn first_call_to_a_new_cluster_finds_its_settings_and_its_first_epoch() {
 async fn resource_goes_from_holder_to_holder_under_rising_epochs() {
     let Rig { leases, node: _node, _folder } = rig().await;
     let ann = get(&leases, "ann").await;
-    assert_eq!((ann.valid_ms, ann.renew_every_ms), (LONG_MS - 75, 9_000));
+    assert_eq!((ann.valid_ms, ann.renew_every_ms), (LONG_TTL_MS - 75, 180_000));
     assert!(ann.fence.starts_with("jobs/") && ann.fence.ends_with("/0"), "{}", ann.fence);
     let again = get(&leases, "ann").await;
     assert_eq!(again, ann, "a lost answer is asked for again");
@@ -242,7 +239,7 @@ async fn holder_that_stops_renewing_loses_the_resource_to_the_one_that_waits() {
     let Rig { leases, node: _node, _folder } = rig().await;
     let since = Instant::now();
     let ann = get_short(&leases, RESOURCE, "ann").await;
-    let bob = get_short(&leases, RESOURCE, "bob").await;
+    let bob = get(&leases, "bob").await;
     assert!(bob.epoch > ann.epoch);
     assert!(since.elapsed() + Duration::from_millis(200) >= Duration::from_millis(TTL_MS / 2));
     assert_eq!(code(&renew(&leases, &ann).await.unwrap_err()), "MEMBER_GONE");

@@ -47,7 +47,7 @@ async fn end_of(session: &mut Session) -> String {
 async fn member_joins_is_granted_acquires_commits_and_leaves() {
     let Rig { node, mut client, _folder, .. } = rig().await;
     let mut ann = client.open(steady("ann", 2)).await.unwrap();
-    assert_eq!((ann.joined.ttl_ms, ann.joined.heartbeat_interval_ms), (30_000, 9_000));
+    assert_eq!((ann.joined.ttl_ms, ann.joined.heartbeat_interval_ms), (LONG_TTL_MS, 180_000));
     assert_eq!(ann.joined.node_address, node.client_address().to_string());
     ann.until("both partitions", |assignment| assignment.partitions.len() == 2).await;
     let grants: Vec<v1::Assigned> = ann.assignment.partitions.clone();
@@ -88,7 +88,7 @@ async fn member_joins_is_granted_acquires_commits_and_leaves() {
     ann.heartbeat_with(vec![held]).await.unwrap();
     let described = client.describe().await;
     let member = &described.members[0];
-    assert!(member.lease_remaining_ms.is_some_and(|ms| ms <= 30_000 && ms > 0), "{member:?}");
+    assert!(member.lease_remaining_ms.is_some_and(|ms| ms <= LONG_TTL_MS && ms > 0), "{member:?}");
     let running = described.partitions.iter().find(|p| p.partition == grants[0].partition).unwrap();
     assert_eq!((running.position, running.committed, running.acquired), (Some(57), Some(41), true));
 
@@ -145,7 +145,7 @@ async fn commit_of_a_member_that_kept_its_partition_is_accepted_although_the_gro
     assert_eq!((asked.len(), kept.len()), (1, 1));
     let remaining = asked[0].drain_remaining_ms;
     // Longer than the drain where the heartbeat that is answered was received before the revoke.
-    assert!((20_000..40_000).contains(&remaining), "{remaining}");
+    assert!(remaining.abs_diff(LONG_TTL_MS) < 10_000, "{remaining}");
     assert!(client.describe().await.summary.unwrap().group_epoch > before);
 
     assert_eq!(client.commit("ann", &kept[0], 1, 5).await, Ok(()), "kept");
@@ -174,7 +174,7 @@ async fn owner_that_does_not_release_loses_the_partition_at_the_drain_deadline()
     ann.until("the partition", |assignment| !assignment.partitions.is_empty()).await;
     let old = ann.assigned(0).unwrap();
     ann.acquire(&old).await;
-    let mut bob = client.open(join("bob", 1)).await.unwrap();
+    let mut bob = client.open(steady("bob", 1)).await.unwrap();
     let moved = client.operator.r#move(v1::MoveRequest {
         context: operator("test"),
         group: GROUP.to_owned(),
@@ -241,15 +241,7 @@ async fn dry_run_tells_the_moves_and_changes_nothing() {
     let Rig { node, mut client, _folder, .. } = rig().await;
     let mut ann = client.open(steady("ann", 4)).await.unwrap();
     let mut bob = client.open(steady("bob", 4)).await.unwrap();
-    // Ann may have been planned alone first.
-    while ann.assignment.partitions.len() != 2 || bob.assignment.partitions.len() != 2 {
-        ann.heartbeat().await.unwrap();
-        bob.heartbeat().await.unwrap();
-        let asked = ann.assignment.partitions.iter().find(|assigned| assigned.revoking).cloned();
-        if let Some(asked) = asked {
-            ann.release(&asked, None).await.unwrap();
-        }
-    }
+    until_each_owns(2, [&mut ann, &mut bob]).await;
     let before = state_of(&node);
     let context =
         |dry_run| operator("test").map(|context| v1::OperatorContext { dry_run, ..context });

@@ -81,7 +81,7 @@ fn write(version: &str) {
     let group = || GROUP.to_owned();
     let member = || "ann".to_owned();
     let messages = [
-        ("join", up(Up::Join(steady("ann", 1)))),
+        ("join", up(Up::Join(v1::Join { ttl_ms: 30_000, ..steady("ann", 1) }))),
         ("heartbeat", up(Up::Heartbeat(v1::Heartbeat { sequence: 1, ..v1::Heartbeat::default() }))),
         (
             "acquired",

@@ -25,14 +25,11 @@ fn of_instance(join: v1::Join) -> v1::Join {
 }
 
 /// Ann and bob with two partitions each, on connections of their own.
-async fn two(node: &Node, wish: impl Fn(v1::Join) -> v1::Join) -> (Session, Session, Client) {
+async fn two(node: &Node, ann: v1::Join) -> (Session, Session, Client) {
     let mut client = Client::of(node).await;
-    let mut ann = client.open(wish(of_instance(join("ann", 4)))).await.unwrap();
-    let mut bob = Client::of(node).await.open(wish(steady("bob", 4))).await.unwrap();
-    together_until("two partitions each", &mut ann, &mut bob, |ann, bob| {
-        ann.partitions.len() == 2 && bob.partitions.len() == 2
-    })
-    .await;
+    let mut bob = Client::of(node).await.open(steady("bob", 4)).await.unwrap();
+    let mut ann = client.open(of_instance(ann)).await.unwrap();
+    until_each_owns(2, [&mut ann, &mut bob]).await;
     for assigned in ann.assignment.partitions.clone() {
         ann.acquire(&assigned).await;
     }
@@ -66,14 +63,11 @@ async fn join_until_taken(client: &mut Client, wish: &v1::Join) -> (Session, Vec
 async fn partitions_of_a_process_that_died_are_owned_again_within_a_second_under_fence() {
     let Rig { node, _folder, .. } = rig().await;
     // The lease outlasts the test: nothing but the closed connection can be the reason.
-    let lasting = |name| fenced(v1::Join { ttl_ms: 600_000, ..join(name, 2) });
+    let lasting = |name| fenced(steady(name, 2));
     let mut client = Client::of(&node).await;
     let mut ann = client.open(lasting("ann")).await.unwrap();
     let mut bob = Client::of(&node).await.open(lasting("bob")).await.unwrap();
-    together_until("one partition each", &mut ann, &mut bob, |ann, bob| {
-        ann.partitions.len() == 1 && bob.partitions.len() == 1
-    })
-    .await;
+    until_each_owns(1, [&mut ann, &mut bob]).await;
     let died = Instant::now();
     drop((ann, client));
     while bob.assignment.partitions.len() < 2 {
@@ -86,9 +80,10 @@ async fn partitions_of_a_process_that_died_are_owned_again_within_a_second_under
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn static_member_that_was_killed_is_followed_by_one_with_its_partitions_and_nobody_elses() {
     let Rig { node, mut client, _folder, .. } = rig().await;
-    let (ann, mut bob, ann_client) = two(&node, |join| join).await;
+    let (mut ann, mut bob, ann_client) = two(&node, join("ann", 4)).await;
     let (before, of_bob) = (indexes(&ann.assignment), lines(&bob.assignment));
     let epochs: Vec<u64> = lines(&ann.assignment).into_iter().map(|(_, epoch)| epoch).collect();
+    ann.heartbeat().await.unwrap();
     drop((ann, ann_client));
 
     let wish = of_instance(steady("cat", 4));
@@ -136,7 +131,7 @@ async fn second_process_with_a_live_instance_id_is_refused_once_the_first_is_hea
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_will_return_finds_its_partitions_and_the_offsets_it_left() {
     let Rig { node, mut client, _folder, .. } = rig().await;
-    let (mut ann, mut bob, _ann_client) = two(&node, |join| join).await;
+    let (mut ann, mut bob, _ann_client) = two(&node, steady("ann", 4)).await;
     let (before, of_bob) = (lines(&ann.assignment), lines(&bob.assignment));
     let released = v1::Released {
         partition: ann.assignment.partitions[0].partition.clone(),

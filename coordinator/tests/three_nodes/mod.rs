@@ -92,8 +92,9 @@ async fn told_by(
     let mut described = client.ownership.describe_group(describe).await.unwrap().into_inner();
     described.revision = 0;
     for member in &mut described.members {
-        // Both leases were renewed a moment ago, and are 30 s long.
-        member.lease_remaining_ms = member.lease_remaining_ms.map(|left| left.div_ceil(30_000));
+        // The remaining time of a lease falls between two requests.
+        member.lease_remaining_ms =
+            member.lease_remaining_ms.map(|left| left.div_ceil(LONG_TTL_MS));
     }
 
     // Times without progress grow between two requests.
@@ -119,10 +120,7 @@ async fn follower_tells_of_members_what_the_raft_leader_tells_or_that_it_is_not_
     let ann = v1::Join { labels: vec![label.clone()], ..steady("ann", 2) };
     let mut ann = client.open(ann).await.unwrap();
     let mut bob = client.open(steady("bob", 2)).await.unwrap();
-    together_until("one each", &mut ann, &mut bob, |ann, bob| {
-        ann.partitions.len() == 1 && bob.partitions.len() == 1
-    })
-    .await;
+    until_each_owns(1, [&mut ann, &mut bob]).await;
     let (stalled, running) = (ann.assignment.partitions[0].clone(), &bob.assignment.partitions[0]);
     let running = running.clone();
     ann.acquire(&stalled).await;
@@ -407,9 +405,6 @@ async fn largest_group_is_served_by_the_next_raft_leader_and_loaded_in_time_f02(
     for settings in &mut settings {
         // Nobody acquires anything, and nobody is to be asked for that.
         settings.cluster_settings.acquire_deadline_ms = 600_000;
-        // A build with checks applies entries of this size for longer than the others' elections take.
-        settings.raft.election_timeout_min_ms = 1_000;
-        settings.raft.election_timeout_max_ms = 1_500;
     }
     let mut nodes = start_all(&settings).await;
     let joins: Vec<Command> = (0..large()).map(large_join).collect();

@@ -35,7 +35,7 @@ public interface Decoder<T extends @Nullable Object> {
   }
 
   /**
-   * Decodes JSON with Jackson. Rejects tombstones, invalid JSON, and numbers that their field would
+   * Decodes JSON with Jackson. Rejects tombstones, invalid JSON, and values that their field would
    * change.
    */
   static <T> Decoder<T> json(Class<T> type) {

@@ -11,6 +11,8 @@ import java.math.BigDecimal;
 import java.math.BigInteger;
 import java.math.MathContext;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
@@ -35,16 +37,27 @@ final class ExactValues {
     add(module, literal -> binary(literal, Double::valueOf), Double.class, double.class);
     add(module, literal -> binary(literal, Float::valueOf), Float.class, float.class);
 
-    module.addDeserializer(BigInteger.class, new Scalar<>(BigInteger.class, ExactValues::integer));
-    module.addDeserializer(BigDecimal.class, new Scalar<>(BigDecimal.class, ExactValues::decimal));
-    module.addDeserializer(String.class, new Scalar<>(String.class, ExactValues::text));
+    add(module, ExactValues::integer, BigInteger.class);
+    add(module, ExactValues::decimal, BigDecimal.class);
+    add(module, ExactValues::text, String.class);
+    add(module, literal -> new AtomicLong(integer(literal).longValueExact()), AtomicLong.class);
+    add(
+        module,
+        literal -> new AtomicInteger(integer(literal).intValueExact()),
+        AtomicInteger.class);
+
+    module.setDeserializerModifier(new CheckedValues());
     return module;
   }
 
   private static <T> void add(
       SimpleModule module, Function<String, T> parse, Class<T> boxed, Class<T> primitive) {
-    module.addDeserializer(boxed, new Scalar<>(boxed, parse));
-    module.addDeserializer(primitive, new Scalar<>(primitive, parse));
+    add(module, parse, boxed);
+    add(module, parse, primitive);
+  }
+
+  private static <T> void add(SimpleModule module, Function<String, T> parse, Class<T> type) {
+    module.addDeserializer(type, new Scalar<>(type, parse));
   }
 
   private static BigDecimal decimal(String literal) {
@@ -104,17 +117,21 @@ final class ExactValues {
   }
 
   /** A driver would store an unpaired surrogate as a question mark. */
-  private static String text(String literal) {
+  static String text(String literal) {
     if (literal.codePoints().anyMatch(each -> Character.getType(each) == Character.SURROGATE)) {
       throw new IllegalArgumentException("has a hex escape that is half of a character");
     }
     return literal;
   }
 
+  static String shown(String literal) {
+    return literal.length() > SHOWN_MAX ? literal.substring(0, SHOWN_MAX) + "..." : literal;
+  }
+
   /**
    * Parses a value from its literal. An {@code ArithmeticException} means that it is out of range.
    */
-  private static final class Scalar<T> extends StdScalarDeserializer<T> {
+  static final class Scalar<T> extends StdScalarDeserializer<T> {
     private static final long serialVersionUID = 1;
 
     private final transient Function<String, T> parse;
@@ -149,10 +166,6 @@ final class ExactValues {
       return handledType().isPrimitive()
           ? context.reportInputMismatch(this, "expected a number, but it is null or missing")
           : null;
-    }
-
-    private static String shown(String literal) {
-      return literal.length() > SHOWN_MAX ? literal.substring(0, SHOWN_MAX) + "..." : literal;
     }
   }
 }

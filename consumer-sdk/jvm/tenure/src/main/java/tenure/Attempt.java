@@ -50,6 +50,14 @@ final class Attempt {
     callbacks.add(callback);
   }
 
+  /** Runs the first script of the transaction. */
+  void start(String sql) throws SQLException {
+    // A statement keeps its own threshold: in a pool's cache, in the driver's type lookups, or
+    // because the handler sets one. Its name must not outlive the transaction.
+    boolean sharesNames = Pooler.adapt(Sql.physical(connection));
+    Sql.begin(connection, sharesNames ? sql + "; " + Pooler.FORGET_NAMES : sql);
+  }
+
   void execute(String sql) throws SQLException {
     Sql.execute(connection, sql);
   }

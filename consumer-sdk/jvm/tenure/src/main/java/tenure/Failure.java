@@ -24,6 +24,9 @@ import org.postgresql.util.ServerErrorMessage;
  * @param decision what the application wants for the record; empty for an ordinary failure
  */
 record Failure(String message, String decision, long delayMs, @Nullable Diagnosis diagnosis) {
+  /** HikariCP closes a connection after this error, although it works. */
+  static final String FEATURE_NOT_SUPPORTED = "0A000";
+
   private static final String CONNECTION_FAILURE = "08006";
 
   /** Bounds the search, because a batch has an exception for each of its statements. */
@@ -39,7 +42,8 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
   /** A lost connection counts as the cause, so that an outage never makes a dead letter. */
   static Failure of(Throwable thrown, boolean isDisconnected) {
     List<Diagnosis> found = diagnoses(thrown);
-    if (isDisconnected) {
+    boolean isEvicted = found.stream().anyMatch(each -> each.code().equals(FEATURE_NOT_SUPPORTED));
+    if (isDisconnected && !isEvicted) {
       found.add(new Diagnosis(CONNECTION_FAILURE, null, null, null));
     }
     Diagnosis diagnosis = found.isEmpty() ? null : found.get(classify(found).integer());
@@ -127,7 +131,7 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
   private static List<Diagnosis> diagnoses(Throwable thrown) {
     List<Diagnosis> found = new ArrayList<>();
     for (Throwable cause : causes(thrown)) {
-      if (cause instanceof BatchUpdateException batch && batch.getNextException() != null) {
+      if (repeatsNextError(cause)) {
         continue;
       }
 
@@ -147,6 +151,15 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
       }
     }
     return found;
+  }
+
+  /** A batch and a pool's timeout copy the SQLSTATE of an error, but not the server's message. */
+  private static boolean repeatsNextError(Throwable error) {
+    if (error instanceof SQLTransientConnectionException timeout) {
+      return timeout.getNextException() instanceof PSQLException next
+          && next.getServerErrorMessage() != null;
+    }
+    return error instanceof BatchUpdateException batch && batch.getNextException() != null;
   }
 
   /** Returns an exception and those that led to it or followed it. */

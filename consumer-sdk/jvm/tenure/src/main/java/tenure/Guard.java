@@ -40,6 +40,7 @@ final class Guard {
       Set.of("close", "isClosed", "toString", "getAutoCommit", "getWarnings", "clearWarnings");
 
   private final BaseConnection physical;
+  private final Connection pooled;
   private final Connection guarded;
 
   /** For each SQLSTATE, the statement that ran longest. */
@@ -50,14 +51,12 @@ final class Guard {
   private record StatementError(SQLException error, long tookNanos) {}
 
   Guard(Connection connection) throws SQLException {
-    if (!connection.isWrapperFor(BaseConnection.class)) {
-      throw new TenureException("the DataSource must connect to PostgreSQL with pgJDBC");
-    }
+    physical = Sql.physical(connection);
     if (connection.getAutoCommit()) {
       throw new TenureException("the transaction's connection is in autocommit mode");
     }
 
-    physical = connection.unwrap(BaseConnection.class);
+    pooled = connection;
     guarded = (Connection) wrap(Connection.class, connection);
   }
 
@@ -88,6 +87,12 @@ final class Guard {
       if (call.isImposed(each.getKey(), each.getValue().tookNanos())) {
         throw each.getValue().error();
       }
+    }
+
+    // The pool has closed the connection because of this error. Later errors do not mention it.
+    StatementError unsupported = errors.get(Failure.FEATURE_NOT_SUPPORTED);
+    if (unsupported != null && pooled.isClosed()) {
+      throw unsupported.error();
     }
   }
 

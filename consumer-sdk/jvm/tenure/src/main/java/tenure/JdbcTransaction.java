@@ -3,6 +3,8 @@ package tenure;
 import java.sql.Connection;
 import java.sql.SQLException;
 import javax.sql.DataSource;
+import org.postgresql.core.BaseConnection;
+import org.postgresql.core.TransactionState;
 
 /** A transaction on a connection that is borrowed from a {@code DataSource}. */
 final class JdbcTransaction implements Transaction {
@@ -13,6 +15,13 @@ final class JdbcTransaction implements Transaction {
     this.connection = connection;
     hadAutoCommit = connection.getAutoCommit();
     connection.setAutoCommit(false);
+
+    // Without autocommit, HikariCP leaves its connectionInitSql open, and a rollback would undo it.
+    // The driver's commit() could use a named statement, before Pooler has seen the connection.
+    BaseConnection physical = Sql.physical(connection);
+    if (!hadAutoCommit && physical.getTransactionState() != TransactionState.IDLE) {
+      Sql.send(physical, "COMMIT");
+    }
   }
 
   static JdbcTransaction begin(DataSource dataSource) throws SQLException {

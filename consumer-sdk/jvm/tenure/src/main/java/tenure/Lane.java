@@ -2,6 +2,7 @@ package tenure;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -14,8 +15,12 @@ import org.jspecify.annotations.Nullable;
 final class Lane {
   private static final ThreadLocal<Lane> CURRENT = new ThreadLocal<>();
 
+  /** How long a new reserved connection waits for the end of a call. */
+  private static final Duration EXCHANGE_MAX = Duration.ofSeconds(1);
+
   private final Plan plan;
   private final Values values;
+  private final Renewal renewal;
   private final BlockingQueue<Call> calls = new LinkedBlockingQueue<>();
   private final Thread thread;
 
@@ -35,16 +40,15 @@ final class Lane {
   /** The record of the running call, for the log. */
   private String subject = "";
 
-  private Lane(Plan plan, Values values) {
+  private Lane(Plan plan, Values values, Renewal renewal) {
     this.plan = plan;
     this.values = values;
-    thread =
-        Objects.requireNonNull(
-            plan.threads.newThread(this::serve), "the thread factory has refused a thread");
+    this.renewal = renewal;
+    thread = plan.newThread(this::serve);
   }
 
-  static Lane start(Plan plan, Values values) {
-    Lane lane = new Lane(plan, values);
+  static Lane start(Plan plan, Values values, Renewal renewal) {
+    Lane lane = new Lane(plan, values, renewal);
     lane.thread.start();
     return lane;
   }
@@ -74,6 +78,25 @@ final class Lane {
       aborting.start();
     }
     thread.interrupt();
+  }
+
+  /** Replaces the reserved connection between two calls. Returns the one that it does not keep. */
+  synchronized JdbcTransaction exchange(JdbcTransaction offered) {
+    long deadline = System.nanoTime() + EXCHANGE_MAX.toNanos();
+    try {
+      while (isBusy && deadline - System.nanoTime() > 0) {
+        TimeUnit.NANOSECONDS.timedWait(this, deadline - System.nanoTime());
+      }
+    } catch (InterruptedException closing) {
+      return offered;
+    }
+
+    JdbcTransaction previous = reserved;
+    if (previous == null || isBusy || isClosing) {
+      return offered;
+    }
+    reserved = offered;
+    return previous;
   }
 
   void join(long nanos) throws InterruptedException {
@@ -151,21 +174,25 @@ final class Lane {
   private List<List<@Nullable String>> run(String sql) throws SQLException {
     JdbcTransaction transaction = reserved;
     if (transaction == null) {
+      renewal.follow(this);
+      renewal.checkLogin();
       transaction = JdbcTransaction.begin(plan.dataSource);
       reserved = transaction;
       checkOpen();
     }
 
-    List<List<@Nullable String>> rows = Sql.query(transaction.connection(), sql);
+    Pooler.adapt(Sql.physical(transaction.connection()));
+    List<List<@Nullable String>> rows = Sql.begin(transaction.connection(), sql);
     transaction.connection().commit();
     return rows;
   }
 
   private void begin(String sql) throws Exception {
+    renewal.checkLogin();
     Attempt begun = Attempt.begin(plan.transactions);
     attempt = begun;
     checkOpen();
-    begun.execute(sql);
+    begun.start(sql);
   }
 
   /** Decodes up to the first failure that is no decision about its record. */
@@ -314,5 +341,6 @@ final class Lane {
   private synchronized void setBusy(boolean isBusy) {
     this.isBusy = isBusy;
     Thread.interrupted();
+    notifyAll();
   }
 }

@@ -8,6 +8,7 @@ import java.util.Collection;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.ThreadFactory;
@@ -51,6 +52,11 @@ final class Plan {
         .list(routes, (out, route) -> route.write(out))
         .list(outputs, WireWriter::text)
         .text(task);
+  }
+
+  Thread newThread(Runnable work) {
+    return Objects.requireNonNull(
+        threads.newThread(work), "the thread factory has refused a thread");
   }
 
   /** Returns the value of a setting or a Kafka property as Rust parses it. */

@@ -9,10 +9,48 @@ import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.core.BaseConnection;
+import org.postgresql.core.BaseStatement;
+import org.postgresql.core.QueryExecutor;
+import org.postgresql.jdbc.AutoSave;
 
 /** Runs Tenure's own scripts, which may have several statements, question marks and braces. */
 final class Sql {
+  private interface Work<T> {
+    T run() throws SQLException;
+  }
+
   private Sql() {}
+
+  /** Returns the driver's connection below the wrappers of pools and proxies. */
+  static BaseConnection physical(Connection connection) throws SQLException {
+    if (!connection.isWrapperFor(BaseConnection.class)) {
+      throw new TenureException("the DataSource must connect to PostgreSQL with pgJDBC");
+    }
+    return connection.unwrap(BaseConnection.class);
+  }
+
+  /**
+   * As {@link #query}, for the script that starts a transaction. Its {@code SET TRANSACTION} would
+   * fail after a savepoint of the driver.
+   */
+  static List<List<@Nullable String>> begin(Connection connection, String script)
+      throws SQLException {
+    return withoutAutosave(physical(connection), () -> query(connection, script));
+  }
+
+  /**
+   * Sends one statement without a name, a {@code BEGIN} or a savepoint of the driver. Returns its
+   * first value, or an empty string.
+   */
+  static String send(BaseConnection physical, String sql) throws SQLException {
+    int flags = QueryExecutor.QUERY_EXECUTE_AS_SIMPLE | QueryExecutor.QUERY_SUPPRESS_BEGIN;
+    try (BaseStatement statement = (BaseStatement) physical.createStatement()) {
+      boolean hasRows = withoutAutosave(physical, () -> statement.executeWithFlags(sql, flags));
+      return hasRows && statement.getResultSet().next()
+          ? statement.getResultSet().getString(1)
+          : "";
+    }
+  }
 
   static void execute(Connection connection, String script) throws SQLException {
     try (Statement statement = connection.createStatement()) {
@@ -54,6 +92,16 @@ final class Sql {
       return connection.isClosed() || connection.unwrap(BaseConnection.class).isClosed();
     } catch (SQLException error) {
       return Objects.toString(error.getSQLState()).startsWith("08");
+    }
+  }
+
+  private static <T> T withoutAutosave(BaseConnection physical, Work<T> work) throws SQLException {
+    AutoSave autosave = physical.getAutosave();
+    physical.setAutosave(AutoSave.NEVER);
+    try {
+      return work.run();
+    } finally {
+      physical.setAutosave(autosave);
     }
   }
 

@@ -13,6 +13,7 @@ final class Task {
 
   private final long id;
   private final Plan plan;
+  private final Renewal renewal;
   private final Values values = new Values();
   private final Map<Long, Lane> lanes = new HashMap<>();
 
@@ -23,6 +24,7 @@ final class Task {
   private Task(long id, Plan plan) {
     this.id = id;
     this.plan = plan;
+    renewal = new Renewal(plan);
   }
 
   static Task start(Plan plan, WireWriter request) {
@@ -47,6 +49,7 @@ final class Task {
       return outcome;
     } finally {
       release();
+      renewal.close();
       closeLanes();
     }
   }
@@ -82,7 +85,7 @@ final class Task {
 
   private void submit(Call call) {
     if (call.kind() != Call.Kind.CLOSE) {
-      lanes.computeIfAbsent(call.lane(), unused -> Lane.start(plan, values)).submit(call);
+      lanes.computeIfAbsent(call.lane(), unused -> Lane.start(plan, values, renewal)).submit(call);
       return;
     }
 

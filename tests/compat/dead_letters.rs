@@ -1,12 +1,14 @@
 //! The dead letters that a release stored are listed unchanged and can be retried.
 
+use std::sync::LazyLock;
+
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde_json::{Map, Value};
-use tenure_harness::process::Process;
 use tenure_harness::servers::Kafka;
 use tenure_harness::wait::TIMEOUT;
 
+use crate::deployment::{Deployment, broker, shut_down};
 use crate::nodes::Nodes;
 use crate::release::{CURRENT, LAST, Release, WITH_OUTBOX, WITH_SERVICE, succeed};
 use crate::sinks::Store;
@@ -113,23 +115,19 @@ fn run_commands(release: Release, store: &Store) -> Value {
 }
 
 fn record(driver: &str, release: Release) -> String {
-    let (store, kafka) = (Store::empty(driver).unwrap(), Kafka::start_with("").unwrap());
-    produce(&kafka);
+    static KAFKA: LazyLock<Kafka> = LazyLock::new(broker_with_orders);
+    let shop = Deployment::new(Nodes::start(release, 1, ""), Store::empty(driver).unwrap(), &KAFKA);
 
-    let nodes = Nodes::start(release, 1, "");
-    let mut shop = release.program("shop");
-    shop.args(["run", driver, &store.url()]).env("KAFKA_BOOTSTRAP", kafka.bootstrap());
-    let mut shop = Process::spawn("shop", shop.env("TENURE_COORDINATORS", &nodes.addresses()[0]));
-
-    shop.wait_for_line(|line| line.contains("dead letter"), TIMEOUT).unwrap();
-    nodes.wait_for("all records", || store.column(BILLS).len() == 2);
-    shop.terminate();
-    assert!(shop.wait(TIMEOUT).is_some_and(|status| status.success()), "{}", shop.tail());
-    store.dump()
+    let service =
+        shop.spawn("shop", release.program("shop").args(["run", driver, &shop.store.url()]));
+    service.wait_for_line(|line| line.contains("dead letter"), TIMEOUT).unwrap();
+    shop.reaches("SELECT count(*) FROM bills", "2", &service);
+    shut_down(service);
+    shop.store.dump()
 }
 
-fn produce(kafka: &Kafka) {
-    kafka.create_topic("orders", 1);
+fn broker_with_orders() -> Kafka {
+    let kafka = broker(1).unwrap();
     let producer: BaseProducer =
         kafka.client_config().set("enable.idempotence", "true").create().unwrap();
 
@@ -140,4 +138,5 @@ fn produce(kafka: &Kafka) {
         producer.send(record).map_err(|(error, _)| error).unwrap();
     }
     producer.flush(TIMEOUT).unwrap();
+    kafka
 }

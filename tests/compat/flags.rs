@@ -1,5 +1,6 @@
 //! Every command, flag and environment variable of a release still exists.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
@@ -9,6 +10,7 @@ use crate::release::{CURRENT, RELEASES, Release, succeed};
 fn released_commands_flags_and_variables_exist() {
     assert!(!accepts(&["groups"], "--no-such-flag"));
     let root_help = help(&executable(CURRENT), &[]);
+    let mut helps = BTreeMap::new();
     let mut missing = Vec::new();
 
     for release in RELEASES {
@@ -16,8 +18,10 @@ fn released_commands_flags_and_variables_exist() {
         for line in recorded.lines() {
             let (name, options) = line.split_once(':').unwrap();
             let command: Vec<&str> = name.split(' ').skip(1).collect();
-            let help = help(&executable(CURRENT), &command);
-            let listed = options_in(&help);
+            let help = helps
+                .entry(name.to_owned())
+                .or_insert_with(|| help(&executable(CURRENT), &command));
+            let listed = options_in(help);
 
             for option in options.split_whitespace().filter(|option| !listed.contains(option)) {
                 let exists = match option.starts_with('-') {

@@ -16,7 +16,7 @@ fn upgraded_cluster_gets_an_id_and_detects_strangers_copies_and_restores() {
         assert_eq!(nodes.status(node).cluster_id, None);
         nodes.stop(node);
         nodes.run(node, CURRENT, "existing");
-        nodes.retry(CURRENT, "cluster");
+        nodes.wait_for_health();
     }
     nodes
         .wait_for("the cluster ID", || (1..=3).all(|node| nodes.status(node).cluster_id.is_some()));
@@ -30,7 +30,7 @@ fn upgraded_cluster_gets_an_id_and_detects_strangers_copies_and_restores() {
         format!("cluster add-learner 4 --raft-address {raft} --client-address {client} -r test");
     let refusal = fail(&mut nodes.tenure(CURRENT, &add));
     assert!(refusal.contains("another cluster of the same name"), "{refusal}");
-    nodes.retry(CURRENT, "cluster");
+    nodes.wait_for_health();
     drop(strangers);
 
     (1..=3).for_each(|node| nodes.kill(node));

@@ -5,10 +5,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod chart;
 mod dead_letters;
+mod deployment;
+mod feed;
 mod flags;
 mod forwarding;
 mod identity;
+mod inventory;
+mod java;
 mod metrics;
 mod migration;
 mod nodes;
@@ -21,6 +26,7 @@ mod service;
 mod services;
 mod settings;
 mod shop;
+mod signatures;
 mod sinks;
 mod sql;
 mod stored;

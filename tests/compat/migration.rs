@@ -42,7 +42,7 @@ fn pins_and_drains_become_intents_with_their_actor_and_reason() {
     let mut nodes = Nodes::at_recorded_ports();
     succeed(nodes.tenure(CURRENT, MIGRATE).arg(FIRST.file("export")));
     nodes.run(1, CURRENT, "existing");
-    nodes.retry(CURRENT, "groups");
+    nodes.wait_for_leader();
 
     let group = nodes.json("describe offsets");
     let intents = group["intents"].as_array().unwrap().iter();
@@ -63,7 +63,7 @@ fn export_does_not_start_a_second_cluster() {
     let mut nodes = Nodes::at_recorded_ports();
     succeed(nodes.tenure(CURRENT, MIGRATE).arg(FIRST.file("export")));
     nodes.run(1, CURRENT, "existing");
-    nodes.retry(CURRENT, "groups");
+    nodes.wait_for_leader();
 
     for (node, message) in [(1, "are running"), (2, "the export is for node 1")] {
         fs::write(nodes.path("second.toml"), format!("node = {node}\ndata_dir = 'second'"))
@@ -123,7 +123,7 @@ fn killed_cluster_migrates_from_a_majority_while_its_consumers_keep_running() {
 
     add_node(&mut nodes, 1);
     add_node(&mut nodes, 3);
-    nodes.retry(CURRENT, "cluster");
+    nodes.wait_for_health();
     workers.start(&nodes, "current", CURRENT);
     workers.wait_for_commits(&nodes, 5);
     workers.audit(&nodes);

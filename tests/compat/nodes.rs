@@ -15,7 +15,7 @@ use tenure_harness::wait::{TIMEOUT, eventually};
 use tenure_proto::v1;
 use tenure_proto::v1::cluster_client::ClusterClient;
 use tenure_proto::v1::ownership_client::OwnershipClient;
-use tenure_sdk::session::{Channel, CommittedOffset, CoordinatorClient, Repeat};
+use tenure_sdk::session::{CallError, Channel, CommittedOffset, CoordinatorClient, Repeat};
 
 use crate::release::{CURRENT, Release};
 
@@ -41,7 +41,7 @@ impl Nodes {
         for node in 1..=count {
             nodes.run(node, release, "bootstrap");
         }
-        nodes.retry(release, "groups");
+        nodes.wait_for_leader();
         nodes
     }
 
@@ -108,6 +108,23 @@ impl Nodes {
         eventually(|| (what, condition()), |(_, holds)| *holds);
     }
 
+    /// Waits until a Raft leader serves calls.
+    #[track_caller]
+    pub(crate) fn wait_for_leader(&self) {
+        eventually(|| self.list_groups().err(), Option::is_none);
+    }
+
+    /// Waits until all running nodes follow one Raft leader, and `tenure cluster` finds no problem.
+    #[track_caller]
+    pub(crate) fn wait_for_health(&self) {
+        self.wait_for("one Raft leader", || {
+            let cluster = self.cluster();
+            let follows = |node: &u64| self.status(*node).leader == cluster.node;
+            self.processes.keys().all(follows)
+        });
+        self.retry(CURRENT, "cluster");
+    }
+
     /// The committed offsets of the group `offsets`, in partition order.
     pub(crate) fn offsets(&self) -> Vec<CommittedOffset> {
         let (client, group) =
@@ -115,21 +132,32 @@ impl Nodes {
         block_on(client.fetch(&group, &[], TIMEOUT)).unwrap()
     }
 
+    pub(crate) fn groups(&self) -> Vec<v1::GroupSummary> {
+        self.list_groups().unwrap().groups
+    }
+
     pub(crate) fn partitions(&self, group: &str) -> Vec<v1::PartitionInfo> {
+        self.describe(group).partitions
+    }
+
+    pub(crate) fn describe(&self, group: &str) -> v1::DescribeGroupResponse {
         let mut request = v1::DescribeGroupRequest::default();
         group.clone_into(&mut request.group);
         let response = call(self.addresses(), |channel| {
             let request = request.clone();
             async move { OwnershipClient::new(channel).describe_group(request).await }
         });
-        response.partitions
+        response.unwrap()
+    }
+
+    /// The Raft leader's view of the cluster.
+    pub(crate) fn cluster(&self) -> v1::ClusterStatusResponse {
+        status(self.addresses(), v1::ClusterStatusRequest { local: false })
     }
 
     /// One node's own view of the cluster.
     pub(crate) fn status(&self, node: u64) -> v1::ClusterStatusResponse {
-        call(vec![self.addresses_of(node).0], |channel| async move {
-            ClusterClient::new(channel).status(v1::ClusterStatusRequest { local: true }).await
-        })
+        status(vec![self.addresses_of(node).0], v1::ClusterStatusRequest { local: true })
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -148,6 +176,12 @@ impl Nodes {
 
     pub(crate) fn logs(&self) -> String {
         self.processes.values().flat_map(Process::lines).collect::<Vec<_>>().join("\n")
+    }
+
+    fn list_groups(&self) -> Result<v1::ListGroupsResponse, CallError> {
+        call(self.addresses(), |channel| async move {
+            OwnershipClient::new(channel).list_groups(v1::ListGroupsRequest::default()).await
+        })
     }
 
     fn write_settings(&self, node: u64, start: &str) {
@@ -176,11 +210,16 @@ impl Drop for Nodes {
     }
 }
 
-/// Makes a repeatable gRPC call that must succeed.
-fn call<T, F>(addresses: Vec<String>, send: impl Fn(Channel) -> F) -> T
+fn status(addresses: Vec<String>, request: v1::ClusterStatusRequest) -> v1::ClusterStatusResponse {
+    call(addresses, |channel| async move { ClusterClient::new(channel).status(request).await })
+        .unwrap()
+}
+
+/// Makes a repeatable gRPC call.
+fn call<T, F>(addresses: Vec<String>, send: impl Fn(Channel) -> F) -> Result<T, CallError>
 where
     F: Future<Output = tonic::Result<tonic::Response<T>>>,
 {
     let client = CoordinatorClient::new(addresses);
-    block_on(client.call(Repeat::Safe, TIMEOUT, send)).unwrap().into_inner()
+    block_on(client.call(Repeat::Safe, TIMEOUT, send)).map(tonic::Response::into_inner)
 }

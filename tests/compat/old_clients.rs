@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use futures::channel::mpsc;
 use tenure_harness::cluster::block_on;
-use tenure_harness::wait::TIMEOUT;
+use tenure_harness::wait::{TIMEOUT, eventually};
 use tenure_model::TopicId;
 use tenure_proto::v1::leases_client::LeasesClient;
 use tenure_proto::v1::membership_client::MembershipClient;
@@ -85,10 +85,13 @@ fn check_withheld(command: &str, undo: &str, cause: &str) {
         wait_for_owner(&nodes, "old");
         let _operator = spawn(command);
         old.release_when_revoked(&nodes);
-        nodes.wait_for("the diagnosis", || {
-            let why = nodes.json("why offsets").to_string();
-            ["client-too-old", "(old)", cause].iter().all(|part| why.contains(part))
-        });
+
+        let explains = |text: &String| {
+            ["client-too-old", "(old)", cause].iter().all(|part| text.contains(part))
+        };
+        eventually(|| format!("{:?}", nodes.describe("offsets")), explains);
+        let why = nodes.json("why offsets").to_string();
+        assert!(explains(&why), "{why}");
     };
 
     withhold();

@@ -196,6 +196,17 @@ use tenure_sink_postgres_sqlx::{
 use tenure_sink_redis::client as _;
 use tenure_sink_sqlite::sql::MIGRATE_LEADER_EPOCH as _;
 
+// Since 4209748.
+use tenure_sdk::report::{BlockingLock as _, Reporter as _, RowQueue as _, SlowBatches as _};
+use tenure_sink_postgres::tables::{DEAD_LETTERS as _, DEFERRED as _, OUTBOX as _};
+
+// Since 0b50924.
+use tenure_kafka::mock::is_mock as _;
+use tenure_model::limits::{HEARTBEATS_PER_SILENCE as _, SILENCE_MS_MIN as _};
+use tenure_sdk::report::{SkippedRecords as _, StoredRows as _};
+use tenure_sdk::session::Subscriptions as _;
+use tenure_sink_postgres::tables::RETRIED as _;
+
 // Only in 28246fe.
 use tenure_model::limits::WATCHES_MAX as _;
 use tenure_model::{SEEN_EPOCH_MARK as _, SINK_ERROR_PREFIX as _, seen_epoch as _};

@@ -2,12 +2,15 @@
 
 import dataclasses
 import inspect
+import pkgutil
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import tenure
 import tenure.alembic
+import tenure.django.management.commands
+import tenure.django.migrations
 import tenure.testing
 
 
@@ -66,6 +69,10 @@ def inventory(variables: list[str]) -> Iterator[str]:
     for module in (tenure, tenure.alembic, tenure.testing):
         for name in module.__all__:
             yield from describe(f"{module.__name__}.{name}", getattr(module, name))
+    yield from (f"tenure.django.{name}" for name in tenure.django.__all__)
+    for package in (tenure.django.management.commands, tenure.django.migrations):
+        for each in pkgutil.iter_modules(package.__path__):
+            yield f"{package.__name__}.{each.name}"
     for variable in variables:
         yield from describe_setting(variable)
 

@@ -19,15 +19,25 @@ pub(crate) const SECOND: Release = Release("c5269d3");
 pub(crate) const THIRD: Release = Release("c8639e2");
 /// The release at feature level 3, and the first with deferred records and the outbox.
 pub(crate) const FOURTH: Release = Release("4209748");
-pub(crate) const RELEASES: [Release; 4] = [FIRST, SECOND, THIRD, FOURTH];
+/// The release at feature level 4, and the first with Java, Spring, the chart, named outboxes and `tenure_retried`.
+pub(crate) const FIFTH: Release = Release("0b50924");
+/// `tests/compat/build-release list` reads the same list from the lines above.
+pub(crate) const RELEASES: [Release; 5] = [FIRST, SECOND, THIRD, FOURTH, FIFTH];
 /// The only release that is built outside the full tier. `tests/run` builds its programs in advance.
-pub(crate) const LAST: Release = FOURTH;
+pub(crate) const LAST: Release = RELEASES[RELEASES.len() - 1];
 /// The releases whose nodes can be upgraded in place, with their feature levels.
-pub(crate) const UPGRADABLE: [(Release, u32); 3] = [(SECOND, 1), (THIRD, 2), (FOURTH, 3)];
+pub(crate) const UPGRADABLE: [(Release, u32); 4] =
+    [(SECOND, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4)];
 /// The releases that have `Service` and the Python package.
-pub(crate) const WITH_SERVICE: [Release; 2] = [THIRD, FOURTH];
+pub(crate) const WITH_SERVICE: [Release; 3] = [THIRD, FOURTH, FIFTH];
 /// The releases that have deferred records, the outbox and `tenure letters`.
-pub(crate) const WITH_OUTBOX: [Release; 1] = [FOURTH];
+pub(crate) const WITH_OUTBOX: [Release; 2] = [FOURTH, FIFTH];
+/// The releases that have named outboxes, `tenure_retried` and `tenure_publish_json_text`.
+pub(crate) const WITH_NAMED_OUTBOX: [Release; 1] = [FIFTH];
+/// The releases that have the Java library and the Spring Boot starter.
+pub(crate) const WITH_JAVA: [Release; 1] = [FIFTH];
+/// The releases that have the Helm chart.
+pub(crate) const WITH_CHART: [Release; 1] = [FIFTH];
 /// The working tree.
 pub(crate) const CURRENT: Release = Release("current");
 
@@ -138,4 +148,13 @@ pub(crate) fn write_tree(directory: &Path, files: BTreeMap<PathBuf, impl AsRef<[
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, bytes).unwrap();
     }
+}
+
+#[test]
+fn scripts_know_every_release_and_each_has_recordings() {
+    let listed = succeed(Command::new("compat/build-release").arg("list"));
+    assert_eq!(Vec::from_iter(listed.lines()), RELEASES.map(|release| release.0));
+
+    let entries = fs::read_dir("compat/releases").unwrap().map(|entry| entry.unwrap().path());
+    assert_eq!(entries.filter(|path| path.is_dir()).count(), RELEASES.len());
 }

@@ -23,7 +23,8 @@ fn node_applies_old_keys_and_warns() {
     let nodes = Nodes::start(CURRENT, 1, settings);
 
     nodes.wait_for("the settings", || {
-        nodes.json("cluster settings")["settings"]["backoff_ms"] == 700
+        let settings = nodes.cluster().settings;
+        settings.iter().any(|setting| setting.name == "backoff_ms" && setting.value == 700)
     });
 
     assert_eq!(nodes.json("cluster settings")["settings"]["drain_deadline_ms"], 33_500);

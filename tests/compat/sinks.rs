@@ -6,6 +6,7 @@ use std::process::Command;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::{Offset, TopicPartitionList};
+use rusqlite::types::ValueRef;
 use tempfile::TempDir;
 use tenure_harness::servers::{Kafka, MariaDb, Postgres, Redis, require};
 use tenure_harness::wait::{TIMEOUT, eventually};
@@ -127,12 +128,7 @@ impl Store {
     /// The values of a query that returns one column.
     pub(crate) fn column(&self, query: &str) -> Vec<String> {
         let rows = match self {
-            Self::Sqlite(_) => succeed(Command::new("sqlite3").args([
-                "-cmd",
-                ".timeout 60000",
-                &self.address(),
-                query,
-            ])),
+            Self::Sqlite(_) => return sqlite_column(&self.address(), query),
             Self::Postgres(server, database) => server.sql(database, query),
             Self::Mysql(server, database) => server.sql(database, query),
             Self::Objects(_) | Self::Redis(_) | Self::Kafka(..) => panic!("not a SQL database"),
@@ -175,7 +171,10 @@ impl Store {
                 let files: BTreeMap<PathBuf, String> = serde_json::from_str(dump).unwrap();
                 write_tree(directory.path(), files);
             }
-            Self::Postgres(server, database) => drop(server.sql(database, dump)),
+            // A dump empties the session's `search_path`.
+            Self::Postgres(server, database) => {
+                drop(server.sql(database, &format!("{dump}\nRESET ALL")))
+            }
             Self::Mysql(server, database) => drop(server.sql(database, dump)),
             Self::Redis(server) => drop(server.call(&dump.split_whitespace().collect::<Vec<_>>())),
             Self::Kafka(broker, topic) => CommittedFence { broker, group: GROUP, topic }.load(dump),
@@ -214,6 +213,18 @@ impl CommittedFence<'_> {
     fn client(&self) -> BaseConsumer {
         self.broker.client_config().set("group.id", self.group).create().unwrap()
     }
+}
+
+fn sqlite_column(path: &str, query: &str) -> Vec<String> {
+    let connection = rusqlite::Connection::open(path).unwrap();
+    connection.busy_timeout(TIMEOUT).unwrap();
+
+    let text = |row: &rusqlite::Row<'_>| match row.get_ref(0)? {
+        ValueRef::Integer(number) => Ok(number.to_string()),
+        ValueRef::Null | ValueRef::Real(_) | ValueRef::Text(_) | ValueRef::Blob(_) => row.get(0),
+    };
+    let mut statement = connection.prepare(query).unwrap();
+    statement.query_map([], text).unwrap().map(Result::unwrap).collect()
 }
 
 /// A SQL dump without comments and client commands.

@@ -2,7 +2,7 @@
 
 use tenure_sink_postgres::{sql, tables};
 
-use crate::release::{Release, WITH_OUTBOX};
+use crate::release::{Release, WITH_NAMED_OUTBOX, WITH_OUTBOX};
 use crate::sinks::Store;
 
 const INVENTORY: &str = "\
@@ -22,6 +22,12 @@ const CALLS: [&str; 8] = [
     "tenure_publish_json('shop', 'invoices', value => to_jsonb(1), key => 'k', headers => '{}')",
 ];
 
+const CALLS_SINCE_NAMED_OUTBOX: [&str; 3] = [
+    "tenure_publish_json_text('shop', 'invoices', 'k', '{\"b\": 1,  \"a\": 2}')",
+    "tenure_publish_json_text('shop', 'invoices', NULL, NULL, '{\"b\": \"1\", \"a\": \"2\"}')",
+    "tenure_publish_json_text(group_name => 'shop', topic => 'invoices', key => 'k', value => to_json(1), headers => '{}')",
+];
+
 #[test]
 fn released_tables_and_functions_exist() {
     let Some(current) = Store::empty("postgres") else { return };
@@ -29,7 +35,11 @@ fn released_tables_and_functions_exist() {
     let current = current.column(INVENTORY);
 
     for release in WITH_OUTBOX {
-        let mut missing = recorded(release).column(INVENTORY);
+        let mut missing = recorded(release, "deferred").column(INVENTORY);
+        if WITH_NAMED_OUTBOX.contains(&release) {
+            missing.extend(recorded(release, "retried").column(INVENTORY));
+            assert!(missing.iter().any(|line| line.starts_with("tenure_retried ")), "{missing:?}");
+        }
         assert!(missing.iter().any(|line| line.starts_with("tenure_publish_json ")), "{missing:?}");
         missing.retain(|line| !current.contains(line));
         assert_eq!(missing, [""; 0], "{release:?}");
@@ -41,10 +51,15 @@ fn released_calls_publish_before_and_after_the_current_scripts_have_run() {
     let Some(_) = Store::empty("postgres") else { return };
 
     for release in WITH_OUTBOX {
-        let store = recorded(release);
+        let mut calls = CALLS.to_vec();
+        if WITH_NAMED_OUTBOX.contains(&release) {
+            calls.extend(CALLS_SINCE_NAMED_OUTBOX);
+        }
+
+        let store = recorded(release, "deferred");
         store.column("DELETE FROM tenure_outbox");
         let publish =
-            || CALLS.iter().for_each(|call| drop(store.column(&format!("SELECT {call}"))));
+            || calls.iter().for_each(|call| drop(store.column(&format!("SELECT {call}"))));
 
         publish();
         install(&store);
@@ -52,13 +67,40 @@ fn released_calls_publish_before_and_after_the_current_scripts_have_run() {
 
         let rows = "SELECT record_key, record_value, header_names, header_values FROM tenure_outbox ORDER BY id";
         let rows = store.column(rows);
-        assert_eq!(rows[..CALLS.len()], rows[CALLS.len()..], "{release:?}");
+        assert_eq!(rows[..calls.len()], rows[calls.len()..], "{release:?}");
     }
 }
 
-fn recorded(release: Release) -> Store {
+#[test]
+fn current_scripts_keep_the_name_of_an_outbox_and_released_calls_change_it() {
+    let Some(_) = Store::empty("postgres") else { return };
+
+    for release in WITH_NAMED_OUTBOX {
+        let store = recorded(release, "retried");
+        let name = || store.column("SELECT coalesce(outbox_name, 'none') FROM tenure_outbox_topic");
+        install(&store);
+        assert_eq!(name(), ["eu"], "{release:?}");
+
+        // An outbox is renamed only while it is empty and has no relay.
+        store.column("DELETE FROM tenure_outbox; UPDATE tenure_fence SET holder = 'released'");
+        for (arguments, expected) in [
+            ("'shop', 'invoices', 'us'", "us"),
+            ("'shop', 'invoices', NULL, 'tenure_fence'", "none"),
+            (
+                "group_name => 'shop', topic => 'invoices', new_name => 'eu', fence_table => 'tenure_fence'",
+                "eu",
+            ),
+        ] {
+            store.column(&format!("SELECT tenure_outbox_rename({arguments})"));
+            assert_eq!(name(), [expected], "{release:?}");
+        }
+    }
+}
+
+/// The database that `forwarding` has recorded in `directory`.
+fn recorded(release: Release, directory: &str) -> Store {
     let store = Store::empty("postgres").unwrap();
-    store.load(&std::fs::read_to_string(release.file("deferred/postgres.sql")).unwrap());
+    store.load(&std::fs::read_to_string(release.file(directory).join("postgres.sql")).unwrap());
     store
 }
 

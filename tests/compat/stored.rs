@@ -52,7 +52,7 @@ fn backups_of_later_releases_restore_offsets_and_metadata() {
 
 fn check(nodes: &mut Nodes, release: Release, recording: &Recording) {
     nodes.run(1, CURRENT, "existing");
-    nodes.retry(CURRENT, "cluster");
+    nodes.wait_for_health();
     assert_eq!(offsets(nodes), recording.offsets);
 
     let mut differences = Vec::new();

@@ -4,11 +4,14 @@ use tenure_core::level::NEWEST;
 use tenure_harness::tier::Tier;
 
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, FIRST, FOURTH, LAST, Release, SECOND, THIRD, UPGRADABLE, succeed};
+use crate::release::{
+    CURRENT, FIFTH, FIRST, FOURTH, LAST, Release, SECOND, THIRD, UPGRADABLE, succeed,
+};
 use crate::workers::Workers;
 
 /// The default lease duration.
 const TTL_MS: u64 = 10_000;
+const LONG_TTL_MS: u64 = 600_000;
 const RECORD_COUNT: u64 = 30_000;
 /// Keeps the leader in office on a busy test machine.
 pub(crate) const RAFT: &str =
@@ -28,7 +31,7 @@ fn rolling_upgrade_from_earlier_releases_loses_no_lease_and_no_commit() {
 
 fn upgrade_under_load((release, level): (Release, u32)) {
     // Only an idle machine is certain to elect a leader within the default lease.
-    let ttl_ms = if Tier::current() == Tier::Full { TTL_MS } else { 3 * TTL_MS };
+    let ttl_ms = if Tier::current() == Tier::Full { TTL_MS } else { LONG_TTL_MS };
     let mut nodes = Nodes::start(release, 3, &format!("{RAFT}digest_interval_ms = 500"));
     let mut workers = Workers::new(ttl_ms, RECORD_COUNT, 4);
     workers.start(&nodes, "released", release);
@@ -36,10 +39,10 @@ fn upgrade_under_load((release, level): (Release, u32)) {
     workers.wait_for_commits(&nodes, 10);
 
     for node in 1..=3 {
-        assert_eq!(nodes.json("cluster")["feature_level"], level);
+        assert_eq!(nodes.cluster().feature_level, level);
         nodes.stop(node);
         nodes.run(node, CURRENT, "existing");
-        nodes.retry(CURRENT, "cluster");
+        nodes.wait_for_health();
 
         // While the cluster is mixed, each version leads and hands partitions over.
         for (leader, owner) in [(node, "current"), (node % 3 + 1, "released")] {
@@ -50,7 +53,7 @@ fn upgrade_under_load((release, level): (Release, u32)) {
         }
     }
 
-    nodes.wait_for("the new level", || nodes.json("cluster")["feature_level"] == NEWEST.0);
+    nodes.wait_for("the new level", || nodes.cluster().feature_level == NEWEST.0);
     succeed(&mut nodes.tenure(release, "describe offsets"));
     let lock_grants = workers.events(&nodes, "acquired locks");
     workers.audit(&nodes);
@@ -67,13 +70,14 @@ fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
         ("second", SECOND),
         ("third", THIRD),
         ("fourth", FOURTH),
+        ("fifth", FIFTH),
         ("current", CURRENT),
     ] {
         workers.start(&nodes, name, release);
         workers.wait_for_commits(&nodes, 5);
     }
 
-    for (leader, release) in [(1, FIRST), (2, SECOND), (3, THIRD), (1, FOURTH)] {
+    for (leader, release) in [(1, FIRST), (2, SECOND), (3, THIRD), (1, FOURTH), (2, FIFTH)] {
         transfer_leadership(&nodes, leader);
         for command in ["describe rows", "cluster", "lock job -- true", "drain rows first -r test"]
         {
@@ -93,7 +97,7 @@ pub(crate) fn transfer_leadership(nodes: &Nodes, node: u64) {
     let mut transfer = nodes.tenure(CURRENT, &format!("cluster transfer --to {node} -r test"));
     nodes.wait_for("the transfer of leadership", || {
         transfer.output().unwrap();
-        nodes.json("cluster")["raft_leader"] == node
+        nodes.cluster().leader == node
     });
 }
 

@@ -55,6 +55,8 @@ fn released_values_keep_their_meaning() {
         ("TENURE_SHUTDOWN_TIMEOUT=500ms", |all| all.shutdown_timeout.as_millis() == 500),
         ("TENURE_ATTEMPTS_MAX=3", |all| all.attempts_max == 3),
         ("TENURE_REPORT_REASONS=off", |all| !all.report_reasons),
+        ("TENURE_TRANSACTION_PER_MESSAGE=off", |all| !all.transaction_per_message),
+        ("TENURE_ONE_AT_A_TIME=on", |all| all.one_at_a_time),
         ("TENURE_MIRROR= ", |all| all.mirror.is_none()),
     ];
 

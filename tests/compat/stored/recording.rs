@@ -50,7 +50,7 @@ impl Outcome {
 fn record(release: Release) -> String {
     let mut nodes = Nodes::at_recorded_ports();
     nodes.run(1, release, "bootstrap");
-    nodes.retry(release, "groups");
+    nodes.wait_for_leader();
     populate(&nodes, release);
 
     if release != FIRST {
@@ -63,7 +63,7 @@ fn record(release: Release) -> String {
     }
 
     nodes.run(1, release, "existing");
-    nodes.retry(release, "groups");
+    nodes.wait_for_leader();
     let recording = Recording {
         offsets: super::offsets(&nodes),
         contents: run_section(&nodes, release, "contents"),

@@ -1,7 +1,7 @@
 //! A member loses its route to Kafka, or its credentials.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -9,7 +9,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use tenure_harness::pipeline::{Database, Pipeline, Script, TIMEOUT, Worker, eventually};
 use tenure_harness::servers::kafka::KafkaProxy;
 use tenure_harness::servers::python::Package;
-use tenure_harness::servers::{Access, Certificates, SecuredKafka, require};
+use tenure_harness::servers::{Access, Certificates, Missing, SecuredKafka, require};
 
 use super::{Driver, Mount, PARTITIONS, all_run, assert_in_time, recovers, submit_to_all};
 
@@ -77,7 +77,9 @@ fn secured(
     let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     require(Package::shared())?;
 
-    let kafka = require(SecuredKafka::shared())?;
+    // A test suspends this broker, so it is not the shared one.
+    static BROKER: LazyLock<Result<SecuredKafka, Missing>> = LazyLock::new(SecuredKafka::start);
+    let kafka = require(BROKER.as_ref().map_err(Clone::clone))?;
     let pipeline = Pipeline::on(kafka.admin(), Database::new(driver.dialect)?, PARTITIONS);
     kafka.allow(user, Access::ReadTopic(&pipeline.name));
     kafka.allow(user, Access::ReadGroup(&pipeline.name));

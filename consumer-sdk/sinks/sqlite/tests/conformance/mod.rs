@@ -98,7 +98,9 @@ async fn failed_of(settings: SqliteSettings, options: Options) -> Vec<Check> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlite_conforms() {
-    let options = Options { handovers: handovers(), ..Options::with_seed(rand::random()) };
+    let seed =
+        std::env::var("TENURE_SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
+    let options = Options { handovers: handovers(), ..Options::with_seed(seed) };
     assert_eq!(failed_of(SqliteSettings::default(), options).await, Vec::new());
 }
 

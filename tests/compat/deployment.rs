@@ -12,7 +12,7 @@ use crate::release::CURRENT;
 use crate::sinks::Store;
 
 /// No test waits for this lease to expire.
-pub(crate) const LONG_LEASE: &str = "10m";
+const LONG_LEASE: &str = "10m";
 
 /// The label whose value is the name of a member's process.
 const PROCESS_LABEL: &str = "process";
@@ -51,8 +51,7 @@ impl<'a> Deployment<'a> {
         self.evict(process.name());
     }
 
-    /// Ends the lease of the process `name`, which rejoins if it is running.
-    pub(crate) fn evict(&self, name: &str) {
+    fn evict(&self, name: &str) {
         for member in self.members_of(name) {
             let mut evict = self.nodes.tenure(CURRENT, &format!("evict shop {member} -r test"));
 
@@ -63,7 +62,7 @@ impl<'a> Deployment<'a> {
     }
 
     /// The member IDs of the process `name`.
-    pub(crate) fn members_of(&self, name: &str) -> Vec<String> {
+    fn members_of(&self, name: &str) -> Vec<String> {
         let label = v1::Label { name: PROCESS_LABEL.to_owned(), value: name.to_owned() };
         let mut members = self.nodes.describe("shop").members;
         members.retain(|info| info.labels.as_ref().is_some_and(|own| own.labels.contains(&label)));

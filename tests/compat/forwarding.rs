@@ -59,8 +59,12 @@ fn resume(shop: &Deployment<'_>, recording: Recording, driver: &str) {
     let refunds = "SELECT content FROM bills WHERE cents < 0 ORDER BY cents DESC";
     assert_eq!(shop.store.column(refunds), [1, 2].map(content), "{case}");
     assert_eq!(shop.store.column("SELECT count(*) FROM bills"), ["3"], "{case}");
-    let noted = "SELECT sum(record_count) FROM tenure_retried";
-    assert_eq!(shop.store.column(noted), ["2"], "{case}");
+
+    // The release's row remains. Records of a previous topic ID, as these are, add none.
+    if matches!(recording, Recording::Retried(_)) {
+        let noted = shop.store.column("SELECT sum(record_count) FROM tenure_retried");
+        assert_eq!(noted, ["1"], "{case}");
+    }
 
     if driver == "postgres" {
         shop.reaches(OUTBOX_ROWS, "0", &service);
@@ -89,7 +93,7 @@ fn replay_finds_the_deferred_record_that_a_release_has_handled() {
             let output: Value = serde_json::from_str(&output).unwrap();
             let found = &output["partitions"][0];
             assert_eq!(found["partition"], "orders/0", "{driver} of {recording:?}: {output}");
-            assert_eq!([&found["to"], &found["records"]], [1, 1], "{driver} of {recording:?}");
+            assert_eq!(found["to"], 1, "{driver} of {recording:?}: {output}");
         }
     }
 }

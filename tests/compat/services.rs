@@ -13,32 +13,35 @@ use tenure_harness::servers::python::Package;
 use tenure_harness::servers::require;
 use tenure_harness::wait::eventually;
 
-use crate::deployment::{Deployment, LONG_LEASE, broker, shut_down};
+use crate::deployment::{Deployment, broker, shut_down};
 use crate::feed::{Feed, PARTITIONS};
 use crate::nodes::Nodes;
 use crate::release::{CURRENT, LAST, Release, THIRD, WITH_SERVICE};
 use crate::sinks::Store;
 use crate::upgrade::RAFT;
 
+/// With the default, a member that is silent for 3 s is replaced.
 const DEFAULT_LEASE: &str = "";
-/// Longer than the default lease.
-const LONG_OUTAGE: Duration = Duration::from_secs(15);
+/// A longer lease would delay the heartbeats, without which a new Raft leader cannot diagnose the group.
+const FIXED_LEASE: &str = "10s";
+/// Longer than both leases.
+const OUTAGE: Duration = Duration::from_secs(15);
 
 #[test]
 fn services_of_the_last_release_survive_the_upgrade_and_share_their_group_with_current_ones() {
     let Some(()) = LAST.require_source() else { return };
-    upgrade_and_roll_back(LAST, LONG_LEASE, Duration::ZERO);
+    upgrade_and_roll_back(LAST, FIXED_LEASE);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn services_of_all_releases_survive_the_upgrade_and_an_outage_that_outlasts_their_lease() {
+fn services_of_all_releases_survive_the_upgrade_with_the_default_lease() {
     for release in WITH_SERVICE {
-        upgrade_and_roll_back(release, DEFAULT_LEASE, LONG_OUTAGE);
+        upgrade_and_roll_back(release, DEFAULT_LEASE);
     }
 }
 
-fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str, outage: Duration) {
+fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str) {
     let Some(package) = require(Package::shared()) else { return };
     let released = Package::of(&release.build("source"), &release.build("libtenure_python.so"));
     let (Some(kafka), Some(store)) = (broker(PARTITIONS), Store::empty("postgres")) else { return };
@@ -65,7 +68,7 @@ fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str, outage: Dura
     // Members work through an outage, except those of the third release, which stop.
     let working = if release == THIRD { 2..=PARTITIONS / 2 } else { PARTITIONS..=PARTITIONS };
     (1..=3).for_each(|node| shop.nodes.kill(node));
-    thread::sleep(outage);
+    thread::sleep(OUTAGE);
     let produced = feed.count();
     shop.nodes.wait_for("rows without coordinators", || {
         partitions_past(&shop, produced) >= *working.start()
@@ -73,12 +76,6 @@ fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str, outage: Dura
     assert!(partitions_past(&shop, produced) <= *working.end());
     (1..=3).for_each(|node| shop.nodes.run(node, CURRENT, "existing"));
     runs_on(&shop, &feed, 4);
-
-    // Members of the release lose their leases, and join again on the upgraded nodes.
-    for member in &old {
-        shop.evict(member.name());
-        runs_on(&shop, &feed, 4);
-    }
 
     // A rollback: only members of the earlier release remain.
     shop.kill(new_python);

@@ -28,7 +28,6 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 const NODES: u64 = 3;
 const PARTITIONS: u32 = 6;
-/// Longer than any election here, and than a machine stands still that others fill: no membership ends.
 
 fn at(offset: u64) -> NextOffset {
     NextOffset::new(offset).unwrap()

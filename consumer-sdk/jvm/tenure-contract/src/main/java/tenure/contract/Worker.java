@@ -91,6 +91,10 @@ public final class Worker {
   }
 
   private void handle(Script script, RawRecord record, Connection tx) throws Exception {
+    driver.surround(() -> insertAndRun(script, record, tx));
+  }
+
+  private void insertAndRun(Script script, RawRecord record, Connection tx) throws Exception {
     String values =
         "'"
             + record.topic()

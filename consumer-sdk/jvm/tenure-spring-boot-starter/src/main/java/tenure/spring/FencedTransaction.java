@@ -125,7 +125,7 @@ final class FencedTransaction implements Transaction {
       guarded.setTimeoutInMillis(managed.getTimeToLiveInMillis());
     }
     rebind(database.dataSource, guarded);
-    contexts.bind();
+    contexts.bind(handlers);
   }
 
   /** Begins a transaction of the application if it is an outermost one of this manager. */

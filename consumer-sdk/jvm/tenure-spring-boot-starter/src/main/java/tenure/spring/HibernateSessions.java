@@ -37,6 +37,9 @@ final class HibernateSessions implements PersistenceContexts {
   private static final Set<String> WRITES =
       Set.of("persist", "merge", "remove", "save", "update", "saveOrUpdate", "delete");
 
+  private static final Set<String> STATEMENTS =
+      Set.of("createStatement", "prepareStatement", "prepareCall");
+
   private final SessionOpener opener;
   private final FencedTransaction transaction;
   private final EntityManagerFactory key;
@@ -44,6 +47,7 @@ final class HibernateSessions implements PersistenceContexts {
   private final Connection connection;
   private final List<Session> sessions = new ArrayList<>();
 
+  private @Nullable Connection guarded;
   private @Nullable Session current;
   private boolean mayHaveWritten;
   private boolean isComplete;
@@ -74,12 +78,14 @@ final class HibernateSessions implements PersistenceContexts {
   }
 
   @Override
-  public void bind() {
+  public void bind(Connection guarded) {
+    this.guarded = guarded;
     FencedTransaction.rebind(key, new Holder());
   }
 
   @Override
   public void unbind() {
+    guarded = null;
     FencedTransaction.rebind(key, managed);
   }
 
@@ -174,14 +180,21 @@ final class HibernateSessions implements PersistenceContexts {
         });
   }
 
-  /** The sessions end their transactions when that of the connection has already ended. */
   private Connection lend(Connection fenced) {
     return proxy(
         Connection.class,
-        (proxy, method, arguments) ->
-            isComplete && (method.getName().equals("commit") || method.getName().equals("rollback"))
-                ? null
-                : AopUtils.invokeJoinpointUsingReflection(fenced, method, arguments));
+        (proxy, method, arguments) -> {
+          // The sessions end their transactions when that of the connection has already ended.
+          String name = method.getName();
+          if (isComplete && (name.equals("commit") || name.equals("rollback"))) {
+            return null;
+          }
+
+          // A listener can catch a deadlock in doWork, or a timeout, without JPA marking the
+          // transaction as rollback-only. The guard fails the attempt for those.
+          var target = guarded != null && STATEMENTS.contains(name) ? guarded : fenced;
+          return AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
+        });
   }
 
   private static <T> T proxy(Class<T> type, InvocationHandler handler) {

@@ -1,5 +1,7 @@
 package tenure.spring;
 
+import java.sql.Connection;
+
 /** The JPA persistence contexts of one fenced transaction. */
 interface PersistenceContexts {
   /** For a transaction manager that has no persistence context, or is not intercepted. */
@@ -9,8 +11,12 @@ interface PersistenceContexts {
     PersistenceContexts create(FencedTransaction transaction);
   }
 
-  /** Takes the place of the manager's persistence context on this thread. */
-  default void bind() {}
+  /**
+   * Takes the place of the manager's persistence context on this thread.
+   *
+   * @param guarded the connection through which Tenure sees the listener's statements
+   */
+  default void bind(Connection guarded) {}
 
   /** Restores the manager's persistence context. */
   default void unbind() {}

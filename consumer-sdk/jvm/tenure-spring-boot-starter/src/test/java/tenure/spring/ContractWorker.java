@@ -27,6 +27,7 @@ import tenure.contract.Worker;
 public final class ContractWorker implements Driver {
   private final boolean usesJpa;
   private Consumer<String> statements;
+  private PlatformTransactionManager manager;
 
   private ContractWorker(boolean usesJpa) {
     this.usesJpa = usesJpa;
@@ -38,10 +39,32 @@ public final class ContractWorker implements Driver {
 
   @Override
   public Service service(String group, DataSource pool) {
-    var database = new Database(usesJpa ? Jpa.manager(this, pool) : jdbc(pool));
+    var target = usesJpa ? Jpa.manager(this, pool) : jdbc(pool);
+    manager =
+        (PlatformTransactionManager)
+            new FenceChecks().postProcessAfterInitialization(target, "manager");
+    var database = new Database(manager);
     return new Service(group, pool)
         .transactions(
             () -> FencedTransaction.begin(database, TransactionDefinition.withDefaults()));
+  }
+
+  /** The listener of JPA is {@code @Transactional}, and that of JDBC is not. */
+  @Override
+  public void surround(Call call) throws Exception {
+    if (!usesJpa) {
+      call.run();
+      return;
+    }
+
+    var status = manager.getTransaction(TransactionDefinition.withDefaults());
+    try {
+      call.run();
+    } catch (Exception error) {
+      manager.rollback(status);
+      throw error;
+    }
+    manager.commit(status);
   }
 
   /** Ignores {@code tx}: Spring must find the transaction. */

@@ -37,7 +37,8 @@ fn wrong_client_address_is_named_and_fixed_in_the_settings() {
 fn raft_address_follows_the_settings_only_if_the_node_responds_there() {
     let mut nodes = ThreeNodes::start();
     let registered = |nodes: &ThreeNodes| nodes.status().unwrap().nodes[2].raft_address.clone();
-    let (numeric, dead) = (nodes.raft_address(3), free_address());
+    let numeric = nodes.raft_address(3);
+    let dead = free_address();
     let named = numeric.replace("127.0.0.1", "localhost");
     let lead_elsewhere = |nodes: &ThreeNodes| {
         if nodes.raft_leader().0 == 3 {
@@ -79,7 +80,8 @@ fn node_on_a_new_raft_port_is_named_with_the_command_that_registers_it() {
 fn single_node_advertises_its_new_ports() {
     let mut cluster = Cluster::start(1);
     cluster.terminate(1);
-    let (client, raft) = (free_address(), free_address());
+    let client = free_address();
+    let raft = free_address();
     let settings = std::fs::read_to_string(cluster.file(1)).unwrap();
     std::fs::write(cluster.file(1), settings.split_once("[[peers]]").unwrap().0).unwrap();
 

@@ -130,7 +130,8 @@ fn unmounted_volume_is_suspected_before_the_data_is_given_up() {
 #[test]
 fn volume_of_another_node_or_one_in_use_is_refused() {
     let nodes = ThreeNodes::start();
-    let (client, raft) = (free_address(), free_address());
+    let client = free_address();
+    let raft = free_address();
     let twin = format!("serve --config node-3.toml --listen {client} --raft-listen {raft}");
 
     exits(&mut nodes.command(&twin), 1, "another process");

@@ -129,7 +129,8 @@ impl ThreeNodes {
 
     /// Settings for a node on new ports. With `start = "join"` it names node 1 as its peer.
     pub(crate) fn extra(&self, node: u64, start: &str) -> Extra {
-        let (client, raft) = (free_address(), free_address());
+        let client = free_address();
+        let raft = free_address();
         let data_dir = self.folder().join(raft.replace([':', '.'], "-"));
         let mut settings = format!(
             "node = {node}\ncluster = 'tests'\nstart = '{start}'\ndata_dir = {data_dir:?}\n\

@@ -36,7 +36,8 @@ fn second_restore_is_refused_and_the_node_joins_instead() {
     exits(&mut nodes.command(recover), 1, "restore on one node only");
 
     nodes.join(2, 2);
-    let (raft, client) = (nodes.raft_address(2), nodes.client_address(2));
+    let raft = nodes.raft_address(2);
+    let client = nodes.client_address(2);
     nodes.change(&["add-learner", "2", "--raft-address", &raft, "--client-address", &client]);
     nodes.change(&["promote", "2"]);
     assert_eq!(until_serving(&client).cluster_id, restored.cluster_id);
@@ -97,7 +98,8 @@ fn node_from_a_restore_drill_is_refused_as_a_learner_and_retires_no_voter() {
     let _running = drill.start();
 
     exits(&mut nodes.command(&drill.add_learner()), 1, "was restored from this cluster's data");
-    let (raft, client) = (nodes.raft_address(1), nodes.client_address(1));
+    let raft = nodes.raft_address(1);
+    let client = nodes.client_address(1);
     let reverse =
         format!("cluster add-learner 1 --raft-address {raft} --client-address {client} -r test -c");
     exits(nodes.command(&reverse).arg(&drill.client), 1, "from before this cluster was restored");

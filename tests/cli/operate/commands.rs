@@ -216,7 +216,8 @@ fn call(command: &Described, nodes: &str, examples: &BTreeMap<&str, String>) -> 
 #[test]
 fn every_command_works_as_its_help_says() {
     let (operated, folder) = live_group("commands");
-    let (examples, nodes) = (examples(&operated), operated.node.addresses().join(","));
+    let examples = examples(&operated);
+    let nodes = operated.node.addresses().join(",");
     let mut refused = BTreeSet::new();
     for command in all_commands() {
         let name = command.name.as_str();
@@ -250,7 +251,8 @@ fn every_command_works_as_its_help_says() {
 #[test]
 fn wrong_use_is_answered_in_one_line_with_the_next_step() {
     let (operated, folder) = live_group("wrong-use");
-    let (mut examples, nodes) = (examples(&operated), operated.node.addresses().join(","));
+    let mut examples = examples(&operated);
+    let nodes = operated.node.addresses().join(",");
     let check = |call: &[String], exit: i32, lines: usize, says: &[&str]| {
         let output = tenure(call, folder.path());
         let text = String::from_utf8_lossy(&output.stderr);

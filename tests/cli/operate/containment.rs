@@ -46,7 +46,8 @@ impl Doomed {
     fn start(operated: &OperatedGroup, name: &str) -> Self {
         let connection = Proxy::start(operated.node.client_address(1).parse().unwrap());
         let (runtime, has_batch) = (runtime(), Arc::new(AtomicBool::new(false)));
-        let (group, source) = (operated.fault.parse().unwrap(), Arc::new(operated.source.reader()));
+        let group = operated.fault.parse().unwrap();
+        let source = Arc::new(operated.source.reader());
         let consumer = Consumer::builder(
             group,
             vec![orders()],

@@ -1,4 +1,4 @@
-//! Handlers that fail, stand still, or do not begin or end.
+//! Handlers that fail, stall, or do not begin or end.
 
 use std::future::pending;
 use std::time::Duration;

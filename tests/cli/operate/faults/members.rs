@@ -30,7 +30,8 @@ fn until_owned(lock: &Process) {
 
 fn join_through_proxy(operated: &OperatedGroup, name: &str, lease: LeaseSettings) -> Proxy {
     let proxy = Proxy::start(operated.node.client_address(1).parse().unwrap());
-    let (group, source) = (operated.fault.parse().unwrap(), Arc::new(operated.source.reader()));
+    let group = operated.fault.parse().unwrap();
+    let source = Arc::new(operated.source.reader());
     let consumer =
         Consumer::builder(group, vec![orders()], source, vec![proxy.address().to_string()]);
     operated.run(consumer.member(name.parse().unwrap()).lease(lease), read_on);
@@ -116,7 +117,8 @@ fn topic_left() {
     ann.stop(TIMEOUT);
     let invoices = TopicName::new("invoices").unwrap();
     operated.source.create_topic(&invoices, 1);
-    let (group, source) = (operated.fault.parse().unwrap(), Arc::new(operated.source.reader()));
+    let group = operated.fault.parse().unwrap();
+    let source = Arc::new(operated.source.reader());
     let nodes = operated.node.addresses().to_vec();
     operated.run(Consumer::builder(group, vec![invoices], source, nodes).lease(LEASE), read_on);
     operated.says(&["orders/0"]);
@@ -125,7 +127,8 @@ fn topic_left() {
 #[test]
 fn topic_missing() {
     let operated = OperatedGroup::new("topic-missing", 1);
-    let (group, source) = (operated.fault.parse().unwrap(), Arc::new(operated.source.reader()));
+    let group = operated.fault.parse().unwrap();
+    let source = Arc::new(operated.source.reader());
     let (nodes, topic) = (operated.node.addresses().to_vec(), TopicName::new("oders").unwrap());
     operated.run(Consumer::builder(group, vec![topic], source, nodes).lease(LEASE), read_on);
     operated.says(&[]);

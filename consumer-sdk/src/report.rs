@@ -1,5 +1,6 @@
 //! What a member reports about its work, for `tenure why`, the web UI and the coordinator's metrics.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,10 @@ const RATE_WINDOW: Duration = Duration::from_secs(60);
 /// Records within this interval are counted together, which bounds the memory.
 const RATE_STEP: Duration = Duration::from_secs(1);
 
-/// The size of each list in a report. Nodes refuse a heartbeat whose report exceeds 4096 bytes, of which the rest takes 2400.
+/// Nodes refuse a heartbeat with a larger report.
+const REPORT_BYTES_MAX: usize = 4096;
+
+/// The size of each list in a report, of which the rest takes 2400 bytes. The slow calls take what is left.
 const LIST_BYTES_MAX: usize = 800;
 
 /// An upper bound of the bytes that an item of a list needs in addition to its texts.
@@ -40,6 +44,9 @@ struct Figures {
     first_deferral_at: Option<Instant>,
     recent_deferrals: Rate,
     recent_handled: Rate,
+    recent_lost_callbacks: Rate,
+    /// The longest first.
+    slow_calls: Vec<v1::SlowCall>,
 }
 
 /// Counts records over the last [`RATE_WINDOW`].
@@ -114,6 +121,22 @@ pub struct SlowBatches {
     pub database_responds: bool,
 }
 
+/// A call of a handler that has run for long.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SlowCall {
+    /// The topic of its first record.
+    pub topic: String,
+    /// The partition of that record.
+    pub partition: u32,
+    /// The offset of that record.
+    pub offset: u64,
+    /// The number of its records from that partition.
+    pub record_count: u32,
+    /// How long it has run.
+    pub age: Duration,
+}
+
 /// A database lock for which the member waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -171,6 +194,11 @@ impl Reporter {
         }
     }
 
+    /// Counts commit callbacks that have failed, or that were dropped.
+    pub fn lost_callbacks(&self, count: u64) {
+        self.0.lock().recent_lost_callbacks.add(count, Instant::now());
+    }
+
     /// Sets the figures of the outbox; `None` if this member does not serve it.
     pub fn set_outbox(&self, rows: Option<&RowQueue>) {
         self.0.lock().report.outbox = rows.map(RowQueue::to_wire);
@@ -191,15 +219,17 @@ impl Reporter {
     pub fn set_unserved(&self, rows: &[StoredRows]) {
         let mut all: Vec<_> = rows.iter().map(StoredRows::to_wire).collect();
         all.sort_by_key(|rows| (rows.overdue == 0, rows.topic.is_empty(), rows.deferred == 0));
-        self.0.lock().report.unserved = fitting(all, |rows| rows.group.len() + rows.topic.len());
+        self.0.lock().report.unserved =
+            fitting(all, LIST_BYTES_MAX, |rows| rows.group.len() + rows.topic.len());
     }
 
     /// Sets the skipped records of each topic. If not all fit into a heartbeat, those with a problem are preferred.
     pub fn set_skipped(&self, topics: &[(TopicName, SkippedRecords)]) {
         let mut all: Vec<_> = topics.iter().map(|(topic, each)| each.to_wire(topic)).collect();
         all.sort_by_key(|each| (each.near_misses == 0, each.has_selected));
-        self.0.lock().report.skipped =
-            fitting(all, |each| each.topic.len() + each.last.len() + each.last_near_miss.len());
+        self.0.lock().report.skipped = fitting(all, LIST_BYTES_MAX, |each| {
+            each.topic.len() + each.last.len() + each.last_near_miss.len()
+        });
     }
 
     /// Sets the batches in progress; `None` if none is slow.
@@ -212,6 +242,18 @@ impl Reporter {
             oldest_records: batches.oldest_records,
             database_responds: batches.database_responds,
         });
+    }
+
+    /// Sets the calls that have run for long. If not all fit into a heartbeat, the longest are preferred.
+    pub fn set_slow_calls(&self, calls: &[SlowCall]) {
+        let mut all: Vec<_> = calls.iter().map(SlowCall::to_wire).collect();
+        all.sort_by_key(|call| Reverse(call.running_ms));
+        self.0.lock().slow_calls = all;
+    }
+
+    /// Sets whether the database's pool has recently had no connection for this member.
+    pub fn set_pool_exhausted(&self, is_exhausted: bool) {
+        self.0.lock().report.pool_exhausted = is_exhausted;
     }
 
     /// Sets whether handlers that could share transactions spend less time than their commits do.
@@ -243,12 +285,17 @@ impl Reporter {
             first_ago_ms: figures.first_deferral_at.map_or(0, |at| millis(now - at)),
             ..deferrals
         });
-        v1::WorkReport {
+        let mut report = v1::WorkReport {
             dead_letters: Some(dead_letters),
             deferrals,
             handled_last_minute: figures.recent_handled.total(now),
+            lost_callbacks_last_minute: figures.recent_lost_callbacks.total(now),
             ..figures.report.clone()
-        }
+        };
+
+        let room = REPORT_BYTES_MAX.saturating_sub(prost::Message::encoded_len(&report));
+        report.slow_calls = fitting(figures.slow_calls.clone(), room, |call| call.topic.len());
+        report
     }
 }
 
@@ -307,12 +354,24 @@ impl SkippedRecords {
     }
 }
 
-/// The leading items that fit into a list of a report.
-fn fitting<T>(items: Vec<T>, text_bytes: impl Fn(&T) -> usize) -> Vec<T> {
+impl SlowCall {
+    fn to_wire(&self) -> v1::SlowCall {
+        v1::SlowCall {
+            topic: truncate(&self.topic),
+            partition: self.partition,
+            offset: self.offset,
+            records: self.record_count,
+            running_ms: millis(self.age),
+        }
+    }
+}
+
+/// The leading items that fit into `bytes_max`.
+fn fitting<T>(items: Vec<T>, bytes_max: usize, text_bytes: impl Fn(&T) -> usize) -> Vec<T> {
     let mut total = 0;
     let fits = |item: &T| {
         total += text_bytes(item) + ITEM_BYTES;
-        total <= LIST_BYTES_MAX
+        total <= bytes_max
     };
     items.into_iter().take_while(fits).collect()
 }
@@ -334,6 +393,23 @@ fn millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn report_keeps_the_longest_calls_that_fit_into_a_heartbeat() {
+        let call = |seconds| SlowCall {
+            topic: "t".repeat(NAME_BYTES_MAX),
+            partition: u32::MAX,
+            offset: u64::MAX,
+            record_count: u32::MAX,
+            age: Duration::from_secs(seconds),
+        };
+        let reporter = Reporter::default();
+        reporter.set_slow_calls(&Vec::from_iter((1..=100).map(call)));
+
+        let report = reporter.to_wire();
+        assert_eq!(report.slow_calls[0].running_ms, 100_000);
+        assert!(prost::Message::encoded_len(&report) <= REPORT_BYTES_MAX);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn dead_letters_leave_the_rate_after_a_minute_and_their_reason_is_truncated() {

@@ -45,6 +45,7 @@ macro_rules! files {
 files! {
     application,
     attempts,
+    deadline,
     decoders,
     django,
     docs,

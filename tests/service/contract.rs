@@ -4,6 +4,7 @@
 //! driver, teach `workers/contract/drivers.rs`, `workers/python/drivers.py` or a `tenure.contract.Driver` to run a statement, and add
 //! a row below.
 
+mod deadline;
 mod faults;
 mod isolation;
 mod queued;
@@ -19,7 +20,21 @@ use tenure_harness::pipeline::driver::Language::{Java, Python, Rust};
 
 groups! { $
     faults: scenario::each_record_has_one_effect_through_errors_and_faults;
-    timeouts: transactions::handler_catches_its_own_timeout_but_not_that_of_tenure;
+    slow: deadline::slow_handler_and_slow_statement_commit_after_one_call;
+    deadlines:
+        deadline::call_is_cancelled_at_its_deadline_and_retried,
+        deadline::suspended_owner_with_row_locks_is_replaced;
+    blocked_threads: deadline::process_exits_when_calls_block_all_its_threads;
+    interruptions:
+        deadline::shutdown_lets_a_call_finish,
+        deadline::statement_is_cancelled_when_the_lease_ends,
+        deadline::call_on_a_silent_connection_is_repeated_on_a_new_one;
+    takeover_behind_a_pooler: deadline::suspended_owner_with_row_locks_is_replaced_behind_a_pooler;
+    batches: deadline::slow_batches_after_a_step_commit_after_one_call;
+    blocked_batches: isolation::batches_that_wait_for_a_table_do_not_stop_another_topic;
+    timeouts: transactions::handler_has_the_timeouts_of_its_role_and_can_catch_them;
+    shared_timeouts: transactions::handler_catches_its_own_timeout_but_not_that_of_tenure;
+    abandoned: faults::handler_that_outlives_its_transaction_is_abandoned;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
     latin1: records::any_reason_is_stored_in_a_latin1_database;
@@ -34,7 +49,6 @@ groups! { $
         isolation::first_deadlock_ends_the_others,
         isolation::shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_suspended;
     bounds:
-        faults::handler_that_outlives_its_transaction_is_abandoned,
         isolation::locked_table_delays_another_topic_by_at_most_3_s,
         isolation::hanging_step_delays_other_partitions_by_at_most_3_s,
         isolation::three_processes_with_shared_counters_are_at_most_3_s_behind,
@@ -44,39 +58,43 @@ groups! { $
 // Every driver passes `faults` in CI. `partitions`, `counters` and `timeouts` are slow, and test the code that all drivers
 // share. `latin1` runs there once for each client library of Rust and Python.
 drivers! {
-    tokio_postgres(Rust, Postgres): [faults, settings, timeouts, latin1, partitions, counters], full [bounds];
-    tokio_postgres_shared(Rust, Postgres): [faults], full [timeouts, latin1, partitions, bounds];
-    tokio_postgres_queued(Rust, Postgres): [faults, pooler], full [latin1, partitions, counters, bounds];
-    sqlx_postgres(Rust, Postgres): [faults, latin1], full [timeouts, partitions, counters];
+    tokio_postgres(Rust, Postgres):
+        [faults, settings, slow, deadlines, blocked_threads, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
+        full [bounds];
+    tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts], full [abandoned, latin1, partitions, bounds];
+    tokio_postgres_queued(Rust, Postgres): [faults, pooler], full [abandoned, latin1, partitions, counters, bounds];
+    sqlx_postgres(Rust, Postgres): [faults, deadlines, latin1], full [slow, interruptions, batches, timeouts, partitions, counters];
     sqlx_postgres_shared(Rust, Postgres): [faults], full [latin1, partitions];
-    sqlx_mysql(Rust, Mysql): [faults];
+    sqlx_mysql(Rust, Mysql): [faults, slow, deadlines], full [interruptions, batches];
     sqlx_mysql_shared(Rust, Mysql): [faults];
     rusqlite(Rust, Sqlite): [faults];
     rusqlite_shared(Rust, Sqlite): [faults];
 
-    psycopg(Python, Postgres): [faults, settings, timeouts, latin1, partitions], full [counters, bounds];
-    psycopg_shared(Python, Postgres): [faults], full [timeouts, latin1, partitions, bounds];
-    psycopg_async(Python, Postgres): [faults], full [timeouts, latin1, partitions, counters, bounds];
-    psycopg_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters, bounds];
+    psycopg(Python, Postgres):
+        [faults, settings, slow, deadlines, interruptions, timeouts, latin1, partitions],
+        full [takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
+    psycopg_shared(Python, Postgres): [faults], full [shared_timeouts, abandoned, latin1, partitions, bounds];
+    psycopg_async(Python, Postgres): [faults, deadlines], full [slow, interruptions, timeouts, latin1, partitions, counters, bounds];
+    psycopg_queued(Python, Postgres): [faults, pooler], full [abandoned, latin1, partitions, counters, bounds];
     psycopg_async_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters];
     asyncpg_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters];
-    sqlalchemy(Python, Postgres): [faults], full [timeouts, latin1, partitions, counters];
+    sqlalchemy(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
     sqlalchemy_shared(Python, Postgres): [faults], full [latin1, partitions];
-    sqlalchemy_async(Python, Postgres): [faults], full [timeouts, latin1, partitions, counters];
-    sqlalchemy_psycopg2(Python, Postgres): [faults, latin1], full [timeouts, partitions, counters];
-    sqlalchemy_asyncpg(Python, Postgres): [faults], full [timeouts, latin1, partitions, counters];
+    sqlalchemy_async(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
+    sqlalchemy_psycopg2(Python, Postgres): [faults, latin1], full [slow, deadlines, interruptions, timeouts, partitions, counters];
+    sqlalchemy_asyncpg(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
     scoped_session(Python, Postgres): [faults], full [latin1];
     async_scoped_session(Python, Postgres): [faults], full [latin1];
     flask_sqlalchemy(Python, Postgres): [faults], full [latin1];
-    asyncpg(Python, Postgres): [faults, latin1], full [timeouts, partitions, counters];
-    django(Python, Postgres): [faults], full [timeouts, latin1, partitions, counters];
+    asyncpg(Python, Postgres): [faults, latin1], full [slow, deadlines, interruptions, timeouts, partitions, counters];
+    django(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
     django_shared(Python, Postgres): [faults], full [latin1, partitions];
     django_sqlite(Python, Sqlite): [faults];
     sqlite3(Python, Sqlite): [faults];
 
-    jdbc(Java, Postgres): [faults], full [settings, timeouts, latin1, partitions, counters];
+    jdbc(Java, Postgres): [faults, slow, deadlines], full [interruptions, batches, blocked_batches, settings, timeouts, latin1, partitions, counters];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];
 
     spring_jdbc(Java, Postgres): [faults], full [timeouts, latin1, partitions, counters];
-    spring_jpa(Java, Postgres): [faults, timeouts], full [latin1, partitions, counters];
+    spring_jpa(Java, Postgres): [faults, slow, timeouts], full [deadlines, latin1, partitions, counters];
 }

@@ -142,8 +142,7 @@ fn failing_or_panicking_deferred_record_blocks_nothing_and_keeps_its_attempts() 
 }
 
 #[test]
-#[ignore = "full tier"]
-fn hanging_deferred_record_is_abandoned_and_named() {
+fn hanging_deferred_record_is_cancelled_and_named() {
     async fn hanging(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
         if cents.attempt() == 2 {
             tokio::time::sleep(HOUR).await;
@@ -153,12 +152,12 @@ fn hanging_deferred_record_is_abandoned_and_named() {
 
     let Some(pipeline) = bills_pipeline(1) else { return };
     pipeline.produce(0, &["-1", "5"]);
-    let variables = [("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", "3s")];
+    let variables = [("TENURE_CALL_DEADLINE", "3s")];
     let _running = start(pipeline.service(&variables).on(&*pipeline.name, hanging));
     pipeline.db.reaches(BILLS, "5");
 
     pipeline.db.sql(MAKE_DUE);
-    pipeline.db.reaches("SELECT has_failed, reason LIKE '%abandoned%' FROM tenure_deferred", "t|t");
+    pipeline.db.reaches("SELECT has_failed, reason LIKE '%deadline%' FROM tenure_deferred", "t|t");
     pipeline.produce(0, &["6"]);
     pipeline.db.reaches(BILLS, "5 6");
 }
@@ -256,7 +255,7 @@ fn role_that_cannot_create_the_table_waits_and_names_the_command() {
     };
     pipeline.db.sql(&script("sink sql postgres"));
     pipeline.db.sql(&format!(
-        "CREATE ROLE {role} LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC; \
+        "DROP TABLE tenure_deferred, tenure_retried; CREATE ROLE {role} LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC; \
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {role}"
     ));
     let url = pipeline.db.url.replace("tenure@", &format!("{role}@"));
@@ -264,8 +263,8 @@ fn role_that_cannot_create_the_table_waits_and_names_the_command() {
     let _running =
         start(pipeline.service(&[("DATABASE_URL", &url)]).on(&*pipeline.name, bill_later));
 
-    pipeline.why_shows("--deferred");
-    pipeline.db.sql(&script("sink sql postgres --deferred"));
+    pipeline.why_shows("`tenure sink sql postgres`");
+    pipeline.db.sql(&script("sink sql postgres"));
 
     pipeline.db.reaches(BILLS, "2");
     assert_eq!(pipeline.db.sql(DEFERRED), "0");

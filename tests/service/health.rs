@@ -292,11 +292,7 @@ fn dead_letter_flood(incident: &Incident) {
 
 fn hanging_handler(incident: &Incident) {
     let Incident { pipeline, .. } = incident;
-    let variables = [
-        ("TENURE_CONNECTIONS_MAX", "2"),
-        ("TENURE_SHARED_TRANSACTIONS", "off"),
-        ("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", "10m"),
-    ];
+    let variables = [("TENURE_CONNECTIONS_MAX", "2"), ("TENURE_SHARED_TRANSACTIONS", "off")];
     let worker = incident.start_and_settle(&variables);
     let auditor = incident.audit(pipeline.kafka.bootstrap());
     worker.close_gate("provider");
@@ -304,6 +300,7 @@ fn hanging_handler(incident: &Incident) {
 
     let why = pipeline.why_shows("is slow or hangs");
     assert!(why.contains("use all database connections") && !why.contains("fix the sink"), "{why}");
+    assert!(why.contains("the record at offset 1 of "), "{why}");
     incident.pages(&auditor);
 
     worker.open_gate("provider");

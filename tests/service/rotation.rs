@@ -41,6 +41,7 @@ groups! { $
     firewall: failover::firewall_drops_the_packets_of_open_connections;
     roles:
         eviction::stale_owner_is_evicted_whatever_role_is_set,
+        eviction::stale_owner_that_cannot_be_evicted_is_named_with_the_privilege,
         eviction::stale_owner_of_another_login_is_evicted_with_the_privilege;
     route: kafka::member_that_loses_kafka_steps_aside_and_returns;
     outage: kafka::outage_of_kafka_moves_no_partition;

@@ -148,9 +148,14 @@ fn callback_runs_once_after_the_commit_and_never_after_a_rollback() {
     let seen = Seen::default();
     pipeline.produce(0, &["1", "2", "-3", "4"]);
     pipeline.produce(1, &["5", "-6", "7"]);
-    let service = pipeline.service(&[]).with_state((pipeline.db.url.clone(), Arc::clone(&seen)));
+    let address = format!("127.0.0.1:{}", free_port());
+    let service = pipeline.service(&[("TENURE_HTTP_LISTEN", &address)]);
+    let service = service.with_state((pipeline.db.url.clone(), Arc::clone(&seen)));
     let running = start(service.on(&*pipeline.name, notify));
     pipeline.db.reaches(BILLS, "1 2 4 5 7");
+
+    let lost = format!("tenure_consumer_lost_callbacks_total{{group=\"{}\"}} 5", pipeline.name);
+    eventually(|| get(&address, "/metrics"), |page| page.contains(&lost));
     running.stop();
 
     seen.lock().unwrap().sort_unstable();

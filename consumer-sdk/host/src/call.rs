@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure::backend::{Decision, Delivery, Entry, Value};
+use tenure::backend::{Decision, Delivery, Entry, ForeignCallbacks, Value};
 use tenure_sink_postgres::statements::{Rows, Terms, Watch};
 use tokio::sync::{Notify, oneshot};
 
@@ -29,8 +29,10 @@ pub enum Command {
     Commit(String, Arc<Notify>),
     /// Rolls back the open transaction, if any.
     RollBack,
-    /// Interrupts the running command, closes the connection and ends the lane. No other command reaches a busy lane.
+    /// Interrupts the running command, closes the connection and ends the lane. Only this and the next command reach a busy lane.
     Close,
+    /// Returns a row if the lane waits for a response of the database. The lane's own thread is not involved.
+    IsWaiting,
 }
 
 /// A command that waits for its response.
@@ -41,6 +43,8 @@ pub struct Call {
     pub command: Command,
     /// `None` unless the lane has a PostgreSQL transaction of handlers.
     pub(crate) open: Option<Arc<Open>>,
+    /// `None` for a command that concerns no transaction.
+    pub(crate) callbacks: Option<Arc<ForeignCallbacks>>,
     pub(crate) response: oneshot::Sender<Result<Reply, Failure>>,
 }
 
@@ -83,8 +87,23 @@ impl Call {
         self.open.as_ref()?.watch.terms()
     }
 
+    /// Reports how many callbacks wait for the commit of the transaction.
+    pub fn note_pending_callbacks(&self, count: usize) {
+        if let Some(callbacks) = &self.callbacks {
+            callbacks.set_pending(count);
+        }
+    }
+
+    /// Reports that a callback has failed, which the binding logs.
+    pub fn note_failed_callback(&self) {
+        if let Some(callbacks) = &self.callbacks {
+            callbacks.note_failure();
+        }
+    }
+
     /// Reports that the transaction has committed, and that its next callback starts.
     pub fn note_callback(&self) {
+        self.note_pending_callbacks(0);
         if let Command::Commit(_, callback_started) = &self.command {
             callback_started.notify_one();
         }
@@ -108,6 +127,8 @@ pub struct Reply {
     pub decoded: Vec<Result<Value, Failure>>,
     /// Whether [`Command::Flush`] must follow the handlers.
     pub has_queued: bool,
+    /// Those of the transaction in which the command ran.
+    pub(crate) callbacks: Option<Arc<ForeignCallbacks>>,
 }
 
 /// An exception, with the fields of the database error that caused it.
@@ -119,6 +140,8 @@ pub struct Failure {
     pub message: String,
     /// What the user's code wants for the record, if it raised the exception for that.
     pub decision: Option<Decision>,
+    /// How long the user's code wants the partition to wait before the record comes again.
+    pub pause_ms: Option<u32>,
     /// The SQLSTATE, or the name of SQLite's result code.
     pub code: Option<String>,
     /// PostgreSQL's `DETAIL`.

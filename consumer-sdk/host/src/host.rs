@@ -50,12 +50,16 @@ pub(crate) struct Context {
     stop: watch::Receiver<bool>,
     /// Stops the task as [`Host::stop`] does.
     pub(crate) stalled: watch::Sender<bool>,
+    /// Does the same, when all threads of some kind are lost to hung calls.
+    pub(crate) has_lost_threads: watch::Sender<bool>,
 }
 
 impl Context {
     pub(crate) async fn stopped(&self) {
         let (mut stop, mut stalled) = (self.stop.clone(), self.stalled.subscribe());
+        let mut has_lost_threads = self.has_lost_threads.subscribe();
         tokio::select! {
+            _ = has_lost_threads.wait_for(|has_lost| *has_lost) => {}
             _ = stop.wait_for(|is_stopped| *is_stopped) => {}
             _ = stalled.wait_for(|is_stalled| *is_stalled) => {}
         }
@@ -75,6 +79,7 @@ impl Host {
             status: Arc::clone(&status),
             stop: stopped,
             stalled: watch::Sender::new(false),
+            has_lost_threads: watch::Sender::new(false),
         };
         let host = Self { mailbox, stop, outcome: Arc::clone(&outcome), status };
 
@@ -103,7 +108,7 @@ impl Host {
         self.mailbox.wait(timeout);
     }
 
-    /// Returns the queued calls without blocking.
+    /// Returns the queued calls without blocking. Call it several times a second, to show that the language runs.
     #[must_use]
     pub fn take(&self) -> Vec<Call> {
         self.mailbox.take()

@@ -1,15 +1,21 @@
 //! A bounded pool of lanes, which replaces those that stall.
 
+use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure::sdk::sink::{Reconnect, SinkError};
+use tenure::Settings;
+use tenure::backend::ForeignCallbacks;
+use tenure::sdk::sink::{Activity, Reconnect, SinkError};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{Instant, sleep};
 
 use crate::call::{Command, Failure, Open, Reply};
+use crate::host::Context;
 use crate::mailbox::Mailbox;
 
 /// A lane that takes longer to roll back or to close is stalled.
@@ -30,25 +36,35 @@ pub(crate) struct Lanes {
     permits: Arc<Semaphore>,
     /// A thread cannot be cancelled, so replacements are bounded too.
     replacements: Semaphore,
+    /// Has a permit for each of `permits` that no hung call has taken.
+    not_lost: Semaphore,
+    /// A cancelled call that runs for longer counts as hung.
+    deadline: Duration,
+    has_lost_threads: watch::Sender<bool>,
 }
 
 impl Lanes {
-    pub(crate) fn new(mailbox: &Arc<Mailbox>, count: u16) -> Arc<Self> {
-        Self::connected(mailbox, count, &Arc::default())
+    pub(crate) fn new(context: &Context, settings: &Settings, count: u16) -> Arc<Self> {
+        Self::connected(context, settings, count, &Arc::default())
     }
 
     /// Creates a pool that reuses no lane from before a silence of the database.
     pub(crate) fn connected(
-        mailbox: &Arc<Mailbox>,
+        context: &Context,
+        settings: &Settings,
         count: u16,
         reconnect: &Arc<Reconnect>,
     ) -> Arc<Self> {
+        reconnect.follow(&context.mailbox.pulse);
         Arc::new(Self {
-            mailbox: Arc::clone(mailbox),
+            mailbox: Arc::clone(&context.mailbox),
             reconnect: Arc::clone(reconnect),
             idle: Mutex::default(),
             permits: Arc::new(Semaphore::new(count.into())),
             replacements: Semaphore::new(count.into()),
+            not_lost: Semaphore::new(count.into()),
+            deadline: settings.deadline(),
+            has_lost_threads: context.has_lost_threads.clone(),
         })
     }
 
@@ -60,7 +76,16 @@ impl Lanes {
         let started =
             idle.unwrap_or_else(|| Started { id: self.mailbox.new_lane(), at: Instant::now() });
         let (pool, is_new) = (Arc::clone(self), idle.is_none());
-        Lane { pool, started, permit, is_new, needs_rollback: false, is_reusable: true }
+        Lane {
+            pool,
+            started,
+            permit,
+            is_new,
+            needs_rollback: false,
+            is_reusable: true,
+            user_code_since: None,
+            callbacks: Arc::default(),
+        }
     }
 
     fn close_idle(&self, is_affected: impl Fn(&Started) -> bool) {
@@ -75,19 +100,26 @@ impl Lanes {
     ) -> Result<Lane, SinkError> {
         let cause =
             "all database connections are in use; if this persists, look for a stalled handler";
-        timeout(limit, self.acquire()).await.map_err(|_| SinkError::transient(cause))
+        let lane = self.reconnect.timeout(limit, pin!(self.acquire())).await;
+        lane.map_err(|_| SinkError::transient(cause))
     }
 
     async fn roll_back(self: Arc<Self>, lane: Started, permit: Option<OwnedSemaphorePermit>) {
-        match timeout(CLEANUP_MAX, self.mailbox.send(lane.id, Command::RollBack)).await {
+        let rolled_back = self.mailbox.send(lane.id, Command::RollBack);
+        match self.reconnect.timeout(CLEANUP_MAX, rolled_back).await {
             Ok(Ok(Ok(_))) => self.idle.lock().push(lane),
-            Ok(_) | Err(_) => self.close(lane.id, permit).await,
+            Ok(_) | Err(_) => self.close(lane.id, permit, None).await,
         }
     }
 
-    async fn close(self: Arc<Self>, id: u64, permit: Option<OwnedSemaphorePermit>) {
+    async fn close(
+        self: Arc<Self>,
+        id: u64,
+        permit: Option<OwnedSemaphorePermit>,
+        user_code_since: Option<Instant>,
+    ) {
         let mut closed = self.mailbox.send(id, Command::Close);
-        if timeout(CLEANUP_MAX, &mut closed).await.is_ok() {
+        if self.reconnect.timeout(CLEANUP_MAX, &mut closed).await.is_ok() {
             return;
         }
 
@@ -99,10 +131,24 @@ impl Lanes {
         let _replacement = tokio::select! {
             replacement = self.replacements.acquire() => replacement,
             _ = &mut closed => return,
+            () = self.count_as_lost(user_code_since) => return,
         };
 
         drop(permit);
         drop(closed.await);
+    }
+
+    /// Counts a lane that has no replacement, once its call is hung. Never returns.
+    async fn count_as_lost(&self, user_code_since: Option<Instant>) {
+        // A lane that connects to the database returns when the outage ends.
+        let Some(since) = user_code_since else { return pending().await };
+        sleep(self.deadline.saturating_sub(since.elapsed())).await;
+
+        let _lost = self.not_lost.acquire().await;
+        if self.not_lost.available_permits() == 0 {
+            self.has_lost_threads.send_replace(true);
+        }
+        pending().await
     }
 }
 
@@ -115,12 +161,25 @@ pub(crate) struct Lane {
     needs_rollback: bool,
     /// False during a command, and after the connection has failed.
     is_reusable: bool,
+    /// The start of the running command, if that calls a decoder, a `before` step or a handler.
+    user_code_since: Option<Instant>,
+    callbacks: Arc<ForeignCallbacks>,
+}
+
+/// Queries a busy lane.
+struct LaneActivity {
+    mailbox: Arc<Mailbox>,
+    id: u64,
 }
 
 impl Lane {
     /// Whether this is the first use of the lane, which therefore has yet to connect.
     pub(crate) const fn is_new(&self) -> bool {
         self.is_new
+    }
+
+    pub(crate) fn activity(&self) -> Arc<dyn Activity> {
+        Arc::new(LaneActivity { mailbox: Arc::clone(&self.pool.mailbox), id: self.started.id })
     }
 
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
@@ -134,22 +193,38 @@ impl Lane {
     ) -> Result<Reply, Failure> {
         let commits = matches!(command, Command::Run(_) | Command::Commit(..));
         self.needs_rollback |= matches!(command, Command::Run(_) | Command::Begin(_));
+        let is_user_code =
+            matches!(command, Command::Decode(..) | Command::Before(..) | Command::Handle(..));
 
         self.is_reusable = false;
-        let response = self.pool.mailbox.send_within(self.started.id, open, command).await;
+        self.user_code_since = is_user_code.then(Instant::now);
+        let callbacks = Some(Arc::clone(&self.callbacks));
+        let response =
+            self.pool.mailbox.send_within(self.started.id, open, callbacks, command).await;
         let response = response.map_err(|_| Failure::new("the call was interrupted"))?;
+        self.user_code_since = None;
         self.is_reusable = true;
 
-        if commits && response.is_ok() {
+        let mut reply = response?;
+        if commits {
             self.needs_rollback = false;
+            self.callbacks.set_pending(0);
         }
-        response
+        reply.callbacks = Some(Arc::clone(&self.callbacks));
+        Ok(reply)
     }
 
     /// Closes this lane after its use, and the idle ones, whose connections have probably failed too.
     pub(crate) fn disconnect(&mut self) {
         self.is_reusable = false;
         self.pool.close_idle(|_| true);
+    }
+}
+
+impl Activity for LaneActivity {
+    fn is_waiting(&self) -> BoxFuture<'_, bool> {
+        let response = self.mailbox.send(self.id, Command::IsWaiting);
+        Box::pin(async { matches!(response.await, Ok(Ok(reply)) if !reply.rows.is_empty()) })
     }
 }
 
@@ -160,7 +235,7 @@ impl Drop for Lane {
         let (pool, permit) = (Arc::clone(&self.pool), self.permit.take());
 
         if !self.is_reusable {
-            runtime.spawn(pool.close(self.started.id, permit));
+            runtime.spawn(pool.close(self.started.id, permit, self.user_code_since));
         } else if self.needs_rollback {
             runtime.spawn(pool.roll_back(self.started, permit));
         } else {

@@ -5,16 +5,17 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use tenure::backend::ForeignCallbacks;
 use tokio::sync::oneshot;
 
 use crate::call::{Call, Command, Failure, Open, Reply};
 
-/// Holds at most two calls per lane.
+/// Holds at most three calls per lane.
 pub(crate) struct Mailbox {
     calls: Mutex<Vec<Call>>,
     /// The lanes that have an [`Inbox`].
@@ -23,7 +24,8 @@ pub(crate) struct Mailbox {
     /// Repeats the socket's signal for a language that cannot wait on a socket.
     is_signaled: Mutex<bool>,
     signaled: Condvar,
-    was_read: AtomicBool,
+    /// Counts the calls of [`Mailbox::take`], which a running language makes several times a second.
+    pub(crate) pulse: Arc<AtomicU64>,
     reader: UnixStream,
     writer: UnixStream,
 }
@@ -39,7 +41,7 @@ impl Mailbox {
             lane_count: AtomicU64::new(0),
             is_signaled: Mutex::new(false),
             signaled: Condvar::new(),
-            was_read: AtomicBool::new(false),
+            pulse: Arc::default(),
             reader,
             writer,
         })
@@ -54,7 +56,7 @@ impl Mailbox {
         lane: u64,
         command: Command,
     ) -> oneshot::Receiver<Result<Reply, Failure>> {
-        self.send_within(lane, None, command)
+        self.send_within(lane, None, None, command)
     }
 
     /// As [`Mailbox::send`], in a transaction that may be `open`.
@@ -62,15 +64,16 @@ impl Mailbox {
         &self,
         lane: u64,
         open: Option<Arc<Open>>,
+        callbacks: Option<Arc<ForeignCallbacks>>,
         command: Command,
     ) -> oneshot::Receiver<Result<Reply, Failure>> {
         let (response, received) = oneshot::channel();
-        let call = Call { lane, command, open, response };
+        let call = Call { lane, command, open, callbacks, response };
 
-        // A busy lane does not read its inbox, and `Close` must interrupt it.
+        // A busy lane does not read its inbox.
+        let is_for_busy_lane = matches!(call.command, Command::Close | Command::IsWaiting);
         let inboxes = self.inboxes.lock();
-        if let Some(inbox) = inboxes.get(&lane).filter(|_| !matches!(call.command, Command::Close))
-        {
+        if let Some(inbox) = inboxes.get(&lane).filter(|_| !is_for_busy_lane) {
             drop(inbox.send(Some(call)));
         } else {
             self.calls.lock().push(call);
@@ -93,13 +96,8 @@ impl Mailbox {
         *is_signaled = false;
     }
 
-    /// Whether [`Mailbox::take`] has run since the last call of this.
-    pub(crate) fn was_read(&self) -> bool {
-        self.was_read.swap(false, Ordering::Relaxed)
-    }
-
     pub(crate) fn take(&self) -> Vec<Call> {
-        self.was_read.store(true, Ordering::Relaxed);
+        self.pulse.fetch_add(1, Ordering::Relaxed);
         drop((&self.reader).read(&mut [0; 1024]));
         std::mem::take(&mut self.calls.lock())
     }
@@ -111,7 +109,7 @@ impl Mailbox {
 
 /// Takes calls directly to a lane that is a thread, which saves waking the thread that reads the socket.
 ///
-/// [`Command::Close`] still arrives there.
+/// [`Command::Close`] and [`Command::IsWaiting`] still arrive there.
 pub struct Inbox {
     mailbox: Arc<Mailbox>,
     lane: u64,

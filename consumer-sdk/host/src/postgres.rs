@@ -1,6 +1,7 @@
 //! PostgreSQL through the other language's driver.
 
 use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -8,16 +9,18 @@ use std::time::{Duration, Instant};
 use futures::future::{BoxFuture, join_all};
 use tenure::backend::{CALLBACK_MAX, Combined, postgres_settings};
 use tenure::sdk::grant::Grant;
-use tenure::sdk::sink::{BoxError, ErrorClass, Reconnect, SinkError};
+use tenure::sdk::sink::{Activity, BoxError, ErrorClass, Reconnect, SinkError};
 use tenure::{Settings, Transaction};
-use tenure_sink_postgres::statements::{HAS_DEFAULTS, Rows, Statements, Watch, refused_login};
+use tenure_sink_postgres::statements::{
+    HAS_DEFAULTS, HONOR_READ_ONLY, Rows, Statements, Watch, refused_login,
+};
 use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_session, refusal};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
 use crate::call::{Command, Failure, Open, Reply};
+use crate::host::Context;
 use crate::lanes::{Lane, Lanes};
-use crate::mailbox::Mailbox;
 use crate::route::user_error;
 
 /// Overrides the defaults of the user's pool. Fails on a standby.
@@ -26,8 +29,8 @@ const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
 /// How many partitions open connections ahead of their grant.
 const WARMING_MAX: usize = 4;
 
-const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step or raise \
-     TENURE_IDLE_IN_TRANSACTION_TIMEOUT";
+const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step, raise \
+     TENURE_IDLE_IN_TRANSACTION_TIMEOUT, or let it not share transactions";
 
 pub(crate) struct Postgres {
     statements: Arc<Statements>,
@@ -45,7 +48,7 @@ pub(crate) struct Postgres {
 
 impl Postgres {
     pub(crate) fn new(
-        mailbox: &Arc<Mailbox>,
+        context: &Context,
         settings: &Settings,
         is_pool: bool,
     ) -> Result<Self, SinkError> {
@@ -55,8 +58,8 @@ impl Postgres {
         let reserved_count = if is_pool { 1 } else { settings.connections_max - handler_count };
         let statements = Statements::new(postgres_settings(settings), &PostgresUrl::default())?;
         Ok(Self {
-            reserved: Lanes::connected(mailbox, reserved_count, statements.reconnect()),
-            handlers: Lanes::connected(mailbox, handler_count, statements.reconnect()),
+            reserved: Lanes::connected(context, settings, reserved_count, statements.reconnect()),
+            handlers: Lanes::connected(context, settings, handler_count, statements.reconnect()),
             connect_timeout: statements.settings().connect_timeout
                 + settings.database_login.timeout(),
             statements,
@@ -79,7 +82,7 @@ impl Postgres {
             reconnect: Arc::clone(self.statements.reconnect()),
             grant: grant.clone(),
             response_timeout: settings.answer_timeout(&grant.lease),
-            idle_timeout_at: Instant::now() + settings.idle_in_transaction_timeout,
+            opened_at: Instant::now(),
             open: Arc::default(),
             needs_flush: false,
         };
@@ -90,8 +93,25 @@ impl Postgres {
         } else {
             self.connect_timeout.max(tx.response_timeout)
         };
-        let rows = tx.sql(command, limit).await?;
-        Ok((tx, rows))
+        let borrows = self.is_pool && matches!(command, Command::Begin(_));
+        match tx.sql_within(command, limit).await {
+            Some(rows) => Ok((tx, rows?)),
+            None if borrows && Box::pin(self.waits_for_pool(&tx)).await => {
+                Err(tx.reconnect.note_exhaustion())
+            }
+            None => Err(tx.note_silence(limit)),
+        }
+    }
+
+    /// Whether a lane that has not begun its transaction has no connection, although the database responds.
+    async fn waits_for_pool(&self, tx: &Tx) -> bool {
+        if tx.lane.activity().is_waiting().await {
+            return false;
+        }
+
+        let probe =
+            async { self.reserved.acquire().await.call(Command::Run("SELECT 1".into())).await };
+        matches!(tx.reconnect.timeout(self.connect_timeout, pin!(probe)).await, Ok(Ok(_)))
     }
 }
 
@@ -106,14 +126,13 @@ impl Driver for Postgres {
     async fn warm_up(&self, text: &str) {
         let Some(_turn) = self.warming.try_acquire().ok().filter(|_| !self.is_pool) else { return };
 
-        let lanes = [&self.reserved, &self.handlers].map(|lanes| async move {
-            lanes.acquire().await.call(Command::Run(format!("{MODE}; {text}"))).await
-        });
+        let lanes = [&self.reserved, &self.handlers]
+            .map(|lanes| async move { lanes.acquire().await.call(own_transaction(text)).await });
         drop(timeout(self.connect_timeout, join_all(lanes)).await);
     }
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
-        let run = |text| self.open(&self.reserved, grant, Command::Run(format!("{MODE}; {text}")));
+        let run = |text| self.open(&self.reserved, grant, own_transaction(text));
 
         // A library or a pooler that sets them does so for every connection.
         if !self.is_inspected.load(Ordering::Relaxed) {
@@ -126,7 +145,8 @@ impl Driver for Postgres {
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
-        let text = format!("SET TRANSACTION READ WRITE; {text}");
+        let text =
+            format!("SET TRANSACTION READ WRITE; {}; {text}", self.statements.honor_read_only());
         Ok(self.open(&self.handlers, grant, Command::Begin(text)).await?.0)
     }
 
@@ -135,7 +155,9 @@ impl Driver for Postgres {
     }
 
     async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
-        tx.sql(Command::Execute(text.into()), tx.response_timeout).await.map(drop)
+        let limit = tx.response_max();
+        let executed = tx.sql_within(Command::Execute(text.into()), limit).await;
+        executed.unwrap_or_else(|| Err(tx.note_silence(limit))).map(drop)
     }
 
     async fn commit_with(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
@@ -156,28 +178,36 @@ pub(crate) struct Tx {
     reconnect: Arc<Reconnect>,
     grant: Grant,
     response_timeout: Duration,
-    /// From then on, the server may have ended the transaction for being idle.
-    idle_timeout_at: Instant,
+    opened_at: Instant,
     open: Arc<Open>,
     needs_flush: bool,
 }
 
 impl Tx {
-    /// Runs Tenure's own SQL.
-    async fn sql(&mut self, command: Command, limit: Duration) -> Result<Rows, SinkError> {
-        match timeout(limit, self.call(command)).await {
-            Ok(Ok(reply)) => Ok(reply.rows),
-            Ok(Err(failure)) => Err(sink_error(failure, &self.grant)),
-            Err(_) => Err(self.note_silence(limit)),
-        }
+    /// Runs Tenure's own SQL. Returns `None` if there is no response within `limit`.
+    async fn sql_within(
+        &mut self,
+        command: Command,
+        limit: Duration,
+    ) -> Option<Result<Rows, SinkError>> {
+        let reconnect = Arc::clone(&self.reconnect);
+        let response = reconnect.timeout(limit, pin!(self.call(command))).await.ok()?;
+        Some(response.map(|reply| reply.rows).map_err(|failure| sink_error(failure, &self.grant)))
+    }
+
+    fn response_max(&self) -> Duration {
+        self.open.watch.response_max(self.response_timeout)
     }
 
     /// The response follows the commit's callbacks, whose time is not the database's.
     async fn commit(&mut self, text: &str) -> Result<(), SinkError> {
-        let (callback_started, limit) = (Arc::new(Notify::new()), self.response_timeout);
+        let callback_started = Arc::new(Notify::new());
+        let limit = self.response_max();
+        let reconnect = Arc::clone(&self.reconnect);
         let command = Command::Commit(text.into(), Arc::clone(&callback_started));
         let overdue = async {
-            let has_committed = timeout(limit, callback_started.notified()).await.is_ok();
+            let has_committed =
+                reconnect.timeout(limit, pin!(callback_started.notified())).await.is_ok();
             while has_committed && timeout(CALLBACK_MAX, callback_started.notified()).await.is_ok()
             {
             }
@@ -226,8 +256,9 @@ impl Tx {
         }
 
         // A driver may notice the closed socket before it reads the server's error.
-        if code == "25P03" || (is_lost && follows_handler && Instant::now() > self.idle_timeout_at)
-        {
+        let terms = self.open.watch.terms();
+        let may_have_idled = terms.is_some_and(|terms| self.opened_at.elapsed() > terms.idle_max);
+        if code == "25P03" || (is_lost && follows_handler && may_have_idled) {
             failure.message.push_str(IDLE_FIX);
         }
         Err(failure)
@@ -242,6 +273,10 @@ impl Transaction for Tx {
         self.open.has_queued.load(Ordering::Relaxed)
     }
 
+    fn activity(&self) -> Option<Arc<dyn Activity>> {
+        Some(self.lane.activity())
+    }
+
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
         Box::pin(async move {
             handled?;
@@ -251,6 +286,10 @@ impl Transaction for Tx {
             Ok(())
         })
     }
+}
+
+fn own_transaction(text: &str) -> Command {
+    Command::Run(format!("{MODE}; {HONOR_READ_ONLY}; {text}"))
 }
 
 fn sink_error(failure: Failure, grant: &Grant) -> SinkError {

@@ -1,10 +1,12 @@
 //! Runs a topic's handler and `before` step on lanes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure::Transaction;
 use tenure::backend::{Condition, Delivery, Entry, Route, Sharing, Value, decide};
+use tenure::sdk::HandlerError;
 use tenure::sdk::sink::BoxError;
 
 use crate::call::{Command, Failure, Reply};
@@ -21,6 +23,7 @@ pub(crate) struct LaneRoute<X> {
     pub(crate) conditions: Vec<Condition>,
     pub(crate) takes_batches: bool,
     pub(crate) sharing: Sharing,
+    pub(crate) deadline: Option<Duration>,
     pub(crate) concurrency: Option<u16>,
     pub(crate) decoder_lanes: Arc<Lanes>,
     pub(crate) before_lanes: Arc<Lanes>,
@@ -73,22 +76,34 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         &self.sharing
     }
 
+    fn deadline(&self, _entry: &Entry) -> Option<Duration> {
+        self.deadline
+    }
+
     fn handle<'a>(
         &'a self,
         tx: &'a mut X,
         entries: Vec<Entry>,
     ) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async move {
-            let handled =
-                (self.call)(tx, &self.handler_lanes, Command::Handle(self.index, entries)).await;
-            handled.map(drop).map_err(user_error)
+            let first = Arc::clone(&entries[0].record);
+            let command = Command::Handle(self.index, entries);
+            let reply = (self.call)(tx, &self.handler_lanes, command).await.map_err(user_error)?;
+
+            if let Some(callbacks) = reply.callbacks {
+                first.track_callbacks(callbacks);
+            }
+            Ok(())
         })
     }
 }
 
 pub(crate) fn user_error(failure: Failure) -> BoxError {
-    match failure.decision {
-        Some(decision) => decide(decision, Some(failure.into())).into(),
-        None => failure.into(),
+    match (failure.decision, failure.pause_ms) {
+        (Some(decision), _) => decide(decision, Some(failure.into())).into(),
+        (None, Some(delay_ms)) => {
+            HandlerError::pause_for(Duration::from_millis(delay_ms.into()), failure).into()
+        }
+        (None, None) => failure.into(),
     }
 }

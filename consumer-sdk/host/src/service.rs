@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use tenure::backend::{Condition, Home, Sharing, maintain_metrics};
 use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
@@ -65,6 +65,7 @@ struct Topic {
     takes_batches: bool,
     shares: Option<bool>,
     concurrency: Option<u16>,
+    deadline: Option<Duration>,
 }
 
 impl Plan {
@@ -90,7 +91,21 @@ impl Plan {
         shares: Option<bool>,
         concurrency: Option<u16>,
     ) {
-        self.topics.push(Topic { name, conditions, takes_batches, shares, concurrency });
+        self.topics.push(Topic {
+            name,
+            conditions,
+            takes_batches,
+            shares,
+            concurrency,
+            deadline: None,
+        });
+    }
+
+    /// Sets the deadline of the handler that was added last.
+    pub fn set_deadline(&mut self, deadline: Duration) {
+        if let Some(topic) = self.topics.last_mut() {
+            topic.deadline = Some(deadline);
+        }
     }
 
     /// Allows publishing to a topic.
@@ -116,25 +131,41 @@ impl Plan {
     ///
     /// If the process is out of threads or file descriptors.
     pub fn start(self, task: Task) -> io::Result<Host> {
-        let is_watched = self.leaves_when_stalled && matches!(task, Task::Run);
-        let ttl = Duration::from_millis(self.settings.lease.ttl_ms);
+        let policy = self.stall_policy().filter(|_| matches!(task, Task::Run));
 
         Host::spawn(async move |context| {
             let work = Box::pin(self.perform(task, &context));
-            if is_watched { stall::watch(work, &context, ttl).await } else { work.await }
+            match policy {
+                Some(policy) => stall::watch(work, &context, policy).await,
+                None => work.await,
+            }
         })
+    }
+
+    fn stall_policy(&self) -> Option<stall::Policy> {
+        let deadline = self.settings.deadline();
+        match self.store {
+            _ if self.leaves_when_stalled => Some(stall::Policy::Leave {
+                after: Duration::from_millis(self.settings.lease.ttl_ms),
+            }),
+            Store::Postgres | Store::PostgresPool => Some(stall::Policy::Fail {
+                deadline,
+                owns_process: !self.settings.shares_http_listen,
+            }),
+            Store::Sqlite | Store::Coordinator => None,
+        }
     }
 
     async fn perform(self, task: Task, context: &Context) -> Result<Outcome> {
         match (self.store, task) {
             (Store::Postgres | Store::PostgresPool, task) => {
                 let is_pool = matches!(self.store, Store::PostgresPool);
-                let sink = Postgres::new(&context.mailbox, &self.settings, is_pool)?;
+                let sink = Postgres::new(context, &self.settings, is_pool)?;
                 let call: Caller<postgres::Tx> = |tx, _, command| Box::pin(tx.call(command));
                 Box::pin(on_database(self.service(sink, call, context), task, context)).await
             }
             (Store::Sqlite, task) => {
-                let sink = Sqlite::new(&context.mailbox);
+                let sink = Sqlite::new(context, &self.settings);
                 let call: Caller<sqlite::Tx> = |tx, _, command| Box::pin(tx.0.call(command));
                 Box::pin(on_database(self.service(sink, call, context), task, context)).await
             }
@@ -160,17 +191,18 @@ impl Plan {
         let mut service = Service::new(self.settings.clone()).sink(sink);
 
         for (index, topic) in self.topics.into_iter().enumerate() {
-            let Topic { name, conditions, takes_batches, shares, concurrency } = topic;
+            let Topic { name, conditions, takes_batches, shares, concurrency, deadline } = topic;
             let route = LaneRoute {
                 index,
                 conditions,
                 call,
                 takes_batches,
                 sharing: Sharing::new(shares, takes_batches, &self.settings),
+                deadline,
                 concurrency,
-                decoder_lanes: Lanes::new(&context.mailbox, lane_count),
-                before_lanes: Lanes::new(&context.mailbox, concurrency.unwrap_or(0)),
-                handler_lanes: Lanes::new(&context.mailbox, lane_count),
+                decoder_lanes: Lanes::new(context, &self.settings, lane_count),
+                before_lanes: Lanes::new(context, &self.settings, concurrency.unwrap_or(0)),
+                handler_lanes: Lanes::new(context, &self.settings, lane_count),
             };
             service = service.route(name, route);
         }
@@ -191,6 +223,10 @@ async fn run<X: Transaction>(service: Service<X>, context: &Context) -> Result<O
     });
 
     service.run_until(context.stopped()).await?;
+    ensure!(
+        !*context.has_lost_threads.borrow(),
+        "all threads are lost to calls that hang beyond TENURE_CALL_DEADLINE: give blocking calls a timeout"
+    );
     Ok(Outcome::Done)
 }
 

@@ -16,8 +16,8 @@ use tenure::{Settings, Transaction};
 use tenure_sink_sqlite::{SqliteSettings, sql};
 
 use crate::call::{Command, Failure};
+use crate::host::Context;
 use crate::lanes::{Lane, Lanes};
-use crate::mailbox::Mailbox;
 
 #[derive(Clone)]
 pub(crate) struct Sqlite {
@@ -27,8 +27,8 @@ pub(crate) struct Sqlite {
 }
 
 impl Sqlite {
-    pub(crate) fn new(mailbox: &Arc<Mailbox>) -> Self {
-        Self { settings: SqliteSettings::default(), lanes: Lanes::new(mailbox, 1) }
+    pub(crate) fn new(context: &Context, settings: &Settings) -> Self {
+        Self { settings: SqliteSettings::default(), lanes: Lanes::new(context, settings, 1) }
     }
 
     async fn connection(&self) -> Result<Tx, SinkError> {

@@ -41,6 +41,7 @@ pub(crate) fn add(mut call: Call, released: &Released, out: &mut Writer) {
         Command::Decode(route, _) => (6, "", *route),
         Command::Before(route, _) => (7, "", *route),
         Command::Handle(route, _) => (8, "", *route),
+        Command::IsWaiting => (9, "", 0),
         Command::Flush => unreachable!("Java queues no writes"),
     };
     out.long(id);
@@ -63,7 +64,8 @@ pub(crate) fn add(mut call: Call, released: &Released, out: &mut Writer) {
         | Command::Commit(..)
         | Command::Flush
         | Command::RollBack
-        | Command::Close) => {
+        | Command::Close
+        | Command::IsWaiting) => {
             call.command = other;
             out.count(0);
         }
@@ -110,6 +112,18 @@ pub(crate) fn note_callback(id: i64) {
     }
 }
 
+pub(crate) fn note_pending_callbacks(id: i64, input: &mut Reader<'_>) {
+    if let Some((call, _)) = PENDING.lock().get(&id) {
+        call.note_pending_callbacks(input.optional().unwrap_or(0));
+    }
+}
+
+pub(crate) fn note_failed_callback(id: i64) {
+    if let Some((call, _)) = PENDING.lock().get(&id) {
+        call.note_failed_callback();
+    }
+}
+
 /// Reads the database errors behind an exception. Writes the index of the decisive one, and whether it is transient.
 pub(crate) fn classify(input: &mut Reader<'_>, out: &mut Writer) {
     let causes = input.list(read_failure);
@@ -142,6 +156,8 @@ fn read_failure(input: &mut Reader<'_>) -> Failure {
         "skip" => Some(Decision::Skip),
         _ => None,
     };
+    failure.pause_ms =
+        (decision == "pause").then(|| delay.as_millis().try_into().unwrap_or(u32::MAX));
 
     failure.code = input.optional_text();
     failure.detail = input.optional_text();

@@ -37,6 +37,8 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
             response.text(&record::read_output(request).to_sql(&group));
         }
         14 => write_json_parts(request.bytes().unwrap_or_default(), response),
+        15 => call::note_pending_callbacks(id, request),
+        16 => call::note_failed_callback(id),
         _ => bail!("unknown operation {operation}"),
     }
     Ok(())

@@ -1,5 +1,7 @@
 //! Reads the description of a service and its task, as `Plan.java` writes it.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail};
 use tenure::backend::Condition;
 use tenure::testing::Drill;
@@ -38,6 +40,9 @@ fn add_topic(plan: &mut Plan, input: &mut Reader<'_>) {
     let takes_batches = input.flag();
     let shares = input.optional::<u8>().map(|shares| shares == 1);
     plan.add_topic(name, conditions, takes_batches, shares, input.optional());
+    if let Some(deadline_ms) = input.optional() {
+        plan.set_deadline(Duration::from_millis(deadline_ms));
+    }
 }
 
 fn read_task(input: &mut Reader<'_>) -> Result<Task> {

@@ -115,6 +115,7 @@ impl KafkaSettings {
         jaas::translate(&mut properties);
         stores::translate(&mut properties);
         properties.translate_tls_versions();
+        properties.limit_poll_interval();
         properties.remove_inapplicable();
         properties.check_with_librdkafka();
 
@@ -175,6 +176,15 @@ impl Properties {
         if self.get(KEY).is_some_and(|versions| versions.trim() == "TLSv1.3") {
             self.take(KEY);
             self.set("ssl.cipher.suites", "PSK-AES256-GCM-SHA384");
+        }
+    }
+
+    /// Applications of the Java client turn the limit off with `Integer.MAX_VALUE`, which librdkafka refuses.
+    fn limit_poll_interval(&mut self) {
+        const KEY: &str = "max.poll.interval.ms";
+        const LONGEST_MS: u64 = 86_400_000;
+        if self.get(KEY).and_then(|text| text.trim().parse::<u64>().ok()) > Some(LONGEST_MS) {
+            self.set(KEY, LONGEST_MS.to_string());
         }
     }
 

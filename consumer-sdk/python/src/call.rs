@@ -53,6 +53,7 @@ impl Call {
             Command::Flush => ("flush", ""),
             Command::RollBack => ("roll_back", ""),
             Command::Close => ("close", ""),
+            Command::IsWaiting => ("is_waiting", ""),
         };
         let route = match &call.command {
             Command::Decode(route, _) | Command::Handle(route, _) | Command::Before(route, _) => {
@@ -64,7 +65,8 @@ impl Call {
             | Command::Commit(..)
             | Command::Flush
             | Command::RollBack
-            | Command::Close => 0,
+            | Command::Close
+            | Command::IsWaiting => 0,
         };
         let (is_shared, flush_after) = (call.is_shared(), call.flush_after().as_secs_f64());
         Self {
@@ -185,6 +187,14 @@ impl Call {
 
     fn note_callback(&self) {
         self.pending.iter().for_each(tenure_host::Call::note_callback);
+    }
+
+    fn note_pending_callbacks(&self, count: usize) {
+        self.pending.iter().for_each(|call| call.note_pending_callbacks(count));
+    }
+
+    fn note_failed_callback(&self) {
+        self.pending.iter().for_each(tenure_host::Call::note_failed_callback);
     }
 
     fn return_rows(&mut self, rows: Vec<Vec<Option<String>>>) {

@@ -8,8 +8,9 @@ from typing import Any
 from ._lane import Lane, Program
 from ._native import Call, Host
 
-# A signal that reaches another thread does not wake the event loop.
-SIGNAL_POLL_SECONDS = 0.2
+# A signal that reaches another thread does not wake the event loop. Rust also learns from each poll
+# that the interpreter runs.
+POLL_SECONDS = 0.2
 CLOSE_SECONDS = 1.0
 
 
@@ -39,11 +40,17 @@ class Dispatcher:
     async def _wait(self) -> None:
         while not self._ended.is_set():
             with suppress(TimeoutError):
-                async with asyncio.timeout(SIGNAL_POLL_SECONDS):
+                async with asyncio.timeout(POLL_SECONDS):
                     await self._ended.wait()
+            self._dispatch()
 
     def _dispatch(self) -> None:
         for call in self._host.take():
+            if call.kind == "is_waiting":
+                busy = self._lanes.get(call.lane)
+                call.return_rows([[]] if busy and busy.is_waiting else [])
+                continue
+
             lane = self._lanes.pop(call.lane, None) or self._new_lane(call)
             if call.kind == "close":
                 lane.close(call)

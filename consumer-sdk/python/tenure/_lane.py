@@ -71,6 +71,11 @@ class Lane:
                 target=run, args=[self._serve_blocking], name="tenure-lane", daemon=True
             ).start()
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a statement has no response yet."""
+        return bool(self._connection and self._connection.is_waiting)
+
     def submit(self, call: Call | None) -> None:
         if not self.has_ended:
             self._calls.put_nowait(call)
@@ -195,6 +200,7 @@ class Lane:
                 self._check_process()
             except Exception as error:
                 self._exit_if_forked(error)
+                call.note_failed_callback()
                 log_failed_callback(error, {"group": self._program.group})
         await self._program.driver.after_user_code()
 
@@ -316,6 +322,8 @@ class Lane:
             callbacks.append(partial(self._call_back, each))
         for callback in connection.end_call(callbacks) if connection else callbacks:
             self._after_commit.append((context, callback))
+        if self._after_commit:
+            call.note_pending_callbacks(len(self._after_commit))
 
     def _raise_imposed(self, call: Call, raised: Exception | None) -> None:
         """Raises an error that the user's code must not swallow, unless `raised` reports it."""

@@ -13,6 +13,14 @@ pub enum Dialect {
 }
 
 impl Dialect {
+    /// Whether calls have a deadline. SQLite has no server that could end a transaction.
+    pub(crate) const fn has_server(self) -> bool {
+        match self {
+            Self::Postgres | Self::Mysql => true,
+            Self::Sqlite => false,
+        }
+    }
+
     pub(crate) fn bytes(self, bytes: Option<&[u8]>) -> String {
         match (self, bytes.map(hex::encode)) {
             (_, None) => "NULL".into(),
@@ -57,7 +65,7 @@ impl Dialect {
     /// What an administrator runs to create a table for deferred records, on one line.
     pub(crate) fn setup_advice(self, script: &str) -> String {
         match self {
-            Self::Postgres => "what `tenure sink sql postgres --deferred` prints".to_owned(),
+            Self::Postgres => "what `tenure sink sql postgres` prints".to_owned(),
             Self::Mysql | Self::Sqlite => script.split_whitespace().collect::<Vec<_>>().join(" "),
         }
     }

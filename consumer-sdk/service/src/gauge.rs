@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 #[derive(Default)]
 pub(crate) struct Gauge {
     current: AtomicUsize,
-    total: AtomicUsize,
 }
 
 /// Counts until it is dropped.
@@ -14,17 +13,11 @@ pub(crate) struct Entered<'a>(&'a Gauge);
 impl Gauge {
     pub(crate) fn enter(&self) -> Entered<'_> {
         self.current.fetch_add(1, Ordering::Relaxed);
-        self.total.fetch_add(1, Ordering::Relaxed);
         Entered(self)
     }
 
     pub(crate) fn current(&self) -> usize {
         self.current.load(Ordering::Relaxed)
-    }
-
-    /// How many have entered, including those that have left.
-    pub(crate) fn total(&self) -> usize {
-        self.total.load(Ordering::Relaxed)
     }
 }
 

@@ -1,30 +1,28 @@
 //! What a service needs from the place that stores its offsets.
 
 use std::error::Error;
-use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
-use parking_lot::Mutex;
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::model::{Epoch, NextOffset};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{
-    BoxError, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter, Reconnect, SinkError,
-    Verified,
+    Activity, BoxError, CallLimits, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter,
+    Reconnect, SinkError, Verified,
 };
-use tokio::time::Instant;
 
 use crate::dialect::Dialect;
-use crate::gauge::Gauge;
 use crate::outbox::Outbox;
 use crate::route::delivery::Origin;
 use crate::route::rejection::Classify;
 use crate::route::{Entry, Route};
 use crate::settings::Settings;
+use crate::worker::calls::Calls;
 
 /// The result of a call to a home.
 pub type Pending<'a, T> = BoxFuture<'a, Result<T, SinkError>>;
@@ -42,10 +40,11 @@ pub struct Work<X> {
     pub(crate) is_urgent: bool,
     /// Whether it is one message, which no other work may join.
     pub(crate) is_own: bool,
-    /// When the handlers last started and returned.
-    pub(crate) handled: Arc<Mutex<Option<Range<Instant>>>>,
-    /// Counts the transactions that have locked the fence and apply this work.
-    pub(crate) attempts: Arc<Gauge>,
+    /// When a call is cancelled; `None` without a database server.
+    pub(crate) deadline: Option<Duration>,
+    /// What the database enforces.
+    pub(crate) limits: CallLimits,
+    pub(crate) calls: Arc<Calls>,
     pub(crate) outbox: Arc<Outbox>,
 }
 
@@ -61,6 +60,12 @@ pub trait Transaction: Send + Sized + 'static {
     #[doc(hidden)]
     fn has_queued(&self) -> bool {
         false
+    }
+
+    /// Reports whether the handler waits for the database. With `None`, it may do so at any time.
+    #[doc(hidden)]
+    fn activity(&self) -> Option<Arc<dyn Activity>> {
+        None
     }
 
     /// Combines the result of the handlers with those of the writes that they have queued.
@@ -114,10 +119,25 @@ pub trait Home: Send + Sync + Sized + 'static {
         None
     }
 
-    /// A query that returns a row unless a transaction has locked the fence of `grant`. `None` if the database never ends
-    /// a transaction.
-    fn select_unlocked(&self, _grant: &Grant) -> Option<String> {
+    /// A query that returns a row if the transaction that has locked the fence of `grant` runs a statement, or has recently
+    /// ended one. `None` if the database cannot find it.
+    fn select_holder_at_work(&self, _grant: &Grant) -> Option<String> {
         None
+    }
+
+    /// Ends the server's session of a transaction of `grant` that was given up.
+    fn end_session(&self, _grant: &Grant) -> Pending<'static, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// The size of the pool, if the service must keep its transactions from exhausting it.
+    fn unscheduled_pool_size(&self) -> Option<usize> {
+        None
+    }
+
+    /// Whether other code has taken all connections of the user's pool.
+    fn is_exhausted(&self) -> bool {
+        false
     }
 
     /// What is known about the connections. `None` if they cannot go silent.
@@ -175,41 +195,53 @@ pub(crate) fn apply<'a, X: Transaction>(
     restore: Option<&'static str>,
 ) -> BoxFuture<'a, Result<(), BoxError>> {
     Box::pin(works[0].outbox.scope(async move {
-        let _attempts: Vec<_> = works.iter().map(|work| work.attempts.enter()).collect();
-        for statement in works.iter().flat_map(|work| &work.statements) {
-            X::Home::execute_in(transaction, statement).await?;
+        let activity = transaction.activity();
+        let calls = Vec::from_iter(works.iter().map(|work| work.calls.start(activity.clone())));
+
+        let handled = call_handlers(transaction, works, restore).await;
+        for call in calls {
+            call.finish(handled.is_ok());
         }
-
-        let (route, started) = (&works[0].route, Instant::now());
-        let own = works[0].entries.first().filter(|_| works[0].is_own);
-        let restore = restore.filter(|_| own.is_none());
-        let is_singly = restore.is_some() && !route.takes_batches();
-        let mut entries: Vec<_> = works.iter().flat_map(|work| &work.entries).cloned().collect();
-        entries.iter().for_each(|entry| entry.record.begin_transaction());
-        let has_stored = entries.iter().any(|entry| entry.record.origin != Origin::Topic);
-
-        while !entries.is_empty() {
-            let call = entries.drain(..if is_singly { 1 } else { entries.len() }).collect();
-            let handled = if has_stored {
-                // A panic would restart the partition, which must not wait for a stored record.
-                let handled = AssertUnwindSafe(async { route.handle(transaction, call).await });
-                handled.catch_unwind().await.map_err(|_| "the handler panicked")?
-            } else {
-                route.handle(transaction, call).await
-            };
-            if let Some(entry) = own.filter(|_| transaction.has_queued()) {
-                route.sharing(entry).note_queue(&entry.record.topic);
-            }
-            transaction.finish(handled).await?;
-
-            if let Some(restore) = restore {
-                X::Home::execute_in(transaction, restore).await?;
-            }
-        }
-
-        *works[0].handled.lock() = Some(started..Instant::now());
-        Ok(())
+        handled
     }))
+}
+
+async fn call_handlers<X: Transaction>(
+    transaction: &mut X,
+    works: &[&Work<X>],
+    restore: Option<&'static str>,
+) -> Result<(), BoxError> {
+    for statement in works.iter().flat_map(|work| &work.statements) {
+        X::Home::execute_in(transaction, statement).await?;
+    }
+
+    let route = &works[0].route;
+    let own = works[0].entries.first().filter(|_| works[0].is_own);
+    let restore = restore.filter(|_| own.is_none());
+    let is_singly = restore.is_some() && !route.takes_batches();
+    let mut entries: Vec<_> = works.iter().flat_map(|work| &work.entries).cloned().collect();
+    entries.iter().for_each(|entry| entry.record.begin_transaction());
+    let has_stored = entries.iter().any(|entry| entry.record.origin != Origin::Topic);
+
+    while !entries.is_empty() {
+        let call = entries.drain(..if is_singly { 1 } else { entries.len() }).collect();
+        let handled = if has_stored {
+            // A panic would restart the partition, which must not wait for a stored record.
+            let handled = AssertUnwindSafe(async { route.handle(transaction, call).await });
+            handled.catch_unwind().await.map_err(|_| "the handler panicked")?
+        } else {
+            route.handle(transaction, call).await
+        };
+        if let Some(entry) = own.filter(|_| transaction.has_queued()) {
+            route.sharing(entry).note_queue(&entry.record.topic);
+        }
+        transaction.finish(handled).await?;
+
+        if let Some(restore) = restore {
+            X::Home::execute_in(transaction, restore).await?;
+        }
+    }
+    Ok(())
 }
 
 /// A grant for calls that concern no partition.

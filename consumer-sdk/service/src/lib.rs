@@ -65,8 +65,9 @@ pub mod backend {
     pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::json::json_parts;
+    pub use crate::route::callbacks::{CALLBACK_MAX, ForeignCallbacks};
     pub use crate::route::condition::Condition;
-    pub use crate::route::delivery::{CALLBACK_MAX, Delivery};
+    pub use crate::route::delivery::Delivery;
     pub use crate::route::rejection::{Decision, decide};
     pub use crate::route::sharing::Sharing;
     pub use crate::route::{Entry, Route, Value};

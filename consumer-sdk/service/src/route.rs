@@ -1,5 +1,6 @@
 //! A topic's decoder, `before` step and handler, without their types.
 
+pub(crate) mod callbacks;
 pub(crate) mod condition;
 pub(crate) mod delivery;
 pub(crate) mod rejection;
@@ -10,6 +11,7 @@ pub(crate) mod table;
 
 use std::any::Any;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_sdk::sink::BoxError;
@@ -58,6 +60,11 @@ pub trait Route<X>: Send + Sync + 'static {
 
     /// Whether the handler of `entry` shares transactions.
     fn sharing(&self, entry: &Entry) -> &Sharing;
+
+    /// The deadline of the handler of `entry`, if it differs from the service's.
+    fn deadline(&self, _entry: &Entry) -> Option<Duration> {
+        None
+    }
 
     /// Runs the handler over entries of one or more partitions.
     fn handle<'a>(

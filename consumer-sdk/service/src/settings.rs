@@ -19,6 +19,9 @@ use tenure_sdk::source::ResetPolicy;
 
 use self::consumer::ConsumerSettings;
 
+/// Kafka's default of `max.poll.interval.ms`.
+const CALL_DEADLINE: Duration = Duration::from_secs(5 * 60);
+
 /// Settings of a [`Service`](crate::Service). Each field names its environment variable.
 #[derive(Clone)]
 #[non_exhaustive]
@@ -65,8 +68,13 @@ pub struct Settings {
     pub shared_transactions: bool,
     /// `TENURE_CONNECTIONS_MAX`: size of the database pool, at least 2. Default 16.
     pub connections_max: u16,
-    /// `TENURE_IDLE_IN_TRANSACTION_TIMEOUT`: longest pause between a handler's statements. Default 3 s.
+    /// `TENURE_CALL_DEADLINE`: how long a call of a handler may take on PostgreSQL and MySQL. With `None`, it is 5 minutes,
+    /// or Kafka's `max.poll.interval.ms` or `idle_in_transaction_timeout` if that is longer.
+    pub call_deadline: Option<Duration>,
+    /// `TENURE_IDLE_IN_TRANSACTION_TIMEOUT`: longest pause between a handler's statements. The default, 3 s, applies only to
+    /// `on` handlers that share transactions.
     pub idle_in_transaction_timeout: Duration,
+    pub(crate) has_idle_timeout: bool,
     /// `TENURE_DEAD_LETTERS_IN_A_ROW`: one more stops the partition; 0 disables the table. Default 10.
     pub dead_letters_in_a_row: u32,
     /// `TENURE_REPORT_REASONS`: whether the reasons of rejections, which may quote records, reach the coordinator. Default `on`.
@@ -114,7 +122,9 @@ impl Settings {
             one_at_a_time: false,
             shared_transactions: true,
             connections_max: 16,
+            call_deadline: None,
             idle_in_transaction_timeout: Duration::from_secs(3),
+            has_idle_timeout: false,
             dead_letters_in_a_row: 10,
             report_reasons: true,
             attempts_max: 25,
@@ -142,6 +152,19 @@ impl Settings {
     /// Lists every invalid variable.
     pub fn from_variables(group: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         variables::read(Self::new(group)?, &lookup)
+    }
+
+    /// [`Settings::call_deadline`] or its default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deadline(&self) -> Duration {
+        let poll_interval = self.kafka.extra.get("max.poll.interval.ms");
+        let poll_interval_ms = poll_interval.and_then(|text| text.trim().parse().ok()).unwrap_or(0);
+
+        let default = CALL_DEADLINE
+            .max(Duration::from_millis(poll_interval_ms))
+            .max(self.idle_in_transaction_timeout);
+        self.call_deadline.unwrap_or(default)
     }
 
     /// Logs the variables of the process that look like settings and are not read.
@@ -183,5 +206,40 @@ impl fmt::Debug for Settings {
             .field("kafka", &self.kafka)
             .field("coordinators", &self.coordinators)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deadline_seconds(variables: &[(&str, &str)], poll_interval_ms: &str) -> Result<u64> {
+        let lookup = |name: &str| {
+            variables.iter().find(|(known, _)| *known == name).map(|(_, text)| (*text).to_owned())
+        };
+        let mut settings = Settings::from_variables("billing", lookup)?;
+        let properties = format!("max.poll.interval.ms={poll_interval_ms}");
+        settings.kafka = KafkaSettings::from_properties(&properties)?;
+        Ok(settings.deadline().as_secs())
+    }
+
+    #[test]
+    fn default_deadline_rises_with_the_poll_interval_and_the_idle_timeout() {
+        assert_eq!(deadline_seconds(&[], "10000").unwrap(), 300);
+        assert_eq!(deadline_seconds(&[], "1200000").unwrap(), 1200);
+        assert_eq!(deadline_seconds(&[], "2147483647").unwrap(), 86_400);
+
+        let idle = ("TENURE_IDLE_IN_TRANSACTION_TIMEOUT", "10m");
+        assert_eq!(deadline_seconds(&[idle], "300000").unwrap(), 600);
+        assert_eq!(
+            deadline_seconds(&[idle, ("TENURE_CALL_DEADLINE", "7s")], "1200000").unwrap(),
+            7
+        );
+    }
+
+    #[test]
+    fn deadline_of_zero_is_refused() {
+        let error = deadline_seconds(&[("TENURE_CALL_DEADLINE", "0s")], "300000").unwrap_err();
+        assert!(error.to_string().contains("from 100ms to 24h"), "{error}");
     }
 }

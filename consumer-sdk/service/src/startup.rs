@@ -4,6 +4,7 @@ pub(crate) mod exposure;
 mod missing;
 pub(crate) mod outbox;
 pub(crate) mod renamed;
+mod stored;
 
 use std::time::Duration;
 
@@ -166,7 +167,7 @@ async fn call_coordinator(client: &CoordinatorClient, settings: &Settings) -> Re
     if refused.code.is_retryable() { Err(unreachable(&refused.message)) } else { Ok(()) }
 }
 
-/// Connects, and installs the fence, the dead-letter table and the user's schema.
+/// Connects, and installs the fence, the tables of stored records and the user's schema.
 pub(crate) async fn open_home<X: Transaction>(
     sink: Option<X::Sink>,
     schema: &[String],
@@ -186,6 +187,9 @@ pub(crate) async fn open_home<X: Transaction>(
     };
     let (database, letters) = (&home, LetterTable::new(dialect, &settings.group));
     retry("the database", settings, || install(database, &letters, outbox, settings)).await?;
+    let install_stored =
+        || async { Ok(stored::install(database, dialect, &settings.group).await?) };
+    retry("the database", settings, install_stored).await?;
     for script in schema {
         retry("the schema", settings, || async { Ok(database.execute(script).await?) }).await?;
     }
@@ -265,7 +269,6 @@ async fn setup_script<H: Home>(
         letter_table::TABLE
     );
 
-    // Without the table, the first deferral would stop its partition until the administrator returns.
     if H::DIALECT == Some(Dialect::Postgres) {
         script += &format!("\n{}", tables::DEFERRED);
     }

@@ -1,9 +1,11 @@
 //! Takes a partition's records through the decoder, the `before` step and the handler.
 
+mod admission;
 pub(crate) mod backlog;
 mod batch;
 mod before;
 mod blame;
+pub(crate) mod calls;
 mod commit;
 mod due;
 mod locks;
@@ -25,11 +27,12 @@ use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
-use tenure_sdk::sink::{BoxError, SinkError};
+use tenure_sdk::sink::{BoxError, CallLimits, SinkError};
 use tenure_sdk::source::Record;
 use tenure_sdk::{HandlerError, Limits, Owned};
 use tokio::time::timeout;
 
+use self::admission::Admission;
 use self::batch::Cutter;
 use self::before::Ending;
 use self::monitor::Monitor;
@@ -75,6 +78,10 @@ pub(crate) struct Worker<X: Transaction> {
     limits: Limits,
     shares_transactions: bool,
     is_one_at_a_time: bool,
+    /// `None` without a database server.
+    pub(crate) deadline: Option<Duration>,
+    limits_pauses: bool,
+    admission: Option<Admission>,
     pub(crate) dead_letters_in_a_row: u32,
     cutters: Mutex<HashMap<Partition, Cutter>>,
     last_letters: LastLetters,
@@ -106,6 +113,7 @@ impl<X: Transaction> Worker<X> {
     pub(crate) fn new(home: X::Home, routes: Routes<X>, settings: &Settings) -> Self {
         let dialect = X::Home::DIALECT;
         Self {
+            admission: home.unscheduled_pool_size().map(Admission::new),
             home,
             group: settings.group.clone(),
             letters: dialect.map(|dialect| LetterTable::new(dialect, &settings.group)),
@@ -115,12 +123,14 @@ impl<X: Transaction> Worker<X> {
             outbox: Arc::new(Outbox::new(&settings.group, Vec::new())),
             // Without a database nothing counts the attempts.
             attempts_max: dialect.map_or(u32::MAX, |_| settings.attempts_max),
-            monitor: Monitor::new(settings.report_reasons),
+            monitor: Monitor::new(&settings.group, settings.report_reasons),
             routes,
             subscriptions: Mutex::default(),
             limits: settings.batch,
             shares_transactions: settings.shared_transactions && dialect == Some(Dialect::Postgres),
             is_one_at_a_time: settings.one_at_a_time,
+            deadline: dialect.is_some_and(Dialect::has_server).then(|| settings.deadline()),
+            limits_pauses: settings.has_idle_timeout,
             dead_letters_in_a_row: dialect.map_or(0, |_| settings.dead_letters_in_a_row),
             cutters: Mutex::default(),
             last_letters: LastLetters::default(),
@@ -145,8 +155,19 @@ impl<X: Transaction> Worker<X> {
         // With one transaction at a time, no other partition could join.
         let is_urgent = is_urgent || self.is_one_at_a_time;
 
-        let (handled, attempts) = Default::default();
-        Work { route, entries, statements, is_urgent, is_own, handled, attempts, outbox }
+        let deadlines =
+            |default| entries.iter().map(|entry| route.deadline(entry).unwrap_or(default)).max();
+        let deadline = self.deadline.and_then(deadlines);
+        // The messages of `on` handlers that share a transaction keep the short limits, so that none delays the others.
+        let is_one_call =
+            is_own || entries.iter().any(|entry| route.sharing(entry).takes_batches());
+        let limits = CallLimits {
+            deadline: deadline.filter(|_| is_one_call),
+            limits_pauses: self.limits_pauses,
+        };
+
+        let calls = Arc::default();
+        Work { route, entries, statements, is_urgent, is_own, deadline, limits, calls, outbox }
     }
 
     /// Whether `entry` gets its own transaction.
@@ -159,13 +180,23 @@ impl<X: Transaction> Worker<X> {
     /// Applies `work` and moves the offset.
     pub(crate) async fn write(
         &self,
+        grant: &Grant,
         writer: &mut Writer<X>,
         work: Work<X>,
         next: NextOffset,
     ) -> Result<(), SinkError> {
         let takes_turn = self.is_one_at_a_time && !work.entries.is_empty();
         let _turn = OptionFuture::from(takes_turn.then(|| TURN.lock())).await;
-        self.home.write(writer, work, next).await
+        let admission = self.admission.as_ref().map(|admission| admission.enter(&grant.topic));
+        let _admitted = OptionFuture::from(admission).await;
+
+        watchdog::write(&self.home, grant, writer, work, next).await
+    }
+
+    /// Runs the callbacks of a record that has committed.
+    pub(crate) async fn run_callbacks(&self, record: &Delivery) {
+        let lost_count = record.take_callbacks().run(record).await;
+        self.monitor.lost_callbacks(lost_count);
     }
 
     pub(crate) fn topic(&self, name: &TopicName) -> anyhow::Result<Arc<Subscription<X>>> {
@@ -291,7 +322,7 @@ impl<X: Transaction> Owner<'_, X> {
         next: NextOffset,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
-        let _step = self.worker.monitor.enter(self.grant, records.len(), None);
+        let _step = self.worker.monitor.prepare(self.grant, records.len());
         let (mut items, undecoded) = tokio::select! {
             biased;
             decoded = self.decode(records) => decoded,

@@ -1,8 +1,15 @@
 //! What sinks over a database's driver share.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+
 use super::SinkError;
+
+/// The step in which [`timeout_while`] counts.
+const STEP: Duration = Duration::from_millis(500);
 
 /// Waits for one answer of a driver; a server that does not keep its own bound is given up.
 ///
@@ -14,9 +21,42 @@ pub async fn answer_within<T, E>(
     call: impl Future<Output = Result<T, E>>,
     meaning: impl FnOnce(E) -> SinkError,
 ) -> Result<T, SinkError> {
-    match tokio::time::timeout(limit, call).await {
+    match timeout_while(limit, || true, pin!(call)).await {
         Ok(answer) => answer.map_err(meaning),
         Err(elapsed) => Err(SinkError::transient(elapsed)),
+    }
+}
+
+/// A timeout that runs in short steps, and counts those after which `counts` returns true.
+///
+/// A thread that was blocked, or a process that was suspended, has lost only one step. It can therefore read a response
+/// that has arrived meanwhile.
+///
+/// # Errors
+///
+/// When the steps add up to `limit`.
+pub async fn timeout_while<T>(
+    limit: Duration,
+    mut counts: impl FnMut() -> bool,
+    mut call: impl Future<Output = T> + Unpin,
+) -> Result<T, Elapsed> {
+    let mut left = limit;
+    let mut step = left.min(STEP);
+    loop {
+        let elapsed = match timeout(step, &mut call).await {
+            Ok(output) => return Ok(output),
+            Err(elapsed) => elapsed,
+        };
+        if !counts() {
+            step = STEP;
+            continue;
+        }
+
+        left = left.saturating_sub(step);
+        step = left.min(STEP);
+        if left.is_zero() {
+            return Err(elapsed);
+        }
     }
 }
 
@@ -44,6 +84,16 @@ pub fn check_table(name: &str, words_max: usize) -> Result<(), SinkError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn timeout_omits_the_steps_that_do_not_count() {
+        let started = tokio::time::Instant::now();
+        let counts = || started.elapsed() > Duration::from_secs(20);
+        let call = std::future::pending::<()>();
+
+        timeout_while(Duration::from_secs(3), counts, call).await.unwrap_err();
+        assert_eq!(started.elapsed(), Duration::from_secs(23));
+    }
 
     #[test]
     fn odd_table_names_are_refused() {

@@ -5,6 +5,7 @@
 //!
 //! To add a sink that stores its fence in a row or key, implement [`FenceStore`].
 
+mod call;
 pub mod conformance;
 mod doubt;
 mod driver;
@@ -19,7 +20,11 @@ mod recorder;
 pub mod rows;
 mod store;
 
+#[doc(hidden)]
+pub use call::{Activity, CallLimits, PendingStatement, PendingStatements};
 pub use doubt::look_up;
+#[doc(hidden)]
+pub use driver::timeout_while;
 pub use driver::{answer_within, check_table};
 pub use error::{BoxError, SinkError};
 pub use fence::{Fencing, Role, Standing};

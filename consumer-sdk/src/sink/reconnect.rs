@@ -3,14 +3,16 @@
 //! A firewall or a frozen server affects every open connection at once. After the first timeout, none of them is used again.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 
-use super::SinkError;
+use super::{SinkError, timeout_while};
 
 /// The longest wait for the response to a ping.
 const PING_MAX: Duration = Duration::from_secs(2);
@@ -27,9 +29,47 @@ pub struct Reconnect {
     /// Whether the pool's host or credentials may be outdated.
     is_due: AtomicBool,
     renewing: tokio::sync::Mutex<()>,
+    /// When the pool last had no connection although the database may have worked.
+    exhausted_at: Mutex<Option<Instant>>,
+    /// Rises several times a second while the driver's language runs. Unset for a driver in Rust.
+    pulse: OnceLock<Arc<AtomicU64>>,
 }
 
 impl Reconnect {
+    /// Makes [`Reconnect::timeout`] count only the time in which `pulse` rises.
+    pub fn follow(&self, pulse: &Arc<AtomicU64>) {
+        self.pulse.get_or_init(|| Arc::clone(pulse));
+    }
+
+    /// Waits for a response of the database. The time in which the driver cannot run, as under a held GIL, does not count.
+    pub async fn timeout<T>(
+        &self,
+        limit: Duration,
+        call: impl Future<Output = T> + Unpin,
+    ) -> Result<T, Elapsed> {
+        let read = || self.pulse.get().map(|pulse| pulse.load(Ordering::Relaxed));
+        let mut last = read();
+        let has_run = || {
+            let earlier = std::mem::replace(&mut last, read());
+            last.is_none() || last != earlier
+        };
+        timeout_while(limit, has_run, call).await
+    }
+
+    /// Notes that all connections of the pool were in use for too long, and returns the error for that.
+    #[must_use]
+    pub fn note_exhaustion(&self) -> SinkError {
+        *self.exhausted_at.lock() = Some(Instant::now());
+        SinkError::transient(
+            "all connections of the pool are in use; enlarge the pool, or find the code that holds them",
+        )
+    }
+
+    /// Whether an exhausted pool was noted within the last `period`.
+    pub fn was_exhausted_within(&self, period: Duration) -> bool {
+        self.exhausted_at.lock().is_some_and(|at| at.elapsed() < period)
+    }
+
     /// Notes that a connection did not respond. Each of the others would probably cost another timeout.
     pub fn note_silence(&self) {
         *self.silent_at.lock() = Some(Instant::now());

@@ -61,6 +61,10 @@ async def stall_async(message, tx: psycopg.AsyncConnection):
             report("handler cancelled")
 
 
+async def block_loop(_, tx: psycopg.AsyncConnection):
+    threading.Event().wait()
+
+
 def outlive_transaction(message, tx: psycopg.Connection):
     report(f"handling {message.value}")
     if is_armed():
@@ -76,6 +80,7 @@ def report_end(thread):
 
 
 def hold_gil(message, tx: psycopg.Connection):
+    report(f"handling {message.value}")
     store(message, tx)
     if is_armed():
         Path("disarmed").touch()

@@ -26,7 +26,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 from tenure import Message, Reject, Service
 from tenure.testing import Drill
 
-from world import DEFAULT_PAUSES, LONG_PAUSES, Topic, eventually, request
+from world import LONG_PAUSES, Topic, eventually, request
 
 BILLS = "SELECT cents FROM bills ORDER BY 1"
 INSERT = "INSERT INTO bills VALUES (1)"
@@ -287,7 +287,9 @@ def test_sqlite_handler_cannot_end_its_transaction(tmp_path, end):
     assert sqlite3.connect(tmp_path / "db").execute(BILLS).fetchall() == []
 
 
-def test_slow_work_fails_in_the_transaction_and_succeeds_before_it(db):
+def test_idle_timeout_that_is_set_limits_a_handler_but_no_before_step(db):
+    short_pauses = {"idle_in_transaction_timeout": "3s"}
+
     def slow(_, tx: psycopg.Connection):
         db.reaches(f"SELECT count(*) FROM pg_stat_activity WHERE pid = {tx.info.backend_pid}", 0)
         tx.execute(INSERT)
@@ -295,11 +297,11 @@ def test_slow_work_fails_in_the_transaction_and_succeeds_before_it(db):
     with pytest.raises(
         AssertionError, match=r"`before` step .* TENURE_IDLE_IN_TRANSACTION_TIMEOUT"
     ):
-        drill(db.url, 1).run(service_of(slow, **DEFAULT_PAUSES))
+        drill(db.url, 1).run(service_of(slow, **short_pauses))
 
     pauses = iter([4])
     before = {"before": lambda _: time.sleep(next(pauses, 0))}
-    service = service_of(on_psycopg, before, **DEFAULT_PAUSES)
+    service = service_of(on_psycopg, before, **short_pauses)
     drill(db.url, 1).expect(BILLS, "1").run(service)
 
 

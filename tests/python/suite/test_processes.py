@@ -167,15 +167,17 @@ def test_handler_gets_no_further_message_after_its_partition_is_lost(db, start):
     assert member.output().count("handling 1") == 1
 
 
-def test_lease_survives_a_handler_that_holds_the_gil(db, start):
+def test_handler_that_holds_the_gil_keeps_its_lease_and_is_no_outage(db, start):
     topic = Topic()
-    start("hold_gil", topic)
+    member = start("hold_gil", topic)
     db.has_committed(0)
     epoch = db.value("SELECT epoch FROM tenure_fence")
 
     topic.produce(range(3))
     audit(db, range(3))
     assert db.value("SELECT epoch FROM tenure_fence") == epoch
+    assert member.output().count("handling 0") == 1
+    assert not re.search("no response|stopped responding", member.output())
 
 
 def test_forked_child_inherits_no_signal_handler_service_or_transaction(db, start):

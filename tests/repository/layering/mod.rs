@@ -71,8 +71,8 @@ const LAYERS: &[Layer] = &[
         package: "tenure-sdk",
         ours: &["tenure-model", "tenure-proto", "tenure-identity", "tenure-platform", "tenure-text"],
         others: &[
-            "async-trait", "bytes", "dashmap", "futures", "metrics", "parking_lot", "rand", "regex",
-            "thiserror", "tokio", "tokio-stream", "tonic", "tracing",
+            "async-trait", "bytes", "dashmap", "futures", "metrics", "parking_lot", "prost", "rand",
+            "regex", "thiserror", "tokio", "tokio-stream", "tonic", "tracing",
         ],
     },
     Layer {

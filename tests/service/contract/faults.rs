@@ -38,7 +38,7 @@ pub(super) fn killed_worker_leaves_no_trace(pipeline: &Pipeline) {
     pipeline.audit();
 }
 
-/// The first call may be in a shared transaction, and the second is in its own.
+/// The first call is in a shared transaction, and the second is in its own.
 pub(super) fn handler_that_outlives_its_transaction_is_abandoned(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
     pipeline.submit(0, &Script::at(Handler).sleep(Duration::from_secs(3600)).times(2));

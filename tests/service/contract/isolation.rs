@@ -5,7 +5,7 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::{Before, Handler};
-use tenure_harness::pipeline::driver::{Driver, SHARING, STEPS};
+use tenure_harness::pipeline::driver::{BATCHES, Driver, SHARING, STEPS};
 use tenure_harness::pipeline::{LONG_LEASE, LONG_PAUSES, Pipeline, Script, Worker, eventually};
 use tenure_harness::wait::assert_elapsed;
 
@@ -62,20 +62,26 @@ pub(super) fn role_and_search_path_apply_to_one_message(pipeline: &Pipeline) {
 }
 
 pub(super) fn locked_table_does_not_stop_another_topic(driver: Driver) {
-    lock_table(driver, Duration::from_secs(5));
+    lock_table(driver, &[], Duration::from_secs(5));
+}
+
+pub(super) fn batches_that_wait_for_a_table_do_not_stop_another_topic(driver: Driver) {
+    lock_table(driver, &[BATCHES], Duration::from_secs(5));
 }
 
 pub(super) fn locked_table_delays_another_topic_by_at_most_3_s(driver: Driver) {
     let _alone = timed();
-    assert_at_most(lock_table(driver, Duration::from_secs(45)), DELAY_MAX);
+    for variables in [&[][..], &[BATCHES]] {
+        assert_at_most(lock_table(driver, variables, Duration::from_secs(45)), DELAY_MAX);
+    }
 }
 
 /// Returns the longest delay of the other topic, whose records must all be handled while the table is locked.
-fn lock_table(driver: Driver, duration: Duration) -> Option<Duration> {
+fn lock_table(driver: Driver, variables: &[(&str, &str)], duration: Duration) -> Option<Duration> {
     let mut pipeline = driver.pipeline(24)?;
     let other = pipeline.add_topic(4);
     pipeline.db.sql("CREATE TABLE locked (id int)");
-    let _worker = driver.start(&pipeline, &[]);
+    let _worker = driver.start(&pipeline, variables);
     wait_for_owners(&pipeline, 28, 1);
 
     pipeline.db.sql("BEGIN; LOCK locked");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tenure_harness::pipeline::Stage::Handler;
 use tenure_harness::pipeline::driver::Driver;
 use tenure_harness::pipeline::{Dialect, LONG_LEASE, LONG_PAUSES, Pipeline, Script, Worker};
+use tenure_harness::servers::unique_name;
 
 /// `fail` raises the SQLSTATE, or without one outlasts every timeout. `fail_once` does so in its first call for a name.
 const FAILURES: &str = "
@@ -83,7 +84,27 @@ fn failed_query_of_jpa_repeats_the_record(pipeline: &Pipeline) {
     assert_eq!(pipeline.db.sql(EFFECTS), "jpa_deadlock jpa_duplicate");
 }
 
-/// Tenure's statement timeout is 10 s. JPA does not mark a transaction as rollback-only at a timeout.
+/// JPA does not mark a transaction as rollback-only at a timeout.
+pub(super) fn handler_has_the_timeouts_of_its_role_and_can_catch_them(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let role = unique_name("limited");
+    pipeline.db.sql(&format!(
+        "{FAILURES}; CREATE ROLE {role} LOGIN SUPERUSER; ALTER ROLE {role} SET statement_timeout = '2s'; \
+         ALTER ROLE {role} SET lock_timeout = '7min'"
+    ));
+    let limits = "INSERT INTO effects VALUES (current_setting('statement_timeout')), (current_setting('lock_timeout'))";
+    pipeline.submit(0, &Script::at(Handler).sql(limits));
+    pipeline.submit(0, &catching("timeout", "", &["SELECT fail(NULL)"]));
+    pipeline.submit(0, &catching_own_timeout(""));
+
+    let url = pipeline.db.url.replace("tenure@", &format!("{role}@"));
+    let _worker = driver.start(&pipeline, &[LONG_LEASE, ("DATABASE_URL", &url)]);
+
+    pipeline.audit();
+    assert_eq!(pipeline.db.sql(EFFECTS), "2s 7min");
+}
+
+/// In a shared transaction, Tenure's statement timeout is 10 s.
 pub(super) fn handler_catches_its_own_timeout_but_not_that_of_tenure(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
     pipeline.db.sql(FAILURES);

@@ -23,12 +23,17 @@ fn create_login(pipeline: &Pipeline, owner: &str, options: &str) -> String {
     pipeline.db.url.replace("tenure@", &format!("{login}@"))
 }
 
-fn is_evicted(driver: Driver, pipeline: &Pipeline, stale_url: &str, next_url: &str) {
+fn hold_fences(driver: Driver, pipeline: &Pipeline, stale_url: &str) -> Database {
     let first = driver.start(pipeline, &[("DATABASE_URL", stale_url)]);
     all_run(pipeline, &pipeline.db);
     first.stop();
     let stale = Database::connect(stale_url);
     stale.sql("BEGIN; SELECT tenure_fence_begin(resource, epoch) FROM tenure_fence");
+    stale
+}
+
+fn is_evicted(driver: Driver, pipeline: &Pipeline, stale_url: &str, next_url: &str) {
+    let _stale = hold_fences(driver, pipeline, stale_url);
 
     let _next = driver.start(pipeline, &[("DATABASE_URL", next_url)]);
 
@@ -40,6 +45,22 @@ pub(super) fn stale_owner_is_evicted_whatever_role_is_set(driver: Driver) {
     let Some(pipeline) = driver.pipeline(PARTITIONS) else { return };
     let url = create_login(&pipeline, &create_owner(&pipeline), "NOINHERIT");
     is_evicted(driver, &pipeline, &url, &url);
+}
+
+pub(super) fn stale_owner_that_cannot_be_evicted_is_named_with_the_privilege(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(PARTITIONS) else { return };
+    let owner = create_owner(&pipeline);
+    let [stale_url, next_url] = [(); 2].map(|()| create_login(&pipeline, &owner, "NOINHERIT"));
+    let stale = hold_fences(driver, &pipeline, &stale_url);
+    let connection = format!("process {}", stale.sql("SELECT pg_backend_pid()"));
+    let remedy = format!("GRANT pg_signal_backend TO {owner}");
+
+    let next = driver.start(&pipeline, &[("DATABASE_URL", &next_url)]);
+
+    assert!(next.prints(&remedy).contains(&connection));
+    assert!(pipeline.why_shows(&remedy).contains(&connection));
+    pipeline.db.sql(&remedy);
+    recovers(&pipeline);
 }
 
 /// With dynamic credentials, each process has a login role of its own.

@@ -28,7 +28,7 @@ pub enum Event {
     /// A node proposes what waits.
     Propose { node: usize, boot: u64 },
     /// In a control run, a proposal that others have overtaken is queued.
-    SubmitLate { node: usize, boot: u64, command: Command, waiter: Waiter },
+    SubmitLate { node: usize, boot: u64, command: Box<Command>, waiter: Waiter },
     /// A proposal reaches a quorum, or tries again.
     Quorum { flight: u64 },
     /// The proposer hears what became of its proposal; nothing: that is not known.
@@ -46,7 +46,7 @@ pub enum Event {
     /// The session machine wants the time.
     Wake { member: usize, boot: u64, wake: u64 },
     /// In a control run, a release that was held back leaves.
-    SendLate { member: usize, boot: u64, stream: u64, up: tenure_proto::v1::SessionUp },
+    SendLate { member: usize, boot: u64, stream: u64, up: Box<tenure_proto::v1::SessionUp> },
     /// A preparation of the run loop has ended.
     Prepared { member: usize, boot: u64, partition: Partition, fails: bool },
     /// A process says something to its session.

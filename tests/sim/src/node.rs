@@ -293,7 +293,10 @@ impl World {
                     }
                     Some(Protection::ProposalOrder) if kind == ProposalKind::MarkSilent => {
                         let (boot, delay) = (self.nodes[node].boot, self.rng.millis(0, 400));
-                        self.after(delay, Event::SubmitLate { node, boot, command, waiter });
+                        self.after(
+                            delay,
+                            Event::SubmitLate { node, boot, command: Box::new(command), waiter },
+                        );
                     }
                     _ => self.submit(node, command, waiter),
                 }

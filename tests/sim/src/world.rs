@@ -262,7 +262,7 @@ impl World {
             Event::Beat => self.beat(),
             Event::Propose { node, boot } => self.propose(node, boot),
             Event::SubmitLate { node, boot, command, waiter } => {
-                self.submit_late(node, boot, command, waiter);
+                self.submit_late(node, boot, *command, waiter);
             }
             Event::Quorum { flight } => self.quorum(flight),
             Event::Outcome { node, boot, flight, index } => {
@@ -277,7 +277,7 @@ impl World {
             Event::Connected { member, boot, stream } => self.connected(member, boot, stream),
             Event::Wake { member, boot, wake } => self.wake(member, boot, wake),
             Event::SendLate { member, boot, stream, up } => {
-                self.send_late(member, boot, stream, up);
+                self.send_late(member, boot, stream, *up);
             }
             Event::Prepared { member, boot, partition, fails } => {
                 self.prepared(member, boot, partition, fails);

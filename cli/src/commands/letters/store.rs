@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tenure_model::GroupId;
 use tenure_sdk::sink::describe;
-use tenure_sink_postgres::{PostgresUrl, sql, tables};
+use tenure_sink_postgres::read_only::HONOR_READ_ONLY;
+use tenure_sink_postgres::{PostgresUrl, sql};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
@@ -122,19 +123,22 @@ impl Store {
         change: Change,
         reason: &str,
     ) -> Result<u64, Failure> {
-        // A partition that starts after an offset reset must find the table before any letter can be in it.
+        // A table that this command created would be missing from a logical replica.
         if change == Change::Retry && !self.has_deferred {
-            self.client.batch_execute(tables::DEFERRED).await.map_err(|error| {
-                failed(&error).next(
-                    "have an administrator run what `tenure sink sql postgres --deferred` prints",
-                )
-            })?;
+            return Err(Failure::failed(format_args!("the database has no table {DEFERRED}"))
+                .next(
+                    "start the service with the current release, or have an administrator run what \
+                 `tenure sink sql postgres` prints",
+                ));
         }
 
         // This fences a retry in a service's process that has already read one of the letters.
         let (resource, holder) = (format!("dead-letters/{}", self.group), "tenure-letters");
         let take = sql::Fence::new(&self.fence).register(&resource, None, holder, PATIENCE);
-        let begin = format!("{}; SET LOCAL statement_timeout = '5 min'; {take}", sql::BEGIN);
+        let begin = format!(
+            "{}; {HONOR_READ_ONLY}; SET LOCAL statement_timeout = '5 min'; {take}",
+            sql::BEGIN
+        );
         self.client.batch_execute(&begin).await.map_err(|error| failed(&error))?;
 
         let changed = number(&self.query(selection, &self.statement(selection, change)).await?);

@@ -25,7 +25,7 @@ pub(crate) struct SinkSchemaArgs {
     /// Add a trigger to this data table that refuses writes from outside the SDK. PostgreSQL only.
     #[arg(long, value_name = "DATA_TABLE")]
     pub(crate) guard: Option<String>,
-    /// Add the table for records that a service retries later. PostgreSQL only.
+    /// Has no effect: the output for PostgreSQL always has the tables of deferred records.
     #[arg(long)]
     pub(crate) deferred: bool,
     /// Add the tables and functions for publishing. PostgreSQL only.
@@ -72,7 +72,7 @@ pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--deferred and --outbox are for postgres"));
     }
     let mut text = match dialect {
-        SqlDialect::Postgres => postgres_tables(table, *deferred, *outbox),
+        SqlDialect::Postgres => postgres_tables(table, *outbox),
         SqlDialect::Mysql => tables(MYSQL, MYSQL_LEADER_EPOCH, table),
         SqlDialect::Sqlite => tables(sqlite::MIGRATE, sqlite::MIGRATE_LEADER_EPOCH, table),
     };
@@ -89,12 +89,12 @@ pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn postgres_tables(table: &str, deferred: bool, outbox: bool) -> String {
+fn postgres_tables(table: &str, outbox: bool) -> String {
     let fence = postgres::schema(table);
     let scripts = [
         Some(&*fence),
         Some(tables::DEAD_LETTERS),
-        deferred.then_some(tables::DEFERRED),
+        Some(tables::DEFERRED),
         outbox.then_some(tables::OUTBOX),
     ];
     scripts.into_iter().flatten().map(str::trim_end).collect::<Vec<_>>().join("\n\n")

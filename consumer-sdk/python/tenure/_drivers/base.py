@@ -31,6 +31,11 @@ class Connection(Protocol):
         """A request since `start_call` that was not honoured, even if its error was caught."""
         return None
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a statement has no response yet. Read from the event loop's thread."""
+        return False
+
     async def run(self, sql: str) -> Rows:
         """Runs statements and commits."""
 

@@ -107,6 +107,11 @@ class Layered(Connection):
         return self._connected.errors.values() if self._connected else ()
 
     @property
+    def is_waiting(self) -> bool:
+        wire = self._connected
+        return bool(wire and wire.is_waiting)
+
+    @property
     def _wire(self) -> Wire:
         assert self._connected, "Rust opens a transaction first"
         return self._connected
@@ -133,7 +138,12 @@ class Layered(Connection):
         await self._wire.protect()
 
     async def execute(self, sql: str) -> Rows:
-        return await self._wire.execute(sql)
+        wire = self._wire
+        wire.pending_count += 1
+        try:
+            return await wire.execute(sql)
+        finally:
+            wire.pending_count -= 1
 
     def start_call(self, is_shared: bool) -> None:
         self._wire.errors.clear()

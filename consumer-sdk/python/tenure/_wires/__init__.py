@@ -36,6 +36,12 @@ class Wire(ABC):
         self.is_inherited = False
         # For each SQLSTATE, the statement that ran longest.
         self.errors: dict[str, StatementError] = {}
+        # The requests that have no response yet.
+        self.pending_count = 0
+
+    @property
+    def is_waiting(self) -> bool:
+        return self.pending_count > 0
 
     @property
     @abstractmethod
@@ -54,7 +60,7 @@ class Wire(ABC):
         return await self.query(sql)
 
     def watch(self) -> None:  # noqa: B027
-        """Passes the error of every statement to `note_error`, until `detach`."""
+        """Counts each pending statement, and passes its error to `note_error`, until `detach`."""
 
     def note_error(self, error: Exception, started: float) -> None:
         """`started` is the monotonic time at which the statement was sent."""

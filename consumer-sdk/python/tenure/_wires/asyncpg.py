@@ -83,7 +83,7 @@ class AsyncpgWire(Wire):
 
     def watch(self) -> None:
         """asyncpg's query loggers miss prepared statements, cursors and `COPY`."""
-        self.connection._protocol = WatchedProtocol(self.connection._protocol, self.note_error)
+        self.connection._protocol = WatchedProtocol(self.connection._protocol, self)
 
     def detach(self) -> None:
         # A connection that has been terminated has no protocol.

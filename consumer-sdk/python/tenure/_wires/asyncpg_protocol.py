@@ -1,4 +1,4 @@
-"""Observes the errors of an asyncpg connection."""
+"""Observes the statements of an asyncpg connection."""
 
 from collections.abc import Awaitable, Callable
 from time import monotonic
@@ -6,15 +6,20 @@ from typing import Any
 
 import asyncpg
 
+from . import Wire
+
 
 def _watched(name: str) -> Callable[..., Awaitable[Any]]:
     async def watched(self: "WatchedProtocol", /, *arguments: Any, **options: Any) -> Any:
         started, self.prepared_at = self.prepared_at or monotonic(), None
+        self.wire.pending_count += 1
         try:
             result = await getattr(self.target, name)(*arguments, **options)
         except asyncpg.PostgresError as error:
-            self.note_error(error, started)
+            self.wire.note_error(error, started)
             raise
+        finally:
+            self.wire.pending_count -= 1
 
         # The server's timeout runs from the preparation to the end of the next execution.
         if name == "prepare":
@@ -27,9 +32,9 @@ def _watched(name: str) -> Callable[..., Awaitable[Any]]:
 class WatchedProtocol:
     """Stands for the object through which a connection, its statements and its cursors do I/O."""
 
-    def __init__(self, target: Any, note_error: Callable[[Exception, float], None]) -> None:
+    def __init__(self, target: Any, wire: Wire) -> None:
         self.target = target
-        self.note_error = note_error
+        self.wire = wire
         self.prepared_at: float | None = None
         # Called for each statement, and `__getattr__` is slow.
         self.is_connected = target.is_connected

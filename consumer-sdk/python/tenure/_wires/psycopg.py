@@ -88,6 +88,8 @@ class PsycopgWire(LibpqWire):
         except psycopg.Error as error:
             self.note_error(error, self._statement_started)
             raise
+        finally:
+            self.pending_count -= 1
 
     async def _watched_async(self, *arguments: Any, **options: Any) -> Any:
         self._note_start()
@@ -96,11 +98,14 @@ class PsycopgWire(LibpqWire):
         except psycopg.Error as error:
             self.note_error(error, self._statement_started)
             raise
+        finally:
+            self.pending_count -= 1
 
     def _note_start(self) -> None:
         # A stream, a pipeline or a `COPY` waits several times.
         if self.raw.pgconn.transaction_status != ACTIVE:
             self._statement_started = monotonic()
+        self.pending_count += 1
 
     async def discard(self) -> None:
         if self._lock.locked():

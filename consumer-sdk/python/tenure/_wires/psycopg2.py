@@ -33,6 +33,13 @@ class Psycopg2Wire(LibpqWire):
     def in_transaction(self) -> bool:
         return bool(self.raw.get_transaction_status() != extensions.TRANSACTION_STATUS_IDLE)
 
+    @property
+    def is_waiting(self) -> bool:
+        """libpq also knows of the statements of cursors that are not watched."""
+        if self.is_closed:
+            return False
+        return bool(self.raw.get_transaction_status() == extensions.TRANSACTION_STATUS_ACTIVE)
+
     async def query(self, sql: str) -> Rows:
         rows: Rows = []
         with self._cursor() as cursor:

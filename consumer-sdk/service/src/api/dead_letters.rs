@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
-use futures::future::OptionFuture;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
 use tenure_sdk::source::Record;
@@ -88,13 +87,15 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
         };
         let record = work.entries.first().map(|entry| Arc::clone(&entry.record));
 
-        match self.worker.write(&mut claim.writer, work, claim.resume).await {
+        match self.worker.write(&claim.grant, &mut claim.writer, work, claim.resume).await {
             Err(SinkError::Rejected(error) | SinkError::Transient { source: error, .. }) => {
                 Ok(Err(error))
             }
             written => {
                 written?;
-                OptionFuture::from(record.as_ref().map(|record| record.run_callbacks())).await;
+                if let Some(record) = record {
+                    self.worker.run_callbacks(&record).await;
+                }
                 Ok(Ok(()))
             }
         }

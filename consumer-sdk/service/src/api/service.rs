@@ -1,6 +1,7 @@
 //! Describes a service.
 
 mod background;
+mod blocked;
 mod run;
 
 use std::fmt;
@@ -16,7 +17,8 @@ use crate::api::handler::{Call, Handler, TypedRoute};
 use crate::api::message::Message;
 use crate::api::probes::{self, SharedReadiness, Status};
 use crate::api::topic::Topic;
-use crate::home::Transaction;
+use crate::dialect::Dialect;
+use crate::home::{Home, Transaction};
 use crate::outbox::Outbox;
 use crate::route::Route;
 use crate::route::sharing::Sharing;
@@ -170,6 +172,9 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     /// Runs until SIGTERM or SIGINT. Unless a `tracing` subscriber is set, logs to standard error as `TENURE_LOG` or
     /// `RUST_LOG` selects.
     ///
+    /// On PostgreSQL and MySQL, the process exits with 1 if all threads of the runtime are blocked beyond the deadline of a
+    /// call.
+    ///
     /// # Errors
     ///
     /// As [`Service::run_until`].
@@ -181,6 +186,10 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
         if let Some(file) = self.plan.settings.kafka_file.as_ref().filter(|_| !had_log) {
             drop(tenure_kafka::KafkaSettings::from_file(file));
         }
+
+        let has_deadline = X::Home::DIALECT.is_some_and(Dialect::has_server);
+        let deadline = has_deadline.then(|| self.plan.settings.deadline());
+        let _watchdog = deadline.map(blocked::exit_when_blocked).transpose()?;
         self.run_until(run::termination()?).await
     }
 

@@ -71,9 +71,10 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         work: Work<X>,
         next: NextOffset,
     ) -> Pending<'a, ()> {
-        let (record_count, is_urgent, is_own) =
-            (work.entries.len() + work.statements.len(), work.is_urgent, work.is_own);
-        writer.write(Part::new(work, record_count).urgent(is_urgent).own(is_own), next)
+        let record_count = work.entries.len() + work.statements.len();
+        let Work { is_urgent, is_own, limits, .. } = work;
+        let part = Part::new(work, record_count).urgent(is_urgent).own(is_own).limited(limits);
+        writer.write(part, next)
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
@@ -82,7 +83,7 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
 
     fn install_fence<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()> {
         Box::pin(async move {
-            let migrate = self.driver().statements().settings().fence().migrate();
+            let migrate = self.driver().statements().settings().fence().migrate_if_writable();
             self.driver().run(grant, &migrate).await?;
             self.check_access(grant).await
         })
@@ -93,9 +94,18 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         Some((table.clone(), sql::schema(table)))
     }
 
-    fn select_unlocked(&self, grant: &Grant) -> Option<String> {
-        let read = self.driver().statements().settings().fence().read(grant.resource.as_str());
-        Some(format!("{read} FOR SHARE SKIP LOCKED"))
+    fn select_holder_at_work(&self, grant: &Grant) -> Option<String> {
+        Some(self.driver().statements().select_holder_at_work(grant))
+    }
+
+    fn end_session(&self, grant: &Grant) -> Pending<'static, ()> {
+        let home = self.clone();
+        let grant = grant.clone();
+        Box::pin(async move { Self::end_session(&home, &grant).await })
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.driver().is_exhausted()
     }
 
     fn reconnect(&self) -> Option<&Reconnect> {

@@ -1,6 +1,7 @@
 //! MySQL and MariaDB through sqlx.
 
 use std::error::Error;
+use std::sync::Arc;
 
 use sqlx::mysql::MySqlRow;
 use sqlx::{AssertSqlSafe, Connection, Row};
@@ -9,7 +10,9 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::{Columns, Rows};
-use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, Reconnect, SinkError};
+use tenure_sdk::sink::{
+    Activity, CallLimits, ErrorClass, FenceStore, FenceWriter, Reconnect, SinkError,
+};
 pub use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlTransaction as Tx, sqlx};
 use tenure_sink_mysql::{classify, connect_options, sql};
 
@@ -21,6 +24,10 @@ use crate::settings::Settings;
 impl Transaction for Tx {
     type Sink = MysqlSink;
     type Home = MysqlSink;
+
+    fn activity(&self) -> Option<Arc<dyn Activity>> {
+        Some(Self::activity(self))
+    }
 }
 
 impl Home for MysqlSink {
@@ -43,8 +50,10 @@ impl Home for MysqlSink {
         })
     }
 
-    fn open(sink: Self, _settings: &Settings) -> Result<Self, SinkError> {
-        Ok(sink)
+    /// No transaction spans partitions, so handlers that share transactions need no shorter limits.
+    fn open(sink: Self, settings: &Settings) -> Result<Self, SinkError> {
+        let deadline = Some(settings.deadline());
+        Ok(sink.limited(CallLimits { deadline, limits_pauses: settings.has_idle_timeout }))
     }
 
     fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
@@ -77,11 +86,18 @@ impl Home for MysqlSink {
         Some((table.clone(), script.replace("tenure_fence", table)))
     }
 
-    fn select_unlocked(&self, grant: &Grant) -> Option<String> {
-        let (table, resource) = (&self.settings().table, hex::encode(grant.resource.as_str()));
-        Some(format!(
-            "SELECT 'x' FROM `{table}` WHERE resource = X'{resource}' FOR UPDATE SKIP LOCKED"
-        ))
+    fn select_holder_at_work(&self, grant: &Grant) -> Option<String> {
+        Self::select_holder_at_work(self, grant)
+    }
+
+    fn end_session(&self, grant: &Grant) -> Pending<'static, ()> {
+        let sink = self.clone();
+        let grant = grant.clone();
+        Box::pin(async move { Self::end_session(&sink, &grant).await })
+    }
+
+    fn unscheduled_pool_size(&self) -> Option<usize> {
+        self.settings().connections_max.try_into().ok()
     }
 
     fn reconnect(&self) -> Option<&Reconnect> {

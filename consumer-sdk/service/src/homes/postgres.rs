@@ -2,10 +2,11 @@
 
 use std::error::Error;
 use std::fmt;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{BoxError, ErrorClass, SinkError};
+use tenure_sdk::sink::{Activity, BoxError, ErrorClass, SinkError};
 use tenure_sink_postgres::Driver;
 use tenure_sink_postgres::queued::{FailedWrite, Pipeline};
 use tenure_sink_postgres::statements::{Rows, Statements, Watch};
@@ -140,6 +141,10 @@ impl Transaction for Tx {
 
     fn has_queued(&self) -> bool {
         self.has_queued
+    }
+
+    fn activity(&self) -> Option<Arc<dyn Activity>> {
+        Some(self.pipeline.transaction().activity())
     }
 
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {

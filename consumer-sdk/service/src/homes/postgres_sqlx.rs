@@ -1,7 +1,9 @@
 //! PostgreSQL through sqlx.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{Activity, SinkError};
 pub use tenure_sink_postgres_sqlx::{PostgresSettings, SqlxSink, SqlxTransaction as Tx, sqlx};
 
 use super::combined::Combined;
@@ -13,6 +15,10 @@ use crate::outbox::record::OutputRecord;
 impl Transaction for Tx {
     type Sink = SqlxSink;
     type Home = Combined<SqlxSink>;
+
+    fn activity(&self) -> Option<Arc<dyn Activity>> {
+        Some(Self::activity(self))
+    }
 }
 
 impl Publish for Tx {

@@ -4,18 +4,12 @@ use std::fmt;
 use std::ops::Deref;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::source::Record;
-use tokio::time::timeout;
 
-/// A callback that takes longer is cancelled, because its partition waits for it.
-pub const CALLBACK_MAX: Duration = Duration::from_secs(10);
-
-type Callback = BoxFuture<'static, anyhow::Result<()>>;
+use super::callbacks::{Callback, Callbacks, ForeignCallbacks};
 
 /// A record on its way through the decoder, the `before` step and the handler.
 pub struct Delivery {
@@ -23,7 +17,7 @@ pub struct Delivery {
     // The wrappers keep `Message` unwind-safe. No foreign code runs under these locks.
     grant: AssertUnwindSafe<Arc<Grant>>,
     /// `None` until a transaction handles the record, and after the commit.
-    callbacks: AssertUnwindSafe<Mutex<Option<Vec<Callback>>>>,
+    callbacks: AssertUnwindSafe<Mutex<Option<Callbacks>>>,
     pub(crate) origin: Origin,
     /// Whether another deferral would exceed the limit of attempts.
     pub(crate) is_last_attempt: bool,
@@ -78,30 +72,25 @@ impl Delivery {
 
     /// Drops the callbacks of a transaction that rolled back.
     pub(crate) fn begin_transaction(&self) {
-        let rolled_back = self.callbacks.lock().replace(Vec::new());
+        let rolled_back = self.callbacks.lock().replace(Callbacks::default());
         drop(rolled_back);
     }
 
     /// Returns false outside of a handler.
     pub(crate) fn add_callback(&self, callback: Callback) -> bool {
-        self.callbacks.lock().as_mut().map(|callbacks| callbacks.push(callback)).is_some()
+        self.callbacks.lock().as_mut().map(|callbacks| callbacks.own.push(callback)).is_some()
     }
 
-    /// Runs the callbacks of the transaction that has committed.
-    pub(crate) async fn run_callbacks(&self) {
-        let callbacks = self.callbacks.lock().take();
-        for callback in callbacks.unwrap_or_default() {
-            let error = match timeout(CALLBACK_MAX, AssertUnwindSafe(callback).catch_unwind()).await
-            {
-                Ok(Ok(Ok(()))) => continue,
-                Ok(Ok(Err(error))) => format!("{error:#}"),
-                Ok(Err(_)) => "it panicked".to_owned(),
-                Err(_) => format!("it was cancelled after {CALLBACK_MAX:?}"),
-            };
-
-            let (topic, partition, offset) = (&self.topic, self.partition.index, self.offset);
-            tracing::error!(%topic, %partition, %offset, error, "a commit callback failed, and is not retried");
+    /// Makes this record account for the callbacks that its transaction has in another language.
+    pub fn track_callbacks(&self, foreign: Arc<ForeignCallbacks>) {
+        if let Some(callbacks) = &mut *self.callbacks.lock() {
+            callbacks.foreign = Some(foreign);
         }
+    }
+
+    /// Returns the callbacks of the transaction that has ended.
+    pub(crate) fn take_callbacks(&self) -> Callbacks {
+        self.callbacks.lock().take().unwrap_or_default()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Selects among the handlers of one topic.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use tenure_sdk::sink::BoxError;
@@ -133,6 +134,11 @@ impl<X: Send + 'static> Route<X> for Router<X> {
     fn sharing(&self, entry: &Entry) -> &Sharing {
         let (at, entry) = self.unwrap(entry.clone());
         self.branches[at].route.sharing(&entry)
+    }
+
+    fn deadline(&self, entry: &Entry) -> Option<Duration> {
+        let (at, entry) = self.unwrap(entry.clone());
+        self.branches[at].route.deadline(&entry)
     }
 
     fn handle<'a>(

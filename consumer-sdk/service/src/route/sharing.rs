@@ -17,6 +17,7 @@ use crate::settings::Settings;
 pub struct Sharing {
     is_shared: AtomicBool,
     is_forbidden: bool,
+    takes_batches: bool,
 }
 
 impl Sharing {
@@ -24,11 +25,19 @@ impl Sharing {
     #[must_use]
     pub fn new(option: Option<bool>, takes_batches: bool, settings: &Settings) -> Self {
         let is_shared = takes_batches || option.unwrap_or(!settings.transaction_per_message);
-        Self { is_shared: AtomicBool::new(is_shared), is_forbidden: option == Some(false) }
+        Self {
+            is_shared: AtomicBool::new(is_shared),
+            is_forbidden: option == Some(false),
+            takes_batches,
+        }
     }
 
     pub(crate) fn is_shared(&self) -> bool {
         self.is_shared.load(Ordering::Relaxed)
+    }
+
+    pub(crate) const fn takes_batches(&self) -> bool {
+        self.takes_batches
     }
 
     /// Whether the handler has a transaction for each message only because it has not asked for anything else.
@@ -41,7 +50,7 @@ impl Sharing {
         if self.is_undecided() && !self.is_shared.swap(true, Ordering::Relaxed) {
             tracing::info!(
                 %topic,
-                "a handler queues writes, so its messages share transactions from now on; its option share_transactions can forbid that"
+                "a handler queues writes, so its messages share transactions from now on, and may pause for only a few seconds; its option share_transactions can forbid that"
             );
         }
     }

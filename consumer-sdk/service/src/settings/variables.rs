@@ -52,7 +52,8 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_ONE_AT_A_TIME" => one_at_a_time = switch(text)?,
     "TENURE_SHARED_TRANSACTIONS" => shared_transactions = switch(text)?,
     "TENURE_CONNECTIONS_MAX" => connections_max = number(text, 2..=1000)?.try_into()?,
-    "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?,
+    "TENURE_CALL_DEADLINE" => call_deadline = Some(deadline(text)?),
+    "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?; has_idle_timeout,
     "TENURE_DEAD_LETTERS_IN_A_ROW" => dead_letters_in_a_row = number(text, 0..=u32::MAX)?,
     "TENURE_ATTEMPTS_MAX" => attempts_max = number(text, 1..=u32::MAX)?,
     "TENURE_REPORT_REASONS" => report_reasons = switch(text)?,
@@ -200,6 +201,14 @@ fn duration(text: &str) -> Result<Duration> {
     let parsed = humantime::parse_duration(text).ok().filter(|parsed| *parsed <= DURATION_MAX);
     parsed.with_context(|| {
         format!("{text:?} is not a duration of up to 24h, such as 500ms, 30s or 2m")
+    })
+}
+
+/// Elsewhere, 0 often means no limit.
+fn deadline(text: &str) -> Result<Duration> {
+    let parsed = duration(text).ok().filter(|parsed| *parsed >= Duration::from_millis(100));
+    parsed.with_context(|| {
+        format!("{text:?} is not a duration from 100ms to 24h, such as 30s or 20m")
     })
 }
 

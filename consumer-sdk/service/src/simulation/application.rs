@@ -29,7 +29,6 @@ pub(super) enum Kind {
     /// Its statement always fails with this SQLSTATE.
     Fails(&'static str),
     HangsBefore,
-    /// The handler waits forever, and the server ends its transaction.
     HangsInHandler,
 }
 
@@ -64,11 +63,7 @@ impl Application {
             Kind::Counter(key) => tx.open.lock(&format!("row {key}"), Mode::Exclusive).await?,
             Kind::Slow(duration) => sleep(duration).await,
             Kind::Fails(code) => return Err(code.into()),
-            Kind::HangsInHandler => {
-                sleep(Duration::from_secs(3)).await;
-                tx.open.end_at_the_server();
-                pending::<()>().await;
-            }
+            Kind::HangsInHandler => pending().await,
             Kind::RejectedByHandler => return Ok(false),
             Kind::Plain | Kind::Undecodable | Kind::RejectedBefore | Kind::HangsBefore => {}
         }
@@ -98,7 +93,7 @@ impl Route<Tx> for Application {
     }
 
     fn takes_batches(&self) -> bool {
-        false
+        self.sharing.takes_batches()
     }
 
     fn sharing(&self, _entry: &Entry) -> &Sharing {

@@ -80,6 +80,7 @@ impl Database {
             database: Arc::clone(self),
             id: state.last_id,
             statement_timeout: Duration::from_secs(3600),
+            idle_timeout: Duration::MAX,
             fences: BTreeMap::new(),
             effects: Vec::new(),
         }
@@ -103,6 +104,7 @@ pub(super) struct Transaction {
     pub(super) database: Arc<Database>,
     id: TransactionId,
     statement_timeout: Duration,
+    idle_timeout: Duration,
     fences: BTreeMap<String, Fence>,
     pub(super) effects: Vec<Effect>,
 }
@@ -113,11 +115,15 @@ impl Transaction {
         sleep(Duration::from_millis(1 + u64::from(self.database.happens(0.3)))).await;
         self.check_open()?;
 
-        self.database.state.lock().last_statements.insert(self.id, Instant::now());
+        let last = self.database.state.lock().last_statements.insert(self.id, Instant::now());
+        if last.is_some_and(|at| at.elapsed() > self.idle_timeout) {
+            self.terminate(self.id);
+            return Err("25P03".into());
+        }
 
         let mut rows = Rows::new();
         for statement in text.split("; ").map(str::trim).filter(|text| !text.is_empty()) {
-            let row = self.statement(statement).await;
+            let row = self.statement_within_lock_timeout(statement).await;
             let row = row.inspect_err(|error| self.database.count(error.code))?;
             let number = statement.strip_prefix("SELECT *, ").map(|rest| between(rest, "", " "));
             rows.extend(
@@ -135,12 +141,9 @@ impl Transaction {
             self.terminate(self.id);
             return Err(code.into());
         }
-        self.check_open()
-    }
 
-    /// As `idle_in_transaction_session_timeout` does.
-    pub(super) fn end_at_the_server(&self) {
-        self.terminate(self.id);
+        self.database.state.lock().last_statements.insert(self.id, Instant::now());
+        self.check_open()
     }
 
     pub(super) fn commit(mut self) -> Result<(), SqlError> {
@@ -155,10 +158,31 @@ impl Transaction {
         Ok(())
     }
 
+    /// Only locks take time in the model, so both timeouts are one.
+    async fn statement_within_lock_timeout(
+        &mut self,
+        text: &str,
+    ) -> Result<Option<Columns>, SqlError> {
+        let Some((_, rest)) = text.split_once("set_config('lock_timeout', '") else {
+            return self.statement(text).await;
+        };
+
+        let (limit, rest) = rest.split_once("', true), ").unwrap();
+        let limit = Duration::from_millis(limit.parse().unwrap());
+        let of_session = std::mem::replace(&mut self.statement_timeout, limit);
+        let row = self.statement(rest).await;
+        self.statement_timeout = of_session;
+        row
+    }
+
     async fn statement(&mut self, text: &str) -> Result<Option<Columns>, SqlError> {
         let quoted: Vec<_> = text.split('\'').skip(1).step_by(2).collect();
         if let Some(limit) = text.strip_prefix("SET LOCAL statement_timeout = ") {
             self.statement_timeout = Duration::from_millis(limit.parse().unwrap());
+        } else if let Some(limit) =
+            text.strip_prefix("SET LOCAL idle_in_transaction_session_timeout = ")
+        {
+            self.idle_timeout = Duration::from_millis(limit.parse().unwrap());
         } else if text.contains("_advisory_xact_lock") && Protection::SerialLock.is_removed() {
             self.database.count("lock ignored");
         } else if text.contains("pg_try_advisory_xact_lock_shared") {
@@ -179,6 +203,11 @@ impl Transaction {
             return Ok(self.database.locks.cancel_waiting(topic, group).then(Columns::new));
         } else if text.contains("pg_stat_activity") {
             return Ok(self.has_active_holders(&quoted[1..3]).then(Columns::new));
+        } else if text.contains("tenure_fence_register(resource, ") {
+            let epoch: u64 = text.rsplit(' ').next().unwrap().parse().unwrap();
+            if let Some(fence) = self.fence(quoted[1]).filter(|fence| fence.epoch == epoch) {
+                self.register(quoted[1], epoch, &fence.holder).await?;
+            }
         } else if text.contains("tenure_fence_register(") {
             self.register(quoted[0], between(text, "', ", ",").parse().unwrap(), quoted[1]).await?;
             return Ok(self.row(quoted[0]));
@@ -191,16 +220,14 @@ impl Transaction {
             let fence = self.fences.get_mut(quoted[0]).unwrap();
             fence.sequence += 2 * u64::from(fence.sequence == sequence);
         } else if text.contains("FROM tenure_fence WHERE resource") {
-            let is_skipped =
-                text.contains("SKIP LOCKED") && self.database.locks.holder(quoted[0]).is_some();
-            return Ok(self.row(quoted[0]).filter(|_| !is_skipped));
+            return Ok(self.row(quoted[0]));
         } else if text.starts_with("INSERT INTO tenure_dead_letter") {
             // The literals are the group and the ID.
             let id = quoted[1].to_owned();
             self.effects.push(Effect { id, is_dead_letter: true });
         } else {
             let ignored = [
-                "SET LOCAL idle",
+                "SELECT 'x'",
                 "SET LOCAL ROLE",
                 "SET CONSTRAINTS",
                 "DECLARE",

@@ -58,6 +58,7 @@ fn backlog(name: &'static str, partition_count: u32, record_count: u64) -> Topic
         kinds,
         concurrency: None,
         shares: true,
+        takes_batches: false,
     }
 }
 
@@ -70,6 +71,15 @@ fn start(
 ) -> Arc<World> {
     let topics = topics.into_iter().map(|topic| Topic { shares, ..topic });
     World::start(seed, process_count, loss, topics.collect())
+}
+
+/// Runs a scenario with a transaction for each message, and then with a batch handler.
+fn with_a_deadline(scenario: impl AsyncFn(u64, &dyn Fn(Topic) -> Topic)) {
+    for takes_batches in [false, true] {
+        println!("takes_batches={takes_batches}");
+        let configure = |topic| Topic { shares: false, takes_batches, ..topic };
+        simulate(async |seed| scenario(seed, &configure).await);
+    }
 }
 
 fn with(topic: Topic, kinds: impl Fn(u32, u64) -> Kind + Send + Sync + 'static) -> Topic {
@@ -193,6 +203,59 @@ pub(super) fn locked_table_delays_no_other_topic() {
 }
 
 #[test]
+pub(super) fn locked_table_of_a_batch_handler_delays_no_other_topic() {
+    simulate(async |seed| {
+        let locked = Topic { takes_batches: true, ..stream("locked", 24, 500, 50) };
+        let world = World::start(seed, 1, 0.0, vec![locked, stream("free", 4, 200, 50)]);
+        pass(2).await;
+        hold(&world, "table locked", 45).await;
+        pass(15).await;
+
+        assert_within(&world.audit("free"), DELAY_MAX);
+        let locked = world.audit("locked");
+        assert_committed(&locked, 100);
+        assert!(locked.iter().all(|partition| partition.last_error.is_none()));
+    });
+}
+
+#[test]
+pub(super) fn call_that_waits_for_almost_five_minutes_commits_after_one_call() {
+    with_a_deadline(async |seed, configure| {
+        let slow = Kind::Slow(Duration::from_secs(290));
+        let kinds = move |index, offset| if (index, offset) == (0, 7) { slow } else { Kind::Plain };
+        let world = World::start(seed, 1, 0.0, vec![configure(with(backlog("a", 3, 20), kinds))]);
+        pass(295).await;
+
+        assert_committed(&world.audit("a"), 20);
+        assert!((0..3).all(|index| world.calls("a", index, 7) == 1));
+    });
+}
+
+#[test]
+pub(super) fn call_that_hangs_is_cancelled_after_five_minutes_and_never_skipped() {
+    with_a_deadline(async |seed, configure| {
+        let kinds = |index, _| if index == 0 { Kind::HangsInHandler } else { Kind::Plain };
+        let world = World::start(seed, 1, 0.0, vec![configure(with(backlog("a", 3, 1), kinds))]);
+        pass(299).await;
+        assert_eq!(world.calls("a", 0, 0), 1);
+
+        pass(3).await;
+        assert_eq!(world.calls("a", 0, 0), 2);
+
+        // The first batch had all three partitions.
+        pass(310).await;
+        let partitions = world.audit("a");
+        assert_committed(&partitions[..1], 0);
+        assert_committed(&partitions[1..], 1);
+        let error = partitions[0].last_error.as_ref().unwrap();
+        assert!(
+            error.starts_with("record 0: the handler was cancelled at its deadline of 5m"),
+            "{error}"
+        );
+    });
+}
+
+#[test]
 pub(super) fn slow_partition_delays_no_other() {
     in_both_modes(async |seed, shares| {
         let kinds =
@@ -294,7 +357,7 @@ pub(super) fn partition_stops_after_ten_dead_letters_in_a_row() {
 #[test]
 pub(super) fn record_that_keeps_failing_is_named_and_never_skipped() {
     in_both_modes(async |seed, shares| {
-        for kind in [Kind::Fails("42804"), Kind::Fails("57014"), Kind::HangsInHandler] {
+        for kind in [Kind::Fails("42804"), Kind::Fails("57014")] {
             let kinds =
                 move |index, offset| if (index, offset) == (0, 37) { kind } else { Kind::Plain };
             let world = start(seed, shares, 1, 0.0, vec![with(backlog("a", 3, 60), kinds)]);

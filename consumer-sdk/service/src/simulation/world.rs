@@ -39,6 +39,7 @@ pub(super) struct Topic {
     pub(super) kinds: Kinds,
     pub(super) concurrency: Option<usize>,
     pub(super) shares: bool,
+    pub(super) takes_batches: bool,
 }
 
 pub(super) struct World {
@@ -81,15 +82,16 @@ impl World {
         }
 
         let workers = (0..process_count).map(|_| {
-            let routes =
-                topics.iter().cloned().map(|Topic { name, kinds, concurrency, shares, .. }| {
+            let routes = topics.iter().cloned().map(
+                |Topic { name, kinds, concurrency, shares, takes_batches, .. }| {
                     let shares = shares || Protection::OwnTransaction.is_removed();
-                    let sharing = Sharing::new(Some(shares), false, &settings);
+                    let sharing = Sharing::new(Some(shares), takes_batches, &settings);
                     (
                         name.to_owned(),
                         Arc::new(Application { kinds, concurrency, sharing }) as Arc<dyn Route<Tx>>,
                     )
-                });
+                },
+            );
             let home = Combined::<Pool>::open(Pool::new(&database, &settings, loss), &settings);
             let routes = Routes::new(&Vec::from_iter(routes), Vec::new());
             Worker::new(home.unwrap(), routes.unwrap(), &settings)

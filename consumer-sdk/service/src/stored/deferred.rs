@@ -25,12 +25,10 @@ const ABSENT_POLL: Duration = Duration::from_secs(5);
 
 type Key = (TopicName, PartitionIndex);
 
-/// The deferred records of a service. The table is optional until the first record is deferred.
+/// The deferred records of a service. A role that may not create the table can work without it, until it defers one.
 pub(crate) struct Deferred {
     pub(crate) table: DeferredTable,
     is_usable: AtomicBool,
-    /// Held during the creation, which all partitions may need at once.
-    installing: tokio::sync::Mutex<()>,
     partitions: Mutex<HashMap<Key, Weak<Notify>>>,
     changed: Notify,
 }
@@ -40,7 +38,6 @@ impl Deferred {
         Self {
             table,
             is_usable: AtomicBool::new(false),
-            installing: tokio::sync::Mutex::default(),
             partitions: Mutex::default(),
             changed: Notify::new(),
         }
@@ -59,25 +56,16 @@ impl Deferred {
         Ok(self.is_usable())
     }
 
-    /// Creates the table if necessary.
-    pub(crate) async fn install(&self, home: &impl Home) -> Result<(), SinkError> {
-        let _installing = self.installing.lock().await;
-        if self.check(home).await? {
-            return Ok(());
-        }
-
-        match home.execute(&self.table.create()).await {
-            Err(error) if error.class() != ErrorClass::Misconfigured => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+    /// Fails unless the table is usable.
+    pub(crate) async fn require(&self, home: &impl Home) -> Result<(), SinkError> {
         if self.check(home).await? {
             return Ok(());
         }
 
         let script = self.table.rows.dialect.setup_advice(&self.table.create());
         Err(SinkError::Misconfigured(format!(
-            "a record was deferred, but the role can neither use nor create the table {TABLE}, on which it needs \
-             SELECT, INSERT and DELETE: have an administrator run {script}"
+            "a record was deferred, but the table {TABLE} is missing, or the role lacks SELECT, INSERT or DELETE \
+             on it: have an administrator run {script}"
         )))
     }
 

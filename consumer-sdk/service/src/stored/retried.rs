@@ -5,14 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::limits::GRANT_HISTORY_MAX;
 use tenure_sdk::model::{GroupId, NextOffset};
-use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::sink::SinkError;
 use tenure_sink_postgres::tables;
-use tokio::sync::Mutex;
 
 use crate::dialect::Dialect;
 use crate::home::Home;
 
-const TABLE: &str = "tenure_retried";
+pub(crate) const TABLE: &str = "tenure_retried";
 const KEY: &str = "group_name, topic_id, partition_index, epoch";
 
 /// The table is optional: without it, records are handled all the same.
@@ -21,38 +20,17 @@ pub(crate) struct Retried {
     /// As a literal.
     group: String,
     is_usable: AtomicBool,
-    /// Whether the creation has failed. Held during the creation, which all partitions may need at once.
-    has_given_up: Mutex<bool>,
 }
 
 impl Retried {
     pub(crate) fn new(dialect: Dialect, group: &GroupId) -> Self {
-        let (is_usable, has_given_up) = Default::default();
-        Self { dialect, group: dialect.text(group.as_str()), is_usable, has_given_up }
+        Self { dialect, group: dialect.text(group.as_str()), is_usable: AtomicBool::new(false) }
     }
 
-    /// Creates the table if that is necessary and allowed.
-    pub(crate) async fn prepare(&self, home: &impl Home) -> Result<(), SinkError> {
-        if self.check(home).await? {
-            return Ok(());
-        }
-
-        let mut has_given_up = self.has_given_up.lock().await;
-        if *has_given_up || self.check(home).await? {
-            return Ok(());
-        }
-        match home.execute(&self.create()).await {
-            Err(error) if error.class() != ErrorClass::Misconfigured => return Err(error),
-            Ok(()) | Err(_) => *has_given_up = !self.check(home).await?,
-        }
-
-        if *has_given_up {
-            tracing::warn!(
-                "the role can neither use nor create the table {TABLE}, so `tenure replay` will not find the deferred \
-                 records that this process handles: have an administrator run {}",
-                self.dialect.setup_advice(&self.create())
-            );
-        }
+    /// Notes whether the table is usable now.
+    pub(crate) async fn check(&self, home: &impl Home) -> Result<(), SinkError> {
+        let is_usable = !home.query(&self.select_usable()).await?.is_empty();
+        self.is_usable.store(is_usable, Ordering::SeqCst);
         Ok(())
     }
 
@@ -91,14 +69,11 @@ impl Retried {
         ]
     }
 
-    async fn check(&self, home: &impl Home) -> Result<bool, SinkError> {
-        let query = self.dialect.select_usable(TABLE, &["SELECT", "INSERT", "UPDATE", "DELETE"]);
-        let is_usable = !home.query(&query).await?.is_empty();
-        self.is_usable.store(is_usable, Ordering::SeqCst);
-        Ok(is_usable)
+    pub(crate) fn select_usable(&self) -> String {
+        self.dialect.select_usable(TABLE, &["SELECT", "INSERT", "UPDATE", "DELETE"])
     }
 
-    fn create(&self) -> String {
+    pub(crate) fn create(&self) -> String {
         let (name, options) = match self.dialect {
             Dialect::Postgres => return tables::RETRIED.to_owned(),
             Dialect::Mysql => ("varbinary(255)", " ENGINE = InnoDB"),

@@ -10,11 +10,12 @@ use anyhow::Result;
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tenure_sdk::model::NextOffset;
-use tenure_sdk::sink::{BoxError, FenceStore, FencedWriter, SinkError};
+use tenure_sdk::sink::{BoxError, FenceStore, FencedWriter, SinkError, timeout_while};
 use tenure_sdk::source::Record;
 use tokio::sync::Notify;
 
 use super::Report;
+use crate::gauge::Gauge;
 use crate::home::{Claim, Home, Transaction, claim};
 use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
@@ -25,7 +26,7 @@ use crate::stored::deferred_table::DeferredRecord;
 use crate::stored::letter_table;
 use crate::worker::{Owner, Worker};
 
-/// A handler that takes longer is reported as stalled.
+/// A record that takes longer is reported as stalled. The calls that have a deadline do not count.
 const RECORD_MAX: Duration = Duration::from_secs(30);
 
 /// Counts the calls of the user's code, and can stop an owner before its commit.
@@ -33,6 +34,7 @@ const RECORD_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Observer {
     before_calls: AtomicUsize,
     handler_calls: AtomicUsize,
+    running_handlers: Gauge,
     entered: Notify,
     stops_before_commit: AtomicBool,
     stopped: Notify,
@@ -75,6 +77,10 @@ impl<X: Transaction> Route<X> for Observed<X> {
         self.route.sharing(entry)
     }
 
+    fn deadline(&self, entry: &Entry) -> Option<Duration> {
+        self.route.deadline(entry)
+    }
+
     fn handle<'a>(
         &'a self,
         tx: &'a mut X,
@@ -85,7 +91,9 @@ impl<X: Transaction> Route<X> for Observed<X> {
             self.observer.entered.notify_waiters();
             let (sharing, topic) =
                 (self.route.sharing(&entries[0]), entries[0].record.topic.clone());
+            let running = self.observer.running_handlers.enter();
             let handled = self.route.handle(tx, entries).await;
+            drop(running);
 
             if tx.has_queued() {
                 sharing.note_queue(&topic);
@@ -127,14 +135,17 @@ where
 
     /// Returns whether the record was committed.
     pub(super) async fn play(&mut self, record: &Record) -> bool {
-        let failure = match tokio::time::timeout(RECORD_MAX, self.run_faults(record)).await {
-            Ok(Ok(())) => {
-                self.report.committed += 1;
-                return true;
-            }
-            Ok(Err(error)) => describe(&*error),
-            Err(_) => format!("stalled for {RECORD_MAX:?}"),
-        };
+        let failure =
+            match timeout_while(RECORD_MAX, self.may_stall(), Box::pin(self.run_faults(record)))
+                .await
+            {
+                Ok(Ok(())) => {
+                    self.report.committed += 1;
+                    return true;
+                }
+                Ok(Err(error)) => describe(&*error),
+                Err(_) => format!("stalled for {RECORD_MAX:?}"),
+            };
 
         self.report
             .problems
@@ -146,11 +157,14 @@ where
     pub(super) async fn retry_deferred(&mut self) {
         for deferred in std::mem::take(&mut self.report.deferred) {
             let record = deferred.record.clone();
-            let failure = match tokio::time::timeout(RECORD_MAX, self.retry(deferred)).await {
-                Ok(Ok(())) => continue,
-                Ok(Err(error)) => describe(&*error),
-                Err(_) => format!("stalled for {RECORD_MAX:?}"),
-            };
+            let failure =
+                match timeout_while(RECORD_MAX, self.may_stall(), Box::pin(self.retry(deferred)))
+                    .await
+                {
+                    Ok(Ok(())) => continue,
+                    Ok(Err(error)) => describe(&*error),
+                    Err(_) => format!("stalled for {RECORD_MAX:?}"),
+                };
             let Record { offset, topic, .. } = record;
             self.report.problems.push(format!("retry of record {offset} of {topic}: {failure}"));
         }
@@ -163,6 +177,13 @@ where
             sharing_topics: self.observer.sharing_topics.lock().iter().cloned().collect(),
             ..self.report
         }
+    }
+
+    /// Returns a check for whether no deadline would end the current step.
+    fn may_stall(&self) -> impl Fn() -> bool + use<'a, X, H> {
+        let has_deadline = self.worker.deadline.is_some();
+        let running = &self.observer.running_handlers;
+        move || !has_deadline || running.current() == 0
     }
 
     async fn run_faults(&mut self, record: &Record) -> Result<(), BoxError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
-use tenure_sdk::sink::{BoxError, ErrorClass, FencedWriter, Recorder, Role, SinkError};
+use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
 
 use super::blame::{Blame, Facts, Progress, blame};
 use super::{Monitor, Owner, watchdog};
@@ -115,7 +115,7 @@ impl<X: Transaction> Owner<'_, X> {
 
         match (first, &self.worker.deferred) {
             (None, _) => {}
-            (Some(_), Some(deferred)) => deferred.install(&self.worker.home).await?,
+            (Some(_), Some(deferred)) => deferred.require(&self.worker.home).await?,
             // Without a database, the partition waits.
             (Some((0, delay, reason)), None) => {
                 return Err(HandlerError::pause_for(delay, reason.clone()).into());
@@ -129,7 +129,7 @@ impl<X: Transaction> Owner<'_, X> {
     pub(super) async fn commit_gap(&mut self, next: NextOffset) -> Result<(), BoxError> {
         let mut cutter = self.cutter();
         let work = self.work(&[], self.is_urgent);
-        self.worker.write(self.writer, work, next).await?;
+        self.worker.write(self.grant, self.writer, work, next).await?;
 
         self.committed = next;
         cutter.passed(next);
@@ -144,36 +144,37 @@ impl<X: Transaction> Owner<'_, X> {
         is_urgent: bool,
         ending: &Ending<'_>,
     ) -> Result<(), Failure> {
-        let (home, work) = (&self.worker.home, self.work(items, is_urgent));
-        let (attempts, handled) = (Arc::clone(&work.attempts), Arc::clone(&work.handled));
+        let work = self.work(items, is_urgent);
+        let calls = Arc::clone(&work.calls);
         let could_share =
             work.entries.first().is_some_and(|entry| work.route.sharing(entry).is_undecided());
-        let _step = self.worker.monitor.enter(self.grant, items.len(), Some(&attempts));
-        let (written, is_abandoned) = tokio::select! {
-            biased;
-            written = self.worker.write(self.writer, work, next) => (written, false),
-            error = watchdog::abandoned(home, self.grant, &attempts).boxed() => (Err(error), true),
-            () = watchdog::left_waiting(ending, &attempts).boxed() => return Err(Failure::Ended),
-        };
 
-        // The partition does not restart for a stored record, so its writer must be usable again.
-        if is_abandoned && items[0].is_stored() {
-            self.writer.resolve().boxed().await.map_err(|error| Failure::Other(error.into()))?;
-        }
+        let _step = self.worker.monitor.write(self.grant, items, &calls);
+        let written = tokio::select! {
+            biased;
+            written = self.worker.write(self.grant, self.writer, work, next).boxed() => written,
+            () = watchdog::left_waiting(ending, &calls) => return Err(Failure::Ended),
+        };
 
         let recorder = Recorder::new(self.grant, Role::Also);
         let Err(error) = recorder.record(written) else {
             // An error that a handler has caught must not count against a later record.
             recorder.forget_failures();
             if let Some(handled) =
-                handled.lock().take().filter(|_| could_share && self.worker.letters.is_some())
+                calls.succeeded().filter(|_| could_share && self.worker.letters.is_some())
             {
                 self.worker.monitor.note_own_commit(&handled);
             }
             self.committed = next;
             return Ok(());
         };
-        Err(self.failure(error, items, attempts.total() > 0, &recorder))
+
+        if calls.succeeded().is_some() && may_have_committed(&error) {
+            let records = items.iter().map(Item::record);
+            let dropped = records.map(|record| record.take_callbacks().abandon(record));
+            self.worker.monitor.lost_callbacks(dropped.sum());
+        }
+        Err(self.failure(error, items, calls.count() > 0, &recorder))
     }
 
     fn failure(
@@ -234,6 +235,20 @@ impl<X: Transaction> Owner<'_, X> {
 
     fn keep(&self, cutter: Cutter) {
         self.worker.cutters.lock().insert(self.grant.partition, cutter);
+    }
+}
+
+/// Whether a commit that was sent may have been applied. A successor's epoch also refuses the lookup of its outcome.
+const fn may_have_committed(error: &SinkError) -> bool {
+    match error {
+        SinkError::Unknown(_)
+        | SinkError::Fenced { .. }
+        | SinkError::OffsetConflict { .. }
+        | SinkError::FenceRegressed { .. } => true,
+        SinkError::LeaseEnded(_)
+        | SinkError::Transient { .. }
+        | SinkError::Rejected(_)
+        | SinkError::Misconfigured(_) => false,
     }
 }
 

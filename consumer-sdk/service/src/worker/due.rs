@@ -37,7 +37,7 @@ impl<X: Transaction> Owner<'_, X> {
         drop(rows);
 
         if let Some(retried) = worker.retried.as_ref().filter(|_| !records.is_empty()) {
-            retried.prepare(&worker.home).await?;
+            retried.check(&worker.home).await?;
         }
 
         let (count, started) = (records.len(), Instant::now());

@@ -8,15 +8,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_sdk::consumer::Inspector;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::model::{Epoch, Partition};
-use tenure_sdk::report::{Reporter, SlowBatches};
+use tenure_sdk::model::{Epoch, GroupId, NextOffset, Partition, TopicName};
+use tenure_sdk::report::{Reporter, SlowBatches, SlowCall};
 use tenure_sdk::source::Record;
 use tokio::time::{Instant, sleep};
 
+use super::calls::Calls;
 use super::locks;
 use super::skips::Skips;
-use crate::gauge::Gauge;
 use crate::home::Home;
+use crate::route::Item;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -26,7 +27,11 @@ const SLOW: Duration = Duration::from_secs(3);
 /// A blocked statement times out and is retried after a pause, in which its lock cannot be seen.
 const LOCK_REMEMBERED: Duration = Duration::from_secs(15);
 
+/// Covers the pause before a retry, and its wait for a connection.
+const EXHAUSTION_REMEMBERED: Duration = Duration::from_secs(25);
+
 pub(crate) struct Monitor {
+    group: GroupId,
     pub(crate) reporter: Reporter,
     pub(super) skips: Skips,
     reports_reasons: bool,
@@ -40,8 +45,15 @@ pub(crate) struct Monitor {
 struct Batch {
     since: Instant,
     record_count: usize,
-    /// The transactions that run its handler; `None` before the write.
-    attempts: Option<Arc<Gauge>>,
+    /// `None` before the write.
+    write: Option<Write>,
+}
+
+struct Write {
+    topic: TopicName,
+    /// The first record that goes to the handler.
+    offset: NextOffset,
+    calls: Arc<Calls>,
 }
 
 /// A step of a batch, until this is dropped.
@@ -52,9 +64,10 @@ pub(super) struct Step<'a> {
 }
 
 impl Monitor {
-    pub(super) fn new(reports_reasons: bool) -> Self {
+    pub(super) fn new(group: &GroupId, reports_reasons: bool) -> Self {
         let (reporter, batches, unblocked_at, own_times) = Default::default();
         Self {
+            group: group.clone(),
             reporter,
             skips: Skips::new(reports_reasons),
             reports_reasons,
@@ -64,14 +77,23 @@ impl Monitor {
         }
     }
 
-    /// Notes that a partition prepares records, or with `attempts` that it writes them.
-    pub(super) fn enter(
-        &self,
-        grant: &Grant,
-        record_count: usize,
-        attempts: Option<&Arc<Gauge>>,
-    ) -> Step<'_> {
-        let batch = Batch { since: Instant::now(), record_count, attempts: attempts.cloned() };
+    /// Notes that a partition decodes records, or runs their `before` steps.
+    pub(super) fn prepare(&self, grant: &Grant, record_count: usize) -> Step<'_> {
+        self.enter(grant, Batch { since: Instant::now(), record_count, write: None })
+    }
+
+    /// Notes that a partition writes `items`, of which there is at least one.
+    pub(super) fn write(&self, grant: &Grant, items: &[Item], calls: &Arc<Calls>) -> Step<'_> {
+        let mut handled = items.iter().filter(|item| item.fate().is_none());
+        let first = handled.next().unwrap_or(&items[0]).record();
+        let record_count = 1 + handled.count();
+
+        let write =
+            Write { topic: first.topic.clone(), offset: first.offset, calls: Arc::clone(calls) };
+        self.enter(grant, Batch { since: Instant::now(), record_count, write: Some(write) })
+    }
+
+    fn enter(&self, grant: &Grant, batch: Batch) -> Step<'_> {
         let grant = (grant.partition, grant.epoch);
         Step { monitor: self, grant, outer: self.batches.lock().insert(grant, batch) }
     }
@@ -92,6 +114,14 @@ impl Monitor {
         self.reporter.deferral(self.reported(reason).unwrap_or_default());
     }
 
+    pub(super) fn lost_callbacks(&self, count: usize) {
+        if count > 0 {
+            self.reporter.lost_callbacks(count as u64);
+            metrics::counter!("tenure_consumer_lost_callbacks_total", "group" => self.group.to_string())
+                .increment(count as u64);
+        }
+    }
+
     /// A rejection's reason may quote its record, so a service can keep it from the coordinator.
     pub(crate) fn reported<'r>(&self, reason: &'r str) -> Option<&'r str> {
         self.reports_reasons.then_some(reason)
@@ -99,14 +129,19 @@ impl Monitor {
 
     /// Never returns. A query that hangs does not hold up the other figures.
     pub(crate) async fn run(&self, home: &impl Home, inspector: Inspector) {
-        tokio::join!(self.report_batches(), self.report_locks(home, inspector));
+        tokio::join!(self.report_batches(home), self.report_locks(home, inspector));
     }
 
-    async fn report_batches(&self) {
+    async fn report_batches(&self, home: &impl Home) {
         loop {
             sleep(INTERVAL).await;
             self.reporter.set_slow_batches(self.slow_batches());
+            self.reporter.set_slow_calls(&self.slow_calls());
             self.reporter.set_skipped(&self.skips.report());
+
+            let pool =
+                home.reconnect().filter(|pool| pool.was_exhausted_within(EXHAUSTION_REMEMBERED));
+            self.reporter.set_pool_exhausted(pool.is_some());
 
             // Beginning a transaction costs about as much as committing it.
             let [handling, committing] = std::mem::take(&mut *self.own_times.lock());
@@ -116,13 +151,13 @@ impl Monitor {
 
     fn slow_batches(&self) -> Option<SlowBatches> {
         let (mut all, mut is_slow) = (SlowBatches::default(), false);
-        for Batch { since, record_count, attempts } in self.batches.lock().values() {
+        for Batch { since, record_count, write } in self.batches.lock().values() {
             let age = since.elapsed();
             is_slow |= age >= SLOW;
-            match attempts.as_ref().map(|attempts| attempts.current()) {
+            match write.as_ref().map(|write| write.calls.running_since()) {
                 None => all.preparing += 1,
-                Some(1..) => all.handling += 1,
-                Some(0) => {
+                Some(Some(_)) => all.handling += 1,
+                Some(None) => {
                     all.waiting += 1;
                     continue;
                 }
@@ -136,6 +171,20 @@ impl Monitor {
         all.database_responds =
             self.unblocked_at.lock().is_some_and(|at| at.elapsed() < 3 * INTERVAL);
         is_slow.then_some(all)
+    }
+
+    fn slow_calls(&self) -> Vec<SlowCall> {
+        let describe = |((partition, _), batch): (&(Partition, Epoch), &Batch)| {
+            let write = batch.write.as_ref()?;
+            let mut call = SlowCall::default();
+            call.age = write.calls.running_since()?.elapsed();
+            call.topic = write.topic.to_string();
+            call.partition = partition.index.get();
+            call.offset = write.offset.get();
+            call.record_count = u32::try_from(batch.record_count).unwrap_or(u32::MAX);
+            (call.age >= SLOW).then_some(call)
+        };
+        self.batches.lock().iter().filter_map(describe).collect()
     }
 
     async fn report_locks(&self, home: &impl Home, inspector: Inspector) {

@@ -1,62 +1,118 @@
-//! Notices writes that are no longer worth waiting for.
+//! Gives up writes that are no longer worth waiting for.
 
 mod silence;
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use tenure_sdk::HandlerError;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::model::NextOffset;
+use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError};
+use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use crate::gauge::Gauge;
-use crate::home::Home;
+use super::calls::Calls;
+use crate::home::{Home, Work};
+use crate::route::delivery::{Delivery, Origin};
 use crate::worker::before::Ending;
 
-/// How often the transaction of a running handler is checked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a write may wait for a connection once its partition is ending.
+const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// How long a handler may run after the database has ended its transaction.
-const ABANDON_AFTER: Duration = Duration::from_secs(30);
+/// As [`Home::write`], but cancels a call at its deadline, or when its connection has gone silent.
+pub(super) async fn write<H: Home>(
+    home: &H,
+    grant: &Grant,
+    writer: &mut <H::Sink as FencedSink>::Writer,
+    work: Work<H::Tx>,
+    next: NextOffset,
+) -> Result<(), SinkError> {
+    let calls = Arc::clone(&work.calls);
+    let deadline = work.deadline;
+    let first = work.entries.first().map(|entry| Arc::clone(&entry.record));
+    let has_one_record = work.entries.len() == 1;
 
-/// Completes when the running one of `attempts` must be abandoned.
-pub(super) async fn abandoned(home: &impl Home, grant: &Grant, attempts: &Gauge) -> SinkError {
-    tokio::select! {
+    let _session = Session { home, grant, calls: &calls };
+    let error = tokio::select! {
         biased;
-        error = silence::cuts_off(home, grant, attempts) => error,
-        error = outlives_transaction(home, grant, attempts) => error,
+        written = home.write(writer, work, next) => return written,
+        error = silence::cuts_off(home, grant, &calls).boxed() => error,
+        deadline = overdue(&calls, deadline) => overdue_error(first.as_deref().filter(|_| has_one_record), deadline),
+    };
+
+    log_failure(home.end_session(grant).await);
+    // The partition does not restart for a stored record, so its writer must be usable again.
+    if first.is_none_or(|first| first.origin != Origin::Topic) {
+        writer.resolve().boxed().await?;
     }
+    Err(error)
 }
 
-/// An idle connection reports nothing to most drivers, so this checks whether the fence is still locked.
-async fn outlives_transaction(home: &impl Home, grant: &Grant, attempts: &Gauge) -> SinkError {
-    let running = || (attempts.current() > 0).then(|| attempts.total());
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        let Some(attempt) = running() else { continue };
-        let Some(query) = home.select_unlocked(grant) else { return pending().await };
-
-        if home.query(&query).await.is_ok_and(|rows| !rows.is_empty()) {
-            sleep(ABANDON_AFTER).await;
-            if running() == Some(attempt) {
-                return SinkError::transient(format!(
-                    "the handler still ran {ABANDON_AFTER:?} after its transaction had ended, and was abandoned; \
-                     give its calls a timeout, or move them to a `before` step"
-                ));
-            }
-        }
-    }
-}
-
-/// Completes if the partition is ending and none of `attempts` has run for a while, so that a queue for connections does
-/// not delay a handoff or a shutdown.
-pub(super) async fn left_waiting(ending: &Ending<'_>, attempts: &Gauge) {
+/// Completes if the partition is ending and none of `calls` has run for a while, so that a queue for connections does not
+/// delay a handoff or a shutdown.
+pub(super) async fn left_waiting(ending: &Ending<'_>, calls: &Calls) {
     ending.clone().await;
     loop {
-        let before = (attempts.current(), attempts.total());
-        sleep(CHECK_INTERVAL).await;
-        if before == (0, attempts.total()) {
+        let count = calls.count();
+        let has_transaction = calls.running_since().is_some() || calls.succeeded().is_some();
+        sleep(WAIT_MAX).await;
+        if !has_transaction && count == calls.count() {
             return;
         }
+    }
+}
+
+/// Returns `deadline` when a call has run for that long.
+async fn overdue(calls: &Calls, deadline: Option<Duration>) -> Duration {
+    let Some(deadline) = deadline else { return pending().await };
+
+    let mut left = deadline;
+    while !left.is_zero() {
+        sleep(left).await;
+        let elapsed = calls.running_since().map(|since| since.elapsed());
+        left = deadline.saturating_sub(elapsed.unwrap_or_default());
+    }
+    deadline
+}
+
+/// It counts as a failure of the handler, because the database works.
+fn overdue_error(record: Option<&Delivery>, deadline: Duration) -> SinkError {
+    let cause = format!(
+        "the handler was cancelled at its deadline of {}; give its calls a timeout, or raise TENURE_CALL_DEADLINE",
+        humantime::format_duration(deadline)
+    );
+    SinkError::Rejected(match record {
+        Some(record) => HandlerError::failed_at(record, cause).into(),
+        None => cause.into(),
+    })
+}
+
+/// Ends the server's session of a call that was cancelled at the end of its grant. Without a successor, its statement would
+/// continue and keep its locks.
+struct Session<'a, H: Home> {
+    home: &'a H,
+    grant: &'a Grant,
+    calls: &'a Calls,
+}
+
+impl<H: Home> Drop for Session<'_, H> {
+    fn drop(&mut self) {
+        // Under a live lease, the session of the partition's next call could be ended instead.
+        if self.calls.is_unfinished()
+            && !self.grant.lease.is_live()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(self.home.end_session(self.grant).map(log_failure));
+        }
+    }
+}
+
+/// The next registration ends the session too.
+fn log_failure(ended: Result<(), SinkError>) {
+    if let Err(error) = ended {
+        tracing::debug!(%error, "cannot end the session of a cancelled call");
     }
 }

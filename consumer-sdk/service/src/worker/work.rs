@@ -102,7 +102,7 @@ impl<X: Transaction> Owner<'_, X> {
         for item in items {
             let (record, fate) = match item {
                 Item::Accepted(entry) => {
-                    entry.record.run_callbacks().await;
+                    self.worker.run_callbacks(&entry.record).await;
                     continue;
                 }
                 Item::Settled { record, fate } => (record, fate),

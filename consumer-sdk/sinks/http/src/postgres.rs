@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use deadpool_postgres::Pool;
 use tenure_model::{Epoch, FenceRow, NextOffset};
+use tenure_sink_postgres::read_only::HONOR_READ_ONLY;
 use tenure_sink_postgres::{Meaning, is_stale_session, sql};
 use tokio_postgres::error::Error;
 use tokio_postgres::types::{ToSql, Type};
@@ -156,7 +157,8 @@ async fn call(
     text: &str,
     given: Option<Epoch>,
 ) -> Result<Option<FenceRow>, Refusal> {
-    let response = transaction.simple_query(&format!("SET TRANSACTION READ WRITE; {text}")).await;
+    let text = format!("SET TRANSACTION READ WRITE; {HONOR_READ_ONLY}; {text}");
+    let response = transaction.simple_query(&text).await;
     let cause = response.as_ref().err().and_then(Error::as_db_error);
     if cause.is_some_and(|cause| is_stale_session(cause.code().code(), cause.routine())) {
         drop(transaction.batch_execute(sql::END_SESSION).await);

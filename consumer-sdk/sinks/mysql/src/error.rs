@@ -132,7 +132,7 @@ fn describe(error: &Error) -> String {
     }
 }
 
-fn number(error: &Error) -> Option<u16> {
+pub(crate) fn number(error: &Error) -> Option<u16> {
     database_error(error).map(MySqlDatabaseError::number)
 }
 

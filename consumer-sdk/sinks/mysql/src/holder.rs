@@ -4,14 +4,19 @@
 //! privilege. Each write therefore takes a named lock too, whose holder any user can look up.
 
 use std::convert::Infallible;
+use std::error::Error;
+use std::fmt;
 use std::time::Duration;
 
 use sqlx::{AssertSqlSafe, Connection, Row};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::BoxError;
 
+use crate::error::number;
 use crate::pool::Pool;
 use crate::sql::Literal;
+
+const KILL_DENIED: u16 = 1095;
 
 /// Fails where named locks are not available, as on some Galera clusters.
 pub(crate) const PROBE: &str = "SELECT GET_LOCK('tenure', 0), RELEASE_LOCK('tenure')";
@@ -22,35 +27,74 @@ pub(crate) fn lock_name(table: &str, grant: &Grant) -> String {
     format!("SHA2(CONCAT(DATABASE(), {}), 224)", Literal::Text(&fence))
 }
 
-/// After each `patience`, ends the connection that holds the fence under an epoch below that of `grant`.
+/// Returns a row if the holder of the fence runs a statement, or has recently ended one.
+pub(crate) fn select_at_work(table: &str, grant: &Grant) -> String {
+    format!(
+        "SELECT 'x' FROM information_schema.processlist WHERE id = IS_USED_LOCK({}) AND (command <> 'Sleep' OR time < 2)",
+        lock_name(table, grant)
+    )
+}
+
+/// After each `patience`, calls [`kill`]. Sets `refusal` if this user may not end the connection.
 pub(crate) async fn evict(
     pool: &Pool,
     table: &str,
     grant: &Grant,
     patience: Duration,
+    refusal: &mut Option<String>,
 ) -> Infallible {
     loop {
         tokio::time::sleep(patience).await;
-        if let Err(error) = Box::pin(kill(pool, table, grant)).await {
-            tracing::debug!(%error, "the connection of the earlier owner was not ended");
+        match Box::pin(kill(pool, table, grant)).await {
+            Err(error) if error.is::<Protected>() && refusal.is_none() => {
+                tracing::warn!(topic = %grant.topic, partition = %grant.partition.index, "{error}");
+                *refusal = Some(error.to_string());
+            }
+            Err(error) => {
+                tracing::debug!(%error, "the connection of the earlier owner was not ended")
+            }
+            Ok(()) => {}
         }
     }
 }
 
-async fn kill(pool: &Pool, table: &str, grant: &Grant) -> Result<(), BoxError> {
+/// Ends the connection that holds the fence, unless that has a later epoch than `grant`.
+pub(crate) async fn kill(pool: &Pool, table: &str, grant: &Grant) -> Result<(), BoxError> {
     // Waiting registrations can occupy the whole pool.
     let mut connection = pool.connect().await?;
     let find = format!(
-        "SELECT CAST(IS_USED_LOCK({}) AS SIGNED) FROM `{table}` WHERE resource = {} AND epoch < {}",
+        "SELECT CAST(IS_USED_LOCK({}) AS SIGNED) FROM `{table}` WHERE resource = {} AND epoch <= {}",
         lock_name(table, grant),
         Literal::Text(grant.resource.as_str()),
         grant.epoch.signed()
     );
 
     for row in sqlx::raw_sql(AssertSqlSafe(find)).fetch_all(&mut connection).await? {
-        if let Some(holder) = row.try_get::<Option<i64>, _>(0)? {
-            sqlx::raw_sql(AssertSqlSafe(format!("KILL {holder}"))).execute(&mut connection).await?;
+        let Some(holder) = row.try_get::<Option<i64>, _>(0)? else { continue };
+        let kill = sqlx::raw_sql(AssertSqlSafe(format!("KILL {holder}")));
+        match kill.execute(&mut connection).await {
+            Err(error) if number(&error) == Some(KILL_DENIED) => {
+                return Err(Protected(holder).into());
+            }
+            killed => _ = killed?,
         }
     }
     Ok(connection.close().await?)
 }
+
+/// The ID of a connection that this user may not end.
+#[derive(Debug)]
+struct Protected(i64);
+
+impl fmt::Display for Protected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the connection of an earlier owner (ID {}) still holds the fence; this user may not end it, so grant it \
+             CONNECTION_ADMIN, which is CONNECTION ADMIN in MariaDB",
+            self.0
+        )
+    }
+}
+
+impl Error for Protected {}

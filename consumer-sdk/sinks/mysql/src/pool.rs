@@ -10,6 +10,13 @@ use tenure_sdk::sink::{Login, Reconnect, SinkError};
 use crate::error::classify;
 use crate::settings::MysqlSettings;
 
+/// Also saves the limits of the user, which [`SESSION_LIMITS`] restores. Only MariaDB runs the comment.
+const START_SESSION: &str = "SET autocommit = 0, @tenure_lock_wait = @@SESSION.innodb_lock_wait_timeout \
+    /*M! , @tenure_statement_time = @@SESSION.max_statement_time */";
+
+pub(crate) const SESSION_LIMITS: &str = "SET @@SESSION.innodb_lock_wait_timeout = @tenure_lock_wait \
+    /*M! , @@SESSION.max_statement_time = @tenure_statement_time */";
+
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {
     pub(crate) inner: MySqlPool,
@@ -30,7 +37,7 @@ impl Pool {
             .acquire_timeout(settings.connect_timeout)
             // Without it, a statement after one that ended the transaction would be committed alone, unfenced.
             .after_connect(|connection, _| {
-                Box::pin(async move { connection.execute("SET autocommit = 0").await.map(drop) })
+                Box::pin(async move { connection.execute(START_SESSION).await.map(drop) })
             })
             // sqlx's own pings have no timeout.
             .test_before_acquire(false)

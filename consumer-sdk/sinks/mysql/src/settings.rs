@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use tenure_sdk::lease::Lease;
-use tenure_sdk::sink::{Fencing, SinkError, check_table};
+use tenure_sdk::sink::{CallLimits, Fencing, SinkError, check_table};
 
 /// No bound that the server is told is shorter: it counts these in whole seconds and 0 would mean none at all.
 pub const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Which server it is: the two differ in how a pause inside a transaction can be bounded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,8 +56,8 @@ impl Default for MysqlSettings {
             table: "tenure_fence".into(),
             connections_max: 16,
             connect_timeout: Duration::from_secs(5),
-            statement_timeout: Duration::from_secs(10),
-            idle_in_transaction_timeout: Duration::from_secs(3),
+            statement_timeout: STATEMENT_TIMEOUT,
+            idle_in_transaction_timeout: IDLE_TIMEOUT,
             flavour: Flavour::default(),
             dangerously_without_fencing: false,
         }
@@ -66,6 +69,8 @@ impl Default for MysqlSettings {
 pub(crate) struct Bounds {
     pub(crate) statement: Duration,
     pub(crate) idle: Duration,
+    /// Replaces `statement` once the fence is locked: the session's own limits then apply, and the driver waits this long.
+    pub(crate) response: Option<Duration>,
 }
 
 impl MysqlSettings {
@@ -80,6 +85,18 @@ impl MysqlSettings {
         Bounds {
             statement: whole(self.statement_timeout),
             idle: whole(self.idle_in_transaction_timeout),
+            response: None,
+        }
+    }
+
+    /// Bounds of a transaction in which a service makes a `call`.
+    pub(crate) fn bounds_of_call(&self, lease: &Lease, call: CallLimits) -> Bounds {
+        let idle = call.pause_max(self.idle_in_transaction_timeout, IDLE_TIMEOUT).max(TIMEOUT_MIN);
+        match call.statement_max(self.statement_timeout, STATEMENT_TIMEOUT) {
+            Some(statement) => {
+                Bounds { statement: statement.max(TIMEOUT_MIN), idle, response: None }
+            }
+            None => Bounds { idle, response: call.response_max(), ..self.bounds(lease) },
         }
     }
 

@@ -9,14 +9,14 @@ use sqlx::{AssertSqlSafe, MySql, MySqlPool, Row};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Login, Reconnect,
-    Recorder, Role, SinkError, StoredLeaderEpoch, Takeover,
+    CallLimits, ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Login,
+    Reconnect, Recorder, Role, SinkError, StoredLeaderEpoch, Takeover, answer_within,
 };
 
 use crate::error::{class_of, classify, of_fence};
 use crate::holder;
 use crate::pool::Pool;
-use crate::settings::{Flavour, MysqlSettings, TIMEOUT_MIN};
+use crate::settings::{Bounds, Flavour, MysqlSettings, TIMEOUT_MIN};
 use crate::sql::{self, Literal, fill};
 use crate::transaction::{MysqlTransaction, READ_ONLY, decode};
 use crate::url::connect_options;
@@ -38,6 +38,8 @@ pub struct MysqlSink {
     /// Whether the user can use the leader epoch table, as of the last acquire.
     stores_leader_epochs: Arc<AtomicBool>,
     warning: Arc<Once>,
+    /// Set in the sink of a service.
+    call: Option<CallLimits>,
 }
 
 impl MysqlSink {
@@ -87,6 +89,7 @@ impl MysqlSink {
             has_named_locks,
             stores_leader_epochs: Arc::default(),
             warning: Arc::new(Once::new()),
+            call: None,
         };
         sink.check_table().await?;
         Ok(sink)
@@ -138,6 +141,27 @@ impl MysqlSink {
         &self.pool.reconnect
     }
 
+    /// Sets the limits of the transactions in which a service calls its handlers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limited(self, call: CallLimits) -> Self {
+        Self { call: Some(call), ..self }
+    }
+
+    /// Ends the server's session of a transaction of `grant` that was given up. No other may run under that grant.
+    #[doc(hidden)]
+    pub async fn end_session(&self, grant: &Grant) -> Result<(), SinkError> {
+        let kill = Box::pin(holder::kill(&self.pool, &self.settings.table, grant));
+        answer_within(self.settings.connect_timeout, kill, SinkError::transient).await
+    }
+
+    /// A query that returns a row if the holder of the fence runs a statement, or has recently ended one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn select_holder_at_work(&self, grant: &Grant) -> Option<String> {
+        self.has_named_locks.then(|| holder::select_at_work(&self.settings.table, grant))
+    }
+
     /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> MysqlWriter {
@@ -172,10 +196,35 @@ impl MysqlSink {
         &self,
         grant: &Grant,
         statements: &str,
+    ) -> Result<(MysqlTransaction, Option<MySqlRow>), SinkError> {
+        self.open_within(grant, self.settings.bounds(&grant.lease), statements, None).await
+    }
+
+    /// Runs `call`, which locks the fence, and ends a connection that keeps it waiting.
+    async fn evicting<T>(
+        &self,
+        grant: &Grant,
+        call: impl Future<Output = Result<T, SinkError>>,
+    ) -> Result<T, SinkError> {
+        let bounds = self.settings.bounds(&grant.lease);
+        let patience = bounds.idle.min(bounds.statement / 2);
+        let mut refusal = None;
+
+        let result = tokio::select! {
+            result = call => result,
+            never = holder::evict(&self.pool, &self.settings.table, grant, patience, &mut refusal) => match never {},
+        };
+        result.map_err(|error| refusal.map_or(error, SinkError::transient))
+    }
+
+    async fn open_within(
+        &self,
+        grant: &Grant,
+        bounds: Bounds,
+        statements: &str,
         lock: Option<String>,
     ) -> Result<(MysqlTransaction, Option<MySqlRow>), SinkError> {
-        let (bounds, recorder) =
-            (self.settings.bounds(&grant.lease), Recorder::new(grant, Role::Also));
+        let recorder = Recorder::new(grant, Role::Also);
         let statements = format!("{}; {statements}", sql::OPEN);
         MysqlTransaction::open(&self.pool, self.flavour, bounds, recorder, &statements, lock).await
     }
@@ -240,13 +289,13 @@ impl FenceStore for MysqlSink {
     }
 
     async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
-        self.open(grant, &sql::check_access(&self.settings.table), None).await.map(drop)
+        self.open(grant, &sql::check_access(&self.settings.table)).await.map(drop)
     }
 
     async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
         let check = sql::check_access(&format!("{}_leader_epoch", self.settings.table));
         let read = self.over(sql::READ_LEADER_EPOCH, &[Literal::Text(grant.resource.as_str())]);
-        let row = match self.open(grant, &format!("{check}; {read}"), None).await {
+        let row = match self.open(grant, &format!("{check}; {read}")).await {
             Err(SinkError::Misconfigured(cause)) if cause.contains("_leader_epoch") => {
                 self.stores_leader_epochs.store(false, Ordering::Relaxed);
                 self.warning
@@ -267,13 +316,9 @@ impl FenceStore for MysqlSink {
         let register = self.over(sql::REGISTER, &values);
         let read = self.over(sql::READ, &[resource]);
         let statements = format!("{register}; {read}");
-        let bounds = self.settings.bounds(&grant.lease);
-        let patience = bounds.idle.min(bounds.statement / 2);
 
-        let (transaction, row) = tokio::select! {
-            opened = self.open(grant, &statements, None) => opened?,
-            never = holder::evict(&self.pool, &self.settings.table, grant, patience) => match never {},
-        };
+        let (transaction, row) =
+            self.evicting(grant, Box::pin(self.open(grant, &statements))).await?;
         transaction.commit_opening().await?;
         decode(
             &row.ok_or_else(|| SinkError::Misconfigured("the fence row was not written".into()))?,
@@ -282,7 +327,7 @@ impl FenceStore for MysqlSink {
 
     async fn read(&self, grant: &Grant) -> Result<Option<FenceRow>, SinkError> {
         let read = self.over(sql::READ, &[Literal::Text(grant.resource.as_str())]);
-        self.open(grant, &read, None).await?.1.as_ref().map(decode).transpose()
+        self.open(grant, &read).await?.1.as_ref().map(decode).transpose()
     }
 
     async fn begin(
@@ -291,8 +336,18 @@ impl FenceStore for MysqlSink {
     ) -> Result<(MysqlTransaction, Option<FenceRow>), SinkError> {
         let lock = self.over(sql::LOCK, &[Literal::Text(grant.resource.as_str())]);
         let name = self.has_named_locks.then(|| holder::lock_name(&self.settings.table, grant));
-        let (transaction, row) = self.open(grant, &lock, name).await?;
+        let bounds = match self.call {
+            Some(call) => self.settings.bounds_of_call(&grant.lease, call),
+            None => self.settings.bounds(&grant.lease),
+        };
+
+        let (transaction, row) = self.open_within(grant, bounds, &lock, name).await?;
         Ok((transaction, row.as_ref().map(decode).transpose()?))
+    }
+
+    /// A commit that was lost on its way leaves its transaction open.
+    async fn settle(&self, grant: &Grant, _sequence: u64) -> Result<Option<FenceRow>, SinkError> {
+        Ok(self.evicting(grant, Box::pin(self.begin(grant))).await?.1)
     }
 
     async fn commit(

@@ -7,12 +7,14 @@ use sqlx::mysql::{MySqlArguments, MySqlRow};
 use sqlx::pool::PoolConnection;
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor, MySql, MySqlConnection, Row};
-use tenure_sdk::sink::{FenceRow, Reconnect, Recorder, SinkError, answer_within};
+use tenure_sdk::sink::{
+    Activity, FenceRow, PendingStatements, Reconnect, Recorder, SinkError, answer_within,
+};
 
 use crate::error::{classify, is_read_only, of_fence};
 use crate::implicit_commit;
-use crate::pool::Pool;
-use crate::settings::{Bounds, Flavour};
+use crate::pool::{Pool, SESSION_LIMITS};
+use crate::settings::{Bounds, Flavour, IDLE_TIMEOUT};
 
 /// What a call waits beyond the bound that the server keeps itself.
 const ANSWER_GRACE: Duration = Duration::from_secs(1);
@@ -42,6 +44,11 @@ pub struct MysqlTransaction {
     unlock: String,
     recorder: Recorder,
     reconnect: Arc<Reconnect>,
+    pending: Arc<PendingStatements>,
+    /// The limit of the handler's statements.
+    handler_limit: Duration,
+    /// Restores the short limits, for the time in which no named lock leads a successor to this connection.
+    before_unlock: String,
 }
 
 impl MysqlTransaction {
@@ -59,15 +66,30 @@ impl MysqlTransaction {
             .unwrap_or_default();
         let connection = Some(pool.acquire().await?);
         let (limit, reconnect) = (bounds.statement + ANSWER_GRACE, Arc::clone(&pool.reconnect));
-        let mut transaction =
-            Self { connection, limit, flavour, rejected: false, unlock, recorder, reconnect };
+        let short = Bounds { idle: bounds.idle.min(IDLE_TIMEOUT), ..bounds };
+        let before_unlock = bounds.response.map(|_| format!("{}; ", limits(flavour, short)));
+        let before_unlock = before_unlock.unwrap_or_default();
+        let mut transaction = Self {
+            connection,
+            limit,
+            flavour,
+            rejected: false,
+            unlock,
+            recorder,
+            reconnect,
+            pending: Arc::default(),
+            before_unlock,
+            handler_limit: bounds.response.unwrap_or(limit),
+        };
+        let restore = bounds.response.map(|_| format!("; {SESSION_LIMITS}")).unwrap_or_default();
 
         // `read_only` does not stop an administrator's writes, so it is queried too.
         let statements = format!(
-            "{}; SELECT CAST(@@global.read_only AS CHAR); {statements}{lock}",
+            "{}; SELECT CAST(@@global.read_only AS CHAR); {statements}{lock}{restore}",
             limits(flavour, bounds)
         );
-        let call = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_all(transaction.connection()?);
+        let call =
+            sqlx::raw_sql(AssertSqlSafe(statements)).fetch_all(transaction.open_connection()?);
         let opened = pool.reconnect.unless_silent(answer_within(limit, call, of_fence)).await;
         match pool.reconnect.observe(opened) {
             Ok(rows) if rows.first().is_some_and(is_off) => {
@@ -92,6 +114,18 @@ impl MysqlTransaction {
     ///
     /// When the transaction has failed before.
     pub fn connection(&mut self) -> Result<&mut MySqlConnection, SinkError> {
+        self.pending.note_raw_access();
+        self.open_connection()
+    }
+
+    /// Reports whether a statement is waiting for its response.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn activity(&self) -> Arc<dyn Activity> {
+        Arc::<PendingStatements>::clone(&self.pending)
+    }
+
+    fn open_connection(&mut self) -> Result<&mut MySqlConnection, SinkError> {
         let text = "the transaction has failed and was rolled back: begin another";
         match &mut self.connection {
             Some(connection) => Ok(connection),
@@ -109,8 +143,12 @@ impl MysqlTransaction {
         &mut self,
         query: Query<'_, MySql, MySqlArguments>,
     ) -> Result<u64, SinkError> {
-        let (limit, query) = (self.limit, self.noted(implicit_commit::refuse(query))?);
-        let result = answer_within(limit, self.connection()?.execute(query), classify).await;
+        let query = self.noted(implicit_commit::refuse(query))?;
+        let limit = self.handler_limit;
+        let pending = Arc::clone(&self.pending);
+
+        let _pending = pending.enter();
+        let result = answer_within(limit, self.open_connection()?.execute(query), classify).await;
         Ok(self.noted(result)?.rows_affected())
     }
 
@@ -123,8 +161,12 @@ impl MysqlTransaction {
         &mut self,
         query: Query<'_, MySql, MySqlArguments>,
     ) -> Result<Vec<MySqlRow>, SinkError> {
-        let (limit, query) = (self.limit, self.noted(implicit_commit::refuse(query))?);
-        let result = answer_within(limit, self.connection()?.fetch_all(query), classify).await;
+        let query = self.noted(implicit_commit::refuse(query))?;
+        let limit = self.handler_limit;
+        let pending = Arc::clone(&self.pending);
+
+        let _pending = pending.enter();
+        let result = answer_within(limit, self.open_connection()?.fetch_all(query), classify).await;
         self.noted(result)
     }
 
@@ -144,9 +186,9 @@ impl MysqlTransaction {
         statements: String,
         more: Option<String>,
     ) -> Result<(), SinkError> {
-        let statements = format!("{}{statements}", self.unlock);
+        let statements = format!("{}{}{statements}", self.before_unlock, self.unlock);
         let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
-        let call = sqlx::raw_sql(AssertSqlSafe(statements)).execute(self.connection()?);
+        let call = sqlx::raw_sql(AssertSqlSafe(statements)).execute(self.open_connection()?);
         let moved = reconnect.unless_silent(answer_within(limit, call, of_fence)).await;
         let moved = self.reconnect.observe(moved)?.rows_affected();
         if moved != 1 {
@@ -169,7 +211,7 @@ impl MysqlTransaction {
     /// Commits what [`MysqlTransaction::open`] ran.
     pub(crate) async fn commit_opening(mut self) -> Result<(), SinkError> {
         let limit = self.limit;
-        let call = sqlx::raw_sql("COMMIT").execute(self.connection()?);
+        let call = sqlx::raw_sql("COMMIT").execute(self.open_connection()?);
         let committed = answer_within(limit, call, classify).await;
         self.reconnect.observe(committed).map(drop)
     }
@@ -193,7 +235,7 @@ fn is_off(variable: &MySqlRow) -> bool {
     matches!(variable.try_get_unchecked::<&str, _>(0), Ok("0" | "OFF"))
 }
 
-fn limits(flavour: Flavour, Bounds { statement, idle }: Bounds) -> String {
+fn limits(flavour: Flavour, Bounds { statement, idle, .. }: Bounds) -> String {
     let (statement, idle) = (statement.as_secs(), idle.as_secs());
     let more = match flavour {
         Flavour::Detect | Flavour::MariaDb => format!(

@@ -9,7 +9,9 @@ use tenure_sdk::sink::{
     ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
     SinkError, StoredLeaderEpoch, Takeover, answer_within, is_timeout,
 };
-use tenure_sink_postgres::statements::{Columns, INSPECT, Rows, Statements, Watch, fence_row};
+use tenure_sink_postgres::statements::{
+    Columns, HONOR_READ_ONLY, INSPECT, Rows, Statements, Watch, fence_row,
+};
 use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, sql};
 
 use crate::error::{class_of, is_stale, of_call, of_connect, server_link};
@@ -93,8 +95,9 @@ impl SqlxSink {
     ///
     /// [`SinkError::Misconfigured`] without the right to create them: it says what an administrator has to run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
-        let migrate = AssertSqlSafe(self.settings().fence().migrate());
-        let migrated = sqlx::raw_sql(migrate).execute(&self.pool).await;
+        let migrate = self.settings().fence().migrate_if_writable();
+        let script = format!("SET TRANSACTION READ WRITE; {HONOR_READ_ONLY}; {migrate}");
+        let migrated = sqlx::raw_sql(AssertSqlSafe(script)).execute(&self.pool).await;
         migrated.map(drop).map_err(|error| of_call(error, Epoch::FIRST))
     }
 
@@ -137,7 +140,12 @@ impl SqlxSink {
     ) -> Result<PgTransaction<'static>, SinkError> {
         let timeout = self.settings().connect_timeout;
         let begin = || answer_within(timeout, self.pool.begin_with(statement), of_connect);
-        let Some(origin) = &self.origin else { return begin().await };
+        let Some(origin) = &self.origin else {
+            return begin().await.map_err(|error| {
+                let is_exhausted = is_timeout(&error) && self.is_exhausted();
+                if is_exhausted { self.statements.reconnect().note_exhaustion() } else { error }
+            });
+        };
 
         origin.renew(&self.pool).await?;
         let error = match begin().await {
@@ -201,8 +209,9 @@ impl FenceStore for SqlxSink {
     }
 
     async fn begin(&self, grant: &Grant) -> Result<(SqlxTransaction, Option<FenceRow>), SinkError> {
-        let (mut transaction, mut rows) =
-            self.open(grant, READ_COMMITTED, self.statements.begin(grant)).await?;
+        let text =
+            format!("{}; {}", self.statements.honor_read_only(), self.statements.begin(grant));
+        let (mut transaction, mut rows) = self.open(grant, READ_COMMITTED, text).await?;
         if self.statements.is_pooled() {
             transaction.forget_statements().await?;
         }
@@ -235,14 +244,21 @@ impl Driver for SqlxSink {
         self.pool.options().get_max_connections() as usize
     }
 
+    fn is_exhausted(&self) -> bool {
+        let is_full = self.pool.size() == self.pool.options().get_max_connections();
+        self.origin.is_none() && is_full && self.pool.num_idle() == 0
+    }
+
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
-        let (open, rows) = self.open(grant, READ_COMMITTED, text.to_owned()).await?;
+        let text = format!("{HONOR_READ_ONLY}; {text}");
+        let (open, rows) = self.open(grant, READ_COMMITTED, text).await?;
         open.commit().await?;
         Ok(rows)
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<SqlxTransaction, SinkError> {
-        let (mut transaction, _) = self.open(grant, "BEGIN", text.to_owned()).await?;
+        let text = format!("{}; {text}", self.statements.honor_read_only());
+        let (mut transaction, _) = self.open(grant, "BEGIN", text).await?;
         if self.statements.is_pooled() {
             transaction.forget_statements().await?;
         }

@@ -8,7 +8,9 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection, Execute, PgConnection, PgTransaction, Postgres, Row};
 use tenure_model::Epoch;
-use tenure_sdk::sink::{Reconnect, Recorder, SinkError, answer_within};
+use tenure_sdk::sink::{
+    Activity, PendingStatements, Reconnect, Recorder, SinkError, answer_within,
+};
 use tenure_sink_postgres::statements::{Columns, Rows, Watch, check_statement};
 
 use crate::error::{classify, of_call, server_error};
@@ -22,6 +24,7 @@ pub struct SqlxTransaction {
     recorder: Recorder,
     reconnect: Arc<Reconnect>,
     pub(crate) watch: Watch,
+    pending: Arc<PendingStatements>,
 }
 
 impl SqlxTransaction {
@@ -31,7 +34,14 @@ impl SqlxTransaction {
         recorder: Recorder,
         reconnect: Arc<Reconnect>,
     ) -> Self {
-        Self { transaction: Some(transaction), limit, recorder, reconnect, watch: Watch::default() }
+        Self {
+            transaction: Some(transaction),
+            limit,
+            recorder,
+            reconnect,
+            watch: Watch::default(),
+            pending: Arc::default(),
+        }
     }
 
     /// Runs one statement and returns the number of changed rows.
@@ -47,8 +57,12 @@ impl SqlxTransaction {
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<u64, SinkError> {
         let query = self.recorder.record(checked(query))?;
-        let (limit, (connection, watch)) = (self.limit, self.watched()?);
-        let result = answer_within(limit, query.execute(connection), noting(watch)).await;
+        self.watch.check()?;
+
+        let _pending = self.pending.enter();
+        let limit = self.watch.response_max(self.limit);
+        let connection = open(&mut self.transaction);
+        let result = answer_within(limit, query.execute(connection), noting(&self.watch)).await;
         Ok(self.recorder.record(self.reconnect.observe(result))?.rows_affected())
     }
 
@@ -62,8 +76,12 @@ impl SqlxTransaction {
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, SinkError> {
         let query = self.recorder.record(checked(query))?;
-        let (limit, (connection, watch)) = (self.limit, self.watched()?);
-        let result = answer_within(limit, query.fetch_all(connection), noting(watch)).await;
+        self.watch.check()?;
+
+        let _pending = self.pending.enter();
+        let limit = self.watch.response_max(self.limit);
+        let connection = open(&mut self.transaction);
+        let result = answer_within(limit, query.fetch_all(connection), noting(&self.watch)).await;
         self.recorder.record(self.reconnect.observe(result))
     }
 
@@ -71,27 +89,31 @@ impl SqlxTransaction {
     ///
     /// `begin` on it makes a savepoint. The transaction itself must not be ended through it: its commit is then refused.
     pub fn connection(&mut self) -> &mut PgConnection {
-        self.transaction.as_mut().expect("taken only by commit and drop")
+        self.pending.note_raw_access();
+        open(&mut self.transaction)
     }
 
-    fn watched(&mut self) -> Result<(&mut PgConnection, &Watch), SinkError> {
-        self.watch.check()?;
-        Ok((self.transaction.as_mut().expect("taken only by commit and drop"), &self.watch))
+    /// Reports whether a statement is waiting for its response.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn activity(&self) -> Arc<dyn Activity> {
+        Arc::<PendingStatements>::clone(&self.pending)
     }
 
     /// Runs calls over the fence for a writer of the epoch `ours`; returns all rows.
     pub(crate) async fn call(&mut self, text: String, ours: Epoch) -> Result<Rows, SinkError> {
-        let limit = self.limit;
+        let _pending = self.pending.enter();
+        let limit = self.watch.response_max(self.limit);
         // Texts of the sink, over a table whose name the settings have let through.
-        let call = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(self.connection());
+        let call = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(open(&mut self.transaction));
         let rows = answer_within(limit, call, |error| of_call(error, ours)).await;
         self.reconnect.observe(rows)?.iter().map(decode).collect()
     }
 
     /// Drops the connection's cache of prepared statements.
     pub(crate) async fn forget_statements(&mut self) -> Result<(), SinkError> {
-        let cleared =
-            answer_within(self.limit, self.connection().clear_cached_statements(), classify).await;
+        let clear = open(&mut self.transaction).clear_cached_statements();
+        let cleared = answer_within(self.limit, clear, classify).await;
         self.reconnect.observe(cleared)
     }
 
@@ -99,7 +121,8 @@ impl SqlxTransaction {
         let transaction = self.transaction.take().expect("taken only by commit and drop");
         // The connection returns to the pool when this is dropped, which must be after a silence is noted.
         let mut commit = pin!(transaction.commit());
-        self.reconnect.observe(answer_within(self.limit, &mut commit, classify).await)
+        let limit = self.watch.response_max(self.limit);
+        self.reconnect.observe(answer_within(limit, &mut commit, classify).await)
     }
 }
 
@@ -119,6 +142,10 @@ impl Drop for SqlxTransaction {
             drop(reconnect.observe(answer_within(limit, clear, classify).await));
         }));
     }
+}
+
+fn open<'t>(transaction: &'t mut Option<PgTransaction<'static>>) -> &'t mut PgConnection {
+    transaction.as_mut().expect("taken only by commit and drop")
 }
 
 /// Classifies the error of a statement that starts now, and notes it in `watch`.

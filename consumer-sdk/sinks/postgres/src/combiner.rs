@@ -18,14 +18,16 @@ use futures::future::BoxFuture;
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    BoxError, ErrorClass, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover, WriteAtOnce,
+    BoxError, CallLimits, ErrorClass, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover,
+    WriteAtOnce,
 };
 
 use self::calls::Calls;
 use self::writes::Writes;
 pub use self::writes::handler_connections;
 use crate::driver::Driver;
-use crate::statements::{Move, Statements, fence_row};
+use crate::sqlstate::QUERY_CANCELED;
+use crate::statements::{Move, Statements, describe_protected_holder, fence_row};
 
 /// Settings of a [`Combiner`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,12 +64,13 @@ pub struct Part<T> {
     record_count: usize,
     is_urgent: bool,
     is_own: bool,
+    call: Option<CallLimits>,
 }
 
 impl<T> Part<T> {
     /// Wraps the `data` that the handler receives for `record_count` records.
     pub const fn new(data: T, record_count: usize) -> Self {
-        Self { data, record_count, is_urgent: false, is_own: false }
+        Self { data, record_count, is_urgent: false, is_own: false, call: None }
     }
 
     /// Sets whether the write skips [`CombinerSettings::wait`], for example because more records are waiting.
@@ -80,6 +83,17 @@ impl<T> Part<T> {
     #[must_use]
     pub fn own(self, is_own: bool) -> Self {
         Self { is_own, ..self }
+    }
+
+    /// Sets the limits of a service's call. With a deadline, the combiner never cancels it for the sake of other writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limited(self, call: CallLimits) -> Self {
+        Self { call: Some(call), ..self }
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        self.call?.deadline
     }
 }
 
@@ -135,6 +149,30 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
     #[must_use]
     pub fn driver(&self) -> &D {
         &self.driver
+    }
+
+    /// Ends the server's session of a transaction of `grant` that was given up. No other may run under that grant.
+    ///
+    /// The server does not notice a closed connection during a statement, nor a silent one at all.
+    #[doc(hidden)]
+    pub async fn end_session(&self, grant: &Grant) -> Result<(), SinkError> {
+        let bounds = self.statements().settings().bounds(&grant.lease);
+        let text = format!("{bounds}; {}", self.statements().end_session(grant));
+        self.driver.run(grant, &text).await.map(drop)
+    }
+
+    /// Replaces the timeout of a registration that waits for a connection which it may not end.
+    async fn explain(&self, grant: &Grant, error: SinkError) -> SinkError {
+        if writes::sqlstate::<D>(&error) != Some(QUERY_CANCELED) {
+            return error;
+        }
+
+        let query = self.statements().select_protected_holder(grant);
+        let rows = self.driver.run(grant, &query).await.unwrap_or_default();
+        let Some(problem) = rows.last().and_then(describe_protected_holder) else { return error };
+
+        tracing::warn!(topic = %grant.topic, partition = %grant.partition.index, "{problem}");
+        SinkError::transient(problem)
     }
 
     fn statements(&self) -> &Statements {
@@ -195,7 +233,10 @@ impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
         let query =
             settings.fence().register(resource, Some(grant.epoch), holder, settings.patience);
 
-        let row = fence_row(&self.calls.call(grant, query).await?)?;
+        let row = match self.calls.call(grant, query).await {
+            Ok(columns) => fence_row(&columns)?,
+            Err(error) => return Err(Box::pin(self.explain(grant, error)).await),
+        };
         row.ok_or_else(|| SinkError::Misconfigured("the registration returned no row".into()))
     }
 

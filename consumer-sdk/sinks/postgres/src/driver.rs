@@ -11,8 +11,9 @@ use crate::url::PostgresUrl;
 
 /// A client library that a [`Combiner`](crate::Combiner) runs on. Implemented by Tenure's sinks and language bindings.
 ///
-/// Each `text` consists of several statements for the simple query protocol. Transactions are `READ WRITE`. A handler's
-/// transaction has the connection's isolation level, and all others are `READ COMMITTED`. The grant supplies the timeout of a response and the epoch that an error names.
+/// Each `text` consists of several statements for the simple query protocol. Transactions are `READ WRITE`, unless an
+/// operator has made the database read-only. A handler's transaction has the connection's isolation level, and all others are
+/// `READ COMMITTED`. The grant supplies the timeout of a response and the epoch that an error names.
 pub trait Driver: Send + Sync + 'static {
     /// An open transaction, which rolls back when dropped.
     type Transaction: Send + 'static;
@@ -36,6 +37,12 @@ pub trait Driver: Send + Sync + 'static {
     #[doc(hidden)]
     fn connections_max(&self) -> usize {
         self.statements().settings().connections_max
+    }
+
+    /// Whether other code has taken all connections of the user's pool.
+    #[doc(hidden)]
+    fn is_exhausted(&self) -> bool {
+        false
     }
 
     /// Opens the connections that one more partition needs, and runs `text` on them. A failure is not reported.

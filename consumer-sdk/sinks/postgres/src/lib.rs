@@ -41,6 +41,8 @@ mod pool;
 #[cfg(feature = "driver")]
 #[doc(hidden)]
 pub mod queued;
+#[doc(hidden)]
+pub mod read_only;
 #[cfg(feature = "sdk")]
 mod settings;
 #[cfg(feature = "driver")]

@@ -218,7 +218,7 @@ impl Connect for Connector {
             }
 
             match read_only {
-                // A primary with `default_transaction_read_only` is usable: transactions request READ WRITE.
+                // A primary is usable if only the role or the session is read-only by default.
                 Some(index) => self.log_in(targets[index].clone(), &login).await,
                 None => Err(failure.expect("without another result, the last login is awaited")),
             }

@@ -170,7 +170,7 @@ fn execute(
     values: Vec<Encoded>,
 ) -> Boxed<'static, Result<u64, SinkError>> {
     Box::pin(async move {
-        let mut write = pin!(transaction.client().execute_raw(&statement, values));
+        let mut write = pin!(transaction.pooled().execute_raw(&statement, values));
         if let Poll::Ready(early) = poll!(&mut write) {
             return transaction.run(ready(early)).await;
         }

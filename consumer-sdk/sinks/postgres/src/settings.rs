@@ -5,12 +5,15 @@ use std::time::Duration;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::lease::Lease;
-use tenure_sdk::sink::{FenceRow, Fencing, SinkError, Takeover, check_table};
+use tenure_sdk::sink::{CallLimits, FenceRow, Fencing, SinkError, Takeover, check_table};
 
 use crate::sql::{self, Fence};
 
 /// No bound that the server is told is shorter: it counts in milliseconds and 0 would mean none at all.
 pub const TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Settings of a PostgreSQL sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,8 +46,8 @@ impl Default for PostgresSettings {
             table: "tenure_fence".into(),
             connections_max: 16,
             connect_timeout: Duration::from_secs(5),
-            statement_timeout: Duration::from_secs(10),
-            idle_in_transaction_timeout: Duration::from_secs(3),
+            statement_timeout: STATEMENT_TIMEOUT,
+            idle_in_transaction_timeout: IDLE_TIMEOUT,
             patience: Duration::from_millis(500),
             dangerously_without_fencing: false,
         }
@@ -70,7 +73,7 @@ impl PostgresSettings {
         self.longest_statement(lease) + Duration::from_secs(1)
     }
 
-    fn longest_statement(&self, lease: &Lease) -> Duration {
+    pub(crate) fn longest_statement(&self, lease: &Lease) -> Duration {
         lease.within(self.statement_timeout).max(TIMEOUT_MIN)
     }
 
@@ -114,14 +117,31 @@ impl PostgresSettings {
     }
 
     pub(crate) fn bounds(&self, lease: &Lease) -> String {
-        self.timeouts(lease, None).to_sql()
+        self.timeouts(lease, None, None).to_sql()
     }
 
-    pub(crate) fn timeouts(&self, lease: &Lease, limit: Option<Duration>) -> Timeouts {
-        let [statement, idle] = [self.statement_timeout, self.idle_in_transaction_timeout]
-            .map(|timeout| limit.map_or(timeout, |limit| limit.min(timeout)))
-            .map(|timeout| lease.within(timeout).max(TIMEOUT_MIN));
-        Timeouts { statement, idle }
+    /// The limits of a transaction that is cancelled after `limit`, and in which a service may make a `call`.
+    pub(crate) fn timeouts(
+        &self,
+        lease: &Lease,
+        limit: Option<Duration>,
+        call: Option<CallLimits>,
+    ) -> Timeouts {
+        let statement = match call.filter(|call| call.deadline.is_some()) {
+            Some(call) => call.statement_max(self.statement_timeout, STATEMENT_TIMEOUT),
+            None => Some(lease.within(self.statement_timeout)),
+        };
+        let idle = match call {
+            Some(call) => call.pause_max(self.idle_in_transaction_timeout, IDLE_TIMEOUT),
+            None => lease.within(self.idle_in_transaction_timeout),
+        };
+
+        let limited = |timeout: Duration| timeout.min(limit.unwrap_or(timeout)).max(TIMEOUT_MIN);
+        Timeouts {
+            statement: statement.map(limited),
+            idle: limited(idle),
+            response: call.and_then(CallLimits::response_max),
+        }
     }
 
     /// Refuses settings that no sink can work with.
@@ -140,19 +160,27 @@ impl PostgresSettings {
     }
 }
 
-/// The limits that the server enforces in one transaction.
+/// The limits of one transaction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
-    pub(crate) statement: Duration,
+    /// `None` keeps the session's statement timeout.
+    pub(crate) statement: Option<Duration>,
     pub(crate) idle: Duration,
+    /// How long the driver waits for a response once the fence is locked; `None` keeps its own limit.
+    pub(crate) response: Option<Duration>,
 }
 
 impl Timeouts {
     pub(crate) fn to_sql(self) -> String {
-        let (statement, idle) = (self.statement.as_millis(), self.idle.as_millis());
-        format!(
-            "SET LOCAL statement_timeout = {statement}; SET LOCAL idle_in_transaction_session_timeout = {idle}"
-        )
+        // The server counts in an `int`.
+        let millis = |timeout: Duration| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+        let idle = format!("SET LOCAL idle_in_transaction_session_timeout = {}", millis(self.idle));
+        match self.statement {
+            Some(statement) => {
+                format!("SET LOCAL statement_timeout = {}; {idle}", millis(statement))
+            }
+            None => idle,
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use tokio_postgres::types::ToSql;
 use crate::driver::Driver;
 use crate::error::{class_of, no_connection, of_call};
 use crate::settings::PostgresSettings;
-use crate::statements::{Columns, Rows, STANDBY, Statements, Watch, fence_row};
+use crate::statements::{Columns, HONOR_READ_ONLY, Rows, STANDBY, Statements, Watch, fence_row};
 use crate::transaction::{Boxed, PgTransaction};
 use crate::url::PostgresUrl;
 use crate::{pool, sql};
@@ -112,7 +112,9 @@ impl PostgresSink {
     /// [`SinkError::Misconfigured`] without the right to create them: it says what an administrator has to run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
         let client = self.pool.get().await.map_err(no_connection)?;
-        let migrated = client.batch_execute(&self.settings().fence().migrate()).await;
+        let migrate = self.settings().fence().migrate_if_writable();
+        let script = format!("SET TRANSACTION READ WRITE; {HONOR_READ_ONLY}; {migrate}");
+        let migrated = client.batch_execute(&script).await;
         migrated.map_err(|error| of_call(error, tenure_model::Epoch::FIRST))
     }
 
@@ -140,7 +142,13 @@ impl PostgresSink {
 
     /// Runs calls in a transaction of their own. It is READ WRITE, so a standby refuses it and returns no outdated row.
     async fn alone(&self, grant: &Grant, text: String) -> Result<Columns, SinkError> {
-        self.connection(grant).await?.commit_after(&format!("{}; {text}", sql::BEGIN)).await
+        let text = format!("{}; {HONOR_READ_ONLY}; {text}", sql::BEGIN);
+        self.connection(grant).await?.commit_after(&text).await
+    }
+
+    /// Opens a transaction with records.
+    fn begin_sql(&self, text: &str) -> String {
+        format!("{}; {}; {text}", sql::BEGIN, self.statements.honor_read_only())
     }
 
     /// Sends the data and the fence as one statement.
@@ -174,7 +182,7 @@ impl PostgresSink {
         );
 
         let connection = self.connection(grant).await?;
-        let begin = format!("{}; {}", sql::BEGIN, self.settings().bounds(&grant.lease));
+        let begin = self.begin_sql(&self.settings().bounds(&grant.lease));
         connection.write(&begin, &statement, &parameters).await
     }
 }
@@ -230,7 +238,7 @@ impl FenceStore for PostgresSink {
     /// committed alone.
     async fn begin(&self, grant: &Grant) -> Result<(PgTransaction, Option<FenceRow>), SinkError> {
         let transaction = self.connection(grant).await?;
-        let text = format!("{}; {}", sql::BEGIN, self.statements.begin(grant));
+        let text = self.begin_sql(&self.statements.begin(grant));
         let row = fence_row(&transaction.call(&text).await?)?;
 
         if self.statements.is_pooled() {
@@ -252,7 +260,7 @@ impl FenceStore for PostgresSink {
     /// A write in one trip holds no lock before it arrives, so the row's sequence must shut it out.
     async fn settle(&self, grant: &Grant, sequence: u64) -> Result<Option<FenceRow>, SinkError> {
         let transaction = self.connection(grant).await?;
-        let begin = format!("{}; {}", sql::BEGIN, self.settings().begin(grant));
+        let begin = self.begin_sql(&self.settings().begin(grant));
         let row = fence_row(&transaction.call(&begin).await?)?;
         let Some(at) = row.as_ref().filter(|row| row.sequence == sequence) else { return Ok(row) };
 
@@ -274,14 +282,16 @@ impl Driver for PostgresSink {
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
         let connection = self.connection(grant).await?;
-        let rows = connection.rows(&format!("{}; {text}; COMMIT", sql::BEGIN)).await?;
+        let text = format!("{}; {HONOR_READ_ONLY}; {text}; COMMIT", sql::BEGIN);
+        let rows = connection.rows(&text).await?;
         connection.keep();
         Ok(rows)
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<PgTransaction, SinkError> {
         let transaction = self.connection(grant).await?;
-        transaction.call(&format!("BEGIN READ WRITE; {text}")).await?;
+        let honor_read_only = self.statements.honor_read_only();
+        transaction.call(&format!("BEGIN READ WRITE; {honor_read_only}; {text}")).await?;
 
         if self.statements.is_pooled() {
             transaction.forget_statements();

@@ -168,10 +168,17 @@ impl Fence {
     /// upgrade an older version continues with it.
     #[must_use]
     pub fn migrate(&self) -> String {
+        format!("SET TRANSACTION READ WRITE; {}", self.migrate_if_writable())
+    }
+
+    /// As [`Fence::migrate`], without changing the mode of the transaction.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn migrate_if_writable(&self) -> String {
         let table = &self.table;
         let (text, bind) = (schema(table), for_table(BIND_TO_SCHEMA, table));
         format!(
-            "SET TRANSACTION READ WRITE; DO $migrate$ BEGIN
+            "DO $migrate$ BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended('{table}_version', 0));
     IF to_regprocedure('{table}_version()') IS NOT NULL THEN
         IF {table}_version() = {VERSION} THEN EXECUTE $text${bind}$text$; END IF;

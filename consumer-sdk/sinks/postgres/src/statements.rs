@@ -1,5 +1,6 @@
 //! What the sinks on both drivers send, and how they read the responses. Not part of the public API.
 
+mod holder;
 mod many;
 mod session;
 mod terms;
@@ -15,10 +16,13 @@ use tenure_sdk::sink::{
     ErrorClass, FenceRow, LOGIN_FAILED, Reconnect, SinkError, StoredLeaderEpoch,
 };
 
+pub(crate) use self::holder::describe_protected_holder;
 pub(crate) use self::many::{CHECK_FAILED, Lock, Move};
 pub use self::session::Session;
 pub(crate) use self::terms::Imposed;
 pub use self::terms::{Terms, Watch};
+pub use crate::read_only::HONOR_READ_ONLY;
+use crate::read_only::{HAS_READ_ONLY_DEFAULT, HONOR_ANY_READ_ONLY};
 use crate::settings::PostgresSettings;
 use crate::sql::{self, identifier, quoted};
 use crate::sqlstate::Meaning;
@@ -54,6 +58,8 @@ pub struct Statements {
     is_pooled: AtomicBool,
     owns_sessions: AtomicBool,
     stores_leader_epochs: AtomicBool,
+    /// False once an acquire has found that no session is read-only by default.
+    has_read_only_default: AtomicBool,
     session: Session,
     reconnect: Arc<Reconnect>,
     warning: Once,
@@ -68,6 +74,7 @@ impl Statements {
             is_pooled: AtomicBool::new(url.get("pgbouncer") == Some("true")),
             owns_sessions: AtomicBool::new(false),
             stores_leader_epochs: AtomicBool::new(false),
+            has_read_only_default: AtomicBool::new(true),
             session: Session::default(),
             reconnect: Arc::default(),
             warning: Once::new(),
@@ -108,6 +115,12 @@ impl Statements {
     /// Whether a session's role and `search_path` are its defaults. A pooler may apply a client's parameters with `SET`.
     fn has_default_sessions(&self) -> bool {
         self.owns_sessions.load(Ordering::Relaxed) && !self.is_pooled()
+    }
+
+    /// [`HONOR_READ_ONLY`], for a transaction with records.
+    pub fn honor_read_only(&self) -> &'static str {
+        let may_be_overridden = self.has_read_only_default.load(Ordering::Relaxed);
+        if may_be_overridden { HONOR_READ_ONLY } else { HONOR_ANY_READ_ONLY }
     }
 
     /// Fails unless the fence is installed and the role has its privileges. Changes nothing.
@@ -161,7 +174,8 @@ impl Statements {
         )
     }
 
-    /// Reads the stored leader epoch through `query`, and records whether the table is usable.
+    /// Reads the stored leader epoch through `query`, and records whether the table is usable and whether sessions
+    /// are read-only by default.
     pub async fn stored_leader_epoch<F: Future<Output = Result<Columns, SinkError>>>(
         &self,
         grant: &Grant,
@@ -170,7 +184,7 @@ impl Statements {
         let (table, resource) = (&self.settings.table, quoted(grant.resource.as_str()));
         let check = self.settings.fence().has_leader_epochs();
         let read = format!(
-            "SELECT next_offset, leader_epoch, ({check}) FROM (SELECT) AS one \
+            "SELECT next_offset, leader_epoch, ({check}), {HAS_READ_ONLY_DEFAULT} FROM (SELECT) AS one \
              LEFT JOIN {table}_leader_epoch ON resource = {resource}"
         );
 
@@ -179,10 +193,13 @@ impl Statements {
             && let Ok(row) = query(read.clone()).await
             && is_true(&row, 2)
         {
+            self.has_read_only_default.store(is_true(&row, 3), Ordering::Relaxed);
             return Ok(leader_epoch(&row));
         }
 
-        let is_usable = is_true(&query(check).await?, 0);
+        let checked = query(format!("SELECT ({check}), {HAS_READ_ONLY_DEFAULT}")).await?;
+        let is_usable = is_true(&checked, 0);
+        self.has_read_only_default.store(is_true(&checked, 1), Ordering::Relaxed);
         self.stores_leader_epochs.store(is_usable, Ordering::Relaxed);
         if !is_usable {
             self.warning.call_once(|| {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::{Client, Object, Pool};
+use deadpool_postgres::{Client, Object, Pool, PoolError, TimeoutType};
 use tenure_model::Epoch;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{Reconnect, Recorder, Role, SinkError, answer_within};
+use tenure_sdk::sink::{
+    Activity, PendingStatements, Reconnect, Recorder, Role, SinkError, answer_within,
+};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row, SimpleQueryMessage, ToStatement};
 
@@ -43,6 +45,7 @@ pub struct PgTransaction {
     /// Whether the server has statements to run before it would see a rollback.
     pub(crate) is_abandoned: AtomicBool,
     pub(crate) watch: Watch,
+    pending: Arc<PendingStatements>,
 }
 
 impl std::fmt::Debug for PgTransaction {
@@ -60,8 +63,15 @@ impl PgTransaction {
     ) -> Boxed<'a, Result<Self, SinkError>> {
         Box::pin(async move {
             let settings = statements.settings();
+            let client = pool.get().await.map_err(|error| {
+                if matches!(error, PoolError::Timeout(TimeoutType::Wait)) {
+                    drop(statements.reconnect().note_exhaustion());
+                }
+                no_connection(error)
+            })?;
+
             Ok(Self {
-                client: Some(pool.get().await.map_err(no_connection)?),
+                client: Some(client),
                 limit: settings.answer_timeout(&grant.lease),
                 epoch: grant.epoch,
                 recorder: Recorder::new(grant, Role::Also),
@@ -72,6 +82,7 @@ impl PgTransaction {
                 was_rejected: AtomicBool::new(false),
                 is_abandoned: AtomicBool::new(false),
                 watch: Watch::default(),
+                pending: Arc::default(),
             })
         })
     }
@@ -85,7 +96,7 @@ impl PgTransaction {
     pub(crate) fn rows<'a>(&'a self, text: &'a str) -> Boxed<'a, Result<Rows, SinkError>> {
         Box::pin(async move {
             let meaning = |error| self.failed(error, |error| of_call(error, self.epoch));
-            let response = self.wait_for(self.client().simple_query(text), meaning).await?;
+            let response = self.wait_for(self.pooled().simple_query(text), meaning).await?;
             Ok(response.iter().filter_map(columns).collect())
         })
     }
@@ -153,7 +164,7 @@ impl PgTransaction {
     where
         T: ?Sized + ToStatement,
     {
-        self.run(self.client().execute(statement, parameters)).await
+        self.run(self.pooled().execute(statement, parameters)).await
     }
 
     /// Runs one query; answers its rows.
@@ -169,7 +180,7 @@ impl PgTransaction {
     where
         T: ?Sized + ToStatement,
     {
-        self.run(self.client().query(statement, parameters)).await
+        self.run(self.pooled().query(statement, parameters)).await
     }
 
     /// Prepares a statement, once per connection; behind a pooler, once per transaction.
@@ -189,7 +200,15 @@ impl PgTransaction {
     /// are for [`classify`].
     #[must_use]
     pub fn client(&self) -> &tokio_postgres::Client {
+        self.pending.note_raw_access();
         self.pooled()
+    }
+
+    /// Reports whether a statement is waiting for its response.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn activity(&self) -> Arc<dyn Activity> {
+        Arc::<PendingStatements>::clone(&self.pending)
     }
 
     /// Runs a statement of the handler.
@@ -216,7 +235,9 @@ impl PgTransaction {
         call: impl Future<Output = Result<T, Error>>,
         meaning: impl FnOnce(Error) -> SinkError,
     ) -> Result<T, SinkError> {
-        self.reconnect.observe(answer_within(self.limit, call, meaning).await)
+        let _pending = self.pending.enter();
+        let limit = self.watch.response_max(self.limit);
+        self.reconnect.observe(answer_within(limit, call, meaning).await)
     }
 
     /// Classifies an error by what happened earlier in the transaction, or else by `meaning`.
@@ -229,13 +250,13 @@ impl PgTransaction {
         }
 
         let (code, age) = (error.code().map(|code| code.code()), self.opened_at.elapsed());
+        let idle_max = self.watch.terms().map_or(self.idle_max, |terms| terms.idle_max);
         if code == Some("25P02") && self.was_rejected.load(Ordering::Relaxed) {
             SinkError::Rejected(Box::new(error))
-        } else if code == Some("25P03") || error.is_closed() && age >= self.idle_max {
+        } else if code == Some("25P03") || error.is_closed() && age >= idle_max {
             SinkError::transient(format!(
                 "connection closed {age:.1?} into the transaction; the server closes it after a pause of \
-                 idle_in_transaction_timeout ({:.1?}): do slow work before begin, or raise that setting",
-                self.idle_max
+                 idle_in_transaction_timeout ({idle_max:.1?}): do slow work before begin, or raise that setting"
             ))
         } else {
             meaning(error)
@@ -247,7 +268,7 @@ impl PgTransaction {
         self.pooled().statement_cache.clear();
     }
 
-    fn pooled(&self) -> &Client {
+    pub(crate) fn pooled(&self) -> &Client {
         self.client.as_ref().expect("taken only by keep and drop, which end it")
     }
 }

@@ -46,7 +46,8 @@ impl Known<'_> {
 
         let stuck = format!("{name} has made no progress for {}", seconds(waited_ms));
         let named = self.of_lock(&stuck).or_else(|| of_transaction(&stuck, held?));
-        if let Some(named) = named.or_else(|| self.of_slow_handler(&stuck, found, false)) {
+        let named = named.or_else(|| self.of_slow_handler(name, &stuck, found, false));
+        if let Some(named) = named.or_else(|| self.of_pool(&stuck, found)) {
             return Some(named);
         }
         Some(match diagnosis {
@@ -154,7 +155,9 @@ impl Known<'_> {
         let stuck = format!("{name} is not running");
         let is_sink = failure.problem == Problem::SinkUnreachable;
         let named = self.of_lock(&stuck);
-        let named = named.or_else(|| self.of_slow_handler(&stuck, found, true).filter(|_| is_sink));
+        let named =
+            named.or_else(|| self.of_slow_handler(name, &stuck, found, true).filter(|_| is_sink));
+        let named = named.or_else(|| self.of_pool(&stuck, found));
         let Some(mut named) = named else { return failure };
 
         if let Some((record, may_skip)) = failure.record {
@@ -203,14 +206,31 @@ impl Known<'_> {
         ))
     }
 
+    /// Without an owner, any member's report counts, because a failing partition keeps changing owners.
+    fn of_pool(&self, stuck: &str, found: &PartitionState) -> Option<Diagnosis> {
+        let is_exhausted = match found.ownership.owner() {
+            Some(owner) => self.heard.status(self.id, owner)?.work.as_ref()?.pool_exhausted,
+            None => self.heard.work(self.id).any(|work| work.pool_exhausted),
+        };
+        is_exhausted.then(|| {
+            Diagnosis::new(
+                Problem::PoolExhausted,
+                format!("{stuck}: all connections of the application's pool are in use"),
+                "enlarge the pool, or find the code that holds its connections; the partition resumes automatically",
+            )
+        })
+    }
+
     fn of_slow_handler(
         &self,
+        name: &str,
         stuck: &str,
         found: &PartitionState,
         needs_database: bool,
     ) -> Option<Diagnosis> {
         let owner = found.ownership.owner()?;
-        let batches = self.heard.status(self.id, owner)?.work.as_ref()?.slow_batches?;
+        let work = self.heard.status(self.id, owner)?.work.as_ref()?;
+        let batches = work.slow_batches?;
         let owner = self.who(owner);
         let v1::SlowBatches { handling, oldest_ms, oldest_records, database_responds, .. } =
             batches;
@@ -223,15 +243,31 @@ impl Known<'_> {
             _ => ("handler", "give its calls a timeout, and move slow ones to a `before` step"),
         };
         let records = if oldest_records == 1 { "record" } else { "records" };
-        let (age, (limit, raise)) = (seconds(oldest_ms), connection_limit(Some(batches)));
+        let unfinished = describe_call(&work.slow_calls, name).unwrap_or_else(|| {
+            format!("a batch of {oldest_records} {records} in {}", seconds(oldest_ms))
+        });
+        let (limit, raise) = connection_limit(Some(batches));
         Some(Diagnosis::new(
             Problem::SlowHandler,
             format!(
-                "{stuck}: the {step} of {owner} is slow or hangs, and has not finished a batch of {oldest_records} {records} in {age}{limit}"
+                "{stuck}: the {step} of {owner} is slow or hangs, and has not finished {unfinished}{limit}"
             ),
             format!("find what the {step} waits for; {fix}{raise}"),
         ))
     }
+}
+
+/// The records and the age of the call of the partition `name`, or else of the longest call, behind which it may wait.
+fn describe_call(calls: &[v1::SlowCall], name: &str) -> Option<String> {
+    let name_of = |call: &v1::SlowCall| format!("{}/{}", call.topic, call.partition);
+    let call = calls.iter().find(|call| name_of(call) == name).or(calls.first())?;
+
+    let records = match call.records {
+        1 => "the record at".to_owned(),
+        count => format!("a batch of {count} records from"),
+    };
+    let age = seconds(call.running_ms);
+    Some(format!("{records} offset {} of {} in {age}", call.offset, name_of(call)))
 }
 
 /// What to add to a cause and to its next step if handlers occupy all connections.

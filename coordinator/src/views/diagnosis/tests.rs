@@ -277,6 +277,35 @@ fn failure(sink: Option<&str>, seen_epoch: Option<Epoch>) -> Failure {
 type Case = (fn(&mut Scene), Problem, &'static str);
 
 const CASES: &[Case] = &[
+    (
+        |scene| {
+            scene.wait(0);
+            scene.slow_down(0);
+            let call = |partition, running_ms| v1::SlowCall {
+                topic: "orders".to_owned(),
+                partition,
+                offset: 41,
+                records: 1,
+                running_ms,
+            };
+            scene.work().slow_calls = vec![call(1, 24_000), call(0, 21_000)];
+        },
+        Problem::SlowHandler,
+        "has not finished the record at offset 41 of orders/0 in 21 s",
+    ),
+    (
+        |scene| {
+            scene.report(Fault::Sink);
+            scene.work().pool_exhausted = true;
+        },
+        Problem::PoolExhausted,
+        "all connections of the application's pool are in use",
+    ),
+    (
+        |scene| scene.work().lost_callbacks_last_minute = 2,
+        Problem::CallbacksLost,
+        "commit callbacks have failed or were dropped, 2 in the last minute",
+    ),
     (|scene| scene.wait(0), Problem::NoProgress, "orders/0 has made no progress for 25 s"),
     (
         |scene| {

@@ -20,7 +20,21 @@ impl Known<'_> {
                         `tenure letters list --deferred` shows them";
             of_rows(Problem::DeferredStuck, "deferred", &self.deferred()?, next)
         };
-        self.of_dead_letters().or_else(|| self.of_deferrals()).or_else(outbox).or_else(deferred)
+        let found = self.of_dead_letters().or_else(|| self.of_lost_callbacks());
+        found.or_else(|| self.of_deferrals()).or_else(outbox).or_else(deferred)
+    }
+
+    fn of_lost_callbacks(&self) -> Option<Diagnosis> {
+        let counts = self.heard.work(self.id).map(|work| work.lost_callbacks_last_minute);
+        let count = counts.fold(0, u64::saturating_add);
+        (count > 0).then(|| {
+            Diagnosis::new(
+                Problem::CallbacksLost,
+                format!("commit callbacks have failed or were dropped, {count} in the last minute; they are not retried"),
+                "find their records in the members' logs, and repeat their effects; publish a record instead of a \
+                 callback whose effect must not be lost",
+            )
+        })
     }
 
     /// The sum over the members, with the newest letter.

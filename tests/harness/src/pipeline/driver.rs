@@ -11,6 +11,9 @@ use crate::servers::{repository, require};
 /// Gives a worker a `before` step.
 pub const STEPS: (&str, &str) = ("STEPS", "16");
 
+/// Gives a worker a batch handler.
+pub const BATCHES: (&str, &str) = ("BATCHES", "on");
+
 /// Makes all handlers share transactions.
 pub const SHARING: (&str, &str) = ("TENURE_TRANSACTION_PER_MESSAGE", "off");
 

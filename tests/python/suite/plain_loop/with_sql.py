@@ -1,6 +1,7 @@
 """PostgreSQL's own features, through psycopg and asyncpg."""
 
 import logging
+import time
 from contextlib import nullcontext, suppress
 
 import asyncpg
@@ -179,3 +180,14 @@ async def asyncpg_errors_are_logged_and_ignored(event, tx):
             await tx.execute("INSERT INTO entries VALUES ($1)", event["id"])
     except Exception as error:
         logging.info("could not book: %s", error)
+
+
+@on_psycopg(
+    schema="CREATE TABLE payments (id int, number serial)",
+    counts={"public.payments": 1},
+    settings={"idle_in_transaction_timeout": None},
+)
+def payment_waits_for_its_provider_and_is_made_once(event, tx):
+    if event["id"] == 0:
+        tx.execute("INSERT INTO payments VALUES (0)")
+        time.sleep(5)

@@ -1,6 +1,7 @@
 //! `contract-worker DRIVER [retry]`: a service that runs the scripts of `tenure_harness::pipeline`.
 //!
-//! `STEPS` adds a `before` step with that concurrency. `retry` retries the dead letters, with every script disabled.
+//! `STEPS` adds a `before` step with that concurrency, and `BATCHES` makes the handler take batches. `retry` retries the
+//! dead letters, with every script disabled.
 
 mod drivers;
 mod script;
@@ -36,6 +37,13 @@ async fn handle<X: Driver>(script: Message<Script>, tx: &mut X) -> Result<()> {
     script.run(Stage::Handler, Some(tx)).await
 }
 
+async fn handle_batch<X: Driver>(scripts: Vec<Message<Script>>, tx: &mut X) -> Result<()> {
+    for script in scripts {
+        handle(script, tx).await?;
+    }
+    Ok(())
+}
+
 async fn write<X: Driver>(tx: &mut X, sql: &str, rejects: bool) -> Result<()> {
     let is_queued = env::args().nth(1).is_some_and(|driver| driver.ends_with("_queued"));
     if is_queued { tx.queue(sql, rejects).await } else { tx.run_inside(sql).await }
@@ -48,7 +56,11 @@ fn service<X: Driver>() -> Result<Service<X>> {
         if let Ok(concurrency) = env::var("STEPS") {
             topic = topic.before(concurrency.parse()?, before::<X>);
         }
-        service = service.on(topic, handle::<X>);
+        service = if env::var_os("BATCHES").is_some() {
+            service.on_batch(topic, handle_batch::<X>)
+        } else {
+            service.on(topic, handle::<X>)
+        };
     }
     Ok(service)
 }

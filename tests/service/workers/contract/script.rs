@@ -55,7 +55,7 @@ impl Script {
         }
         if self.sleep_ms > 0 {
             let _sleeper = Sleeper::new();
-            sleep(Duration::from_millis(self.sleep_ms)).await;
+            pause(Duration::from_millis(self.sleep_ms)).await;
         }
 
         let result = self.act(tx.as_deref_mut()).await;
@@ -96,6 +96,14 @@ impl Script {
             None => Ok(()),
         }
     }
+}
+
+/// With `BLOCKING`, it takes a thread of the runtime.
+async fn pause(duration: Duration) {
+    if std::env::var_os("BLOCKING").is_some() {
+        return std::thread::sleep(duration);
+    }
+    sleep(duration).await;
 }
 
 async fn pass(gate: &str) -> Result<()> {

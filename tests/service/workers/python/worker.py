@@ -80,13 +80,26 @@ def handle(message: tenure.Message, tx: driver.transaction):
     finish(handle_async(message, tx))
 
 
+async def handle_batch_async(messages: list[tenure.Message], tx: driver.transaction):
+    for message in messages:
+        await handle_async(message, tx)
+
+
+def handle_batch(messages: list[tenure.Message], tx: driver.transaction):
+    finish(handle_batch_async(messages, tx))
+
+
 def main():
     service = tenure.Service.from_env(os.environ["GROUP"], database=driver.database)
     step = {}
     if concurrency := os.environ.get("STEPS"):
         step = {"before": before_async if is_async else before, "concurrency": int(concurrency)}
     for topic in os.environ["TOPICS"].split(","):
-        service.on(topic, decoder=decode, **step)(handle_async if is_async else handle)
+        if "BATCHES" in os.environ:
+            register = service.on_batch(topic, decoder=decode, **step)
+            register(handle_batch_async if is_async else handle_batch)
+        else:
+            service.on(topic, decoder=decode, **step)(handle_async if is_async else handle)
 
     if script.IS_RETRY:
         retried = service.retry_dead_letters()

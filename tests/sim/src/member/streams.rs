@@ -33,7 +33,10 @@ impl World {
                     let (boot, shift) = (found.boot, found.lease_shift);
                     let late = u64::try_from(shift.as_nanos()).unwrap_or(0) + 5_000_000;
                     if let Some(stream) = found.stream {
-                        self.after(late, Event::SendLate { member, boot, stream, up });
+                        self.after(
+                            late,
+                            Event::SendLate { member, boot, stream, up: Box::new(up) },
+                        );
                     }
                     return;
                 }

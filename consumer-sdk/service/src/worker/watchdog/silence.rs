@@ -6,11 +6,12 @@ use std::future::pending;
 use std::time::Duration;
 
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::SinkError;
-use tokio::time::{Instant, sleep, timeout};
+use tenure_sdk::sink::rows::Rows;
+use tenure_sdk::sink::{Reconnect, SinkError};
+use tokio::time::{Instant, sleep};
 
-use crate::gauge::Gauge;
 use crate::home::Home;
+use crate::worker::calls::Calls;
 
 /// How long a write runs before the first probe, and the shortest time between two probes of a service.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -18,36 +19,51 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A probe takes no locks, so only a silent connection needs this long.
 const PROBE_MAX: Duration = Duration::from_secs(3);
 
-/// Completes when the running one of `attempts` has lost its transaction in a silence.
+/// The time that a statement gets to reach the server before a probe can miss it there.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// Completes when the running one of `calls` waits for a statement that the database does not run, after a silence.
 ///
 /// The sink gives up its own statements at a silence, but cannot end those of a handler.
-pub(super) async fn cuts_off(home: &impl Home, grant: &Grant, attempts: &Gauge) -> SinkError {
+pub(super) async fn cuts_off(home: &impl Home, grant: &Grant, calls: &Calls) -> SinkError {
     let started = Instant::now();
     sleep(PROBE_INTERVAL).await;
-    let Some((reconnect, unlocked)) = home.reconnect().zip(home.select_unlocked(grant)) else {
-        return pending().await;
-    };
+    let Some(reconnect) = home.reconnect() else { return pending().await };
+    let at_work = home.select_holder_at_work(grant);
 
-    let running = || (attempts.current() > 0).then(|| attempts.total());
     loop {
-        let attempt = running().filter(|_| reconnect.was_silent_within(started.elapsed()));
-        if attempt.is_some() || reconnect.may_probe(PROBE_INTERVAL) {
-            let sent = Instant::now();
-            let Ok(rows) = timeout(PROBE_MAX, home.query(&unlocked)).await else {
-                // After a silence that was noted meanwhile, the probe may have been waiting for a new connection.
-                if !reconnect.was_silent_within(sent.elapsed()) {
-                    reconnect.note_silence();
-                }
-                continue;
-            };
-
-            if attempt.is_some() && attempt == running() && rows.is_ok_and(|rows| !rows.is_empty())
-            {
+        // A server that was frozen for some seconds has kept its connections. A handler that was busy meanwhile continues.
+        if reconnect.was_silent_within(started.elapsed())
+            && let Some(at_work) = &at_work
+            && let Some(call) = calls.waiting_since().await
+        {
+            sleep(HEAD_START).await;
+            let is_idle = probe(home, reconnect, at_work).await.is_some_and(|rows| rows.is_empty());
+            if is_idle && calls.waiting_since().await == Some(call) {
                 return SinkError::transient(
-                    "the connections to the database stopped responding, and the handler's transaction has ended",
+                    "the connections to the database stopped responding, and the handler's statement has no response",
                 );
+            }
+        } else if !home.is_exhausted() && reconnect.may_probe(PROBE_INTERVAL) {
+            // The handler may be waiting on a connection that has just been found silent.
+            if probe(home, reconnect, "SELECT 'x'").await.is_none()
+                && reconnect.was_silent_within(HEAD_START)
+            {
+                continue;
             }
         }
         sleep(PROBE_INTERVAL / 2).await;
     }
+}
+
+/// Returns `None` after an error, and notes a silence if there is no response.
+async fn probe(home: &impl Home, reconnect: &Reconnect, query: &str) -> Option<Rows> {
+    let sent = Instant::now();
+    let response = reconnect.timeout(PROBE_MAX, home.query(query)).await;
+
+    // After a silence that was noted meanwhile, the probe may have been waiting for a new connection.
+    if response.is_err() && !reconnect.was_silent_within(sent.elapsed()) {
+        reconnect.note_silence();
+    }
+    response.ok()?.ok()
 }

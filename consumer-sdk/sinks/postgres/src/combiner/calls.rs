@@ -44,6 +44,7 @@ impl<D: Driver> Calls<D> {
             record_count: 1,
             wait: Duration::ZERO,
             company: Company::Any,
+            has_deadline: false,
             job: query.clone(),
         };
         let _ticket = match self.queue.submit(grant, request).await {

@@ -105,9 +105,7 @@ impl<Q: Send + 'static, R: Send + 'static> Queue<Q, R> {
 
     pub(super) async fn submit(&self, grant: &Grant, request: Request<Q>) -> Outcome<Q, R> {
         let (outcome, received) = oneshot::channel();
-        let Request { topic, resource, position, record_count, wait, company, job } = request;
-        let job = Job { grant: grant.clone(), request: job, outcome };
-        let request = Request { topic, resource, position, record_count, wait, company, job };
+        let request = request.map(|request| Job { grant: grant.clone(), request, outcome });
         drop(self.0.send(Event::Submit(Box::new(request))));
 
         received.await.unwrap_or_else(|_| Outcome::Unknown("the transaction was cancelled".into()))

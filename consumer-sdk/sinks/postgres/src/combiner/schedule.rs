@@ -1,8 +1,8 @@
 //! Decides which requests share a transaction, and when it starts. Performs no I/O.
 //!
 //! A transaction holds partitions of one topic. It is *bounded* if it is cancelled after [`SHARED_MAX`]. Transactions of
-//! several partitions always are, and the others may use only part of the connections, so a connection is free for a
-//! healthy topic within that time.
+//! several partitions are, and the others may use only part of the connections, so a connection is free for a healthy topic
+//! within that time.
 //!
 //! | End of a transaction | Result |
 //! |---|---|
@@ -14,6 +14,9 @@
 //!
 //! A request can ask for its *own* transaction, which is never bounded, interrupted or serial. Its conflict concerns no
 //! other request. Because it cannot be cancelled, a topic's own transactions leave connections to the other topics.
+//!
+//! A request with a *deadline* may share a transaction and be serial, but that transaction is never bounded or interrupted
+//! either, and is admitted like an own one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -53,7 +56,18 @@ pub(super) struct Request<J> {
     /// How long it waits for other partitions.
     pub(super) wait: Duration,
     pub(super) company: Company,
+    /// Whether only its caller may cancel it.
+    pub(super) has_deadline: bool,
     pub(super) job: J,
+}
+
+impl<J> Request<J> {
+    pub(super) fn map<K>(self, convert: impl FnOnce(J) -> K) -> Request<K> {
+        let Self { topic, resource, position, record_count, wait, company, has_deadline, job } =
+            self;
+        let job = convert(job);
+        Request { topic, resource, position, record_count, wait, company, has_deadline, job }
+    }
 }
 
 /// Which other requests may run with one.
@@ -134,6 +148,8 @@ struct Running {
     is_bounded: bool,
     is_serial: bool,
     is_own: bool,
+    /// Whether it is an own transaction, or one of its requests has a deadline.
+    is_uninterruptible: bool,
     /// From then on it no longer keeps other transactions from starting, except by its connection.
     overdue_at: Instant,
 }
@@ -181,7 +197,7 @@ impl<J> Scheduler<J> {
             let first = topic.waiting[mode as usize].front()?;
             let (id, is_own) = (first.number, first.request.company != Company::Any);
             let count = topic.ready_count(mode, self.limits.partitions_max, now)?;
-            let is_bounded = self.admit(name, topic, mode, is_own, now)? || count > 1;
+            let is_bounded = self.admit(name, topic, mode, count, is_own, now)?;
             Some(((self.count(name, |_| true).1, id), name, mode, count, is_bounded, is_own))
         });
         let ((_, id), name, mode, count, is_bounded, is_own) =
@@ -189,6 +205,7 @@ impl<J> Scheduler<J> {
 
         let name = name.clone();
         let topic = self.topics.get_mut(&name)?;
+        let is_uninterruptible = is_own || topic.has_deadline(mode, count);
         let (mut jobs, mut partitions, mut record_count) = (Vec::new(), Vec::new(), 0);
         for Waiting { request, .. } in topic.waiting[mode as usize].drain(..count) {
             jobs.push(request.job);
@@ -206,6 +223,7 @@ impl<J> Scheduler<J> {
             is_bounded,
             is_serial,
             is_own,
+            is_uninterruptible,
             overdue_at,
         };
         self.running.insert(id, running);
@@ -234,7 +252,10 @@ impl<J> Scheduler<J> {
         // The server resolves one deadlock per second, and these would run into the next.
         let is_conflict = matches!(end, End::Conflict | End::ConflictElsewhere) && !ended.is_own;
         let is_rival = |other: &Running| {
-            is_conflict && other.topic == ended.topic && !other.is_serial && !other.is_own
+            is_conflict
+                && other.topic == ended.topic
+                && !other.is_serial
+                && !other.is_uninterruptible
         };
         self.running.iter().filter(|(_, other)| is_rival(other)).map(|(id, _)| *id).collect()
     }
@@ -251,12 +272,13 @@ impl<J> Scheduler<J> {
         due.chain(overdue).filter(|at| *at > now).min()
     }
 
-    /// Whether a transaction of one partition must be bounded; `None` if no transaction may start.
+    /// Whether a transaction of the first `count` requests must be bounded; `None` if it may not start.
     fn admit(
         &self,
         name: &Option<TopicName>,
         topic: &Topic<J>,
         mode: Mode,
+        count: usize,
         is_own: bool,
         now: Instant,
     ) -> Option<bool> {
@@ -281,21 +303,23 @@ impl<J> Scheduler<J> {
         let is_bounded =
             !has_room(self.count(name, |running| running.may_last(now)), unbounded_max);
         let (all, of_topic) = self.count(name, |_| true);
+        let leaves_room = has_room((all, of_topic), connections)
+            && of_topic < HELD_PER_FREE * (connections - all);
 
         match mode {
             Mode::Slow => (!is_bounded && has_room((all, of_topic), connections)).then_some(false),
             Mode::Shared | Mode::Alone => {
                 let (quick, own_quick) =
                     recent(|running| running.mode != Mode::Slow && !running.is_own);
-                let is_admitted = (quick < parallel_max || own_quick == 0)
-                    && has_room((all, own_quick), connections);
-                is_admitted.then_some(is_bounded)
+                if quick >= parallel_max && own_quick > 0 {
+                    None
+                } else if topic.has_deadline(mode, count) {
+                    leaves_room.then_some(false)
+                } else {
+                    has_room((all, own_quick), connections).then_some(is_bounded || count > 1)
+                }
             }
-            Mode::Own | Mode::Exclusive => {
-                let is_admitted = has_room((all, of_topic), connections)
-                    && of_topic < HELD_PER_FREE * (connections - all);
-                is_admitted.then_some(false)
-            }
+            Mode::Own | Mode::Exclusive => leaves_room.then_some(false),
         }
     }
 
@@ -313,10 +337,10 @@ impl<J> Scheduler<J> {
 }
 
 impl Running {
-    /// Whether it counts as unbounded. Own transactions are expected to be quick, or a backlog of them would keep a slow
-    /// batch from ever running.
+    /// Whether it counts as unbounded. Uninterruptible transactions are expected to be quick, or a backlog of them would
+    /// keep a slow partition from ever running.
     fn may_last(&self, now: Instant) -> bool {
-        let is_quick = self.is_own && self.mode != Mode::Slow && now < self.overdue_at;
+        let is_quick = self.is_uninterruptible && self.mode != Mode::Slow && now < self.overdue_at;
         !self.is_bounded && !is_quick
     }
 }
@@ -332,6 +356,8 @@ fn next_mode(ended: &Running, end: End, has_caught_up: bool) -> Mode {
     match end {
         End::TimedOut if is_alone => Mode::Slow,
         End::Committed(took) | End::Failed(took) if is_alone && took >= SHARED_MAX => Mode::Slow,
+        // One of the partitions may have delayed the others.
+        End::Committed(took) if took >= SHARED_MAX => Mode::Alone,
         End::Committed(took) if !is_alone || (has_caught_up && took < SHARED_MAX / 2) => {
             Mode::Shared
         }
@@ -365,6 +391,10 @@ impl<J> Topic<J> {
             is_due |= *due <= now;
         }
         is_due.then_some(waiting.len())
+    }
+
+    fn has_deadline(&self, mode: Mode, count: usize) -> bool {
+        self.waiting[mode as usize].iter().take(count).any(|waiting| waiting.request.has_deadline)
     }
 
     fn learn(&mut self, ended: &Running, end: End, records_max: usize, now: Instant) {

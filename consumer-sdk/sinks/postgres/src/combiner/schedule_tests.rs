@@ -9,6 +9,7 @@ struct Script {
     now: Instant,
     attempts: Vec<Attempt>,
     company: Company,
+    has_deadline: bool,
 }
 
 impl Script {
@@ -19,6 +20,7 @@ impl Script {
             now: Instant::now(),
             attempts: Vec::new(),
             company: Company::Any,
+            has_deadline: false,
         }
     }
 
@@ -31,6 +33,7 @@ impl Script {
                 record_count,
                 wait,
                 company: self.company,
+                has_deadline: self.has_deadline,
                 job: name.to_owned(),
             };
             self.scheduler.submit(request, self.now);
@@ -204,4 +207,27 @@ fn backlog_of_own_transactions_does_not_bound_a_batch() {
     let mut script = Script::new(8);
     script.own("a1 a2 a3 a4 a5 a6", Company::None).starts("a1*? a2*? a3*? a4*? a5*? a6*?");
     script.urgent("b1").starts("b1*");
+}
+
+#[test]
+fn batches_with_a_deadline_are_never_bounded_and_leave_connections_to_other_topics() {
+    let mut script = Script { has_deadline: true, ..Script::new(4) };
+    script.urgent("a1 a2 a3 a4").starts("a1+a2* a3+a4*").after(SHARED_MAX);
+    script.urgent("a5 a6 a7").starts("a5+a6*").after(SHARED_MAX).starts("");
+    script.urgent("b1").starts("b1*");
+}
+
+#[test]
+fn partitions_of_a_slow_batch_write_alone_until_they_are_quick() {
+    let mut script = Script { has_deadline: true, ..Script::new(14) };
+    script.urgent("a1 a2").starts("a1+a2*").end(End::Committed(SHARED_MAX));
+    script.urgent("a1 a2").starts("a1* a2*").end(End::Committed(QUICK));
+    script.end(End::Committed(SHARED_MAX)).urgent("a1 a2 a3").starts("a1+a3* a2*");
+}
+
+#[test]
+fn conflict_does_not_interrupt_a_batch_with_a_deadline() {
+    let mut script = Script { has_deadline: true, ..Script::new(14) };
+    script.submit("a1 a2", 100, WAIT).starts("a1* a2*");
+    assert!(script.scheduler.finish(script.attempts[0].id, End::Conflict, script.now).is_empty());
 }

@@ -9,18 +9,22 @@ use futures::FutureExt;
 use futures::future::OptionFuture;
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{BoxError, SinkError, causes};
+use tenure_sdk::lease::Lease;
+use tenure_sdk::sink::{BoxError, CallLimits, SinkError, causes};
 use tokio::time::{Instant, sleep};
 
 use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
 use super::schedule::{Attempt, Company, End, Limits, Request, SHARED_MAX};
 use super::{CombinerSettings, Handler, Part, rivals};
 use crate::driver::Driver;
-use crate::sqlstate::{self, QUERY_CANCELED};
+use crate::sqlstate::{self, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
 use crate::statements::{CHECK_FAILED, Imposed, Lock, Move, Statements, Watch};
 
 /// A write that meets this many conflicts alone reports the last one.
 const CONFLICTS_MAX: u32 = 10;
+
+/// How often a transaction of several partitions checks that all of them still wait for it.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Write<T> {
     part: Arc<Part<T>>,
@@ -71,6 +75,7 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
                     (true, 0) => Company::None,
                     (true, _) => Company::NoneInParallel,
                 },
+                has_deadline: part.deadline().is_some(),
                 job: Write { part: Arc::clone(&part), sequence: to.sequence, next: to.next },
             };
             let mut ticket = match self.queue.submit(grant, request).await {
@@ -81,8 +86,11 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
             };
 
             let check = || Ok(grant.lease.check()?);
-            let result =
-                self.runner.run(grant, &[to], &[&part.data], check, &mut ticket).boxed().await;
+            let result = self
+                .runner
+                .run(grant, &[to], &[&part.data], part.call, check, &mut ticket)
+                .boxed()
+                .await;
             conflict_count += u32::from(ticket.end == End::Conflict);
             if matches!(ticket.end, End::Committed(_) | End::Failed(_))
                 || conflict_count == CONFLICTS_MAX
@@ -125,8 +133,14 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             let is_wanted = jobs.iter().all(Job::is_wanted);
             is_wanted.then_some(()).ok_or_else(|| SinkError::transient("a partition was lost"))
         };
-        let grant = shared_grant(&jobs);
-        let run = AssertUnwindSafe(self.run(&grant, &moves, &data, check, &mut ticket));
+        let longest = jobs.iter().map(|job| &job.request.part).max_by_key(|part| part.deadline());
+        let call = longest.and_then(|part| part.call);
+        let mut grant = shared_grant(&jobs);
+        if !ticket.attempt.is_bounded {
+            grant.lease = Lease::endless();
+        }
+
+        let run = AssertUnwindSafe(self.run(&grant, &moves, &data, call, check, &mut ticket));
         let result = run.catch_unwind().await;
         let result = result.unwrap_or_else(|_| Err(SinkError::transient("the handler panicked")));
 
@@ -155,13 +169,16 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         grant: &Grant,
         moves: &[Move<'_>],
         data: &[&T],
+        call: Option<CallLimits>,
         check: impl Fn() -> Result<(), SinkError>,
         ticket: &mut Ticket<Write<T>, ()>,
     ) -> Result<(), SinkError> {
         let (statements, lock) = (self.driver.statements(), ticket.attempt.lock);
         let limit = ticket.attempt.is_bounded.then_some(SHARED_MAX);
         let is_shared = !ticket.attempt.is_own;
-        let (begin, terms, end) = statements.begin_and_end(grant, moves, lock, limit, is_shared);
+        let has_deadline = call.is_some_and(|call| call.deadline.is_some());
+        let timeouts = statements.settings().timeouts(&grant.lease, limit, call);
+        let (begin, terms, end) = statements.begin_and_end(grant, moves, lock, timeouts, is_shared);
 
         let reconnect = statements.reconnect();
         let mut transaction =
@@ -182,6 +199,8 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             biased;
             handled = (self.handler)(&mut transaction, data) => handled,
             Some(()) = OptionFuture::from(limit.map(sleep)) => Err("the handler timed out".into()),
+            // The caller of a single partition drops this future instead.
+            error = until_failure(&check), if has_deadline && moves.len() > 1 => return Err(error),
             _ = &mut ticket.interrupted => {
                 ticket.end = End::Withdrawn;
                 return Err(SinkError::transient("another transaction of the topic met a conflict"));
@@ -196,7 +215,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             if lock == Lock::Parallel && Self::is_conflict(&error) {
                 tracing::info!(topic = %grant.topic, %error, "transactions conflict; running them serially");
             }
-            if is_shared && Self::is_conflict(&error) {
+            if is_shared && !has_deadline && Self::is_conflict(&error) {
                 tokio::spawn(rivals::cancel_waiting(Arc::clone(&self.driver), grant.clone()));
             }
             ticket.end =
@@ -227,7 +246,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         match (lock, Self::sqlstate(error)) {
             _ if Self::is_conflict(error) => End::Conflict,
             (Lock::Parallel, Some(CHECK_FAILED)) => End::ConflictElsewhere,
-            (Lock::Serial | Lock::Announcing, Some(QUERY_CANCELED)) => {
+            (Lock::Serial | Lock::Announcing, Some(QUERY_CANCELED | LOCK_NOT_AVAILABLE)) => {
                 // Behind a queue that moves, a transaction without the lock would only deadlock.
                 let active =
                     self.driver.run(grant, &Statements::select_active_holders(grant)).await;
@@ -242,14 +261,30 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
     }
 
     fn sqlstate<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e str> {
-        causes(error).find_map(|link| match link.downcast_ref::<Imposed>() {
-            Some(imposed) => Some(imposed.sqlstate.as_str()),
-            None => D::sqlstate(link),
-        })
+        sqlstate::<D>(error)
     }
 
     fn is_conflict(error: &(dyn std::error::Error + 'static)) -> bool {
         is_conflict(Self::sqlstate(error))
+    }
+}
+
+/// The first SQLSTATE in an error chain.
+pub(super) fn sqlstate<'e, D: Driver>(
+    error: &'e (dyn std::error::Error + 'static),
+) -> Option<&'e str> {
+    causes(error).find_map(|link| match link.downcast_ref::<Imposed>() {
+        Some(imposed) => Some(imposed.sqlstate.as_str()),
+        None => D::sqlstate(link),
+    })
+}
+
+async fn until_failure(check: impl Fn() -> Result<(), SinkError>) -> SinkError {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        if let Err(error) = check() {
+            return error;
+        }
     }
 }
 
@@ -264,13 +299,14 @@ fn end_in_handler(
 ) -> End {
     let (is_late, is_cancelled) = (took >= SHARED_MAX, sqlstate == Some(QUERY_CANCELED));
     let has_timed_out = is_late || (is_cancelled && took >= statement_timeout);
+    let may_be_tenures = is_late && statement_timeout < Duration::MAX;
 
     if is_conflict(sqlstate) {
         End::Conflict
     } else if attempt.is_bounded && has_timed_out {
         End::TimedOut
-    } else if attempt.lock == Lock::Parallel && is_cancelled && !is_late {
-        // A handler's own short timeout has the same code. It fails again in serial mode.
+    } else if attempt.lock == Lock::Parallel && is_cancelled && !may_be_tenures {
+        // A timeout of the handler or its role has the same code. It fails again in serial mode.
         End::ConflictElsewhere
     } else {
         End::Failed(took)

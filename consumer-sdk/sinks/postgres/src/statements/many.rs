@@ -8,6 +8,7 @@ use tenure_sdk::grant::Grant;
 
 use super::session::Ending;
 use super::{ALLOW_COMMIT, FORBID_COMMIT, Session, Statements, Terms};
+use crate::settings::Timeouts;
 use crate::sql::{self, identifier, quoted};
 
 /// Moves the offset of a grant to `next`, if its fence still has `sequence`.
@@ -23,7 +24,7 @@ pub(crate) struct Move<'a> {
 pub(crate) const CHECK_FAILED: &str = "22P02";
 
 /// Longest wait for a serial [`Lock`]. Its holder may be in a deadlock, which takes a second to resolve.
-const LOCK_WAIT_MS: u32 = 1500;
+const LOCK_WAIT: Duration = Duration::from_millis(1500);
 
 /// The advisory locks that serialize a topic's transactions across processes after a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,25 +40,32 @@ pub(crate) enum Lock {
 
 impl Lock {
     /// Statements that take the lock. The last is a `SELECT`, to which expressions can be added.
-    fn select(self, grant: &Grant) -> Option<String> {
+    fn select(self, grant: &Grant, timeouts: Timeouts) -> Option<String> {
         let [group, topic] = (self != Self::None).then(|| serial_keys(grant))?;
-        let serial = format!(
-            "SET LOCAL statement_timeout = {LOCK_WAIT_MS}; SELECT pg_advisory_xact_lock({group})"
-        );
+        let serial = format!("pg_advisory_xact_lock({group})");
+        let wait_for = |locks: &str| match timeouts.statement {
+            Some(_) => {
+                format!("SET LOCAL statement_timeout = {}; SELECT {locks}", LOCK_WAIT.as_millis())
+            }
+            None => select_with_lock_timeout(locks, LOCK_WAIT),
+        };
+
         match self {
             Self::None => None,
             Self::Parallel => Some(format!(
                 "SELECT (CASE WHEN pg_try_advisory_xact_lock_shared({topic}) THEN '0' \
                  ELSE 'another process runs this topic serially' END)::int"
             )),
-            Self::Serial => Some(serial),
-            Self::Announcing => Some(format!("{serial}, pg_advisory_xact_lock({topic})")),
+            Self::Serial => Some(wait_for(&serial)),
+            Self::Announcing => {
+                Some(wait_for(&format!("{serial}, pg_advisory_xact_lock({topic})")))
+            }
         }
     }
 }
 
 impl Statements {
-    /// The statements before and after a handler. The lease of `grant` and `limit` bound each of the handler's statements.
+    /// The statements before and after a handler.
     ///
     /// Checking and moving a fence is one update. [`FORBID_COMMIT`] keeps the offsets from committing before the handler
     /// has finished.
@@ -66,7 +74,7 @@ impl Statements {
         grant: &Grant,
         moves: &[Move<'_>],
         lock: Lock,
-        limit: Option<Duration>,
+        timeouts: Timeouts,
         is_shared: bool,
     ) -> (String, Terms, Ending) {
         let (session, mut end) = if is_shared {
@@ -74,16 +82,22 @@ impl Statements {
         } else {
             Session::own_frame(self.has_default_sessions())
         };
-        let first = match (lock.select(grant), session.is_empty()) {
+        let first = match (lock.select(grant, timeouts), session.is_empty()) {
             (None, true) => String::new(),
             (None, false) => format!("SELECT {session}; "),
             (Some(lock), true) => format!("{lock}; "),
             (Some(lock), false) => format!("{lock}, {session}; "),
         };
 
-        let timeouts = self.settings.timeouts(&grant.lease, limit);
-        let (bounds, update, deallocate) =
-            (timeouts.to_sql(), self.move_only(moves), self.deallocate());
+        let update = match timeouts.statement {
+            Some(_) => self.move_only(moves),
+            None => {
+                let limit = self.settings.longest_statement(&grant.lease);
+                select_with_lock_timeout(&self.begin_many(moves), limit)
+            }
+        };
+        let bounds = timeouts.to_sql();
+        let deallocate = self.deallocate();
         let begin = format!("{first}{bounds}; {update}; {FORBID_COMMIT}; {deallocate}");
 
         end.text = format!("{ALLOW_COMMIT}; {}; {deallocate}", end.text);
@@ -119,20 +133,26 @@ impl Statements {
 
     /// A whole write without data, as one query.
     pub(crate) fn move_only(&self, moves: &[Move<'_>]) -> String {
+        format!("SELECT {}", self.begin_many(moves))
+    }
+
+    fn begin_many(&self, moves: &[Move<'_>]) -> String {
         let (sequences, offsets) = (array(moves, |to| to.sequence), array(moves, |to| to.next));
         let leader_epochs =
             if self.stores_leader_epochs() { array(moves, leader_epoch) } else { "NULL".into() };
 
         let (table, fences) = (&self.settings.table, fences(moves));
-        format!("SELECT {table}_begin_many({fences}, {sequences}, {offsets}, {leader_epochs})")
+        format!("{table}_begin_many({fences}, {sequences}, {offsets}, {leader_epochs})")
     }
 
-    /// Waits for the write that follows `sequence`, or shuts it out. The last row is the fence.
+    /// Ends the write that follows `sequence`, or fences it. The last row is the fence.
     pub(crate) fn settle(&self, grant: &Grant, sequence: u64) -> String {
         let resource = grant.resource.as_str();
         format!(
-            "{}; UPDATE {} SET sequence = sequence + 2 WHERE resource = {} AND sequence = {sequence}; {}",
-            self.settings.begin(grant),
+            "{}; {}; {}; UPDATE {} SET sequence = sequence + 2 WHERE resource = {} AND sequence = {sequence}; {}",
+            self.settings.bounds(&grant.lease),
+            self.end_session(grant),
+            self.settings.fence().begin(resource, Some(grant.epoch)),
             identifier(&self.settings.table),
             quoted(resource),
             self.settings.fence().read(resource)
@@ -142,6 +162,16 @@ impl Statements {
     fn deallocate(&self) -> &'static str {
         if self.is_pooled() { sql::DEALLOCATE } else { "" }
     }
+}
+
+/// Evaluates `expressions`, none of which waits longer than `limit` for a lock. The handler gets the session's own limit.
+fn select_with_lock_timeout(expressions: &str, limit: Duration) -> String {
+    format!(
+        "SELECT set_config('tenure.lock_timeout', current_setting('lock_timeout'), true), \
+         set_config('lock_timeout', '{}', true), {expressions}, \
+         set_config('lock_timeout', current_setting('tenure.lock_timeout'), true)",
+        limit.as_millis()
+    )
 }
 
 /// The keys of the group's and the topic's lock.

@@ -15,6 +15,9 @@ use super::Lock;
 use crate::settings::Timeouts;
 use crate::sqlstate::{QUERY_CANCELED, is_conflict};
 
+/// A queued write takes its locks, and reports its error, only when it is sent.
+const FLUSH_AFTER_MAX: Duration = Duration::from_secs(1);
+
 /// The conditions under which a handler's transaction runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
@@ -22,7 +25,11 @@ pub struct Terms {
     pub is_shared: bool,
     /// How long a queued write may remain unsent, so that the transaction does not look idle.
     pub flush_after: Duration,
-    /// The server's statement timeout, which ends with the lease at the latest.
+    /// The pause between two statements after which the server ends the transaction.
+    pub idle_max: Duration,
+    /// How long the driver waits for a response; `None` keeps its own limit.
+    pub response_max: Option<Duration>,
+    /// The statement timeout that Tenure has set, or [`Duration::MAX`].
     pub(crate) times_out_after: Duration,
     /// A statement that is cancelled after this long may have been cancelled by Tenure.
     cancels_after: Duration,
@@ -31,7 +38,9 @@ pub struct Terms {
 impl Terms {
     pub(super) fn new(is_shared: bool, lock: Lock, timeouts: Timeouts) -> Self {
         // The server's timeout is rounded down.
-        let times_out_after = timeouts.statement.saturating_sub(Duration::from_millis(1));
+        let times_out_after = timeouts
+            .statement
+            .map_or(Duration::MAX, |timeout| timeout.saturating_sub(Duration::from_millis(1)));
 
         // After a conflict, any process cancels the waiting statements of parallel transactions. They are then repeated
         // serially, where the handler can catch a timeout of its own.
@@ -39,7 +48,14 @@ impl Terms {
             Lock::Parallel => Duration::ZERO,
             Lock::None | Lock::Serial | Lock::Announcing => times_out_after,
         };
-        Self { is_shared, flush_after: timeouts.idle / 3, times_out_after, cancels_after }
+        Self {
+            is_shared,
+            flush_after: (timeouts.idle / 3).min(FLUSH_AFTER_MAX),
+            idle_max: timeouts.idle,
+            response_max: timeouts.response,
+            times_out_after,
+            cancels_after,
+        }
     }
 
     /// Whether the error of a statement that ran for `took` fails the attempt, even if the handler catches it.
@@ -64,6 +80,11 @@ impl Watch {
     /// `None` unless a [`Combiner`](crate::Combiner) runs the transaction.
     pub fn terms(&self) -> Option<Terms> {
         self.terms.get().copied()
+    }
+
+    /// How long to wait for a response, for a driver whose own limit is `default`.
+    pub fn response_max(&self, default: Duration) -> Duration {
+        self.terms().and_then(|terms| terms.response_max).unwrap_or(default)
     }
 
     /// Notes the error of a statement that ran for `took`.
@@ -100,7 +121,8 @@ mod tests {
 
     #[test]
     fn conflicts_and_cancellations_by_tenure_are_imposed() {
-        let timeouts = Timeouts { statement: Duration::from_secs(9), idle: Duration::from_secs(3) };
+        let statement = Some(Duration::from_secs(9));
+        let timeouts = Timeouts { statement, idle: Duration::from_secs(3), response: None };
         for (lock, sqlstate, seconds, is_imposed) in [
             (Lock::None, "40P01", 1, true),
             (Lock::None, "40001", 0, true),
@@ -115,5 +137,8 @@ mod tests {
                 Terms::new(true, lock, timeouts).is_imposed(sqlstate, Duration::from_secs(seconds));
             assert_eq!(found, is_imposed, "{sqlstate} after {seconds} s with {lock:?}");
         }
+
+        let own = Terms::new(false, Lock::None, Timeouts { statement: None, ..timeouts });
+        assert!(!own.is_imposed("57014", Duration::from_secs(200)));
     }
 }

@@ -74,6 +74,11 @@ final class Attempt {
       guard.throwImposed(call);
       guard.checkOpen();
       transaction.afterHandler();
+
+      int callbackCount = callbacks.size() + transaction.callbackCount();
+      if (callbackCount > 0) {
+        call.notePendingCallbacks(callbackCount);
+      }
     } catch (Exception error) {
       // It takes precedence over whatever the handler has made of it.
       guard.throwImposed(call);
@@ -135,7 +140,7 @@ final class Attempt {
     try {
       callback.run();
     } catch (Throwable error) {
-      Log.LOGGER.error("a commit callback failed, and is not retried", error);
+      Lane.noteFailedCallback(error);
     }
   }
 }

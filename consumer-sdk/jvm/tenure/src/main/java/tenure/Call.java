@@ -17,7 +17,8 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
     CLOSE,
     DECODE,
     BEFORE,
-    HANDLE
+    HANDLE,
+    IS_WAITING
   }
 
   private static final List<Kind> KINDS = List.of(Kind.values());
@@ -85,6 +86,15 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
   /** Reports that the transaction has committed, and that its next callback starts. */
   void noteCallback() {
     Native.signal(Native.Operation.NOTE_CALLBACK, id);
+  }
+
+  /** Reports how many callbacks wait for the commit. */
+  void notePendingCallbacks(int count) {
+    Native.call(Native.Operation.NOTE_PENDING_CALLBACKS, id, new WireWriter().integer(count));
+  }
+
+  void noteFailedCallback() {
+    Native.signal(Native.Operation.NOTE_FAILED_CALLBACK, id);
   }
 
   private void respond(WireWriter response) {

@@ -5,6 +5,7 @@ import java.lang.reflect.UndeclaredThrowableException;
 import java.sql.BatchUpdateException;
 import java.sql.SQLException;
 import java.sql.SQLTransientConnectionException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.IdentityHashMap;
@@ -49,8 +50,7 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
     Diagnosis diagnosis = found.isEmpty() ? null : found.get(classify(found).integer());
 
     Throwable error = unwrap(thrown);
-    long delayMs =
-        error instanceof RetryAfter retry ? TimeUnit.MILLISECONDS.convert(retry.delay()) : 0;
+    long delayMs = TimeUnit.MILLISECONDS.convert(delayOf(error));
     return new Failure(describe(error, diagnosis), decisionOf(error), delayMs, diagnosis);
   }
 
@@ -93,7 +93,17 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
     return Native.call(Native.Operation.CLASSIFY, 0, request);
   }
 
+  private static Duration delayOf(Throwable error) {
+    if (error instanceof Pause pause) {
+      return pause.delay();
+    }
+    return error instanceof RetryAfter retry ? retry.delay() : Duration.ZERO;
+  }
+
   private static String decisionOf(Throwable error) {
+    if (error instanceof Pause) {
+      return "pause";
+    }
     if (error instanceof RetryAfter) {
       return "defer";
     }

@@ -4,6 +4,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.BlockingQueue;
@@ -37,6 +38,9 @@ final class Lane {
   /** Whether closing must interrupt the thread. Guarded by this. */
   private boolean isBusy;
 
+  /** The running call. Only the lane's thread uses it. */
+  private @Nullable Call running;
+
   /** The record of the running call, for the log. */
   private String subject = "";
 
@@ -55,6 +59,24 @@ final class Lane {
 
   static boolean isCurrentThread() {
     return CURRENT.get() != null;
+  }
+
+  /** Logs a commit callback that has failed, and counts it if a lane runs it. */
+  static void noteFailedCallback(Throwable error) {
+    Lane lane = CURRENT.get();
+    if (lane != null && lane.running != null) {
+      lane.running.noteFailedCallback();
+    }
+    Log.LOGGER.error("a commit callback failed, and is not retried", error);
+  }
+
+  /**
+   * Returns whether a statement has no response yet. The stack also shows those that bypass the
+   * guard, such as {@code COPY}.
+   */
+  boolean isWaiting() {
+    return Arrays.stream(thread.getStackTrace())
+        .anyMatch(frame -> frame.getClassName().startsWith("org.postgresql.core."));
   }
 
   void submit(Call call) {
@@ -136,12 +158,14 @@ final class Lane {
 
   private void respond(Call call) {
     setBusy(true);
+    running = call;
     try {
       checkOpen();
       perform(call);
     } catch (Throwable error) {
       call.fail(describe(call, error));
     } finally {
+      running = null;
       setBusy(false);
     }
   }
@@ -152,7 +176,7 @@ final class Lane {
       case DECODE -> call.returnDecoded(decode(call));
       case BEFORE ->
           call.returnValue(values.add(route(call).before(select(call.entries().get(0)))));
-      case BEGIN, EXECUTE, HANDLE, COMMIT, ROLL_BACK, CLOSE -> {
+      case BEGIN, EXECUTE, HANDLE, COMMIT, ROLL_BACK, CLOSE, IS_WAITING -> {
         transact(call);
         call.returnRows(List.of());
       }
@@ -166,7 +190,7 @@ final class Lane {
       case HANDLE -> handle(call);
       case COMMIT -> commit(call);
       case ROLL_BACK -> rollBack();
-      case RUN, DECODE, BEFORE, CLOSE ->
+      case RUN, DECODE, BEFORE, CLOSE, IS_WAITING ->
           throw new IllegalStateException(call.kind() + " is not part of a transaction");
     }
   }

@@ -20,7 +20,9 @@ final class Native {
     CLASSIFY,
     METRICS,
     PUBLISH_SQL,
-    JSON_PARTS
+    JSON_PARTS,
+    NOTE_PENDING_CALLBACKS,
+    NOTE_FAILED_CALLBACK
   }
 
   private Native() {}

@@ -257,12 +257,20 @@ public final class Service implements AutoCloseable {
    * rollback.
    *
    * <p>It runs at most once: a crash or a lost response to the commit loses it, and its exception
-   * is only logged.
+   * is only logged and counted.
    *
    * @throws TenureException unless a handler runs on this thread
    */
   public static void afterCommit(Runnable callback) {
     Attempt.current().afterCommit(Objects.requireNonNull(callback, "callback"));
+  }
+
+  /**
+   * Logs and counts a commit callback of a {@link Transaction} that has failed. Call it on the
+   * thread that commits.
+   */
+  public static void noteLostCallback(Throwable error) {
+    Lane.noteFailedCallback(error);
   }
 
   /**

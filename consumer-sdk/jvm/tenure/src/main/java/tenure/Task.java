@@ -84,6 +84,11 @@ final class Task {
   }
 
   private void submit(Call call) {
+    if (call.kind() == Call.Kind.IS_WAITING) {
+      Lane busy = lanes.get(call.lane());
+      call.returnRows(busy != null && busy.isWaiting() ? List.of(List.of()) : List.of());
+      return;
+    }
     if (call.kind() != Call.Kind.CLOSE) {
       lanes.computeIfAbsent(call.lane(), unused -> Lane.start(plan, values, renewal)).submit(call);
       return;

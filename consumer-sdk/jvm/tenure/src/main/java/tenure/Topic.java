@@ -1,5 +1,6 @@
 package tenure;
 
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -16,6 +17,8 @@ import org.jspecify.annotations.Nullable;
 public final class Topic<T extends @Nullable Object> {
   private static final int CONCURRENCY_DEFAULT = 16;
   private static final int CONCURRENCY_MAX = 10_000;
+  private static final Duration DEADLINE_MIN = Duration.ofMillis(100);
+  private static final Duration DEADLINE_MAX = Duration.ofHours(24);
 
   final String name;
   final Decoder<?> decoder;
@@ -24,6 +27,7 @@ public final class Topic<T extends @Nullable Object> {
   @Nullable Boolean shares;
   @Nullable BeforeStep<?, ?> step;
   int concurrency = -1;
+  int deadlineMs = -1;
 
   private Topic(String name, Decoder<?> decoder) {
     this.name = Objects.requireNonNull(name, "name");
@@ -72,6 +76,21 @@ public final class Topic<T extends @Nullable Object> {
     return copy;
   }
 
+  /**
+   * Sets how long a call of this handler may take, from 100 ms to 24 hours. Default: the setting
+   * {@code call-deadline}.
+   */
+  public Topic<T> deadline(Duration deadline) {
+    if (deadline.compareTo(DEADLINE_MIN) < 0 || deadline.compareTo(DEADLINE_MAX) > 0) {
+      throw new IllegalArgumentException(
+          "the deadline must be from 100 ms to 24 hours, not " + deadline);
+    }
+
+    Topic<T> copy = copy();
+    copy.deadlineMs = Math.toIntExact(deadline.toMillis());
+    return copy;
+  }
+
   /** Runs {@code step} for up to 16 messages at once. */
   public <B extends @Nullable Object> Topic<Prepared<T, B>> before(BeforeStep<T, B> step) {
     return before(step, CONCURRENCY_DEFAULT);
@@ -105,6 +124,7 @@ public final class Topic<T extends @Nullable Object> {
     copy.shares = shares;
     copy.step = step;
     copy.concurrency = concurrency;
+    copy.deadlineMs = deadlineMs;
     return copy;
   }
 

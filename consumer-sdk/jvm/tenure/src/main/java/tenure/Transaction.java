@@ -27,6 +27,14 @@ public interface Transaction {
   /** Runs after each call of a handler that returns. An exception counts as the handler's. */
   default void afterHandler() throws Exception {}
 
+  /**
+   * Returns how many callbacks the transaction manager would run after the commit. They are counted
+   * as lost if its response does not arrive.
+   */
+  default int callbackCount() {
+    return 0;
+  }
+
   /** Commits and releases the connection, calling both methods of {@code commit}. */
   void commit(Commit commit) throws Exception;
 

@@ -19,7 +19,6 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.sql.DataSource;
-import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** No interrupt, error or blocked call leaves a member alive but idle. */
@@ -116,7 +115,7 @@ class ThreadTest extends Fixture {
                 (cents, tx) -> {
                   try {
                     bill(cents, tx);
-                    execute(tx, "SET LOCAL statement_timeout = 0; SELECT pg_sleep(600)");
+                    execute(tx, "SELECT pg_sleep(600)");
                   } finally {
                     hasReturned.set(true);
                   }
@@ -163,9 +162,7 @@ class ThreadTest extends Fixture {
     eventually(() -> pool.getHikariPoolMXBean().getActiveConnections(), 0);
   }
 
-  /** A handler is abandoned 30 s after its transaction has timed out. */
   @Test
-  @Tag("full")
   void handlerThatBlocksOnASocketIsReplaced() throws Exception {
     Broker.create(name, "1", "2");
     AtomicInteger calls = new AtomicInteger();
@@ -179,7 +176,7 @@ class ThreadTest extends Fixture {
                   client.getInputStream().read();
                 }
               })
-          .set("idle-in-transaction-timeout", "2s")
+          .set("call-deadline", "2s")
           .set("connections-max", 2)
           .start();
 

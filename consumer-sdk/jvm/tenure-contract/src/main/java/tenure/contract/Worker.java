@@ -5,9 +5,13 @@ import java.net.URI;
 import java.sql.Connection;
 import java.util.List;
 import java.util.Objects;
+import java.util.function.Function;
 import javax.sql.DataSource;
 import org.postgresql.ds.PGSimpleDataSource;
 import tenure.Decoder;
+import tenure.Handler;
+import tenure.Message;
+import tenure.Prepared;
 import tenure.RawRecord;
 import tenure.RetryReport;
 import tenure.Service;
@@ -68,13 +72,31 @@ public final class Worker {
 
     String concurrency = System.getenv("STEPS");
     if (concurrency == null) {
-      service.on(topic, (message, tx) -> handle(message.value(), message.record(), tx));
+      register(service, topic, script -> script);
     } else {
-      service.on(
+      register(
+          service,
           topic.before(
               message -> outside(message.value(), "before"), Integer.parseInt(concurrency)),
-          (message, tx) -> handle(message.value().value(), message.record(), tx));
+          Prepared::value);
     }
+  }
+
+  private <T> void register(Service service, Topic<T> topic, Function<T, Script> script) {
+    Handler<T> handler =
+        (message, tx) -> handle(script.apply(message.value()), message.record(), tx);
+    if (System.getenv("BATCHES") == null) {
+      service.on(topic, handler);
+      return;
+    }
+
+    service.onBatch(
+        topic,
+        (batch, tx) -> {
+          for (Message<T> message : batch) {
+            handler.handle(message, tx);
+          }
+        });
   }
 
   /** Runs a stage whose statements each have a new connection. */

@@ -1,0 +1,86 @@
+//! The commit callbacks of a record.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt};
+use tenure_sdk::source::Record;
+use tokio::time::timeout;
+
+/// A callback that takes longer is cancelled, because its partition waits for it.
+pub const CALLBACK_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) type Callback = BoxFuture<'static, anyhow::Result<()>>;
+
+/// What the handler has registered in the last transaction.
+#[derive(Default)]
+pub(crate) struct Callbacks {
+    pub(super) own: Vec<Callback>,
+    pub(super) foreign: Option<Arc<ForeignCallbacks>>,
+}
+
+/// Counts the callbacks of one transaction in another language, which runs them when it receives the commit's response.
+#[derive(Debug, Default)]
+pub struct ForeignCallbacks {
+    pending: AtomicUsize,
+    failed: AtomicUsize,
+}
+
+impl ForeignCallbacks {
+    /// Sets the number of those that wait for the commit.
+    pub fn set_pending(&self, count: usize) {
+        self.pending.store(count, Ordering::Relaxed);
+    }
+
+    /// Counts one that has failed. The other language logs it.
+    pub fn note_failure(&self) {
+        self.failed.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Callbacks {
+    /// Runs them after the commit of `record`. Logs those that are lost, and returns their number.
+    pub(crate) async fn run(self, record: &Record) -> usize {
+        let topic = &record.topic;
+        let partition = record.partition.index;
+        let offset = record.offset;
+        let mut lost_count = 0;
+
+        // The commit's response was lost, and Rust has looked up the outcome.
+        if let Some(foreign) = self.foreign {
+            let count = foreign.pending.swap(0, Ordering::Relaxed);
+            if count > 0 {
+                tracing::error!(%topic, %partition, %offset, count, "commit callbacks are lost, because the response to their commit was lost");
+            }
+            lost_count = count + foreign.failed.swap(0, Ordering::Relaxed);
+        }
+
+        for callback in self.own {
+            let error = match timeout(CALLBACK_MAX, AssertUnwindSafe(callback).catch_unwind()).await
+            {
+                Ok(Ok(Ok(()))) => continue,
+                Ok(Ok(Err(error))) => format!("{error:#}"),
+                Ok(Err(_)) => "it panicked".to_owned(),
+                Err(_) => format!("it was cancelled after {CALLBACK_MAX:?}"),
+            };
+            tracing::error!(%topic, %partition, %offset, error, "a commit callback failed, and is not retried");
+            lost_count += 1;
+        }
+        lost_count
+    }
+
+    /// Drops them after a commit of `record` whose outcome is unknown. Logs that, and returns their number.
+    pub(crate) fn abandon(self, record: &Record) -> usize {
+        let foreign = self.foreign.map_or(0, |foreign| foreign.pending.swap(0, Ordering::Relaxed));
+        let count = self.own.len() + foreign;
+        if count > 0 {
+            tracing::warn!(
+                topic = %record.topic, partition = %record.partition.index, offset = %record.offset, count,
+                "commit callbacks were dropped, and are lost if the commit was applied; its outcome is unknown"
+            );
+        }
+        count
+    }
+}

@@ -1,0 +1,105 @@
+//! What is known about the calls of a handler for one write.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tenure_sdk::sink::Activity;
+use tokio::time::Instant;
+
+/// A write can need several transactions, each of which calls the handler once it has locked the fence.
+#[derive(Default)]
+pub(crate) struct Calls(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    count: usize,
+    last: LastCall,
+}
+
+#[derive(Default)]
+enum LastCall {
+    #[default]
+    None,
+    Running {
+        since: Instant,
+        activity: Option<Arc<dyn Activity>>,
+    },
+    /// Its statement may still run at the server.
+    Cancelled,
+    Failed,
+    Succeeded(Range<Instant>),
+}
+
+/// A running call. Dropping it before [`RunningCall::finish`] notes a cancellation.
+pub(crate) struct RunningCall<'a>(&'a Calls);
+
+impl Calls {
+    pub(crate) fn start(&self, activity: Option<Arc<dyn Activity>>) -> RunningCall<'_> {
+        let mut state = self.0.lock();
+        state.count += 1;
+        state.last = LastCall::Running { since: Instant::now(), activity };
+        RunningCall(self)
+    }
+
+    /// How many have started.
+    pub(super) fn count(&self) -> usize {
+        self.0.lock().count
+    }
+
+    /// The start of the call that runs now.
+    pub(super) fn running_since(&self) -> Option<Instant> {
+        let LastCall::Running { since, .. } = self.0.lock().last else { return None };
+        Some(since)
+    }
+
+    /// Whether the last call runs or was cancelled.
+    pub(super) fn is_unfinished(&self) -> bool {
+        matches!(self.0.lock().last, LastCall::Running { .. } | LastCall::Cancelled)
+    }
+
+    /// When the last call started and returned, if it succeeded.
+    pub(super) fn succeeded(&self) -> Option<Range<Instant>> {
+        let LastCall::Succeeded(times) = &self.0.lock().last else { return None };
+        Some(times.clone())
+    }
+
+    /// The start of the running call, if that may be waiting for the database.
+    pub(super) async fn waiting_since(&self) -> Option<Instant> {
+        let (since, activity) = self.running()?;
+        match activity {
+            Some(activity) => activity.is_waiting().await.then_some(since),
+            None => Some(since),
+        }
+    }
+
+    fn running(&self) -> Option<(Instant, Option<Arc<dyn Activity>>)> {
+        let LastCall::Running { since, activity } = &self.0.lock().last else { return None };
+        Some((*since, activity.clone()))
+    }
+}
+
+impl RunningCall<'_> {
+    pub(crate) fn finish(self, has_succeeded: bool) {
+        let last = &mut self.0.0.lock().last;
+        *last = match last {
+            LastCall::Running { since, .. } if has_succeeded => {
+                LastCall::Succeeded(*since..Instant::now())
+            }
+            LastCall::Running { .. }
+            | LastCall::None
+            | LastCall::Cancelled
+            | LastCall::Failed
+            | LastCall::Succeeded(_) => LastCall::Failed,
+        };
+    }
+}
+
+impl Drop for RunningCall<'_> {
+    fn drop(&mut self) {
+        let last = &mut self.0.0.lock().last;
+        if matches!(last, LastCall::Running { .. }) {
+            *last = LastCall::Cancelled;
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Statements about the session that holds a fence.
+
+use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::rows::{Columns, text};
+
+use super::Statements;
+use crate::sql::{identifier, quoted};
+
+impl Statements {
+    /// Ends the session that holds the fence of `grant`, unless the fence has another epoch. Repeating a registration
+    /// does that, and changes nothing.
+    pub(crate) fn end_session(&self, grant: &Grant) -> String {
+        let table = &self.settings.table;
+        format!(
+            "SELECT {table}_register(resource, epoch, holder, '{} ms') IS NULL FROM {} WHERE resource = {} AND epoch = {}",
+            self.settings.patience.as_millis(),
+            identifier(table),
+            quoted(grant.resource.as_str()),
+            grant.epoch.get()
+        )
+    }
+
+    /// Returns a row if the holder of the fence runs a statement, or has recently ended one.
+    pub fn select_holder_at_work(&self, grant: &Grant) -> String {
+        // A session belongs to its login role. One that waits for its client may never get the rest of its statement.
+        format!(
+            "SET LOCAL ROLE NONE; SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE {} \
+             AND (state = 'active' AND wait_event_type IS DISTINCT FROM 'Client' \
+                 OR state_change > clock_timestamp() - interval '2 s')",
+            self.holds_fence(grant)
+        )
+    }
+
+    /// Returns the holder of the fence if this role may not end it. The row is for [`describe_protected_holder`].
+    pub(crate) fn select_protected_holder(&self, grant: &Grant) -> String {
+        format!(
+            "SELECT pid::text, holder.rolname::text, holder.rolsuper::text, quote_ident(current_user) \
+             FROM pg_locks JOIN pg_stat_activity USING (pid) JOIN pg_roles holder ON holder.oid = usesysid \
+             WHERE {} AND NOT EXISTS (\
+                 SELECT FROM pg_roles ours WHERE ours.rolname IN (session_user, current_user) \
+                 AND (ours.rolsuper OR NOT holder.rolsuper AND (\
+                     pg_has_role(ours.oid, holder.oid, 'USAGE') OR pg_has_role(ours.oid, 'pg_signal_backend'::name, 'USAGE'))))",
+            self.holds_fence(grant)
+        )
+    }
+
+    fn holds_fence(&self, grant: &Grant) -> String {
+        format!(
+            "locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database() \
+             AND (classid::bigint << 32 | objid::bigint) = hashtextextended({}, 0)",
+            quoted(&format!("{}/{}", self.settings.table, grant.resource))
+        )
+    }
+}
+
+/// Names the connection, and what an administrator must do.
+pub(crate) fn describe_protected_holder(row: &Columns) -> Option<String> {
+    let process = text(row, 0)?;
+    let user = text(row, 1)?;
+    let role = text(row, 3)?;
+
+    let lasting_fix = if text(row, 2)? == "true" {
+        "only a superuser may end it, so let all processes log in with an ordinary role".to_owned()
+    } else {
+        format!("this role may not end it, so run `GRANT pg_signal_backend TO {role}`")
+    };
+    Some(format!(
+        "the connection of an earlier owner (process {process}, user {user}) still holds the fence; {lasting_fix}"
+    ))
+}

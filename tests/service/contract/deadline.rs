@@ -1,0 +1,186 @@
+//! A call has one deadline, which neither delays a takeover nor hides a lost connection.
+
+use std::time::{Duration, Instant};
+
+use tenure_harness::pipeline::Stage::Handler;
+use tenure_harness::pipeline::driver::{BATCHES, Driver, STEPS};
+use tenure_harness::pipeline::{Database, Dialect, LONG_LEASE, Pipeline, Script, TIMEOUT, Worker};
+use tenure_harness::proxy::{Direction, Proxy};
+use tenure_harness::servers::{PgBouncer, SERVICE, require};
+use tenure_harness::wait::assert_elapsed;
+
+use super::queued::with_trusted_superuser;
+
+/// Twice the default lease, and more than every limit of Tenure's own statements.
+const SLOW: Duration = Duration::from_secs(20);
+const HOUR: Duration = Duration::from_secs(3600);
+
+const TAKEOVER_MAX: Duration = Duration::from_secs(5);
+const RECOVERY_MAX: Duration = Duration::from_secs(15);
+
+/// A row for each of two partitions, and a sequence that counts calls in all processes.
+const LOCKED_ROWS: &str = "
+    CREATE TABLE counters (id int PRIMARY KEY, count int);
+    INSERT INTO counters VALUES (0, 0), (1, 0);
+    CREATE SEQUENCE calls";
+
+pub(super) fn slow_handler_and_slow_statement_commit_after_one_call(driver: Driver) {
+    slow_calls_commit(driver, &[]);
+}
+
+pub(super) fn slow_batches_after_a_step_commit_after_one_call(driver: Driver) {
+    slow_calls_commit(driver, &[BATCHES, STEPS]);
+}
+
+/// The records are in two topics, because one batch could hold both otherwise.
+fn slow_calls_commit(driver: Driver, variables: &[(&str, &str)]) {
+    let Some(mut pipeline) = driver.pipeline(1) else { return };
+    let other = pipeline.add_topic(1);
+    pipeline.submit(0, &Script::at(Handler).sleep(SLOW));
+    pipeline.submit_to(&other, 0, &counted().sql(&sleep_sql(driver, &SLOW.as_secs().to_string())));
+
+    let worker = driver.start(&pipeline, variables);
+
+    pipeline.audit();
+    assert_eq!(call_count(&worker), 2);
+}
+
+pub(super) fn call_is_cancelled_at_its_deadline_and_retried(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(2) else { return };
+    pipeline.submit(0, &Script::at(Handler).sleep(HOUR).times(1));
+    pipeline.submit(1, &Script::at(Handler).sql(&sleep_sql(driver, "3600")).times(1));
+
+    let worker = driver.start(&pipeline, &[("TENURE_CALL_DEADLINE", "3s")]);
+
+    pipeline.audit();
+    worker.prints("cancelled at its deadline of 3");
+    pipeline.db.reaches(sleepers(driver), "0");
+}
+
+/// The Rust worker has two threads.
+pub(super) fn process_exits_when_calls_block_all_its_threads(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(2) else { return };
+    let variables = [("BLOCKING", "on"), ("TENURE_CALL_DEADLINE", "1s")];
+    let mut worker = driver.start(&pipeline, &variables);
+
+    (0..2).for_each(|partition| pipeline.submit(partition, &Script::at(Handler).sleep(HOUR)));
+
+    worker.prints("move blocking calls to spawn_blocking");
+    assert_eq!(worker.process.wait(TIMEOUT).unwrap().code(), Some(1));
+}
+
+pub(super) fn shutdown_lets_a_call_finish(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    pipeline.submit(0, &Script::at(Handler).sleep(Duration::from_secs(8)));
+    let worker = driver.start(&pipeline, &[]);
+    worker.prints("sleepers=1");
+
+    worker.stop();
+
+    assert_eq!(pipeline.db.sql("SELECT count(*) FROM handled"), "1");
+}
+
+pub(super) fn suspended_owner_with_row_locks_is_replaced(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(2) else { return };
+    pipeline.db.sql(LOCKED_ROWS);
+    replace_suspended_owner(driver, &pipeline, &pipeline.db.url);
+}
+
+pub(super) fn suspended_owner_with_row_locks_is_replaced_behind_a_pooler(driver: Driver) {
+    let Some(server) = with_trusted_superuser() else { return };
+    let Some(pooler) = require(PgBouncer::start(server.port())) else { return };
+    let name = server.new_database();
+    let db = Database::connect(&server.url_of(&name, server.port()));
+    let Some(pipeline) = driver.pipeline_on(db, 2) else { return };
+    pipeline.db.sql(&format!(
+        "{LOCKED_ROWS}; GRANT CREATE ON SCHEMA public TO {SERVICE}; GRANT ALL ON handled, counters TO {SERVICE}; \
+         GRANT ALL ON handled_id_seq, calls TO {SERVICE}"
+    ));
+
+    replace_suspended_owner(driver, &pipeline, &server.secured_url(&name, pooler.port()));
+}
+
+/// The call of partition 0 is idle, and that of partition 1 is in a statement. Both have written a row.
+fn replace_suspended_owner(driver: Driver, pipeline: &Pipeline, url: &str) {
+    let variables = [LONG_LEASE, ("DATABASE_URL", url)];
+    let owner = driver.start(pipeline, &variables);
+    let increment = |id: i32| format!("UPDATE counters SET count = count + 1 WHERE id = {id}");
+    owner.close_gate("idle");
+    pipeline.submit(0, &Script::at(Handler).gate("idle").sql(&increment(0)));
+    pipeline.submit(1, &Script::at(Handler).sql(&increment(1)).sql(&sleep_once_sql(driver)));
+    owner.reaches("idle");
+    pipeline.db.reaches(sleepers(driver), "1");
+
+    owner.process.pause();
+    pipeline.evict(&pipeline.owner(0));
+    let _successor = driver.start(pipeline, &variables);
+    let started = Instant::now();
+
+    pipeline.db.reaches("SELECT count FROM counters", "1 1");
+    assert_elapsed("the takeover", started.elapsed(), TAKEOVER_MAX);
+    pipeline.db.reaches(sleepers(driver), "0");
+    pipeline.audit();
+}
+
+/// No successor exists that could end the statement.
+pub(super) fn statement_is_cancelled_when_the_lease_ends(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let node = Proxy::start(pipeline.cluster.addresses()[0].parse().unwrap());
+    let address = node.address().to_string();
+    let variables = [("TENURE_COORDINATORS", &*address), ("TENURE_CONTINUE_FOR", "0s")];
+    let _worker = driver.start(&pipeline, &variables);
+    pipeline.submit(0, &Script::at(Handler).sql(&sleep_sql(driver, "3600")).times(1));
+    pipeline.db.reaches(sleepers(driver), "1");
+
+    node.hold(Direction::ToServer);
+    node.hold(Direction::ToClient);
+
+    pipeline.db.reaches(sleepers(driver), "0");
+    node.release();
+    pipeline.audit();
+}
+
+/// The session at the server still holds the fence and the row of the first call.
+pub(super) fn call_on_a_silent_connection_is_repeated_on_a_new_one(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let (proxy, url) = pipeline.db.proxy();
+    let worker = driver.start(&pipeline, &[("DATABASE_URL", &url)]);
+    worker.close_gate("inserted");
+    pipeline.submit(0, &Script::at(Handler).gate("inserted").sql("SELECT 1"));
+    worker.reaches("inserted");
+
+    proxy.hold_open_connections();
+    worker.open_gate("inserted");
+    let started = Instant::now();
+
+    pipeline.audit();
+    assert_elapsed("the recovery", started.elapsed(), RECOVERY_MAX);
+}
+
+/// A script whose calls [`call_count`] counts.
+fn counted() -> Script {
+    Script::at(Handler).sleep(Duration::from_millis(1))
+}
+
+fn call_count(worker: &Worker) -> usize {
+    worker.process.lines().iter().filter(|line| line.starts_with("sleepers=")).count()
+}
+
+fn sleep_sql(driver: Driver, seconds: &str) -> String {
+    let function = if driver.dialect == Dialect::Mysql { "SLEEP" } else { "pg_sleep" };
+    format!("SELECT {function}({seconds})")
+}
+
+/// Hangs only in its first call, in whichever process.
+fn sleep_once_sql(driver: Driver) -> String {
+    let sequence = if driver.dialect == Dialect::Mysql { "calls" } else { "'calls'" };
+    sleep_sql(driver, &format!("CASE nextval({sequence}) WHEN 1 THEN 3600 ELSE 0 END"))
+}
+
+/// A query for the number of sleeping statements.
+fn sleepers(driver: Driver) -> &'static str {
+    if driver.dialect == Dialect::Mysql {
+        return "SELECT count(*) FROM information_schema.processlist WHERE state = 'User sleep' AND db = database()";
+    }
+    "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND datname = current_database()"
+}

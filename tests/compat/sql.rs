@@ -81,8 +81,8 @@ fn current_scripts_keep_the_name_of_an_outbox_and_released_calls_change_it() {
         install(&store);
         assert_eq!(name(), ["eu"], "{release:?}");
 
-        // An outbox is renamed only while it is empty and has no relay.
-        store.column("DELETE FROM tenure_outbox; UPDATE tenure_fence SET holder = 'released'");
+        // An outbox is renamed only while it is empty.
+        store.column("DELETE FROM tenure_outbox");
         for (arguments, expected) in [
             ("'shop', 'invoices', 'us'", "us"),
             ("'shop', 'invoices', NULL, 'tenure_fence'", "none"),

@@ -37,6 +37,7 @@ groups! { $
     abandoned: faults::handler_that_outlives_its_transaction_is_abandoned;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
+    read_only: settings::read_only_default_of_the_database_is_honored_and_that_of_the_role_is_not;
     latin1: records::any_reason_is_stored_in_a_latin1_database;
     partitions:
         records::idle_partition_commits_past_transaction_markers,
@@ -59,11 +60,11 @@ groups! { $
 // share. `latin1` runs there once for each client library of Rust and Python.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, settings, slow, deadlines, blocked_threads, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
+        [faults, settings, read_only, slow, deadlines, blocked_threads, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
         full [bounds];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts], full [abandoned, latin1, partitions, bounds];
-    tokio_postgres_queued(Rust, Postgres): [faults, pooler], full [abandoned, latin1, partitions, counters, bounds];
-    sqlx_postgres(Rust, Postgres): [faults, deadlines, latin1], full [slow, interruptions, batches, timeouts, partitions, counters];
+    tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler], full [abandoned, latin1, partitions, counters, bounds];
+    sqlx_postgres(Rust, Postgres): [faults, read_only, deadlines, latin1], full [slow, interruptions, batches, timeouts, partitions, counters];
     sqlx_postgres_shared(Rust, Postgres): [faults], full [latin1, partitions];
     sqlx_mysql(Rust, Mysql): [faults, slow, deadlines], full [interruptions, batches];
     sqlx_mysql_shared(Rust, Mysql): [faults];
@@ -71,14 +72,14 @@ drivers! {
     rusqlite_shared(Rust, Sqlite): [faults];
 
     psycopg(Python, Postgres):
-        [faults, settings, slow, deadlines, interruptions, timeouts, latin1, partitions],
+        [faults, settings, read_only, slow, deadlines, interruptions, timeouts, latin1, partitions],
         full [takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
     psycopg_shared(Python, Postgres): [faults], full [shared_timeouts, abandoned, latin1, partitions, bounds];
     psycopg_async(Python, Postgres): [faults, deadlines], full [slow, interruptions, timeouts, latin1, partitions, counters, bounds];
     psycopg_queued(Python, Postgres): [faults, pooler], full [abandoned, latin1, partitions, counters, bounds];
     psycopg_async_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters];
     asyncpg_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters];
-    sqlalchemy(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
+    sqlalchemy(Python, Postgres): [faults], full [read_only, slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
     sqlalchemy_shared(Python, Postgres): [faults], full [latin1, partitions];
     sqlalchemy_async(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
     sqlalchemy_psycopg2(Python, Postgres): [faults, latin1], full [slow, deadlines, interruptions, timeouts, partitions, counters];
@@ -86,15 +87,15 @@ drivers! {
     scoped_session(Python, Postgres): [faults], full [latin1];
     async_scoped_session(Python, Postgres): [faults], full [latin1];
     flask_sqlalchemy(Python, Postgres): [faults], full [latin1];
-    asyncpg(Python, Postgres): [faults, latin1], full [slow, deadlines, interruptions, timeouts, partitions, counters];
-    django(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
+    asyncpg(Python, Postgres): [faults, latin1], full [read_only, slow, deadlines, interruptions, timeouts, partitions, counters];
+    django(Python, Postgres): [faults], full [read_only, slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
     django_shared(Python, Postgres): [faults], full [latin1, partitions];
     django_sqlite(Python, Sqlite): [faults];
     sqlite3(Python, Sqlite): [faults];
 
-    jdbc(Java, Postgres): [faults, slow, deadlines], full [interruptions, batches, blocked_batches, settings, timeouts, latin1, partitions, counters];
+    jdbc(Java, Postgres): [faults, read_only, slow, deadlines], full [interruptions, batches, blocked_batches, settings, timeouts, latin1, partitions, counters];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];
 
     spring_jdbc(Java, Postgres): [faults], full [timeouts, latin1, partitions, counters];
-    spring_jpa(Java, Postgres): [faults, slow, timeouts], full [deadlines, latin1, partitions, counters];
+    spring_jpa(Java, Postgres): [faults, read_only, slow, timeouts], full [deadlines, latin1, partitions, counters];
 }

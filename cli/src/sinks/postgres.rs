@@ -204,7 +204,7 @@ async fn clean_up(
     table: &str,
     resource: &str,
 ) -> Result<(), tokio_postgres::Error> {
-    // The database's default may be read-only.
+    // The role's default may be read-only.
     client.batch_execute("BEGIN READ WRITE").await?;
     let delete = format!("DELETE FROM {} WHERE resource = $1", sql::identifier(table));
     let deleted = ask(client, &delete, &[resource]).await;

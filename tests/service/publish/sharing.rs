@@ -50,14 +50,12 @@ fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them()
     assert!(relaying.contains(&unnamed), "{relaying}");
     let rename =
         |name| format!("SELECT tenure_outbox_rename('{group}', '{}', '{name}')", output.topic);
-    assert_eq!(failure(&us.db, &rename("us")), "55006");
-    second.stop();
     let with_a_row = format!("{}; {}", publish_sql(&eu, &output, "key", "0"), rename("us"));
     assert_eq!(failure(&us.db, &with_a_row), "55000");
     assert_eq!(failure(&us.db, &rename("../us")), "22023");
+    let lines_before = second.process.lines().len();
     us.db.sql(&rename("us"));
 
-    let second = start_link(&us);
     publish(&us, "4");
     publish(&eu, "5");
     publish(&us, "6");
@@ -68,6 +66,6 @@ fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them()
         let stamp = stamp(pipeline, &output, &group);
         assert!(stamp.starts_with(&format!("tenure1;{};", pipeline.db.sql(EPOCH))), "{stamp}");
     }
-    let log = second.process.lines().join("\n");
+    let log = second.process.lines()[lines_before..].join("\n");
     assert!(!log.contains(REPORT) && !log.contains("may repeat"), "{log}");
 }

@@ -42,6 +42,7 @@ pub(super) fn member_that_loses_kafka_steps_aside_and_returns(driver: Driver) {
     let started = Instant::now();
     all_run(&pipeline, &pipeline.db);
     assert_in_time(started, STEP_ASIDE_MAX);
+    pipeline.why_shows("has lost its connection to Kafka");
 
     route.set_blocked(false);
     two_members_own_partitions(&pipeline);

@@ -59,7 +59,7 @@ fn settings_that_are_a_risk_are_warnings_and_do_not_fail_the_check() {
     server.sql(
         &database,
         &format!(
-            "ALTER DATABASE {database} SET default_transaction_read_only = on;
+            "ALTER ROLE CURRENT_USER IN DATABASE {database} SET default_transaction_read_only = on;
              ALTER DATABASE {database} SET default_transaction_isolation = 'serializable';
              ALTER DATABASE {database} SET synchronous_commit = off"
         ),
@@ -68,6 +68,20 @@ fn settings_that_are_a_risk_are_warnings_and_do_not_fail_the_check() {
     assert_eq!((code, verdict(&report, "writable")), (0, Some("warn")));
     assert_eq!(verdict(&report, "isolation"), Some("ok"));
     assert_eq!(verdict(&report, "stale write"), Some("ok"));
+}
+
+#[test]
+fn database_that_an_operator_has_made_read_only_fails_the_check() {
+    let Some(server) = require(Postgres::shared()) else { return };
+    let database = migrated(server);
+    server.sql(
+        &database,
+        &format!("ALTER DATABASE {database} SET default_transaction_read_only = on"),
+    );
+
+    let (code, report) = check(&server.url_of(&database, server.port()));
+
+    assert_eq!((code, verdict(&report, "writable")), (1, Some("fail")));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! What the server says of itself.
 
-use tokio_postgres::Client;
+use tenure_sink_postgres::read_only::HONOR_READ_ONLY;
+use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::{Report, ask};
 
@@ -31,7 +32,14 @@ pub(super) async fn server(
         if replica { "a replica" } else { "yes" },
         "connect to the primary",
     );
-    if read_only {
+    if read_only && !replica && is_locked(client).await? {
+        let next = "partitions wait while it is: reset it, or connect to the database that replaces this one";
+        report.fail(
+            "writable",
+            "default_transaction_read_only is on for the server or the database",
+            next,
+        );
+    } else if read_only {
         let next = "the sink's transactions request READ WRITE regardless; check why it was set";
         report.warn("writable", "default_transaction_read_only is on", next);
     } else {
@@ -66,6 +74,14 @@ pub(super) async fn server(
         report.ok("replicas", kind);
     }
     Ok(())
+}
+
+/// Whether the transactions of a sink would be read-only.
+async fn is_locked(client: &Client) -> Result<bool, tokio_postgres::Error> {
+    let script =
+        format!("BEGIN READ WRITE; {HONOR_READ_ONLY}; SHOW transaction_read_only; ROLLBACK");
+    let is_on = |message: &SimpleQueryMessage| matches!(message, SimpleQueryMessage::Row(row) if row.get(0) == Some("on"));
+    Ok(client.simple_query(&script).await?.iter().any(is_on))
 }
 
 fn durable(synchronous_commit: &str) -> String {

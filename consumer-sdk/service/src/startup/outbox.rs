@@ -68,14 +68,16 @@ pub(crate) async fn install(
     Ok(())
 }
 
-/// Adds what the outbox of release 0.1.3 lacks, if the role may. The service works without it.
+/// Adds what the outbox of an earlier release lacks, if the role may. The service works without it.
 async fn upgrade(database: &impl Home) {
-    // Returns the schema, unless its functions are bound to it. A process of 0.1.3 may have replaced them.
+    // Returns the schema, unless its functions are current and bound to it. A process of 0.1.3 may have replaced them.
     const OUTDATED: &str = "\
         SELECT relnamespace::regnamespace FROM pg_class WHERE oid = to_regclass('tenure_outbox') AND NOT EXISTS (\
             SELECT FROM pg_proc, pg_attribute WHERE pronamespace = relnamespace AND proname = 'tenure_publish' \
             AND format('search_path=%s, pg_temp', relnamespace::regnamespace) = ANY (proconfig) \
-            AND attrelid = to_regclass('tenure_outbox_topic') AND attname = 'outbox_name')";
+            AND attrelid = to_regclass('tenure_outbox_topic') AND attname = 'outbox_name' \
+            AND EXISTS (SELECT FROM pg_proc WHERE pronamespace = relnamespace AND proname = 'tenure_outbox_rename' \
+                AND prosrc LIKE '%epoch + 1%'))";
 
     // The declaration reports an outage.
     let rows = database.query(OUTDATED).await.unwrap_or_default();

@@ -14,6 +14,9 @@ use crate::session::wire::{self, Assigned, Assignment};
 /// From how long on a grant's standing still is said: a heartbeat then names it in full.
 const STILL_SAID: Duration = Duration::from_secs(5);
 
+/// How long an end offset is repeated while the source cannot confirm it.
+const END_KEPT: Duration = Duration::from_secs(5);
+
 /// What the member holds and what it held.
 #[derive(Debug, Default)]
 pub(super) struct Grants {
@@ -66,6 +69,8 @@ struct Held {
     phase_since: Tick,
     position: NextOffset,
     end_offset: Option<NextOffset>,
+    /// When the source last reported an end.
+    end_seen_at: Tick,
     /// When it last committed, or had nothing to do.
     went_on_at: Tick,
     error: String,
@@ -260,11 +265,16 @@ impl Grants {
         }
         held.move_to(position, now);
 
+        if end_offset.is_some() {
+            held.end_seen_at = now;
+        }
+
         // A retry opens a new reader, which knows no end at first. The uncommitted records still wait.
+        let is_recent = now.since(held.end_seen_at) < END_KEPT;
         let is_waiting = |end: &NextOffset| {
             held.status.fault.is_some() && held.status.committed.is_some_and(|next| next < *end)
         };
-        held.end_offset = end_offset.or(held.end_offset.filter(is_waiting));
+        held.end_offset = end_offset.or(held.end_offset.filter(|end| is_recent && is_waiting(end)));
     }
 
     /// Everything that the member believes to hold, for a heartbeat.
@@ -649,6 +659,7 @@ impl Machine {
             phase_since: now,
             position: NextOffset::ZERO,
             end_offset: None,
+            end_seen_at: now,
             went_on_at: now,
             error: String::new(),
             status: Status::default(),

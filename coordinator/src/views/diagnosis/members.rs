@@ -8,6 +8,9 @@ use tenure_model::{MemberId, TopicId};
 use super::{Diagnosis, Known, Problem, seconds};
 use crate::leader::health::Concern;
 
+/// How the `setup_error` of every release begins when the member reaches no broker.
+const KAFKA_IS_LOST: &str = "Kafka does not respond";
+
 impl Known<'_> {
     /// What is wrong with a member itself.
     pub(in crate::views) fn of_member(
@@ -100,6 +103,13 @@ impl Known<'_> {
 
     fn of_health(&self, name: &MemberId) -> Option<Diagnosis> {
         let status = self.heard.status(self.id, name)?;
+        if status.setup_error.starts_with(KAFKA_IS_LOST) {
+            return Some(Diagnosis::new(
+                Problem::SourceUnreachable,
+                format!("{name} has lost its connection to Kafka: {}", status.setup_error),
+                "fix the brokers or this member's route to them; it gets its partitions back when it recovers",
+            ));
+        }
         if !status.setup_error.is_empty() {
             return Some(Diagnosis::new(
                 Problem::SetupFails,

@@ -462,6 +462,11 @@ const CASES: &[Case] = &[
         "ann cannot use its source or a sink: wrong password",
     ),
     (
+        |scene| scene.status.setup_error = "Kafka does not respond: timed out".to_owned(),
+        Problem::SourceUnreachable,
+        "ann has lost its connection to Kafka: ",
+    ),
+    (
         |scene| scene.report(Fault::Source),
         Problem::SourceUnreachable,
         "its source is unavailable: refused",

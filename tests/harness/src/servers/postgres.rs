@@ -214,6 +214,24 @@ impl Postgres {
         psql
     }
 
+    /// Restores the output of `pg_dump` with `options` into the database at `target_url`.
+    ///
+    /// # Panics
+    ///
+    /// When either program fails.
+    pub fn copy(&self, database: &str, options: &[&str], target_url: &str) {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let mut dump = Command::new(self.programs.join("pg_dump"));
+        dump.args(options).arg("-f").arg(file.path()).arg(self.url_of(database, self.port));
+        let mut restore = Command::new(self.programs.join("psql"));
+        restore.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-d", target_url, "-f"]).arg(file.path());
+
+        for mut command in [dump, restore] {
+            let output = command.output().expect("PostgreSQL has the program");
+            assert!(output.status.success(), "{output:?}");
+        }
+    }
+
     fn own(&self) -> &Guarded {
         self.server.as_ref().expect(NOT_OWN)
     }

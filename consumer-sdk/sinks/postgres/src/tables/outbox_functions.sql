@@ -64,28 +64,28 @@ CREATE OR REPLACE FUNCTION tenure_outbox_rename(group_name text, topic text, new
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     relay text := concat('outbox/', group_name, '/', topic);
-    holder text;
 BEGIN
     IF new_name !~ '^[A-Za-z0-9_-]{1,64}$' THEN
         RAISE EXCEPTION 'the name of an outbox has 1 to 64 letters, digits, _ and -' USING ERRCODE = 'invalid_parameter_value';
     END IF;
 
-    -- A relay that starts now waits for the lock of this row. The service sets the size limit when it starts.
+    -- A relay takes this lock to start, and to claim rows.
+    PERFORM pg_advisory_xact_lock(hashtextextended(relname || '/' || relay, 0)) FROM pg_class WHERE oid = fence_table::regclass;
+
+    -- The service sets the size limit when it starts.
     INSERT INTO tenure_outbox_topic (group_name, topic, bytes_max, outbox_name) VALUES ($1, $2, 0, $3)
     ON CONFLICT ON CONSTRAINT tenure_outbox_topic_pkey DO UPDATE SET outbox_name = excluded.outbox_name;
 
-    EXECUTE format('SELECT holder FROM %s WHERE resource = $1', fence_table::regclass) INTO holder USING relay;
-    IF holder <> 'released' THEN
-        RAISE EXCEPTION 'a relay holds %: shut down the service; if it has crashed, start it and shut it down', relay
-            USING ERRCODE = 'object_in_use';
-    ELSIF EXISTS (SELECT FROM tenure_outbox o WHERE o.group_name = $1 AND o.topic = $2) THEN
-        RAISE EXCEPTION 'rows of % are pending: run the service until they are sent, and shut it down', relay
+    IF EXISTS (SELECT FROM tenure_outbox o WHERE o.group_name = $1 AND o.topic = $2) THEN
+        RAISE EXCEPTION 'rows of % are pending: let the service send them, or delete them if this database is a copy', relay
             USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
 
-    -- Kafka has no batch under a new name.
-    EXECUTE format('UPDATE %s SET next_offset = NULL WHERE resource = $1 AND $2 IS NOT NULL', fence_table::regclass)
-        USING relay, new_name;
+    -- A running relay loses its epoch, and reads the name with the next. Kafka has no batch under a new name.
+    EXECUTE format(
+        'UPDATE %s SET displaced = epoch, epoch = epoch + 1, holder = ''released'', '
+        'next_offset = CASE WHEN $2 IS NULL THEN next_offset END WHERE resource = $1', fence_table::regclass
+    ) USING relay, new_name;
 END $$;
 
 -- The functions find the tables whatever the caller's search_path is.

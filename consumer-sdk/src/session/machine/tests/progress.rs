@@ -131,6 +131,26 @@ fn retry_keeps_the_end_offset_while_records_are_known_to_wait() {
 }
 
 #[test]
+fn end_offset_is_not_repeated_while_the_source_and_the_sink_both_fail() {
+    let (partition, epoch) = parse_grant("0:e1");
+    let mut rig = Rig::new();
+    rig.progress(100, 20, false);
+    rig.0.handle(status(7, Some(FaultKind::Sink)), at_ms(200));
+
+    let progress =
+        Progress { position: NextOffset::new(7).unwrap(), end_offset: None, is_idle: false };
+    let ends = (1..=6).map(|second| {
+        rig.0.handle(
+            Input::Act(Act::Progress { partition, epoch, progress }),
+            at_ms(second * 1_010),
+        );
+        rig.held(second * 1_010).end_offset
+    });
+
+    assert_eq!(Vec::from_iter(ends)[3..], [Some(20), Some(20), None]);
+}
+
+#[test]
 fn first_commit_and_refused_write_are_reported_once() {
     let mut rig = Rig::new();
     rig.0.handle(status(7, None), at_ms(20));

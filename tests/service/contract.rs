@@ -24,7 +24,9 @@ groups! { $
     deadlines:
         deadline::call_is_cancelled_at_its_deadline_and_retried,
         deadline::suspended_owner_with_row_locks_is_replaced;
-    blocked_threads: deadline::process_exits_when_calls_block_all_its_threads;
+    reports:
+        deadline::process_exits_when_calls_block_all_its_threads,
+        deadline::slow_call_that_blocks_another_is_named_instead_of_its_lock;
     interruptions:
         deadline::shutdown_lets_a_call_finish,
         deadline::statement_is_cancelled_when_the_lease_ends,
@@ -32,7 +34,7 @@ groups! { $
     takeover_behind_a_pooler: deadline::suspended_owner_with_row_locks_is_replaced_behind_a_pooler;
     batches: deadline::slow_batches_after_a_step_commit_after_one_call;
     blocked_batches: isolation::batches_that_wait_for_a_table_do_not_stop_another_topic;
-    timeouts: transactions::handler_has_the_timeouts_of_its_role_and_can_catch_them;
+    timeouts: transactions::handler_has_the_isolation_level_and_the_timeouts_of_its_role;
     shared_timeouts: transactions::handler_catches_its_own_timeout_but_not_that_of_tenure;
     abandoned: faults::handler_that_outlives_its_transaction_is_abandoned;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
@@ -60,7 +62,7 @@ groups! { $
 // share. `latin1` runs there once for each client library of Rust and Python.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, settings, read_only, slow, deadlines, blocked_threads, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
+        [faults, settings, read_only, slow, deadlines, reports, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
         full [bounds];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts], full [abandoned, latin1, partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler], full [abandoned, latin1, partitions, counters, bounds];
@@ -93,9 +95,9 @@ drivers! {
     django_sqlite(Python, Sqlite): [faults];
     sqlite3(Python, Sqlite): [faults];
 
-    jdbc(Java, Postgres): [faults, read_only, slow, deadlines], full [interruptions, batches, blocked_batches, settings, timeouts, latin1, partitions, counters];
+    jdbc(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [interruptions, batches, blocked_batches, settings, latin1, partitions, counters];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];
 
     spring_jdbc(Java, Postgres): [faults], full [timeouts, latin1, partitions, counters];
-    spring_jpa(Java, Postgres): [faults, read_only, slow, timeouts], full [deadlines, latin1, partitions, counters];
+    spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters];
 }

@@ -259,10 +259,7 @@ fn undeclared_topic_is_an_outage_even_if_the_handler_rejects_every_error() {
 
     pipeline.why_shows("declare it with `publishes`");
     assert_eq!(pipeline.db.sql("SELECT count(*) FROM tenure_dead_letter"), "0");
-    assert_eq!(
-        pipeline.db.sql("SELECT to_regclass('tenure_outbox'), to_regclass('tenure_deferred')"),
-        "NULL|NULL"
-    );
+    assert_eq!(pipeline.db.sql("SELECT to_regclass('tenure_outbox')"), "NULL");
 }
 
 #[test]

@@ -136,7 +136,7 @@ impl Standing {
         let absent = |what: &str| {
             SinkError::Misconfigured(format!(
                 "the home was initialised and {what}: another or an emptied database; \
-                 restore it, or set the offsets with `tenure offsets reset`"
+                 restore it or copy all tables of Tenure to it, or set the offsets with `tenure offsets reset`"
             ))
         };
         let Some(row) = row else {

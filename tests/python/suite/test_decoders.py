@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, make_dataclass
 from datetime import datetime
 from decimal import Decimal
+from enum import Enum
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -51,6 +52,11 @@ class Envelope:
         return self.payload.v
 
 
+class Status(Enum):
+    CREATED = "CREATED"
+    PAID = "PAID"
+
+
 def number(text):
     return int(text) if text.isdigit() else float(text)
 
@@ -68,6 +74,10 @@ TYPES = {
     "time": (record_of(datetime), datetime.fromisoformat),
     "list": (record_of(list[Decimal]), lambda text: [Decimal(each) for each in text.split()]),
     "optional": (Optional, lambda text: None if text == "none" else int(text)),
+    "enum": (record_of(Status), Status),
+    "bool": (record_of(bool), json.loads),
+    "ints": (record_of(list[int]), json.loads),
+    "floats": (record_of(list[float]), json.loads),
     "envelope": (Envelope, int),
     "tagged": (Annotated[A | B, Field(discriminator="kind")], float),
 }

@@ -69,6 +69,21 @@ pub(super) fn process_exits_when_calls_block_all_its_threads(driver: Driver) {
     assert_eq!(worker.process.wait(TIMEOUT).unwrap().code(), Some(1));
 }
 
+pub(super) fn slow_call_that_blocks_another_is_named_instead_of_its_lock(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(2) else { return };
+    let _worker = driver.start(&pipeline, &[]);
+    let locking = Script::at(Handler).sql("SELECT pg_advisory_xact_lock(1)");
+    pipeline.submit(0, &locking.clone().sql(&sleep_sql(driver, "3600")).times(1));
+    pipeline.db.reaches(sleepers(driver), "1");
+    pipeline.submit(1, &locking);
+
+    let why = pipeline.why_of_shows("@ @/0", "has not finished the record at offset 0");
+
+    assert!(!why.contains("pg_terminate_backend"), "{why}");
+    pipeline.db.sql(&sleepers(driver).replace("count(*)", "pg_cancel_backend(pid)"));
+    pipeline.audit();
+}
+
 pub(super) fn shutdown_lets_a_call_finish(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
     pipeline.submit(0, &Script::at(Handler).sleep(Duration::from_secs(8)));
@@ -111,8 +126,9 @@ fn replace_suspended_owner(driver: Driver, pipeline: &Pipeline, url: &str) {
     owner.reaches("idle");
     pipeline.db.reaches(sleepers(driver), "1");
 
+    let member = pipeline.owner(0);
     owner.process.pause();
-    pipeline.evict(&pipeline.owner(0));
+    pipeline.evict(&member);
     let _successor = driver.start(pipeline, &variables);
     let started = Instant::now();
 
@@ -128,7 +144,7 @@ pub(super) fn statement_is_cancelled_when_the_lease_ends(driver: Driver) {
     let node = Proxy::start(pipeline.cluster.addresses()[0].parse().unwrap());
     let address = node.address().to_string();
     let variables = [("TENURE_COORDINATORS", &*address), ("TENURE_CONTINUE_FOR", "0s")];
-    let _worker = driver.start(&pipeline, &variables);
+    let worker = driver.start(&pipeline, &variables);
     pipeline.submit(0, &Script::at(Handler).sql(&sleep_sql(driver, "3600")).times(1));
     pipeline.db.reaches(sleepers(driver), "1");
 
@@ -136,6 +152,7 @@ pub(super) fn statement_is_cancelled_when_the_lease_ends(driver: Driver) {
     node.hold(Direction::ToClient);
 
     pipeline.db.reaches(sleepers(driver), "0");
+    assert!(worker.prints("a call of the handler was cancelled").contains("offset=0"));
     node.release();
     pipeline.audit();
 }

@@ -85,14 +85,17 @@ fn failed_query_of_jpa_repeats_the_record(pipeline: &Pipeline) {
 }
 
 /// JPA does not mark a transaction as rollback-only at a timeout.
-pub(super) fn handler_has_the_timeouts_of_its_role_and_can_catch_them(driver: Driver) {
+pub(super) fn handler_has_the_isolation_level_and_the_timeouts_of_its_role(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
     let role = unique_name("limited");
     pipeline.db.sql(&format!(
         "{FAILURES}; CREATE ROLE {role} LOGIN SUPERUSER; ALTER ROLE {role} SET statement_timeout = '2s'; \
-         ALTER ROLE {role} SET lock_timeout = '7min'"
+         ALTER ROLE {role} SET lock_timeout = '7min'; ALTER ROLE {role} SET idle_in_transaction_session_timeout = '3min'; \
+         ALTER ROLE {role} SET default_transaction_isolation = 'repeatable read'"
     ));
-    let limits = "INSERT INTO effects VALUES (current_setting('statement_timeout')), (current_setting('lock_timeout'))";
+    let limits = "INSERT INTO effects SELECT current_setting(name) \
+                  FROM unnest(ARRAY['statement_timeout', 'lock_timeout', 'transaction_isolation', \
+                  'idle_in_transaction_session_timeout']) AS name";
     pipeline.submit(0, &Script::at(Handler).sql(limits));
     pipeline.submit(0, &catching("timeout", "", &["SELECT fail(NULL)"]));
     pipeline.submit(0, &catching_own_timeout(""));
@@ -101,7 +104,7 @@ pub(super) fn handler_has_the_timeouts_of_its_role_and_can_catch_them(driver: Dr
     let _worker = driver.start(&pipeline, &[LONG_LEASE, ("DATABASE_URL", &url)]);
 
     pipeline.audit();
-    assert_eq!(pipeline.db.sql(EFFECTS), "2s 7min");
+    assert_eq!(pipeline.db.sql(EFFECTS), "2s 3min 7min repeatable read");
 }
 
 /// In a shared transaction, Tenure's statement timeout is 10 s.

@@ -106,8 +106,10 @@ fn operator_selects_shows_retries_and_discards_letters() {
         );
     }
     assert_eq!(
-        pipeline.db.sql("SELECT count(*), to_regclass('tenure_deferred') FROM tenure_dead_letter"),
-        "4|NULL"
+        pipeline
+            .db
+            .sql("SELECT count(*), (SELECT count(*) FROM tenure_deferred) FROM tenure_dead_letter"),
+        "4|0"
     );
 
     is_fixed.store(true, Ordering::SeqCst);

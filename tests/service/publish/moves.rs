@@ -93,12 +93,13 @@ fn logical_replication_moves_pending_and_stored_records() {
     pipeline.db.sql(HOLD_RELAY);
     pipeline.produce(0, &["100", "-2", "3", "4"]);
     pipeline.db.reaches(PENDING, "2");
+    let member = pipeline.owner(0);
     running.abort();
     pipeline.db.sql(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
          WHERE backend_type = 'client backend' AND pid <> pg_backend_pid(); COMMIT",
     );
-    pipeline.evict(&pipeline.owner(0));
+    pipeline.evict(&member);
 
     let end = pipeline.db.sql("SELECT pg_current_wal_lsn()");
     pipeline

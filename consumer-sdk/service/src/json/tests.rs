@@ -20,6 +20,13 @@ enum Tagged {
     A { v: f64 },
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum Status {
+    Created,
+    Paid,
+}
+
 #[derive(Deserialize)]
 struct Declared {
     payload: Record<i64>,
@@ -61,6 +68,10 @@ fn both(kind: &str, record: &[u8], expected: &str) -> Result<(String, String), S
             text(Vec::from_iter(items.iter().map(Decimal::to_string)).join(" "))
         }
         "optional" => text(field::<Option<i64>>(record)?.map_or("none".into(), |v| v.to_string())),
+        "enum" => text(format!("{:?}", field::<Status>(record)?).to_uppercase()),
+        "bool" => parsed(field::<bool>(record)?, expected),
+        "ints" => text(format!("{:?}", field::<Vec<i64>>(record)?)),
+        "floats" => text(format!("{:?}", field::<Vec<f64>>(record)?)),
         "envelope" => parsed(decode::<Declared>(record)?.payload.v, expected),
         "tagged" => parsed(decode(record).map(|Tagged::A { v }| v)?, expected),
         _ => panic!("unknown type {kind}"),

@@ -54,7 +54,12 @@ impl Callbacks {
             if count > 0 {
                 tracing::error!(%topic, %partition, %offset, count, "commit callbacks are lost, because the response to their commit was lost");
             }
-            lost_count = count + foreign.failed.swap(0, Ordering::Relaxed);
+
+            let failed_count = foreign.failed.swap(0, Ordering::Relaxed);
+            if failed_count > 0 {
+                tracing::error!(%topic, %partition, %offset, count = failed_count, "commit callbacks of this record have failed");
+            }
+            lost_count = count + failed_count;
         }
 
         for callback in self.own {

@@ -183,6 +183,9 @@ impl Transaction {
             text.strip_prefix("SET LOCAL idle_in_transaction_session_timeout = ")
         {
             self.idle_timeout = Duration::from_millis(limit.parse().unwrap());
+        } else if text.contains("set_config('idle_in_transaction_session_timeout'") {
+            self.idle_timeout =
+                Duration::from_millis(between(text, "least(", ",").parse().unwrap());
         } else if text.contains("_advisory_xact_lock") && Protection::SerialLock.is_removed() {
             self.database.count("lock ignored");
         } else if text.contains("pg_try_advisory_xact_lock_shared") {

@@ -17,6 +17,8 @@ const GRANTS_MAX: usize = 2_000;
 ///
 /// Each such transaction holds or awaits the advisory lock of its fence, which also identifies it behind a pooler. A young
 /// transaction is ordinary contention. The blocker's statement is not read, because it may contain data.
+///
+/// If the blocker is the call of another of `grants`, the cause is that slow handler, and no row is returned.
 pub(super) fn select_blocker<H: Home>(home: &H, grants: &[Grant]) -> Option<String> {
     if H::DIALECT != Some(Dialect::Postgres) || grants.is_empty() {
         return None;
@@ -28,11 +30,13 @@ pub(super) fn select_blocker<H: Home>(home: &H, grants: &[Grant]) -> Option<Stri
         Vec::from_iter(names.map(|name| format!("'{}'", name.replace('\'', "''")))).join(", ");
 
     Some(format!(
-        "WITH RECURSIVE locks AS MATERIALIZED (SELECT * FROM pg_locks), chain (pid, waiter, depth) AS (
-            SELECT pid, 0, 0 FROM locks
-            WHERE locktype = 'advisory' AND objsubid = 1 AND pid IN (SELECT pid FROM locks WHERE NOT granted)
+        "WITH RECURSIVE locks AS MATERIALIZED (SELECT * FROM pg_locks), fences AS (
+            SELECT pid, granted FROM locks
+            WHERE locktype = 'advisory' AND objsubid = 1
               AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
               AND (classid::bigint << 32 | objid::bigint) IN (SELECT hashtextextended(name, 0) FROM unnest(ARRAY[{names}]) name)
+        ), chain (pid, waiter, depth) AS (
+            SELECT pid, 0, 0 FROM fences WHERE pid IN (SELECT pid FROM locks WHERE NOT granted)
             UNION SELECT blocker, pid, depth + 1 FROM chain, unnest(pg_blocking_pids(pid)) blocker WHERE depth < 8
         )
         SELECT pid::text, usename::text, application_name,
@@ -41,6 +45,7 @@ pub(super) fn select_blocker<H: Home>(home: &H, grants: &[Grant]) -> Option<Stri
         FROM chain LEFT JOIN pg_stat_activity USING (pid)
         WHERE depth > 0 AND NOT EXISTS (SELECT FROM locks WHERE pid = chain.pid AND NOT granted)
           AND (xact_start > clock_timestamp() - interval '2 s') IS NOT TRUE
+          AND NOT (pid IN (SELECT pid FROM fences WHERE granted) AND waiter NOT IN (SELECT pid FROM fences WHERE NOT granted))
         ORDER BY xact_start, depth LIMIT 1"
     ))
 }

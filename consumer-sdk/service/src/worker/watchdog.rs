@@ -35,14 +35,18 @@ pub(super) async fn write<H: Home>(
     let first = work.entries.first().map(|entry| Arc::clone(&entry.record));
     let has_one_record = work.entries.len() == 1;
 
-    let _session = Session { home, grant, calls: &calls };
+    let mut session = Session { home, grant, calls: &calls, first: first.clone() };
     let error = tokio::select! {
         biased;
-        written = home.write(writer, work, next) => return written,
+        written = home.write(writer, work, next) => {
+            session.first = None;
+            return written;
+        }
         error = silence::cuts_off(home, grant, &calls).boxed() => error,
         deadline = overdue(&calls, deadline) => overdue_error(first.as_deref().filter(|_| has_one_record), deadline),
     };
 
+    session.first = None;
     log_failure(home.end_session(grant).await);
     // The partition does not restart for a stored record, so its writer must be usable again.
     if first.is_none_or(|first| first.origin != Origin::Topic) {
@@ -96,10 +100,20 @@ struct Session<'a, H: Home> {
     home: &'a H,
     grant: &'a Grant,
     calls: &'a Calls,
+    /// The first record of the call, unless an error already names it.
+    first: Option<Arc<Delivery>>,
 }
 
 impl<H: Home> Drop for Session<'_, H> {
     fn drop(&mut self) {
+        if let Some(record) = self.first.as_ref().filter(|_| self.calls.is_unfinished()) {
+            tracing::warn!(
+                topic = %record.topic, partition = %record.partition.index, offset = %record.offset,
+                "a call of the handler was cancelled and will be repeated, because it has outlasted its grant, the \
+                 drain deadline of a move, or TENURE_SHUTDOWN_TIMEOUT"
+            );
+        }
+
         // Under a live lease, the session of the partition's next call could be ended instead.
         if self.calls.is_unfinished()
             && !self.grant.lease.is_live()

@@ -12,6 +12,7 @@ mod writes;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -26,7 +27,6 @@ use self::calls::Calls;
 use self::writes::Writes;
 pub use self::writes::handler_connections;
 use crate::driver::Driver;
-use crate::sqlstate::QUERY_CANCELED;
 use crate::statements::{Move, Statements, describe_protected_holder, fence_row};
 
 /// Settings of a [`Combiner`].
@@ -108,6 +108,8 @@ pub struct Combiner<D: Driver, T> {
     driver: Arc<D>,
     calls: Arc<Calls<D>>,
     writes: Arc<Writes<D, T>>,
+    /// Whether the last registration has timed out, or met an outage.
+    was_blocked: Arc<AtomicBool>,
 }
 
 impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
@@ -142,6 +144,7 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
             calls: Arc::new(Calls::start(Arc::clone(&driver), &settings)),
             writes: Arc::new(Writes::start(Arc::clone(&driver), settings, Box::new(handler))),
             driver,
+            was_blocked: Arc::default(),
         })
     }
 
@@ -161,18 +164,18 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
         self.driver.run(grant, &text).await.map(drop)
     }
 
-    /// Replaces the timeout of a registration that waits for a connection which it may not end.
-    async fn explain(&self, grant: &Grant, error: SinkError) -> SinkError {
-        if writes::sqlstate::<D>(&error) != Some(QUERY_CANCELED) {
-            return error;
-        }
-
+    /// Describes the connection that holds the fence of `grant`, if this role may not end it.
+    async fn find_protected_holder(&self, grant: &Grant) -> Result<Option<String>, SinkError> {
         let query = self.statements().select_protected_holder(grant);
-        let rows = self.driver.run(grant, &query).await.unwrap_or_default();
-        let Some(problem) = rows.last().and_then(describe_protected_holder) else { return error };
+        let rows = match self.driver.run(grant, &query).await {
+            Err(error @ SinkError::Transient { .. }) => return Err(error),
+            rows => rows.unwrap_or_default(),
+        };
 
-        tracing::warn!(topic = %grant.topic, partition = %grant.partition.index, "{problem}");
-        SinkError::transient(problem)
+        let problem = rows.last().and_then(describe_protected_holder);
+        Ok(problem.inspect(|problem| {
+            tracing::warn!(topic = %grant.topic, partition = %grant.partition.index, "{problem}");
+        }))
     }
 
     fn statements(&self) -> &Statements {
@@ -186,6 +189,7 @@ impl<D: Driver, T> Clone for Combiner<D, T> {
             driver: Arc::clone(&self.driver),
             calls: Arc::clone(&self.calls),
             writes: Arc::clone(&self.writes),
+            was_blocked: Arc::clone(&self.was_blocked),
         }
     }
 }
@@ -233,10 +237,21 @@ impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
         let query =
             settings.fence().register(resource, Some(grant.epoch), holder, settings.patience);
 
-        let row = match self.calls.call(grant, query).await {
-            Ok(columns) => fence_row(&columns)?,
-            Err(error) => return Err(Box::pin(self.explain(grant, error)).await),
+        // Afterwards, other registrations that wait may have taken all reserved connections.
+        let holder = if self.was_blocked.load(Ordering::Relaxed) {
+            Box::pin(self.find_protected_holder(grant)).await?
+        } else {
+            None
         };
+
+        let registered = self.calls.call(grant, query).await;
+        let is_blocked = matches!(registered, Err(SinkError::Transient { .. }));
+        self.was_blocked.store(is_blocked, Ordering::Relaxed);
+        if let Some(problem) = holder.filter(|_| is_blocked) {
+            return Err(SinkError::transient(problem));
+        }
+
+        let row = fence_row(&registered?)?;
         row.ok_or_else(|| SinkError::Misconfigured("the registration returned no row".into()))
     }
 

@@ -160,6 +160,11 @@ impl PostgresSettings {
     }
 }
 
+const IDLE: &str = "idle_in_transaction_session_timeout";
+
+/// `NULL` if the session has no limit.
+const IDLE_OF_SESSION_MS: &str = "nullif(extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000, 0)";
+
 /// The limits of one transaction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
@@ -174,7 +179,16 @@ impl Timeouts {
     pub(crate) fn to_sql(self) -> String {
         // The server counts in an `int`.
         let millis = |timeout: Duration| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        let idle = format!("SET LOCAL idle_in_transaction_session_timeout = {}", millis(self.idle));
+        let idle_ms = millis(self.idle);
+
+        // Only the deadline limits pauses, so a shorter limit of the role stays.
+        let idle = if self.response == Some(self.idle) {
+            format!(
+                "SELECT WHERE set_config('{IDLE}', least({idle_ms}, {IDLE_OF_SESSION_MS})::int::text, true) IS NULL"
+            )
+        } else {
+            format!("SET LOCAL {IDLE} = {idle_ms}")
+        };
         match self.statement {
             Some(statement) => {
                 format!("SET LOCAL statement_timeout = {}; {idle}", millis(statement))

@@ -131,6 +131,11 @@ impl Drop for Worker {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("worker {} printed:\n{}", self.process.pid(), self.process.tail());
+            return;
         }
+
+        // A service outlives the panic of a task, and may only become slower.
+        let panic = self.process.lines().into_iter().find(|line| line.contains("panicked at"));
+        assert_eq!(panic, None);
     }
 }

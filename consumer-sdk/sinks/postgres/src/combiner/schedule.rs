@@ -304,7 +304,7 @@ impl<J> Scheduler<J> {
             !has_room(self.count(name, |running| running.may_last(now)), unbounded_max);
         let (all, of_topic) = self.count(name, |_| true);
         let leaves_room = has_room((all, of_topic), connections)
-            && of_topic < HELD_PER_FREE * (connections - all);
+            && of_topic < HELD_PER_FREE.saturating_mul(connections - all);
 
         match mode {
             Mode::Slow => (!is_bounded && has_room((all, of_topic), connections)).then_some(false),

@@ -270,9 +270,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
 }
 
 /// The first SQLSTATE in an error chain.
-pub(super) fn sqlstate<'e, D: Driver>(
-    error: &'e (dyn std::error::Error + 'static),
-) -> Option<&'e str> {
+fn sqlstate<'e, D: Driver>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e str> {
     causes(error).find_map(|link| match link.downcast_ref::<Imposed>() {
         Some(imposed) => Some(imposed.sqlstate.as_str()),
         None => D::sqlstate(link),

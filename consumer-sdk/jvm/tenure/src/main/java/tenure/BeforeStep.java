@@ -12,8 +12,8 @@ import org.jspecify.annotations.Nullable;
 @FunctionalInterface
 public interface BeforeStep<T extends @Nullable Object, B extends @Nullable Object> {
   /**
-   * Returns the result for the handler. Every attempt of the handler gets the same object, so it
-   * should be immutable.
+   * Returns the result for the handler. If the transaction is repeated, the step runs again inside
+   * it, unless the result is a string, a number, an enum, a time, or a record of these.
    *
    * @throws Exception as {@link Handler#handle}
    */

@@ -42,6 +42,12 @@ record Route(Topic<?> topic, boolean takesBatches, BatchHandler<@Nullable Object
     if (topic.step == null) {
       return entry.message(value);
     }
-    return entry.message(new Prepared<>(value, Objects.requireNonNull(entry.result()).value()));
+    return entry.message(new Prepared<>(value, unusedResult(entry)));
+  }
+
+  /** An earlier attempt may have consumed an iterator, or given an entity its ID. */
+  private @Nullable Object unusedResult(Call.Entry entry) throws Exception {
+    Values.Slot result = Objects.requireNonNull(entry.result());
+    return result.claim() || Immutables.contains(result.value()) ? result.value() : before(entry);
   }
 }

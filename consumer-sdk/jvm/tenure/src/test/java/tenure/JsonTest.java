@@ -16,6 +16,7 @@ import java.math.BigInteger;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -40,6 +41,11 @@ class JsonTest {
           "any | Infinity", "Infinity",
           "any | {\"v\": {\"a\": [1, 1.000000000000000001]}}", "{a=[1, 1.000000000000000001]}",
           "tagged | {\"kind\": \"a\", \"v\": 1.000000000000000001}", "1.0");
+
+  private enum Status {
+    CREATED,
+    PAID
+  }
 
   private record Field<T>(T v) {}
 
@@ -107,6 +113,10 @@ class JsonTest {
       case "any" -> plain(field(record, new TypeReference<Field<Object>>() {}));
       case "money", "decimal" -> plain(field(record, new TypeReference<Field<BigDecimal>>() {}));
       case "list" -> plain(field(record, new TypeReference<Field<List<BigDecimal>>>() {}));
+      case "enum" -> field(record, new TypeReference<Field<Status>>() {}).name();
+      case "bool" -> field(record, new TypeReference<Field<Boolean>>() {}).toString();
+      case "ints" -> Arrays.toString(field(record, new TypeReference<Field<long[]>>() {}));
+      case "floats" -> Arrays.toString(field(record, new TypeReference<Field<double[]>>() {}));
       case "envelope" -> Decoder.json(Envelope.class).decode(record).payload().v();
       case "tagged" -> ((A) Decoder.json(Tagged.class).decode(record)).v();
       default -> throw new IllegalArgumentException("unknown type " + type);

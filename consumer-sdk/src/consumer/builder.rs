@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use regex::Regex;
-use tenure_model::limits::{LABELS_MAX, NAME_BYTES_MAX, RETURNING_WITHIN_MS_MAX, WEIGHT_MAX};
+use tenure_model::limits::{
+    LABELS_MAX, NAME_BYTES_MAX, PATTERNS_MAX, RETURNING_WITHIN_MS_MAX, WEIGHT_MAX,
+};
 use tenure_model::{
     Clock, GroupId, GroupSettings, Home, InstanceId, LabelName, LeaseSettings, LoadSettings,
     MemberId, SettingsError, SinkSetting, Takeover, TopicName,
@@ -18,6 +20,7 @@ use super::home::letters_at_home;
 use super::hook::AcquireStep;
 use super::parts::{Parts, Settings};
 use super::prepare::Preparations;
+use super::subscription::{Pattern, Selects};
 use super::{Consumer, Counters, DeadLetter, ErrorPolicy, Member, Then, TruncationPolicy};
 use crate::grant::Grant;
 use crate::lease::LeaseCheck;
@@ -112,6 +115,8 @@ struct Draft {
     /// Without the home and the sinks, which follow from the member's parts.
     group: GroupSettings,
     pattern: Option<String>,
+    /// Of `topics_where`; `pattern` takes precedence.
+    selects: Option<Selects>,
     /// The home is a sink, not the coordinator.
     has_sink: bool,
     continuing: Continuing,
@@ -180,12 +185,13 @@ impl ConsumerBuilder<CoordinatorOffsets> {
         let session = SessionConfig::new(coordinators, group, topics);
         let (stop, coordinator) = (watch::Sender::new(None), watch::Sender::new(None));
         let extensions = Extensions::default();
-        let member = Member { parts, session, extensions, pattern: None, stop, coordinator };
+        let member = Member { parts, session, extensions, patterns: Vec::new(), stop, coordinator };
         let group = GroupSettings::default();
         let draft = Draft {
             member,
             group,
             pattern: None,
+            selects: None,
             has_sink: false,
             continuing: Continuing::default(),
         };
@@ -520,8 +526,9 @@ impl<S: FencedSink> ConsumerBuilder<S> {
 
     /// Also subscribes to every topic whose whole name matches the regular expression `pattern`.
     ///
-    /// New topics are discovered every [`topics_interval`](Self::topics_interval), and are read from their first
-    /// record regardless of the reset policy. A subscription can have 1,000 topics.
+    /// Topics are looked up every [`topics_interval`](Self::topics_interval). Once the group has run with a pattern, a topic
+    /// that appears under it is read from its first record regardless of the reset policy. A subscription can have 1,000
+    /// topics, and a deleted topic leaves it.
     /// The consumer joins its group once it has a topic to read.
     #[must_use]
     pub fn topics_matching(mut self, pattern: impl Into<String>) -> Self {
@@ -530,13 +537,28 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     }
 
     /// As [`topics_matching`](Self::topics_matching), for the topics that `selects` accepts. The later call replaces the other.
+    ///
+    /// The group cannot recognize a function, so a topic that appears while no process runs follows the reset policy.
+    /// [`topics_where_named`](Self::topics_where_named) avoids that.
     #[must_use]
     pub fn topics_where(
         mut self,
         selects: impl Fn(&TopicName) -> bool + Send + Sync + 'static,
     ) -> Self {
         self.draft.pattern = None;
-        self.draft.member.pattern = Some(Arc::new(selects));
+        self.draft.selects = Some(Arc::new(selects));
+        self
+    }
+
+    /// As [`topics_where`](Self::topics_where), with a `name` by which the group recognizes the pattern. Change the name
+    /// whenever `selects` changes. Each call adds a pattern.
+    #[must_use]
+    pub fn topics_where_named(
+        mut self,
+        name: impl Into<String>,
+        selects: impl Fn(&TopicName) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.draft.member.patterns.push(Pattern { name: name.into(), selects: Arc::new(selects) });
         self
     }
 
@@ -580,8 +602,8 @@ impl<S: FencedSink> ConsumerBuilder<S> {
 
 impl Draft {
     fn build(self) -> Result<Member, BuildError> {
-        let Self { mut member, group, pattern, has_sink, continuing } = self;
-        let has_pattern = pattern.is_some() || member.pattern.is_some();
+        let Self { mut member, group, pattern, selects, has_sink, continuing } = self;
+        let has_pattern = pattern.is_some() || selects.is_some() || !member.patterns.is_empty();
         let Member { parts, session, extensions, .. } = &mut member;
         check_dead_letters(parts, has_sink)?;
         check_nothing_is_zero(parts, session)?;
@@ -621,10 +643,19 @@ impl Draft {
         let sinks = names.map(str::to_owned).collect();
         let settings = Arc::make_mut(&mut parts.partition);
         (settings.sinks, settings.on_error) = (sinks, parts.settings.on_error.for_machine());
-        // Anchored: a pattern is meant for whole names.
-        let pattern = pattern.map(|text| Regex::new(&format!("^(?:{text})$"))).transpose();
-        if let Some(pattern) = pattern.map_err(|error| BuildError::Pattern(error.to_string()))? {
-            member.pattern = Some(Arc::new(move |topic| pattern.is_match(topic.as_str())));
+        if let Some(text) = pattern {
+            // Anchored: a pattern is meant for whole names.
+            let name = format!("^(?:{text})$");
+            let regex =
+                Regex::new(&name).map_err(|error| BuildError::Pattern(error.to_string()))?;
+            let selects = Arc::new(move |topic: &TopicName| regex.is_match(topic.as_str()));
+            member.patterns.push(Pattern { name, selects });
+        } else if let Some(selects) = selects {
+            member.patterns.push(Pattern { name: String::new(), selects });
+        }
+        if member.patterns.len() > PATTERNS_MAX {
+            let problem = format!("a consumer can have at most {PATTERNS_MAX} patterns");
+            return Err(BuildError::Pattern(problem));
         }
         Ok(member)
     }

@@ -28,6 +28,7 @@ mod scope;
 mod setup;
 mod steps;
 mod stream;
+mod subscription;
 mod succession;
 mod tools;
 mod topics;
@@ -60,7 +61,7 @@ pub use self::prepare::Preparation;
 use self::prepare::Preparations;
 pub use self::probe::Probe;
 pub use self::stream::{Finish, Ownership, OwnershipStream, Work};
-use self::topics::Subscription;
+use self::subscription::{Pattern, Subscription};
 pub use crate::backoff::Backoff;
 use crate::coordinator::{Coordinator, SessionCoordinator};
 pub use crate::counters::Counters;
@@ -86,7 +87,7 @@ pub(crate) struct Member {
     parts: Parts,
     session: SessionConfig,
     extensions: Extensions,
-    pattern: Option<topics::Pattern>,
+    patterns: Vec<Pattern>,
     stop: watch::Sender<Option<Duration>>,
     coordinator: watch::Sender<Option<Weak<dyn Coordinator>>>,
 }
@@ -268,8 +269,8 @@ impl Member {
                 Ok(_) = stop.wait_for(Option::is_some) => {
                     return Ok(Stopped { clean: true, handlers_aborted: 0 });
                 }
-                () = subscription.first(&*self.parts.source, interval), if self.pattern.is_some() => {}
-                () = std::future::ready(()), if self.pattern.is_none() => {}
+                () = topics::first(&subscription, &*self.parts.source, interval), if subscription.has_patterns() => {}
+                () = std::future::ready(()), if !subscription.has_patterns() => {}
             }
             self.session.topics = subscription.names();
             let (session, events) = Session::start_with(self.session.clone(), self.extensions);
@@ -279,7 +280,7 @@ impl Member {
     }
 
     fn subscription(&self) -> Arc<Subscription> {
-        Arc::new(Subscription::new(self.session.topics.clone(), self.pattern.clone()))
+        Arc::new(Subscription::new(&self.session, self.patterns.clone()))
     }
 
     async fn run_on(
@@ -289,7 +290,7 @@ impl Member {
         handler: AnyHandler,
         topics: Arc<Subscription>,
     ) -> Result<Stopped, ConsumerError> {
-        let Self { parts, session, extensions: _, pattern: _, stop, coordinator: shown } = self;
+        let Self { parts, session, extensions: _, patterns: _, stop, coordinator: shown } = self;
         shown.send_replace(Some(Arc::downgrade(&coordinator)));
         let clock: Arc<dyn Clock> = Arc::clone(&session.clock);
         Running { parts, coordinator, clock, topics }

@@ -14,7 +14,7 @@ use super::lifecycle::EventSender;
 use super::log_state::TruncationPolicy;
 use super::policy::ErrorPolicy;
 use super::prepare::Preparations;
-use super::topics::Subscription;
+use super::subscription::Subscription;
 use crate::coordinator::Coordinator;
 use crate::counters::Counters;
 use crate::metrics::Metrics;

@@ -34,7 +34,7 @@ impl Scope {
     ) -> Result<NextOffset, StepError> {
         let is_new = verified.is_some_and(|verified| verified.starts_at_earliest());
         let (parts, topic) = (&self.running.parts, &self.grant.topic);
-        let policy = match is_new || self.running.topics.is_late(topic) {
+        let policy = match is_new || self.running.topics.has_appeared(topic) {
             true => ResetPolicy::Earliest,
             false => parts.settings.reset,
         };

@@ -4,99 +4,34 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tenure_model::TopicName;
-use tenure_model::limits::SUBSCRIPTION_TOPICS_MAX;
 use tokio::sync::Notify;
 
+use super::subscription::Subscription;
 use crate::backoff::{Backoff, Pauses};
 use crate::coordinator::Coordinator;
 use crate::session::machine::Act;
 use crate::source::{RecordSource, SourceError};
 
-/// Selects topics by their name.
-pub(crate) type Pattern = Arc<dyn Fn(&TopicName) -> bool + Send + Sync>;
+/// How long the coordinator may take to name the topics of the group.
+const CALL_MAX: Duration = Duration::from_secs(2);
 
-/// The topics that a consumer reads: those that it names, and those that its pattern matches as they appear.
-///
-/// A topic that vanished stays in it: a look-up never takes anything away.
-pub(crate) struct Subscription {
-    named: Vec<TopicName>,
-    pattern: Option<Pattern>,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    names: BTreeSet<TopicName>,
-    /// Found after the first look.
-    late: BTreeSet<TopicName>,
-    has_looked: bool,
-}
-
-impl Subscription {
-    pub(crate) fn new(names: Vec<TopicName>, pattern: Option<Pattern>) -> Self {
-        let state = State { names: names.iter().cloned().collect(), ..State::default() };
-        Self { named: names, pattern, state: Mutex::new(state) }
-    }
-
-    /// The topics that were given by name.
-    pub(super) fn named(&self) -> &[TopicName] {
-        &self.named
-    }
-
-    pub(crate) fn names(&self) -> Vec<TopicName> {
-        let state = self.state.lock();
-        state.names.iter().cloned().collect()
-    }
-
-    /// Whether the pattern found the topic only after the consumer had begun: it is read from its first record,
-    /// whatever the reset policy says.
-    pub(super) fn is_late(&self, topic: &TopicName) -> bool {
-        self.state.lock().late.contains(topic)
-    }
-
-    /// Looks for more topics; whether there are.
-    pub(super) async fn look(&self, source: &dyn RecordSource) -> Result<bool, SourceError> {
-        let Some(pattern) = &self.pattern else { return Ok(false) };
-        let found = source.topic_names().await?;
-        let mut state = self.state.lock();
-        let State { names, late, has_looked } = &mut *state;
-        let before = names.len();
-        for topic in found.into_iter().filter(|topic| pattern(topic)) {
-            if names.contains(&topic) {
-                continue;
-            }
-            if names.len() >= SUBSCRIPTION_TOPICS_MAX {
-                tracing::warn!(
-                    %topic, limit = SUBSCRIPTION_TOPICS_MAX,
-                    "the pattern matches more topics than a subscription may have: this one is skipped"
-                );
-                continue;
-            }
-            if *has_looked {
-                tracing::info!(%topic, "the pattern matches a topic that has appeared");
-                late.insert(topic.clone());
-            }
-            names.insert(topic);
+/// Waits until there is a topic to read.
+pub(super) async fn first(
+    subscription: &Subscription,
+    source: &dyn RecordSource,
+    interval: Duration,
+) {
+    let mut pauses = pauses(interval);
+    loop {
+        match list(source).await.map(|listed| subscription.add_matches(&listed)) {
+            Ok(()) if !subscription.names().is_empty() => return,
+            Ok(()) => tracing::debug!("no topic matches the pattern yet"),
+            // Only a member of the group can report the error to the coordinator.
+            Err(_) if !subscription.named().is_empty() => return,
+            Err(error) => tracing::warn!(%error, "topics could not be listed, trying again"),
         }
-        *has_looked = true;
-        Ok(names.len() > before)
-    }
-
-    /// Waits until there is a topic to read.
-    pub(super) async fn first(&self, source: &dyn RecordSource, interval: Duration) {
-        let mut pauses = pauses(interval);
-        loop {
-            match self.look(source).await {
-                Ok(_) if !self.names().is_empty() => return,
-                Ok(_) => tracing::debug!("no topic matches the pattern yet"),
-                // Only a member of the group can report the error to the coordinator.
-                Err(_) if !self.named.is_empty() => return,
-                Err(error) => tracing::warn!(%error, "topics could not be listed, trying again"),
-            }
-            tokio::time::sleep(pauses.pause()).await;
-        }
+        tokio::time::sleep(pauses.pause()).await;
     }
 }
 
@@ -112,17 +47,17 @@ pub(super) async fn report(
 ) {
     let mut pauses = pauses(interval);
     loop {
-        match subscription.look(&*source).await {
-            Ok(true) => coordinator.act(Act::Subscribe { topics: subscription.names() }),
-            Ok(false) => {}
-            Err(error) => tracing::warn!(%error, "topics could not be listed, trying again"),
+        if subscription.has_patterns()
+            && let Err(error) = follow_patterns(&subscription, &*source, &*coordinator).await
+        {
+            tracing::warn!(%error, "topics could not be listed, trying again");
         }
         let names = subscription.names();
         let wait = match source.topics(&names).await {
             Ok(topics) => {
                 let all_found = topics.len() == names.len();
-                if !topics.is_empty() {
-                    coordinator.act(Act::ReportTopics { topics });
+                if let Some(report) = subscription.report(topics) {
+                    coordinator.act(report);
                 }
                 // A topic that is about to be created is found soon after.
                 if all_found {
@@ -139,6 +74,58 @@ pub(super) async fn report(
         };
         // Told or due: both look up again.
         let _told = tokio::time::timeout(wait, joined.notified()).await;
+    }
+}
+
+/// Subscribes to the topics that have appeared, and drops those that were deleted.
+async fn follow_patterns(
+    subscription: &Subscription,
+    source: &dyn RecordSource,
+    coordinator: &dyn Coordinator,
+) -> Result<(), SourceError> {
+    let before = subscription.names();
+    let listed = list(source).await?;
+
+    if coordinator.may_drop_topics() {
+        inherit(subscription, coordinator).await;
+        drop_deleted(subscription, source, &listed).await;
+    }
+    subscription.add_matches(&listed);
+
+    let topics = subscription.names();
+    if topics != before {
+        coordinator.act(Act::Subscribe { topics });
+    }
+    Ok(())
+}
+
+async fn list(source: &dyn RecordSource) -> Result<BTreeSet<TopicName>, SourceError> {
+    Ok(source.topic_names().await?.into_iter().collect())
+}
+
+async fn inherit(subscription: &Subscription, coordinator: &dyn Coordinator) {
+    if subscription.has_inherited() {
+        return;
+    }
+    match coordinator.topics(subscription.group(), CALL_MAX).await {
+        Ok(topics) => subscription.inherit(topics),
+        Err(error) => tracing::debug!(%error, "the topics of the group could not be queried"),
+    }
+}
+
+/// A listing also lacks the topics that the client may not describe, so only a request for one topic proves a deletion.
+async fn drop_deleted(
+    subscription: &Subscription,
+    source: &dyn RecordSource,
+    listed: &BTreeSet<TopicName>,
+) {
+    for topic in subscription.unlisted(listed) {
+        match source.topics(std::slice::from_ref(&topic)).await {
+            Ok(found) if found.is_empty() => subscription.remove(topic),
+            // In an outage, each further request would wait for its timeout.
+            Err(SourceError::Transient(_)) => return,
+            Ok(_) | Err(_) => {}
+        }
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tenure_model::{CommitSequence, Epoch, NextOffset, OffsetMove, Partition, RequestId};
+use tenure_model::{
+    CommitSequence, Epoch, GroupId, NextOffset, OffsetMove, Partition, RequestId, TopicName,
+};
 use tokio::sync::{mpsc, oneshot};
 
 use self::batcher::{Queued, send_batches};
@@ -37,6 +39,20 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
     /// Announces the shutdown. Returns whether the coordinator will move the partitions.
     fn announce_stop(&self) -> bool {
         false
+    }
+
+    /// Whether the coordinator accepts deleted topics and an empty subscription.
+    fn may_drop_topics(&self) -> bool {
+        false
+    }
+
+    /// The topics of a group, without those that it knows to be deleted.
+    async fn topics(
+        &self,
+        _group: &GroupId,
+        _deadline: Duration,
+    ) -> Result<Vec<TopicName>, CallError> {
+        Ok(Vec::new())
     }
 
     /// Confirms the grant, linearizably; also answers what an operator wants done with the offset first.
@@ -160,6 +176,20 @@ impl Coordinator for SessionCoordinator {
 
     fn announce_stop(&self) -> bool {
         self.session.announce_stop()
+    }
+
+    fn may_drop_topics(&self) -> bool {
+        self.session.may_drop_topics()
+    }
+
+    async fn topics(
+        &self,
+        group: &GroupId,
+        deadline: Duration,
+    ) -> Result<Vec<TopicName>, CallError> {
+        let overview = self.session.coordinator().overview(group, deadline).await?;
+        let present = overview.topics.iter().filter(|info| !info.deleted);
+        Ok(present.filter_map(|info| info.topic.parse().ok()).collect())
     }
 
     async fn verify(

@@ -416,6 +416,20 @@ impl CoordinatorClient {
         group: &GroupId,
         deadline: Duration,
     ) -> Result<Subscriptions, CallError> {
+        let v1::DescribeGroupResponse { members, summary, .. } =
+            self.overview(group, deadline).await?;
+        Ok(Subscriptions {
+            topics: members.into_iter().flat_map(|member| member.topics).collect(),
+            is_fenced: summary.is_some_and(|summary| summary.fence.is_some()),
+        })
+    }
+
+    /// Returns a group without its partitions.
+    pub(crate) async fn overview(
+        &self,
+        group: &GroupId,
+        deadline: Duration,
+    ) -> Result<v1::DescribeGroupResponse, CallError> {
         let request = v1::QueryGroupRequest {
             group: group.to_string(),
             overview: true,
@@ -430,13 +444,7 @@ impl CoordinatorClient {
                 }
             })
             .await?;
-
-        let v1::DescribeGroupResponse { members, summary, .. } =
-            response.overview.unwrap_or_default();
-        Ok(Subscriptions {
-            topics: members.into_iter().flat_map(|member| member.topics).collect(),
-            is_fenced: summary.is_some_and(|summary| summary.fence.is_some()),
-        })
+        Ok(response.overview.unwrap_or_default())
     }
 
     /// Makes any unary call at the raft leader: `send` gets a connection and answers with the response or the status.
@@ -528,6 +536,27 @@ impl CoordinatorClient {
     }
 
     async fn ask<T, F, S>(&self, address: &str, limit: Duration, send: &S) -> Result<T, Failure>
+    where
+        S: Fn(Channel) -> F,
+        F: Future<Output = Result<T, Status>>,
+    {
+        let was_connected = self.lock().channels.contains_key(address);
+        match self.ask_once(address, limit, send).await {
+            // A connection keeps the credentials with which it was opened, and they may have been replaced since.
+            Err(failure) if was_connected && failure.refused.code == ErrorCode::Unauthenticated => {
+                self.lock().channels.remove(address);
+                self.ask_once(address, limit, send).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn ask_once<T, F, S>(
+        &self,
+        address: &str,
+        limit: Duration,
+        send: &S,
+    ) -> Result<T, Failure>
     where
         S: Fn(Channel) -> F,
         F: Future<Output = Result<T, Status>>,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -117,6 +118,7 @@ impl Prepared {
             state,
             contact: Arc::default(),
             continue_for: extensions.continue_for,
+            may_drop_topics: false.into(),
         });
         let client = CoordinatorClient::by(config.coordinators.clone(), transport.clone());
         let handle = SessionHandle::new(orders, Arc::clone(&view), client.clone());
@@ -317,6 +319,7 @@ impl Driver {
             contact.set_connected(machine.is_connected());
             contact.set_displaced(machine.is_displaced());
             contact.permit(machine.may_continue(), machine.may_hand_over());
+            self.view.may_drop_topics.store(machine.may_drop_topics(), Ordering::Relaxed);
             for output in outputs {
                 self.apply(output);
             }

@@ -1,6 +1,7 @@
 //! What the run loop holds of a session.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -41,6 +42,7 @@ pub(super) struct View {
     pub(super) state: RwLock<ViewState>,
     pub(super) contact: Arc<Contact>,
     pub(super) continue_for: Duration,
+    pub(super) may_drop_topics: AtomicBool,
 }
 
 /// State behind a [`View`].
@@ -114,6 +116,11 @@ impl SessionHandle {
     pub(crate) fn announce_stop(&self) -> bool {
         self.act(Act::Stopping);
         self.view.contact.may_hand_over()
+    }
+
+    /// Whether the coordinator accepts deleted topics and an empty subscription.
+    pub(crate) fn may_drop_topics(&self) -> bool {
+        self.view.may_drop_topics.load(Ordering::Relaxed)
     }
 
     /// Id of the present membership.

@@ -118,6 +118,15 @@ pub enum Act {
         /// All topics that were found.
         topics: Vec<TopicInfo>,
     },
+    /// As [`Act::ReportTopics`], for a member with patterns.
+    ReportMatches {
+        /// All topics that were found.
+        topics: Vec<TopicInfo>,
+        /// Which of them each pattern matches.
+        patterns: Vec<v1::PatternReport>,
+        /// Matched topics that no longer exist.
+        deleted: Vec<TopicName>,
+    },
     /// The topics to read from now on. A change is said by joining anew, as the same membership.
     Subscribe {
         /// All of them.
@@ -369,6 +378,10 @@ pub struct Machine {
     reports: Reports,
     /// What the topics looked like last; goes with every `Join`.
     topics: Vec<TopicInfo>,
+    /// The subscription has become empty.
+    awaits_topics: bool,
+    /// From the last response to a heartbeat; 0: unknown.
+    feature_level: u32,
 }
 
 impl Machine {
@@ -393,6 +406,8 @@ impl Machine {
             acts: Acts::new(settings.seed, settings.lease.ttl()),
             reports: Reports::default(),
             topics: Vec::new(),
+            awaits_topics: false,
+            feature_level: 0,
             settings,
         }
     }
@@ -457,6 +472,12 @@ impl Machine {
     #[must_use]
     pub fn is_displaced(&self) -> bool {
         self.was_refused && self.grants.is_empty()
+    }
+
+    /// Whether the coordinator accepts deleted topics and an empty subscription.
+    #[must_use]
+    pub const fn may_drop_topics(&self) -> bool {
+        self.feature_level >= connection::PATTERNS_LEVEL
     }
 
     /// Whether [`Act::Stopping`] can reach the coordinator now.

@@ -380,7 +380,7 @@ impl Coordinator for MemorySession {
         let said =
             |error: Option<String>| error.map_or_else(String::new, |error| format!(": {error}"));
         match act {
-            Act::ReportTopics { topics } => {
+            Act::ReportTopics { topics } | Act::ReportMatches { topics, .. } => {
                 for topic in topics {
                     coordinator
                         .note(format!("topic {} has {}", topic.topic, topic.partition_count));

@@ -1,6 +1,6 @@
 //! What the raft log holds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenure_model::{
@@ -109,7 +109,7 @@ pub struct JoinGroup {
     pub group: GroupId,
     pub member: MemberId,
     pub instance: Option<InstanceId>,
-    /// Topics wanted, sorted, at least one.
+    /// Topics wanted, sorted. At least one below feature level 5.
     pub topics: Vec<TopicName>,
     pub settings: GroupSettings,
     pub ttl_ms: u64,
@@ -159,7 +159,27 @@ pub struct ReportTopics {
     pub group: GroupId,
     pub member: MemberId,
     pub topics: Vec<TopicReport>,
+    /// From feature level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub patterns: Vec<PatternReport>,
+    /// Matched topics that no longer exist. From feature level 5.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted: BTreeSet<TopicName>,
 }
+
+/// The topics that one pattern of a member matches.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PatternReport {
+    /// `None` for a pattern that cannot be compared across processes.
+    pub id: Option<PatternId>,
+    pub topics: BTreeSet<TopicName>,
+    /// Those that appeared while the member's process ran.
+    pub appeared: BTreeSet<TopicName>,
+}
+
+/// A hash of the name of a pattern.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PatternId(pub u64);
 
 /// See [`Command::LeaveGroup`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use tenure_model::{
 };
 
 use crate::bisection::Bisection;
-use crate::command::{Failure, OffsetCommit, ReleaseReason, TargetChange};
+use crate::command::{Failure, OffsetCommit, PatternId, ReleaseReason, TargetChange};
 use crate::fault::{Divergence, LogPosition};
 use crate::history::ChangeKind;
 use crate::home_offset::HomeOffset;
@@ -280,6 +280,21 @@ pub enum Event {
         group: GroupId,
         topic_id: TopicId,
     },
+    /// The group has run with a pattern.
+    PatternRecorded {
+        group: GroupId,
+        pattern: PatternId,
+    },
+    /// A topic appeared under a pattern, so all its partitions start at their earliest record.
+    TopicAppeared {
+        group: GroupId,
+        topic_id: TopicId,
+    },
+    /// A matched topic no longer exists. It is retired, and keeps its offsets.
+    TopicDeleted {
+        group: GroupId,
+        topic_id: TopicId,
+    },
     ClusterFounded {
         settings: ClusterSettings,
         first_epoch: Epoch,
@@ -495,6 +510,9 @@ impl Event {
             | Self::TopicDisputed { group, .. }
             | Self::TopicIdentified { group, .. }
             | Self::TopicReinstated { group, .. }
+            | Self::PatternRecorded { group, .. }
+            | Self::TopicAppeared { group, .. }
+            | Self::TopicDeleted { group, .. }
             | Self::FormerLeasesEnded { group }
             | Self::OffsetCommitted { group, .. }
             | Self::OffsetResetChanged { group, .. } => Some(group),
@@ -564,6 +582,7 @@ impl Event {
             | Self::BisectionChanged { .. }
             | Self::GroupWeighed { .. }
             | Self::TopicReinstated { .. }
+            | Self::TopicDeleted { .. }
             | Self::FormerLeasesEnded { .. } => {
                 Affects { targets: Some(Targets::All), plans: true, ..nothing }
             }
@@ -592,6 +611,8 @@ impl Event {
             | Self::PartitionBlamed { .. }
             | Self::TopicDisputed { .. }
             | Self::TopicIdentified { .. }
+            | Self::PatternRecorded { .. }
+            | Self::TopicAppeared { .. }
             | Self::OffsetCommitted { .. }
             | Self::OffsetResetChanged { .. }
             | Self::ClusterFounded { .. }

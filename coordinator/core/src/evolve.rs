@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenure_model::limits::{
-    OPERATION_MOVES_MAX, OPERATOR_HISTORY_MAX, REWINDS_MAX, TOMBSTONES_MAX,
+    OPERATION_MOVES_MAX, OPERATOR_HISTORY_MAX, PATTERNS_MAX, REWINDS_MAX, TOMBSTONES_MAX,
 };
 use tenure_model::{
     Epoch, GroupId, MemberId, Partition, PartitionIndex, ReplicaRacks, RequestId, TopicId,
@@ -355,6 +355,29 @@ impl State {
                 group.reinstate_topic(*topic_id);
                 Ok(())
             }),
+            Event::PatternRecorded { group, pattern } => self.change_group(group, |group, _| {
+                if group.patterns.len() >= PATTERNS_MAX {
+                    group.patterns.pop_front();
+                }
+                group.patterns.push_back(*pattern);
+                Ok(())
+            }),
+            Event::TopicAppeared { group, topic_id } => self.change_group(group, |group, _| {
+                if let Some(topic) = group.topics.get_mut(topic_id) {
+                    topic.initial_partition_count = 0;
+                }
+                Ok(())
+            }),
+            Event::TopicDeleted { group, topic_id } => {
+                let now = self.time;
+                self.change_group(group, |group, _| {
+                    if let Some(topic) = group.topics.get_mut(topic_id) {
+                        topic.frozen_by = Some(*topic_id);
+                        topic.deleted_at = Some(now);
+                    }
+                    Ok(())
+                });
+            }
             Event::ClusterFounded { settings, first_epoch } => {
                 self.is_founded = true;
                 self.settings = *settings;
@@ -690,6 +713,7 @@ impl Group {
             frozen_by: None,
             racks: ReplicaRacks::default(),
             broker_id: None,
+            deleted_at: None,
         });
         let new = topic.partition_count..partition_count;
         topic.partition_count = topic.partition_count.max(partition_count);
@@ -704,6 +728,7 @@ impl Group {
         let Some(name) = self.topics.get(&topic_id).map(|topic| topic.name.clone()) else { return };
         for (id, topic) in self.topics.iter_mut().filter(|(_, topic)| topic.name == name) {
             topic.frozen_by = (*id != topic_id).then_some(topic_id);
+            topic.deleted_at = topic.deleted_at.filter(|_| *id != topic_id);
         }
     }
 

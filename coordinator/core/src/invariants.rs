@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tenure_model::limits::{
     GRANT_HISTORY_MAX, GROUP_PARTITIONS_MAX, GROUPS_MAX, INTENTS_MAX, LABEL_SETS_MAX, MEMBERS_MAX,
-    OPERATOR_HISTORY_MAX, TOMBSTONES_MAX, TOPICS_MAX,
+    OPERATOR_HISTORY_MAX, PATTERNS_MAX, TOMBSTONES_MAX, TOPICS_MAX,
 };
 use tenure_model::{GroupId, Partition};
 
@@ -64,6 +64,7 @@ fn check_limits(group: &Group) -> Result<(), String> {
     ensure(group.losses.len() <= group.tombstones.len(), || "too many losses".to_owned())?;
     ensure(group.intents.len() <= INTENTS_MAX, || "too many intents".to_owned())?;
     ensure(group.topics.len() <= TOPICS_MAX, || "too many topics".to_owned())?;
+    ensure(group.patterns.len() <= PATTERNS_MAX, || "too many patterns".to_owned())?;
     ensure(group.label_sets.known.len() <= MEMBERS_MAX + LABEL_SETS_MAX, || {
         "too many sets of labels".to_owned()
     })?;

@@ -16,7 +16,7 @@ use crate::decide::Decided;
 use crate::{Event, Rejection, Reply, State};
 
 /// The highest level whose rules this build knows.
-pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 5 } else { 4 });
+pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 6 } else { 5 });
 
 /// A rule that is not what it was at the first level.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +48,10 @@ pub(crate) enum Rule {
     Rejoins,
     /// A fence can cover partitions and groups that the cluster has forgotten.
     ForgottenFences,
+    /// A group remembers its patterns, and which matched topics were deleted. A subscription may be empty.
+    Patterns,
+    /// Each group has its own request IDs.
+    GroupRequests,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -69,8 +73,9 @@ impl Rule {
             | Self::UnmatchedDrains
             | Self::Continuity => FeatureLevel(3),
             Self::Rejoins | Self::ForgottenFences => FeatureLevel(4),
+            Self::Patterns | Self::GroupRequests => FeatureLevel(5),
             #[cfg(feature = "next-level")]
-            Self::KeptMetadata => FeatureLevel(5),
+            Self::KeptMetadata => FeatureLevel(6),
         }
     }
 }

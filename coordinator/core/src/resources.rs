@@ -88,7 +88,7 @@ impl State {
                 {
                     touched.group(self, group).topics.insert(partition.topic_id);
                 }
-                Event::TopicReinstated { group, .. } => {
+                Event::TopicReinstated { group, .. } | Event::TopicDeleted { group, .. } => {
                     touched.group(self, group).needs_plan = true
                 }
                 Event::PartitionBackedOff { group, partition, .. } => {
@@ -216,8 +216,8 @@ impl Group {
         idle.count()
     }
 
-    /// Partitions that nobody owns because an operator has paused or fenced them; resources that nobody wants are not among
-    /// them.
+    /// Partitions that nobody owns because an operator has paused or fenced them; resources that nobody wants and deleted
+    /// topics are not among them.
     #[must_use]
     pub fn paused_count(&self) -> usize {
         if !self.intents.keys().any(|id| matches!(id, IntentId::Pause(_) | IntentId::Fence)) {
@@ -229,7 +229,9 @@ impl Group {
             topic.is_some_and(|topic| topic.is_resource(partition.topic_id))
         };
         let paused = free.filter(|(partition, _)| {
-            (self.is_fenced() || self.paused_by(**partition).is_some()) && !is_resource(**partition)
+            (self.is_fenced() || self.paused_by(**partition).is_some())
+                && !is_resource(**partition)
+                && !self.is_deleted(**partition)
         });
         paused.count()
     }

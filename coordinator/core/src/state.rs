@@ -12,7 +12,7 @@ use tenure_model::{
 
 use crate::Rejection;
 use crate::bisection::Bisection;
-use crate::command::{Failure, ReleaseReason, TargetChange};
+use crate::command::{Failure, PatternId, ReleaseReason, TargetChange};
 use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, Deadlines, Timing};
 use crate::event::{FreeCause, OperatorAction};
@@ -104,6 +104,9 @@ pub struct Group {
     /// A former owner of a deleted topic may still be writing, from feature level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_forgotten_owner: bool,
+    /// The patterns with which it has run, oldest first; at most `PATTERNS_MAX`. From feature level 5.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub patterns: VecDeque<PatternId>,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,
@@ -197,15 +200,19 @@ pub struct Topic {
     /// The largest count reported.
     pub partition_count: u32,
     /// Partitions from this index on appeared after the group knew the topic: they start at their earliest record
-    /// whatever the reset policy says. 0 for a later life of a name that the group knew.
+    /// whatever the reset policy says. 0 for a later life of a name that the group knew, and for a topic that appeared under a
+    /// pattern.
     pub initial_partition_count: u32,
-    /// The later life of the same name. Set: nobody is granted a partition of this one any more.
+    /// The later life of the same name, or its own ID if it was deleted. Set: nobody is granted a partition of this one any more.
     pub frozen_by: Option<TopicId>,
     /// Where its replicas are, as the last member said that knew it.
     pub racks: ReplicaRacks,
     /// The ID that the brokers report, if the group reads the topic under the ID derived from its name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_id: Option<TopicId>,
+    /// When a member with a pattern reported its deletion. From feature level 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<ClusterTime>,
 }
 
 /// One partition of a group.

@@ -100,6 +100,8 @@ pub(super) fn commands() -> Vec<Command> {
             group: group(),
             member: member(),
             topics: vec![report()],
+            patterns: Vec::new(),
+            deleted: std::collections::BTreeSet::new(),
         }),
         Command::ExpireMembers { members: vec![member_ref()] },
         Command::MarkMembersSilent {

@@ -7,6 +7,7 @@
 
 mod crashes;
 mod faults;
+mod patterns;
 mod rejoins;
 mod scenarios;
 
@@ -134,6 +135,7 @@ fn newest_transcripts() -> Vec<(&'static str, String)> {
         ("walk", play(NEWEST, walk(NEWEST))),
         ("faults", play(NEWEST, faults::commands())),
         ("rejoins", rejoins::transcript(NEWEST)),
+        ("patterns", patterns::transcript(NEWEST)),
         ("crashes-one-partition", crashes::transcript(NEWEST, 1)),
         ("crashes-two-partitions", crashes::transcript(NEWEST, 2)),
     ]
@@ -308,6 +310,8 @@ impl Dice {
                 group: group(),
                 member,
                 topics: vec![self.report()],
+                patterns: Vec::new(),
+                deleted: BTreeSet::new(),
             }),
             5 => Command::ExpireMembers { members: vec![self.named(state)] },
             6 => Command::MarkMembersSilent {

@@ -87,6 +87,7 @@ pub(super) fn topic(old: &old::Topic) -> Converted<Topic> {
         frozen_by: old.frozen_by.as_deref().map(topic_id).transpose()?,
         racks: ReplicaRacks::default(),
         broker_id: None,
+        deleted_at: None,
     })
 }
 

@@ -40,6 +40,10 @@ impl Action {
         let mut command = *self.0;
         if let Command::ReportTopics(report) = &mut command {
             racks::omit_known(state, &report.group, &mut report.topics);
+            if !state.supports_patterns() {
+                report.patterns.clear();
+                report.deleted.clear();
+            }
         }
 
         if let Command::ReleasePartitions(ReleasePartitions { group, partitions, .. })

@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 use tenure_core::command::{
-    AcknowledgeAcquired, AcknowledgePrepared, Failure, JoinGroup, LeaveGroup, MemberRef, Release,
-    ReleasePartitions, ReleaseReason, ReportTopics, TopicReport,
+    AcknowledgeAcquired, AcknowledgePrepared, Failure, JoinGroup, LeaveGroup, MemberRef, PatternId,
+    PatternReport, Release, ReleasePartitions, ReleaseReason, ReportTopics, TopicReport,
 };
 use tenure_core::fault::{Divergence, Fault, LogPosition, Observation};
 use tenure_core::home_offset::HomeOffset;
 use tenure_model::limits::{
-    ERROR_TEXT_BYTES_MAX, LABELS_MAX, NAME_BYTES_MAX, RACK_SETS_MAX, REASON_BYTES_MAX,
-    REPLICA_RACKS_MAX, REQUEST_PARTITIONS_MAX, RETURNING_WITHIN_MS_MAX, SECRET_BYTES,
-    SILENCE_MS_MIN, SUBSCRIPTION_TOPICS_MAX, TOPIC_PARTITIONS_MAX, TOPICS_MAX, WEIGHT_MAX,
+    ERROR_TEXT_BYTES_MAX, LABELS_MAX, NAME_BYTES_MAX, PATTERNS_MAX, RACK_SETS_MAX,
+    REASON_BYTES_MAX, REPLICA_RACKS_MAX, REQUEST_PARTITIONS_MAX, RETURNING_WITHIN_MS_MAX,
+    SECRET_BYTES, SILENCE_MS_MIN, SUBSCRIPTION_TOPICS_MAX, TOPIC_PARTITIONS_MAX, TOPICS_MAX,
+    WEIGHT_MAX,
 };
 use tenure_model::{
     Epoch, Index, LabelName, LeaseSettings, MemberEpoch, Partition, ReplicaRacks, SecretHash,
@@ -29,7 +30,7 @@ use crate::leader::sessions::{Checkpoint, Report};
 
 /// Reads a join; lengths that are 0 are the coordinator's.
 pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malformed> {
-    if wire.topics.is_empty() {
+    if wire.topics.is_empty() && !wire.awaits_topics {
         return Err(Malformed::new("join.topics", "is empty: name at least one topic"));
     }
     at_most("join.topics", wire.topics.len(), SUBSCRIPTION_TOPICS_MAX)?;
@@ -167,7 +168,34 @@ pub fn report_topics(
         group: member.group.clone(),
         member: member.member.clone(),
         topics: reports("report_topics.topics", &wire.topics)?,
+        patterns: patterns(&wire.patterns)?,
+        deleted: topic_names("report_topics.deleted", &wire.deleted)?,
     })
+}
+
+fn patterns(wire: &[v1::PatternReport]) -> Result<Vec<PatternReport>, Malformed> {
+    const FIELD: &str = "report_topics.patterns";
+    at_most(FIELD, wire.len(), PATTERNS_MAX)?;
+
+    let read = |pattern: &v1::PatternReport| {
+        Ok(PatternReport {
+            id: (!pattern.name.is_empty()).then(|| pattern_id(&pattern.name)),
+            topics: topic_names(FIELD, &pattern.topics)?,
+            appeared: topic_names(FIELD, &pattern.appeared)?,
+        })
+    };
+    wire.iter().map(read).collect()
+}
+
+/// Groups store the result, so it must never change.
+fn pattern_id(name: &str) -> PatternId {
+    let hash = Sha256::digest(name);
+    PatternId(hash.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)))
+}
+
+fn topic_names(field: &'static str, wire: &[String]) -> Result<BTreeSet<TopicName>, Malformed> {
+    at_most(field, wire.len(), TOPICS_MAX)?;
+    wire.iter().map(|topic| name(field, topic)).collect()
 }
 
 /// Reads what a heartbeat says is held.

@@ -43,12 +43,13 @@ fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1
     let Known { state, id, group, heard } = known;
     let owned: usize = group.members.values().map(|member| member.owned.len()).sum();
     let paused = group.paused_count();
+    let unwanted = group.idle_resource_count() + group.deleted_count();
     v1::GroupSummary {
         group: id.to_string(),
         group_epoch: group.epoch.0,
         members: count(group.members.len()),
         partitions: count(group.partitions.len()),
-        unowned: count(group.partitions.len() - owned - paused - group.idle_resource_count()),
+        unowned: count(group.partitions.len() - owned - paused - unwanted),
         revoking: count(group.revoking().count()),
         settings: Some(group_settings_to_wire(&group.settings)),
         not_advancing: heard.stalled(id, group),
@@ -135,7 +136,7 @@ pub(super) fn describe_partition(
 ) -> v1::PartitionInfo {
     let Known { state, id, group, heard } = known;
     let mut info = partition_info(id, group, partition, found, heard);
-    info.offset_reset = found.offset_reset.as_deref().map(|reset| reset_info(state, reset));
+    info.offset_reset = found.offset_reset.as_deref().map(|reset| reset_info(state, id, reset));
     info.diagnosis = diagnosis.map(Diagnosis::to_wire);
     info.health = health(diagnosis).into();
     if diagnosis.is_some() {
@@ -189,6 +190,7 @@ fn overview(
             topic: topic.name.to_string(),
             topic_id: topic_id.to_string(),
             partition_count: topic.partition_count,
+            deleted: topic.deleted_at.is_some(),
             lag: lags.sum(partitions.take_while(|partition| partition.topic_id == *topic_id)),
         }
     });
@@ -323,6 +325,9 @@ fn partition_info(
         since_unix_ms: found.changed_time.0,
         cause: unreachable.to_owned()
             + &match (topic.and_then(|topic| topic.frozen_by), kept_for(group, target)) {
+                (Some(_), _) if group.is_deleted(partition) => {
+                    format!("{}; the topic was deleted", cause(found, held.as_ref()))
+                }
                 (Some(later), _) => {
                     let before = cause(found, held.as_ref());
                     format!("{before}; the topic was recreated as {later}")
@@ -368,9 +373,14 @@ fn partition_info(
     }
 }
 
-fn reset_info(state: &State, reset: &OffsetReset) -> v1::OffsetReset {
-    let v1::Operated { actor, reason, .. } =
-        operated(state, reset.asked.revision, &reset.request, OperatorAction::ResetOffsets);
+fn reset_info(state: &State, id: &GroupId, reset: &OffsetReset) -> v1::OffsetReset {
+    let v1::Operated { actor, reason, .. } = operated(
+        state,
+        Some(id),
+        reset.asked.revision,
+        &reset.request,
+        OperatorAction::ResetOffsets,
+    );
     v1::OffsetReset {
         request_id: reset.request.to_string(),
         to: Some(offset_target_to_wire(reset.to)),

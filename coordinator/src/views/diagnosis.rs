@@ -192,6 +192,9 @@ impl Known<'_> {
             ));
         }
         let topic = self.group.topics.get(&partition.topic_id)?;
+        if topic.deleted_at.is_some() && !self.group.is_fenced() {
+            return None;
+        }
         if let Some(divergence) = &found.divergence
             && found.is_stopped()
             && topic.frozen_by.is_none()

@@ -130,7 +130,8 @@ fn change_to_wire(state: &State, change: &Change) -> v1::Change {
         ChangeKind::GroupRemoved => set(v1::ChangeKind::GroupRemoved, None),
         ChangeKind::Operated { request, action } => {
             set(v1::ChangeKind::Operated, None);
-            wire.operated = Some(operated(state, change.at.revision, request, *action));
+            let group = change.group.as_ref();
+            wire.operated = Some(operated(state, group, change.at.revision, request, *action));
         }
     }
     wire
@@ -155,13 +156,15 @@ fn name_grant(
 /// What an operator did at `revision`; without his name and reason once that is forgotten.
 pub(super) fn operated(
     state: &State,
+    group: Option<&GroupId>,
     revision: Index,
     request: &RequestId,
     action: OperatorAction,
 ) -> v1::Operated {
     let start = state.operations.partition_point(|operation| operation.index < revision);
     let then = state.operations.range(start..).take_while(|known| known.index == revision);
-    let found = then.into_iter().find(|operation| operation.request == *request);
+    let found =
+        then.into_iter().find(|done| done.request == *request && done.group.as_ref() == group);
     found.map_or_else(
         || v1::Operated {
             request_id: request.to_string(),

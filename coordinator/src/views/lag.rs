@@ -219,6 +219,7 @@ mod tests {
             frozen_by: None,
             racks: tenure_model::ReplicaRacks::default(),
             broker_id: None,
+            deleted_at: None,
         };
         group.topics.insert(partition(0).topic_id, topic);
         for index in 0..3 {

@@ -103,7 +103,7 @@ async fn too_much_metadata_refuses_its_partition_alone() {
     let Rig { mut client, mut ann, node, _folder, .. } = rig().await;
     let mut report = join("ann", 2).report;
     let topics = std::mem::take(&mut report);
-    ann.send(Up::ReportTopics(v1::ReportTopics { request: 1, topics })).await;
+    ann.send(Up::ReportTopics(v1::ReportTopics { request: 1, topics, ..Default::default() })).await;
     ann.until("both partitions", |assignment| assignment.partitions.len() == 2).await;
     let (first, second) = (ann.assigned(0).unwrap(), ann.assigned(1).unwrap());
     let large = v1::OffsetCommit { metadata: vec![0; 4097], ..line_of(&first, 51) };
@@ -305,7 +305,8 @@ async fn malformed_acts_are_answered_and_the_session_goes_on() {
     let acquired = |partition, epoch| {
         Up::Acquired(v1::Acquired { request: 1, partition, epoch, ..Default::default() })
     };
-    let topics = |topics| Up::ReportTopics(v1::ReportTopics { request: 1, topics });
+    let topics =
+        |topics| Up::ReportTopics(v1::ReportTopics { request: 1, topics, ..Default::default() });
     let report = |count| v1::TopicReport {
         topic: TOPIC.to_owned(),
         topic_id: topic_id().to_string(),

@@ -56,6 +56,9 @@ pub const RACK_SLACK_MAX: u32 = 100;
 /// Topic names in one subscription.
 pub const SUBSCRIPTION_TOPICS_MAX: usize = 1_000;
 
+/// Patterns of one member, and those that a group remembers.
+pub const PATTERNS_MAX: usize = 1_000;
+
 /// Sinks named in one group's settings.
 pub const SINKS_MAX: usize = 64;
 

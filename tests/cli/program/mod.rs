@@ -218,7 +218,7 @@ fn groups_are_looked_at_and_operated_from_the_command_line() {
     assert_eq!(cluster["raft_leader"], 1);
     until("node without lag", || dev.json(&["cluster", "status"])["nodes"][0]["lag"] == 0);
     let status = dev.json(&["cluster", "status"]);
-    assert_eq!((&status["feature_level"], &status["digest_agreed"]), (&4.into(), &0.into()));
+    assert_eq!((&status["feature_level"], &status["digest_agreed"]), (&5.into(), &0.into()));
     until("node that says what it knows", || {
         let node = &dev.json(&["cluster", "status"])["nodes"][0];
         node["supported_level"] == 4 && node["version"].is_string()

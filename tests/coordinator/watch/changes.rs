@@ -166,6 +166,9 @@ fn what(event: &Event) -> Option<String> {
         | Event::TopicDisputed { .. }
         | Event::TopicIdentified { .. }
         | Event::TopicReinstated { .. }
+        | Event::PatternRecorded { .. }
+        | Event::TopicAppeared { .. }
+        | Event::TopicDeleted { .. }
         | Event::FeatureLevelRaised { .. }
         | Event::ClusterFounded { .. } => return None,
         Event::GroupWeighed { .. }

@@ -26,7 +26,7 @@ inputs!(OF_SESSION, name_of_session, machine::Input {
     machine::Input::ConnectFailed { .. } => "session: connect failed",
     machine::Input::Disconnected { .. } => "session: disconnected",
     machine::Input::Received(_) => "session: received",
-    machine::Input::Act(Act::ReportTopics { .. }) => "session: report topics",
+    machine::Input::Act(Act::ReportTopics { .. } | Act::ReportMatches { .. }) => "session: report topics",
     machine::Input::Act(Act::Subscribe { .. }) => "session: subscribe",
     machine::Input::Act(Act::Acquired { .. }) => "session: acquired",
     machine::Input::Act(Act::Prepared { .. }) => "session: prepared",

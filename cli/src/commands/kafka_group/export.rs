@@ -70,7 +70,8 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<(), Failure> {
         }
         describe_idle_group(&args.query, successor).await?;
     }
-    let known: Vec<&String> = existing.topics.iter().map(|info| &info.topic).collect();
+    let known: Vec<&String> =
+        existing.topics.iter().filter(|info| !info.deleted).map(|info| &info.topic).collect();
     if let Some(unknown) = args.topics.iter().find(|topic| !known.contains(topic)) {
         return Err(Failure::failed(format!("group {group} does not read topic {unknown}"))
             .next("omit --topic to export all topics"));

@@ -46,7 +46,7 @@ enum Said {
     Prepared { partition: Partition, error: String },
     Release(Vec<Release>),
     Stopping,
-    Topics(Vec<v1::TopicReport>),
+    Topics(v1::ReportTopics),
     Leave { releases: Vec<Release>, reason: String, returning_within: Option<Duration> },
 }
 
@@ -275,9 +275,7 @@ fn to_wire(request: u64, said: &Said) -> v1::SessionUp {
             Up::Release(v1::Release { request, partitions: wired(releases) })
         }
         Said::Stopping => Up::Stopping(v1::Stopping { request }),
-        Said::Topics(topics) => {
-            Up::ReportTopics(v1::ReportTopics { request, topics: topics.clone() })
-        }
+        Said::Topics(report) => Up::ReportTopics(v1::ReportTopics { request, ..report.clone() }),
         Said::Leave { releases, reason, returning_within } => Up::Leave(v1::Leave {
             request,
             partitions: wired(releases),
@@ -298,9 +296,14 @@ impl Machine {
     pub(super) fn act(&mut self, act: Act, now: Tick, out: &mut Vec<Output>) {
         match act {
             Act::ReportTopics { topics } => {
-                self.acts.forget_topics();
-                self.acts.push(Said::Topics(self.topic_reports(&topics)));
+                self.report_topics(&topics, v1::ReportTopics::default());
                 self.topics = topics;
+            }
+            // They stay out of joins: without its pattern, a new topic would follow the reset policy.
+            Act::ReportMatches { topics, patterns, deleted } => {
+                let deleted = deleted.iter().map(ToString::to_string).collect();
+                let rest = v1::ReportTopics { patterns, deleted, ..Default::default() };
+                self.report_topics(&topics, rest);
             }
             Act::Subscribe { topics } => self.subscribe(topics, now, out),
             Act::Acquired { partition, epoch, home_initialised, resume } => {
@@ -361,6 +364,12 @@ impl Machine {
             }
             Act::Leave { reason } => self.leave(reason, out),
         }
+    }
+
+    fn report_topics(&mut self, topics: &[TopicInfo], rest: v1::ReportTopics) {
+        let report = v1::ReportTopics { topics: self.topic_reports(topics), ..rest };
+        self.acts.forget_topics();
+        self.acts.push(Said::Topics(report));
     }
 
     pub(super) fn topic_reports(&self, topics: &[TopicInfo]) -> Vec<v1::TopicReport> {

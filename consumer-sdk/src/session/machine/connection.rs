@@ -37,6 +37,9 @@ const CONTINUITY_LEVEL: u32 = 3;
 /// The feature level from which a member may be replaced before its lease expires.
 const SILENCE_LEVEL: u32 = 4;
 
+/// The feature level from which a group knows about patterns and deleted topics.
+pub(super) const PATTERNS_LEVEL: u32 = 5;
+
 /// State of the connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Connection {
@@ -244,6 +247,7 @@ impl Machine {
         if self.settings.topics == topics || self.leaving {
             return;
         }
+        self.awaits_topics = topics.is_empty();
         self.settings.topics = topics;
         self.join_again(now, out);
     }
@@ -356,6 +360,7 @@ impl Machine {
             hands_over: self.settings.hands_over,
             follows: self.follows.as_ref().map_or_else(String::new, ToString::to_string),
             silence_max_ms: self.silence_max_ms(),
+            awaits_topics: self.awaits_topics,
         };
         out.push(Output::Send(v1::SessionUp { up: Some(v1::session_up::Up::Join(join)) }));
     }
@@ -491,6 +496,7 @@ impl Machine {
         for (partition, epoch, token) in signed {
             self.grants.sign(partition, epoch, token, out);
         }
+        self.feature_level = answer.feature_level;
         self.follow_level(answer.feature_level, now, out);
         Ok(())
     }

@@ -8,6 +8,7 @@ use tenure_model::limits::{
 };
 use tenure_model::{GroupId, GroupSettings, MemberEpoch, MemberId, Partition, TopicId, TopicName};
 
+use super::patterns::{mark_appeared, record_patterns};
 use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{JoinGroup, LeaveGroup, MemberRef, ReportTopics, SilentMember, TopicReport};
 use crate::continuity::fences_everything;
@@ -18,7 +19,7 @@ use crate::{Context, Event, Rejection, Reply, State};
 
 impl State {
     pub(super) fn join_group(&self, context: Context, join: &JoinGroup) -> Decided {
-        check_join(join)?;
+        check_join(join, self.supports_patterns())?;
         if join.continues {
             self.require(Rule::Continuity)?;
         }
@@ -79,11 +80,22 @@ impl State {
     }
 
     pub(super) fn report_topics(&self, report: &ReportTopics) -> Decided {
+        if !report.patterns.is_empty() || !report.deleted.is_empty() {
+            self.require(Rule::Patterns)?;
+        }
         let (group, _) = self.member(&report.group, &report.member)?;
         let mut draft = Draft::default();
         let reports =
             self.identify_topics(&report.group, &report.member, &report.topics, &mut draft);
         let taken = self.grow_topics(&report.group, Some(group), &[], &reports, &mut draft)?;
+
+        mark_appeared(report, group, &reports, &mut draft);
+        // A topic that exceeded a limit has existed all along, and must not count as new in a later report.
+        if taken.is_ok() {
+            record_patterns(report, group, &mut draft);
+        }
+        self.retire_deleted(report, group, &mut draft);
+
         let reply = match taken {
             Ok(()) => Reply::Done,
             Err(rejection) if draft.is_empty() => return Err(rejection),
@@ -370,10 +382,10 @@ fn check_member_epoch(
 }
 
 /// Checks what the state must never take in, whoever checked before.
-fn check_join(join: &JoinGroup) -> Verdict {
+fn check_join(join: &JoinGroup, may_be_empty: bool) -> Verdict {
     check_limit("topics in the subscription", join.topics.len(), SUBSCRIPTION_TOPICS_MAX)?;
     check_limit("bytes in client", join.client.len(), REASON_BYTES_MAX)?;
-    let problem = if join.topics.is_empty() {
+    let problem = if join.topics.is_empty() && !may_be_empty {
         "topics is empty: name at least one".to_owned()
     } else if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&join.ttl_ms) {
         format!("ttl_ms is {}: use {TTL_MS_MIN} to {TTL_MS_MAX}", join.ttl_ms)

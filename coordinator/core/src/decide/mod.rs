@@ -11,6 +11,7 @@ pub(crate) mod membership;
 mod offsets;
 mod operator;
 pub(crate) mod ownership;
+mod patterns;
 mod prepare;
 mod quarantine;
 mod quotas;

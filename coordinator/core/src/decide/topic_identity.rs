@@ -58,8 +58,16 @@ impl Reporter<'_> {
             Some(_) | None => report.topic_id,
         };
 
-        // A live ID needs no decision. An ID under a wrong name, and a lock, are checked with the partition counts.
         let known = self.group.topics.get(&reported);
+        let is_back = known.is_some_and(|topic| topic.deleted_at.is_some() && topic.name == *name);
+        // A broker with old metadata, or a member on another Kafka cluster, has caused the deletion. `tenure fence` reports
+        // all topics of the group without looking them up.
+        if is_back && !self.group.is_fenced() && live_topic(self.group, name).is_none() {
+            self.adopt(name, reported);
+            return Some(reported);
+        }
+
+        // A live ID needs no decision. An ID under a wrong name, and a lock, are checked with the partition counts.
         let is_lock = report.topic_id == derived && report.partition_count == 1;
         if is_lock || known.is_some_and(|topic| topic.frozen_by.is_none() || topic.name != *name) {
             self.set_dispute(self.member, name, None);

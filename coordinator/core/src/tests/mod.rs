@@ -18,6 +18,7 @@ mod membership;
 mod offsets;
 mod operator;
 mod ownership;
+mod patterns;
 mod prepare;
 mod property;
 mod records;
@@ -229,7 +230,10 @@ impl Run {
                 group,
                 member: member(name),
                 topics: rest.iter().map(|text| report(text)).collect(),
+                patterns: Vec::new(),
+                deleted: std::collections::BTreeSet::new(),
             }),
+            ["matches", name, rest @ ..] => Command::ReportTopics(patterns::matches(name, rest)),
             ["leave", name, rest @ ..] => Command::LeaveGroup(LeaveGroup {
                 group,
                 member: member(name),

@@ -2,7 +2,7 @@
 
 use tenure_model::Epoch;
 
-use super::{Run, check, epoch};
+use super::*;
 
 #[test]
 fn moved_partition_goes_at_once_and_stays_pinned() {
@@ -274,4 +274,25 @@ fn no_epoch_left_means_no_grant_and_no_panic() {
     assert_eq!(run.state.epoch_counter, epoch(&last.to_string()).get());
     let answer = run.line(&format!("release ann 0@e{last} lost"));
     assert_eq!(answer, format!("0 e{last} of ann free: released"));
+}
+
+#[test]
+fn request_id_belongs_to_its_group_from_level_5_and_no_refusal_names_another_group() {
+    let fence = |run: &mut Run, group: &str| {
+        let request = RequestId::new("release").unwrap();
+        let operator = OperatorContext { request, reason: "test".into(), actor: "ann".into() };
+        run.apply(&Command::FenceForgotten { operator, group: GroupId::new(group).unwrap() })
+    };
+
+    let mut run = Run::at_level(4, "join ann");
+    fence(&mut run, "secret").result.unwrap();
+    let refusal = fence(&mut run, "other").result.unwrap_err().to_string();
+    assert!(refusal.contains("another request") && !refusal.contains("secret"), "{refusal}");
+
+    run.state.level = tenure_model::FeatureLevel(5);
+    assert!(!fence(&mut run, "other").events.is_empty());
+    for group in ["secret", "other"] {
+        let repeated = fence(&mut run, group);
+        assert!(repeated.result.is_ok() && repeated.events.is_empty(), "{repeated:?}");
+    }
 }

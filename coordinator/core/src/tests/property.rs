@@ -206,6 +206,8 @@ impl World {
                 group: group(),
                 member: self.name(a),
                 topics: vec![report(b, c)],
+                patterns: Vec::new(),
+                deleted: std::collections::BTreeSet::new(),
             }),
             4 => self.leave(a, b, c),
             5 => {

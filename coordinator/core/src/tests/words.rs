@@ -164,6 +164,9 @@ fn describe_event(event: &Event) -> String {
         Event::TopicDisputed { member, topic, .. } => format!("{member} agrees on {topic}"),
         Event::TopicIdentified { broker_id, .. } => format!("brokers report {broker_id}"),
         Event::TopicReinstated { topic_id, .. } => format!("{topic_id} reinstated"),
+        Event::PatternRecorded { pattern, .. } => format!("pattern {} recorded", pattern.0),
+        Event::TopicAppeared { topic_id, .. } => format!("{topic_id} appeared"),
+        Event::TopicDeleted { topic_id, .. } => format!("{topic_id} deleted"),
         Event::FeatureLevelRaised { level } => format!("level {level}"),
         Event::OperatorActed { request, .. } => format!("{request} logged"),
     }

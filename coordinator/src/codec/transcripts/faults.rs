@@ -144,7 +144,13 @@ fn report(member: &str, topic: &str, topic_id: TopicId) -> Command {
     let racks = tenure_model::ReplicaRacks::default();
     let topics =
         vec![TopicReport { topic: topic.parse().unwrap(), topic_id, partition_count: 2, racks }];
-    Command::ReportTopics(ReportTopics { group: group(), member: member.parse().unwrap(), topics })
+    Command::ReportTopics(ReportTopics {
+        group: group(),
+        member: member.parse().unwrap(),
+        topics,
+        patterns: Vec::new(),
+        deleted: BTreeSet::new(),
+    })
 }
 
 #[test]

@@ -64,6 +64,8 @@ fn uneven_rig(load: LoadSettings) -> Rig {
         group: group(),
         member: "ann".parse().unwrap(),
         topics: vec![grown],
+        patterns: Vec::new(),
+        deleted: std::collections::BTreeSet::new(),
     });
     assert!(rig.apply(&report).result.is_ok());
     let owner = |index| if index < 5 { "ann" } else { "bob" };

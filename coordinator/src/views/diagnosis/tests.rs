@@ -85,6 +85,7 @@ impl Scene {
             frozen_by: None,
             racks: tenure_model::ReplicaRacks::default(),
             broker_id: None,
+            deleted_at: None,
         };
         group.topics.insert(partition().topic_id, topic);
         group

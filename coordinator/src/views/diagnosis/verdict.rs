@@ -46,7 +46,8 @@ impl Known<'_> {
     fn suspects(&self) -> BTreeSet<Partition> {
         let group = self.group;
         let (mut failed, mut unsettled) = (Vec::new(), Vec::new());
-        for (partition, found) in &group.partitions {
+        for (partition, found) in group.partitions.iter().filter(|(at, _)| !group.is_deleted(**at))
+        {
             if found.failed_acquires.is_some() || found.is_stopped() {
                 failed.push(*partition);
             } else if unsettled.len() < SUSPECTS_MAX

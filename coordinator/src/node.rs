@@ -205,6 +205,7 @@ impl Node {
         );
         entrance.open(web::router(services.routes().await?, services.clone()).into());
         let tasks = vec![
+            tokio::spawn(services.clone().warn_of_unused_settings()),
             tokio::spawn(services.record_activity()),
             tokio::spawn(driver.run(closed.clone())),
             tokio::spawn(monitor.run(closed)),

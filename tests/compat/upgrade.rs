@@ -1,7 +1,12 @@
 //! Real programs of earlier releases beside the working tree.
 
 use tenure_core::level::NEWEST;
+use tenure_harness::cluster::block_on;
 use tenure_harness::tier::Tier;
+use tenure_harness::wait::eventually;
+use tenure_proto::v1::cluster_client::ClusterClient;
+use tenure_proto::v1::ownership_client::OwnershipClient;
+use tenure_proto::{error_of_status, v1};
 
 use crate::nodes::Nodes;
 use crate::release::{
@@ -47,6 +52,9 @@ fn upgrade_under_load((release, level): (Release, u32)) {
         // While the cluster is mixed, each version leads and hands partitions over.
         for (leader, owner) in [(node, "current"), (node % 3 + 1, "released")] {
             transfer_leadership(&nodes, leader);
+            if leader > node {
+                assert_redirects(&nodes, node);
+            }
             move_partition(&nodes, owner);
             workers.wait_for_commits(&nodes, 10);
             wait_for_equal_digests(&nodes);
@@ -98,6 +106,24 @@ pub(crate) fn transfer_leadership(nodes: &Nodes, node: u64) {
     nodes.wait_for("the transfer of leadership", || {
         transfer.output().unwrap();
         nodes.cluster().leader == node
+    });
+}
+
+/// A leader of an earlier release rejects a forwarded call, and still answers the follower's own queries.
+fn assert_redirects(nodes: &Nodes, follower: u64) {
+    let address = format!("http://{}", nodes.addresses_of(follower).0);
+    let mut cluster = block_on(ClusterClient::connect(address.clone())).unwrap();
+    let mut code = || {
+        let status = block_on(cluster.status(v1::ClusterStatusRequest { local: false }));
+        status.map(drop).map_err(|status| error_of_status(&status).code)
+    };
+    eventually(&mut code, |code| *code == Err("NOT_LEADER".to_owned()));
+
+    let mut ownership = block_on(OwnershipClient::connect(address)).unwrap();
+    nodes.wait_for("a lease, which only the leader knows", || {
+        let request = v1::DescribeGroupRequest { group: "rows".to_owned() };
+        let group = block_on(ownership.describe_group(request)).unwrap().into_inner();
+        group.members.iter().any(|member| member.lease_remaining_ms.is_some())
     });
 }
 

@@ -24,14 +24,24 @@ pub(crate) fn find(survey: &Survey, down: &BTreeSet<u64>) -> Vec<Problem> {
     found.check_one_cluster();
 
     let own = survey.members().filter_map(|own| Some((own.node, own.health.clone()?)));
-    for NodeProblem { kind, node, message, next } in node_problems(&survey.status, &own.collect()) {
+    let mut problems = node_problems(&survey.status, &own.collect());
+    if survey.is_outside() {
+        // Only the leader knows the condition of the nodes that this client cannot reach.
+        let is_known = |problem: &&NodeProblem| {
+            problems.iter().any(|known| known.kind == problem.kind && known.node == problem.node)
+        };
+        let others = survey.status.problems.iter().filter(|problem| !is_known(problem));
+        let others: Vec<_> = others.cloned().collect();
+        problems.extend(others);
+    }
+    for NodeProblem { kind, node, message, next } in problems {
         found.problems.push(Problem { kind, node, message, next });
     }
 
     for node in &survey.status.nodes {
         if down.contains(&node.node) {
             found.explain_down(node);
-        } else {
+        } else if !survey.is_outside() {
             found.check_client_address(node);
         }
     }

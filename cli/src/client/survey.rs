@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_proto::error_of_status;
-use tenure_proto::v1::{ClusterStatusRequest, ClusterStatusResponse};
+use tenure_proto::v1::{ClusterNode, ClusterStatusRequest, ClusterStatusResponse};
 
 use crate::client::{Cluster, Nodes};
 use crate::error::Failure;
@@ -16,6 +16,7 @@ const DOWN_AFTER_MS: u64 = 3_000;
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
 const LOCAL: ClusterStatusRequest = ClusterStatusRequest { local: true };
+const OF_LEADER: ClusterStatusRequest = ClusterStatusRequest { local: false };
 
 pub(crate) struct Survey {
     /// The status of the Raft leader, or of another node if no leader responds.
@@ -29,7 +30,7 @@ impl Survey {
         let survey = Self::query_all(cluster).await?;
         let down = survey.down();
         let is_explained = |id: u64| down.contains(&id) || survey.own_status(id).is_some();
-        if survey.status.nodes.iter().all(|node| is_explained(node.node)) {
+        if survey.is_outside() || survey.status.nodes.iter().all(|node| is_explained(node.node)) {
             return Ok(survey);
         }
 
@@ -47,7 +48,26 @@ impl Survey {
             survey.query_new_addresses(cluster).await;
             survey.choose_status();
         }
+
+        let ClusterStatusResponse { node, leader, .. } = survey.status;
+        // If the node cannot forward the call, its own status explains why.
+        if survey.is_outside()
+            && leader != node
+            && let Some((address, _)) = survey.responses.iter().find(|(_, status)| status.is_ok())
+            && let Ok(status) = query(cluster, address, OF_LEADER).await
+            && !survey.is_foreign(&status)
+        {
+            survey.status = status;
+        }
         Ok(survey)
+    }
+
+    /// Whether this client reaches a cluster of several nodes only through another address, such as a load balancer.
+    pub(crate) fn is_outside(&self) -> bool {
+        let is_reached = |node: &ClusterNode| {
+            self.responses.get(&node.client_address).is_some_and(Result::is_ok)
+        };
+        self.status.nodes.len() > 1 && !self.status.nodes.iter().any(is_reached)
     }
 
     async fn query_new_addresses(&mut self, cluster: &Cluster) {
@@ -56,7 +76,8 @@ impl Survey {
             advertised.chain(&cluster.addresses).cloned().collect();
         addresses.retain(|address| !self.responses.contains_key(address));
 
-        let responses = join_all(addresses.iter().map(|address| query(cluster, address))).await;
+        let responses =
+            join_all(addresses.iter().map(|address| query(cluster, address, LOCAL))).await;
         self.responses.extend(addresses.into_iter().zip(responses));
     }
 
@@ -106,16 +127,20 @@ impl Survey {
     }
 }
 
-async fn query(cluster: &Cluster, address: &str) -> Result<ClusterStatusResponse, String> {
-    let request = async {
+async fn query(
+    cluster: &Cluster,
+    address: &str,
+    request: ClusterStatusRequest,
+) -> Result<ClusterStatusResponse, String> {
+    let call = async {
         let channel = cluster.client.connect(address, RESPONSE_WAIT).await?;
-        match Nodes::new(channel).status(LOCAL).await {
+        match Nodes::new(channel).status(request).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(error_of_status(&status).message),
         }
     };
 
-    let response = tokio::time::timeout(RESPONSE_WAIT, request).await;
+    let response = tokio::time::timeout(RESPONSE_WAIT, call).await;
     response.unwrap_or_else(|_elapsed| Err("timed out".to_owned()))
 }
 

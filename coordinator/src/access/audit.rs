@@ -16,6 +16,8 @@ const REFUSALS_MAX: usize = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome<'a> {
     Done,
+    /// The Raft leader has the line with the outcome.
+    Forwarded,
     /// With the stable code.
     NotDone(&'a str),
 }
@@ -42,6 +44,8 @@ struct Repeated {
 pub(super) struct Change<'a> {
     pub(super) identity: &'a str,
     pub(super) address: Option<SocketAddr>,
+    /// The node that has forwarded the call.
+    pub(super) via: Option<u64>,
     pub(super) call: &'static str,
     pub(super) group: &'a str,
     /// Who the caller says that he is.
@@ -62,14 +66,15 @@ pub(super) struct Details {
 impl Audit {
     /// Writes down what was asked for, and what became of it.
     pub(super) fn changed(change: &Change<'_>, outcome: Outcome<'_>) {
-        let Change { identity, address, call, group, claimed, reason, details } = change;
+        let Change { identity, address, via, call, group, claimed, reason, details } = change;
         let Details { action, subject, target, dry_run } = details;
         let address = shown(*address);
         let verdict = match outcome {
             Outcome::Done => "done",
+            Outcome::Forwarded => "forwarded",
             Outcome::NotDone(code) => code,
         };
-        tracing::info!(target: "tenure::audit", identity, address, call, group, verdict, claimed, reason, action, subject, target, dry_run, "asked for a change");
+        tracing::info!(target: "tenure::audit", identity, address, call, group, verdict, claimed, reason, action, subject, target, dry_run, via = *via, "asked for a change");
     }
 
     /// Writes down a refusal; one that repeats itself is counted.

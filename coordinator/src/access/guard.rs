@@ -16,14 +16,14 @@ use parking_lot::Mutex;
 use tenure_proto::{CODE_METADATA_KEY, Rpc};
 use tonic::codegen::Service;
 use tonic::codegen::http::header::AUTHORIZATION;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::{Code, Status};
 use tower_layer::Layer;
 
 use super::audit::{Audit, Change, Details, Outcome};
 use super::identity::Peer;
 use super::identity::{Caller, Identity};
-use super::permissions::{Refusal, Role, is_change, needs};
+use super::permissions::{Refusal, Role, is_change, is_forwarded, needs};
 use super::quotas::Usage;
 use crate::error::CallError;
 
@@ -37,6 +37,7 @@ pub(crate) struct Call {
     rpc: Option<Rpc>,
     identity: Arc<Identity>,
     caller: Caller,
+    authorization: Option<HeaderValue>,
     /// What a change is about, for the audit.
     note: Option<Arc<Mutex<Note>>>,
     /// What the caller has taken of this node; nothing where nobody counts it.
@@ -49,6 +50,33 @@ struct Note {
     group: String,
     claimed: String,
     reason: String,
+    was_forwarded: bool,
+}
+
+/// Writes the audit line of a change, also if its caller goes away first.
+struct PendingAudit(Option<Call>);
+
+impl PendingAudit {
+    fn finish(mut self, response: &HeaderMap) {
+        let Some(call) = self.0.take() else { return };
+        match Status::from_header_map(response).filter(|status| status.code() != Code::Ok) {
+            None => call.audit(Outcome::Done),
+            Some(status) => {
+                let code = status.metadata().get(CODE_METADATA_KEY);
+                let code = code.and_then(|code| code.to_str().ok());
+                call.audit(Outcome::NotDone(code.unwrap_or("UNKNOWN")));
+            }
+        }
+    }
+}
+
+impl Drop for PendingAudit {
+    fn drop(&mut self) {
+        // A deadline or a closed connection has ended the call, and its entry may still be committed.
+        if let Some(call) = self.0.take() {
+            call.audit(Outcome::NotDone("UNKNOWN"));
+        }
+    }
 }
 
 impl Call {
@@ -62,6 +90,28 @@ impl Call {
             let problem = "the caller was not authenticated";
             CallError::new(tenure_model::ErrorCode::Internal, problem)
         })
+    }
+
+    /// The method, if this node may forward the call: once, and never for a member.
+    pub(crate) fn forwardable(&self) -> Option<Rpc> {
+        self.rpc.filter(|rpc| is_forwarded(*rpc) && self.caller.0.via.is_none())
+    }
+
+    /// The headers that identify the caller when `node` forwards the call.
+    pub(crate) fn forwarding_headers(&self, node: u64) -> HeaderMap {
+        self.caller.to_headers(node, &self.identity, self.authorization.as_ref())
+    }
+
+    /// Notes for the audit that the Raft leader has responded.
+    pub(crate) fn set_forwarded(&self) {
+        if let Some(note) = &self.note {
+            note.lock().was_forwarded = true;
+        }
+    }
+
+    /// The name of an authenticated client.
+    pub(crate) fn client(&self) -> Option<&str> {
+        self.identity.client()
     }
 
     /// Where the caller is; 0.0.0.0 where that is not known.
@@ -102,7 +152,7 @@ impl Call {
             let (group, claimed, reason) =
                 (group.to_owned(), claimed.to_owned(), reason.to_owned());
             // A call is one change.
-            *note.lock() = Note { group, claimed, reason, details: Details::default() };
+            *note.lock() = Note { group, claimed, reason, ..Note::default() };
         }
         self.identity.actor(claimed)
     }
@@ -139,6 +189,7 @@ impl Call {
         let change = Change {
             identity: &identity,
             address,
+            via: None,
             call: event,
             group,
             claimed: member,
@@ -205,20 +256,21 @@ impl Call {
         let change = Change {
             identity: &identity,
             address: self.caller.0.address,
+            via: self.caller.0.via,
             call: self.name(),
             group: &note.group,
             claimed: &note.claimed,
             reason: &note.reason,
             details: &note.details,
         };
-        Audit::changed(&change, outcome);
+        Audit::changed(&change, if note.was_forwarded { Outcome::Forwarded } else { outcome });
     }
 }
 
 fn refuse(caller: &Caller, identity: &str, call: &'static str, refusal: &Refusal) {
     let group = match refusal {
         Refusal::NotAllowed { group, .. } => group.as_deref(),
-        Refusal::Unidentified(_) | Refusal::OverQuota { .. } => None,
+        Refusal::Unidentified(_) | Refusal::NotANode | Refusal::OverQuota { .. } => None,
     };
     if let Some(access) = &caller.0.access {
         access.0.audit.refused(identity, caller.0.address, call, group, &refusal.to_string());
@@ -267,23 +319,15 @@ where
                 return Either::Right(Box::pin(async move { Ok(refusal.into_http()) }));
             }
         };
-        let audited = call.note.is_some().then(|| call.clone());
+        let audited = call.note.is_some().then(|| PendingAudit(Some(call.clone())));
         let mut request = request.map(|body| call.count(body));
         request.extensions_mut().insert(call);
         let answer = self.0.call(request);
         match audited {
             None => Either::Left(answer),
-            Some(call) => Either::Right(Box::pin(async move {
+            Some(audit) => Either::Right(Box::pin(async move {
                 let answer = answer.await?;
-                let status = Status::from_header_map(answer.headers());
-                match status.filter(|status| status.code() != Code::Ok) {
-                    None => call.audit(Outcome::Done),
-                    Some(status) => {
-                        let code = status.metadata().get(CODE_METADATA_KEY);
-                        let code = code.and_then(|code| code.to_str().ok());
-                        call.audit(Outcome::NotDone(code.unwrap_or("UNKNOWN")));
-                    }
-                }
+                audit.finish(answer.headers());
                 Ok(answer)
             })),
         }
@@ -297,10 +341,10 @@ pub(crate) fn admit<Q>(request: &Request<Q>) -> Result<Call, Refusal> {
     };
     let rpc = Rpc::from_path(request.uri().path());
     let name = rpc.map_or("other", Rpc::name);
-    let identity =
-        caller.identify(request.headers().get(AUTHORIZATION)).inspect_err(|refusal| {
-            refuse(caller, "unknown", name, refusal);
-        })?;
+    let authorization = request.headers().get(AUTHORIZATION).cloned();
+    let identity = caller.identify(authorization.as_ref()).inspect_err(|refusal| {
+        refuse(caller, "unknown", name, refusal);
+    })?;
     identity.authorise(rpc.map_or(Role::Observer, needs), None).inspect_err(|refusal| {
         refuse(caller, &identity.to_string(), name, refusal);
     })?;
@@ -310,5 +354,5 @@ pub(crate) fn admit<Q>(request: &Request<Q>) -> Result<Call, Refusal> {
         refuse(caller, &identity.to_string(), name, refusal);
     })?;
     let note = rpc.is_some_and(is_change).then(Arc::default);
-    Ok(Call { rpc, identity, caller: caller.clone(), note, usage })
+    Ok(Call { rpc, identity, caller: caller.clone(), authorization, note, usage })
 }

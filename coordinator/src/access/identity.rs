@@ -65,7 +65,7 @@ impl Identity {
     pub(crate) fn actor(&self, claimed: &str) -> String {
         match &self.holder {
             None => claimed.to_owned(),
-            Some(Holder::Client(name)) if name == claimed => claimed.to_owned(),
+            Some(Holder::Client(name)) if name == claimed || claimed.is_empty() => name.clone(),
             Some(Holder::Client(name)) => format!("{name} ({claimed})"),
             Some(holder) => format!("{holder} ({claimed})"),
         }
@@ -96,6 +96,8 @@ pub(super) struct CallerState {
     /// Nothing where nobody is asked who he is.
     pub(super) access: Option<Access>,
     pub(super) proof: Proof,
+    /// The node that has forwarded the call. The other fields then describe that node's caller.
+    pub(super) via: Option<u64>,
     /// The first token of the connection, and whose it is: most have only one.
     token: OnceLock<(HeaderValue, Arc<Identity>)>,
     /// Whether other tokens came too.
@@ -122,10 +124,20 @@ pub(super) enum Proof {
 
 impl Caller {
     pub(super) fn new(access: Option<Access>, address: Option<SocketAddr>, proof: Proof) -> Self {
+        Self::through(None, access, address, proof)
+    }
+
+    pub(super) fn through(
+        via: Option<u64>,
+        access: Option<Access>,
+        address: Option<SocketAddr>,
+        proof: Proof,
+    ) -> Self {
         Self(Arc::new(CallerState {
             address,
             access,
             proof,
+            via,
             token: OnceLock::new(),
             has_several: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
@@ -262,7 +274,7 @@ mod tests {
         let file = format!(
             "[[client]]\nname = \"ann\"\nrole = \"member\"\ngroups = [\"*\"]\ntokens = [{token:?}]"
         );
-        let table = Table::parse(&file).unwrap();
+        let table = Table::default().reload(&file).unwrap().0;
         Access(Arc::new(State {
             cluster: "test".to_owned(),
             trusts_network: false,

@@ -2,12 +2,15 @@
 //!
 //! [`tls`] encrypts connections and knows their certificates, [`identity`] is who is at the other end of one,
 //! [`permissions`] is the table of what each role may do, [`quotas`] is how much one of them may ask for, [`guard`] asks
-//! both for every call, and [`audit`] writes down what was changed and refused.
+//! both for every call, and [`audit`] writes down what was changed and refused. [`forwarded`] carries an identity from a
+//! follower to the Raft leader.
 //!
 //! An identity is looked up once per connection. When the files change, connections of those whose rights changed are
 //! ended, so nothing has to be asked again in between.
 
 mod audit;
+mod entries;
+mod forwarded;
 mod guard;
 mod identity;
 mod permissions;
@@ -26,6 +29,7 @@ use tenure_identity::{Connector, Credentials, FileError};
 pub(crate) use guard::{Call, GuardLayer, admit};
 pub use identity::{Caller, Connection, Peer};
 use permissions::Table;
+pub(crate) use permissions::{is_change, is_forwarded};
 use quotas::Quotas;
 
 use crate::blocking::off_thread;
@@ -247,13 +251,16 @@ impl Current {
         Ok(current)
     }
 
-    /// Replaces the table. If the clients are rejected, adds the revocations to the previous table.
+    /// Replaces the table. If the whole file is rejected, adds the revocations to the previous table.
     fn load_table(&mut self, files: &Files, cluster: &str) -> Result<(), FileError> {
         let in_file = |problem| FileError { path: files.access.clone(), problem };
         let text =
             tenure_text::Reader::new().limit_bytes(ACCESS_FILE_BYTES_MAX).read(&files.access)?;
 
-        let parsed = Table::parse(&text).map(|table| self.table = table);
+        let parsed = self.table.reload(&text).map(|(table, errors)| {
+            self.table = table;
+            self.errors.extend(errors.into_iter().map(in_file));
+        });
         self.errors.extend(self.table.revoke(&text, cluster).into_iter().map(in_file));
         parsed.map_err(in_file)
     }

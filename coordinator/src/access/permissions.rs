@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use sha2::{Digest as _, Sha256};
 use tenure_identity::{Holder, fingerprint};
 use tenure_model::{ErrorCode, GroupId};
 use tenure_proto::Rpc;
 
+use super::entries::{self, Entry};
 use super::identity::Identity;
 use super::revoked::Revoked;
 
@@ -91,8 +91,17 @@ pub(crate) const fn needs(call: Rpc) -> Role {
 }
 
 /// Whether a call is written down with its outcome.
-pub(super) const fn is_change(call: Rpc) -> bool {
+pub(crate) const fn is_change(call: Rpc) -> bool {
     matches!(needs(call), Role::Operator | Role::Admin)
+}
+
+/// Whether a follower forwards a call to the Raft leader. Owners and reporters call often, so they are redirected.
+pub(crate) const fn is_forwarded(call: Rpc) -> bool {
+    match needs(call) {
+        Role::Observer => !matches!(call, Rpc::LeasesVerifyLease | Rpc::OwnershipVerify),
+        Role::Reporter | Role::Member => false,
+        Role::Operator | Role::Admin => true,
+    }
 }
 
 /// Why somebody may not do something.
@@ -111,6 +120,9 @@ pub(crate) enum Refusal {
         /// The group in question, if it is one.
         group: Option<String>,
     },
+    /// The caller claims to forward a call, and is not a node of the cluster.
+    #[error("only a current node may forward a call: call the method itself")]
+    NotANode,
     /// He has asked for too much of late.
     #[error("{identity} has used up {setting} ({most}): try again in {} ms", .pause.as_millis() + 1)]
     OverQuota {
@@ -139,7 +151,7 @@ impl Refusal {
     pub(crate) const fn code(&self) -> ErrorCode {
         match self {
             Self::Unidentified(_) => ErrorCode::Unauthenticated,
-            Self::NotAllowed { .. } => ErrorCode::PermissionDenied,
+            Self::NotAllowed { .. } | Self::NotANode => ErrorCode::PermissionDenied,
             Self::OverQuota { .. } => ErrorCode::QuotaExceeded,
         }
     }
@@ -172,7 +184,7 @@ pub(super) enum Pattern {
 }
 
 impl Pattern {
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (name, is_prefix) = text.strip_suffix('*').map_or((text, false), |name| (name, true));
         if !(is_prefix && name.is_empty()) && GroupId::new(name).is_err() {
             return Err(format!(
@@ -190,42 +202,8 @@ impl Pattern {
     }
 }
 
-/// The access file as it is written.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct File {
-    #[serde(default)]
-    client: Vec<Entry>,
-    /// Read by [`Revoked`].
-    #[serde(default, rename = "revoked")]
-    _revoked: IgnoredAny,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Entry {
-    name: String,
-    role: Role,
-    groups: Vec<String>,
-    /// `sha256:` and the hash of a token, in hexadecimal.
-    #[serde(default)]
-    tokens: Vec<String>,
-    /// Read by [`Revoked`].
-    #[serde(default, rename = "revoked")]
-    _revoked: IgnoredAny,
-}
-
-impl Entry {
-    /// One line for each thing that it grants.
-    fn rules(&self) -> impl Iterator<Item = String> {
-        let Self { name, role, groups, tokens, .. } = self;
-        let subjects = groups.iter().chain(tokens).map(String::as_str).chain([""]);
-        subjects.map(move |subject| format!("{name} {role} {subject}"))
-    }
-}
-
-fn hash_lines(lines: impl IntoIterator<Item = String>) -> Sha256 {
-    lines.into_iter().fold(Sha256::new(), |hash, line| hash.chain_update(line + "\n"))
+fn hash_lines<'a>(lines: impl IntoIterator<Item = &'a String>) -> Sha256 {
+    lines.into_iter().fold(Sha256::new(), |hash, line| hash.chain_update(line).chain_update("\n"))
 }
 
 /// Who may do what, by name and by token.
@@ -234,51 +212,37 @@ pub(crate) struct Table {
     clients: BTreeMap<String, Arc<Identity>>,
     tokens: BTreeMap<String, String>,
     revoked: Revoked,
+    /// The entries in effect.
+    entries: Vec<Entry>,
     /// Hash of the roles and tokens.
     clients_hash: [u8; 32],
 }
 
 impl Table {
-    /// Reads the clients of an access file; [`Table::revoke`] reads the rest.
+    /// Reads the clients of an access file; [`Table::revoke`] reads the rest. Also returns an error for each invalid entry,
+    /// whose client keeps the rights that it has in this table.
     ///
     /// # Errors
     ///
-    /// What is wrong with it, and where.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let File { client, .. } =
-            toml::from_str(text).map_err(|error| tenure_text::excerpt(&error.to_string()))?;
+    /// A syntax error or an unknown key, with its position.
+    pub(crate) fn reload(&self, text: &str) -> Result<(Self, Vec<String>), String> {
+        let (entries, errors) = entries::read(text, &self.entries)?;
+
         let mut table = Self::default();
         let mut grants: BTreeMap<String, Vec<Grant>> = BTreeMap::new();
-        let rules: BTreeSet<String> = client.iter().flat_map(Entry::rules).collect();
-        table.clients_hash = hash_lines(rules).finalize().into();
-        for Entry { name, role, groups, tokens, .. } in client {
-            if !Holder::is_client_name(&name) {
-                return Err(format!(
-                    "client {name:?}: a name has letters, digits, '.', '_', '-', ':', '@' and '+'"
-                ));
-            }
-            let groups = groups.iter().map(|text| Pattern::parse(text));
-            let groups = groups.collect::<Result<_, _>>();
-            let groups = groups.map_err(|problem| format!("client {name}: {problem}"))?;
-            for token in tokens {
-                let is_hash = token.strip_prefix("sha256:").is_some_and(|hash| {
-                    hash.len() == 64
-                        && hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-                });
-                if !is_hash {
-                    return Err(format!(
-                        "client {name}: a token is written as `tenure certs token` prints it"
-                    ));
-                }
-                table.tokens.insert(token, name.clone());
-            }
-            grants.entry(name).or_default().push(Grant { role, groups });
+        for Entry { name, grant, tokens, .. } in &entries {
+            table.tokens.extend(tokens.iter().map(|token| (token.clone(), name.clone())));
+            grants.entry(name.clone()).or_default().push(grant.clone());
         }
         let identities = grants.into_iter().map(|(name, grants)| {
             (name.clone(), Arc::new(Identity::new(Holder::Client(name), grants)))
         });
         table.clients = identities.collect();
-        Ok(table)
+
+        let rules: BTreeSet<&String> = entries.iter().flat_map(|entry| &entry.rules).collect();
+        table.clients_hash = hash_lines(rules).finalize().into();
+        table.entries = entries;
+        Ok((table, errors))
     }
 
     /// Adds the `revoked` entries of an access file, and returns an error for each that is not understood.
@@ -288,7 +252,8 @@ impl Table {
 
     /// Equal on nodes with the same rules, whatever the layout of their files. It has 48 bits, so that a gauge holds it.
     pub(super) fn digest(&self) -> u64 {
-        let hash = hash_lines(self.revoked.lines()).chain_update(self.clients_hash).finalize();
+        let revoked: Vec<String> = self.revoked.lines().collect();
+        let hash = hash_lines(&revoked).chain_update(self.clients_hash).finalize();
         hash.iter().take(6).fold(0, |digest, byte| digest << 8 | u64::from(*byte))
     }
 
@@ -330,10 +295,13 @@ impl Table {
     ///
     /// [`Refusal::Unidentified`].
     pub(crate) fn of_token(&self, token: &[u8]) -> Result<Arc<Identity>, Refusal> {
-        let hash = fingerprint(token);
-        let name = self.tokens.get(&hash);
+        self.of_token_hash(&fingerprint(token))
+    }
+
+    pub(super) fn of_token_hash(&self, hash: &str) -> Result<Arc<Identity>, Refusal> {
+        let name = self.tokens.get(hash);
         if let Some(name) = name
-            && self.revoked.covers(&Holder::Client(name.clone()), &hash)
+            && self.revoked.covers(&Holder::Client(name.clone()), hash)
         {
             return Err(Refusal::Unidentified(format!("the token of client/{name} is revoked")));
         }
@@ -362,9 +330,13 @@ mod tests {
         groups = ["*"]
     "#;
 
+    fn parse(text: &str) -> Table {
+        Table::default().reload(text).unwrap().0
+    }
+
     #[test]
     fn role_counts_in_the_groups_that_it_was_given_for() {
-        let table = Table::parse(FILE).unwrap();
+        let table = parse(FILE);
         let billing = table.of_certificate(&Holder::Client("billing".to_owned()), "").unwrap();
         let may = |role, group| billing.authorise(role, group).is_ok();
         assert!(may(Role::Member, Some("billing")) && may(Role::Member, Some("bill-7")));
@@ -375,7 +347,7 @@ mod tests {
 
     #[test]
     fn tokens_are_known_by_their_hash_and_revoked_certificates_are_refused() {
-        let mut table = Table::parse(FILE).unwrap();
+        let mut table = parse(FILE);
         assert!(table.revoke(FILE, "test").is_empty());
         assert_eq!(table.of_token(b"secret").unwrap().to_string(), "client/billing");
         assert!(table.of_token(b"Secret").is_err());
@@ -385,18 +357,34 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_in_the_file_are_refused() {
-        for (text, want) in [
-            ("[[client]]\nname = \"a\"\nrole = \"root\"\ngroups = []", "unknown variant `root`"),
-            ("[[client]]\nname = \"a\"\nrole = \"admin\"", "missing field `groups`"),
-            ("[[client]]\nname = \"a\"\nrole = \"admin\"\ngroups = [\"a*b\"]", "is no group"),
-            (
-                "[[client]]\nname = \"a\"\nrole = \"admin\"\ngroups = []\ntokens = [\"x\"]",
-                "a token is written",
-            ),
+    fn invalid_entry_is_skipped_at_first_and_keeps_the_previous_rights_on_a_reload() {
+        let other = "[[client]]\nname = 'other'\nrole = 'member'\ngroups = ['*']";
+        let previous = parse(FILE);
+
+        for (fields, want) in [
+            ("role = 'root'\ngroups = []", "unknown variant `root`"),
+            ("role = 'admin'", "groups is missing"),
+            ("role = 'admin'\ngroups = '*'", "expected a sequence"),
+            ("role = 'admin'\ngroups = ['a/*']", "is no group"),
+            ("role = 'admin'\ngroups = ['*']\ntokens = ['x']", "a token is written"),
         ] {
-            let error = Table::parse(text).unwrap_err();
-            assert!(error.contains(want), "{error}");
+            let text = format!("[[client]]\nname = 'billing'\n{fields}\n{other}");
+            let (fresh, errors) = Table::default().reload(&text).unwrap();
+            assert!(errors.len() == 1 && errors[0].contains(want), "{errors:?}");
+            assert!(errors[0].contains("billing"), "{errors:?}");
+            assert_eq!(Vec::from_iter(fresh.clients.keys()), ["other"]);
+
+            let (reloaded, _) = previous.reload(&text).unwrap();
+            assert_eq!(reloaded.of_token(b"secret"), previous.of_token(b"secret"));
+            assert!(reloaded.clients.contains_key("other"));
+            assert_ne!(reloaded.digest(), fresh.digest());
+        }
+    }
+
+    #[test]
+    fn unknown_key_or_syntax_error_refuses_the_file() {
+        for text in ["revoke = ['ann']", "[[client]]\nname = 'a'\nrevoke = ['ann']", "[[client]"] {
+            assert!(Table::default().reload(text).is_err(), "{text}");
         }
     }
 }

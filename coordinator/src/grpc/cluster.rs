@@ -193,8 +193,9 @@ fn asked<Q>(
     request: &Request<Q>,
     change: Option<&v1::ClusterChange>,
 ) -> Result<validate::ClusterChange, Status> {
-    let mut change = validate::cluster_change(change)?;
-    change.actor = Call::of(request)?.change("", &change.actor, &change.reason);
+    let call = Call::of(request)?;
+    let mut change = validate::cluster_change(change, call.client().is_some())?;
+    change.actor = call.change("", &change.actor, &change.reason);
     Ok(change)
 }
 

@@ -1,75 +1,194 @@
-//! Forwards questions to the raft leader, which alone hears the members.
+//! Forwards the calls of operators and observers to the Raft leader, in the name of their callers.
+//!
+//! A follower runs each call itself, which authorizes and validates it, and forwards it if the result is `NOT_LEADER`. The
+//! leader receives it under a path of its own, which release 0.1.4 rejects instead of taking the follower for the caller.
+//! Where the leader has certainly not run the call, the caller receives the follower's redirect.
 
-use std::future::Future;
+mod leader;
+mod queries;
+mod relay;
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::future::poll_fn;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tenure_proto::v1::ownership_client::OwnershipClient;
-use tokio::time::timeout;
-use tonic::metadata::MetadataValue;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Response, Status};
+use bytes::Bytes;
+use futures::future::{BoxFuture, Either};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use tenure_model::ErrorCode;
+use tenure_model::limits::REQUEST_BYTES_MAX;
+use tenure_proto::{LEADER_METADATA_KEY, Rpc};
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::codegen::http::header::{CONTENT_TYPE, TE};
+use tonic::codegen::http::{HeaderMap, Method, Request, Response};
+use tonic::server::NamedService;
+use tonic::{ConnectError, Status};
 
+pub(super) use self::leader::routes;
+pub(super) use self::relay::Relay;
+use self::relay::{ACCEPTED, is_rejected};
 use super::Services;
-use crate::net::Dial;
+use super::compression::PREFIX_BYTES;
+use crate::access::{Call, is_change};
+use crate::error::CallError;
 
-/// Metadata key of a question that another node has forwarded. Who gets it answers by itself: no question goes round
-/// while nodes disagree on who leads.
-const FORWARDED: &str = "tenure-forwarded";
+const TIMEOUT: &str = "grpc-timeout";
 
-/// How long the raft leader may take, connection included. After that a node answers from its own state.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+/// A service whose calls continue at the Raft leader.
+#[derive(Clone)]
+pub(super) struct Forwarding<S> {
+    service: S,
+    services: Services,
+}
 
-impl Services {
-    /// The raft leader's answer. Nothing where this node leads, where another node asks, and where the raft leader is not
-    /// known, refuses, or does not answer in time.
-    pub(super) async fn ask_leader<Q, A, F>(
-        &self,
-        request: &Request<Q>,
-        ask: impl FnOnce(OwnershipClient<Channel>, Request<Q>) -> F,
-    ) -> Option<Response<A>>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<A>, Status>>,
-    {
-        if request.metadata().contains_key(FORWARDED) {
-            return None;
+impl<S> Forwarding<S> {
+    pub(super) fn new(service: S, services: &Services) -> Self {
+        Self { service, services: services.clone() }
+    }
+}
+
+impl<S: NamedService> NamedService for Forwarding<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S> Service<Request<Body>> for Forwarding<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
+        + Clone
+        + Send
+        + 'static,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, Infallible>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.service.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let call = request.extensions().get::<Call>();
+        let Some((rpc, call)) = call.and_then(|call| Some((call.forwardable()?, call.clone())))
+        else {
+            return Either::Left(self.service.call(request));
+        };
+
+        // Generated services are always ready.
+        let Self { mut service, services } = self.clone();
+        let deadline = timeout_of(request.headers()).and_then(|at| Instant::now().checked_add(at));
+        Either::Right(Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let message = match read(body).await {
+                Ok(message) => message,
+                Err(status) => return Ok(status.into_http()),
+            };
+
+            let own = Request::from_parts(head, Body::new(Full::new(message.clone())));
+            let own = service.call(own).await?;
+            let leader = own.headers().get(LEADER_METADATA_KEY).and_then(|at| at.to_str().ok());
+            let Some(relay) = leader.and_then(|leader| services.relay(leader, &call)) else {
+                return Ok(own);
+            };
+            Ok(forward(relay, &call, rpc, request_of(message, deadline)).await.unwrap_or(own))
+        }))
+    }
+}
+
+/// Returns `None` if the call has certainly changed nothing, and there is no response.
+async fn forward(
+    mut relay: Relay,
+    call: &Call,
+    rpc: Rpc,
+    request: Request<Body>,
+) -> Option<Response<Body>> {
+    poll_fn(|context| relay.poll_ready(context)).await.ok()?;
+    let mut response = match relay.call(request).await {
+        Ok(response) => response,
+        Err(error) if !is_change(rpc) || is_of_connecting(&error) => return None,
+        Err(_) => {
+            let message = "the Raft leader did not respond, and may have applied the change: repeat the \
+                           request with the same ID";
+            return Some(Status::from(CallError::new(ErrorCode::Unknown, message)).into_http());
         }
-        let address = self.other_leader()?;
-        let mut question = Request::new(request.get_ref().clone());
-        question.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
-        question.set_timeout(ANSWER_WAIT);
-        // The answer may be as large as the one that this node would give.
-        let client =
-            OwnershipClient::new(self.channel(&address)?).max_decoding_message_size(usize::MAX);
-        match timeout(ANSWER_WAIT, ask(client, question)).await {
-            Ok(Ok(answer)) => return Some(Response::new(answer.into_inner())),
-            Ok(Err(status)) => {
-                tracing::debug!(address, reason = status.message(), "raft leader does not respond");
-            }
-            Err(_elapsed) => tracing::debug!(address, "raft leader does not respond in time"),
+    };
+
+    if Status::from_header_map(response.headers()).is_some_and(|status| is_rejected(&status)) {
+        return None;
+    }
+    if response.headers_mut().remove(ACCEPTED).is_some() {
+        call.set_forwarded();
+    }
+    Some(response)
+}
+
+fn is_of_connecting(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |link| (*link).source()).any(<dyn Error>::is::<ConnectError>)
+}
+
+async fn read(body: Body) -> Result<Bytes, Status> {
+    match Limited::new(body, PREFIX_BYTES + REQUEST_BYTES_MAX).collect().await {
+        Ok(collected) => Ok(collected.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => Err(Status::out_of_range("too large")),
+        Err(error) => Err(Status::from_error(error)),
+    }
+}
+
+/// The request has none of the caller's headers, which could claim another identity.
+fn request_of(message: Bytes, deadline: Option<Instant>) -> Request<Body> {
+    let mut head = tonic::Request::new(());
+    if let Some(deadline) = deadline {
+        head.set_timeout(deadline.saturating_duration_since(Instant::now()));
+    }
+
+    let mut request = Request::new(Body::new(Full::new(message)));
+    *request.method_mut() = Method::POST;
+    *request.headers_mut() = head.into_parts().0.into_headers();
+    request.headers_mut().insert(CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
+    request.headers_mut().insert(TE, "trailers".parse().expect("the constant is a header value"));
+    request
+}
+
+/// Reads `grpc-timeout`: at most eight digits and a unit.
+fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(TIMEOUT)?.to_str().ok()?;
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let count: u32 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
+
+    let unit = match unit {
+        "H" => Duration::from_secs(3600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn leader_receives_the_rest_of_the_timeout() {
+        let parse = |text: &str| {
+            timeout_of(&HeaderMap::from_iter([(TIMEOUT.parse().unwrap(), text.parse().unwrap())]))
+        };
+        assert_eq!([parse(""), parse("S"), parse("1x"), parse("123456789S")], [None; 4]);
+
+        for (text, seconds) in [("1500m", 1.5), ("2M", 120.0), ("99999999H", 359_999_996_400.0)] {
+            let deadline = Instant::now() + parse(text).unwrap();
+            tokio::time::advance(Duration::from_secs(1)).await;
+
+            let rest = timeout_of(request_of(Bytes::new(), Some(deadline)).headers()).unwrap();
+            let expected = Duration::from_secs_f64(seconds - 1.0);
+            assert!(rest <= expected && expected - rest <= expected / 1_000, "{text}: {rest:?}");
         }
-        None
-    }
-
-    /// Client address of the raft leader, if that is another node.
-    fn other_leader(&self) -> Option<String> {
-        let leadership = self.0.raft.leadership();
-        let now = leadership.borrow();
-        let is_other = now.leader.is_some_and(|leader| leader.0 != self.0.settings.node);
-        now.leader_client_address.clone().filter(|_| is_other)
-    }
-
-    /// A new connection for each question: they are rare, and one that was kept could be dead without a sign of it.
-    pub(crate) fn channel(&self, address: &str) -> Option<Channel> {
-        Self::channel_through(address, self.0.dial.as_ref())
-    }
-
-    pub(crate) fn channel_through(address: &str, dial: Option<&Dial>) -> Option<Channel> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-        let endpoint = endpoint.connect_timeout(ANSWER_WAIT).tcp_nodelay(true);
-        Some(match dial {
-            None => endpoint.connect_lazy(),
-            Some(dial) => dial(endpoint),
-        })
     }
 }

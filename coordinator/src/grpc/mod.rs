@@ -1,6 +1,7 @@
 //! The services that members, operators and observers call.
 
 mod cluster;
+pub(crate) mod compression;
 pub(crate) mod descriptors;
 mod entrance;
 mod facts;
@@ -18,7 +19,9 @@ mod recording;
 mod secret;
 mod signing;
 mod status_layer;
+mod topic_names;
 mod troubles;
+mod unused_settings;
 pub mod validate;
 mod watching;
 
@@ -51,6 +54,7 @@ use crate::proposer::Proposer;
 use crate::raft::{Dial, NodeId, ProposeError, RaftNode};
 use crate::replica::GroupMachine;
 use crate::settings::NodeSettings;
+use forwarding::Forwarding;
 use metrics::Metrics;
 pub(crate) use signing::Signer;
 use status_layer::StatusLayer;
@@ -145,14 +149,16 @@ impl Services {
             .add_service(reflection().build_v1()?)
             .add_service(reflection().build_v1alpha()?)
             .add_service(StatusLayer::new(membership, metrics))
-            .add_service(StatusLayer::new(offsets, metrics))
-            .add_service(StatusLayer::new(ownership, metrics))
+            .add_service(StatusLayer::new(Forwarding::new(offsets, self), metrics))
+            .add_service(StatusLayer::new(Forwarding::new(ownership, self), metrics))
             .add_service(StatusLayer::new(leases, metrics))
-            .add_service(StatusLayer::new(monitoring, metrics))
-            .add_service(StatusLayer::new(operator, metrics))
-            .add_service(StatusLayer::new(cluster, metrics));
+            .add_service(StatusLayer::new(Forwarding::new(monitoring, self), metrics))
+            .add_service(StatusLayer::new(Forwarding::new(operator, self), metrics))
+            .add_service(StatusLayer::new(Forwarding::new(cluster, self), metrics));
         // Health answers everybody; the page, probes and metrics are asked in their own way.
-        Ok(routes.into_axum_router().layer(GuardLayer))
+        let decompress = axum::middleware::map_request(compression::decompress);
+        let guarded = routes.into_axum_router().layer(GuardLayer).layer(decompress);
+        Ok(forwarding::routes(guarded, self.clone()))
     }
 
     /// What a caller is told of a refusal in `group`.

@@ -14,7 +14,7 @@ use crate::views::heard::heard;
 use crate::views::search::search;
 
 const ACTIVITY_GROUPS_MAX: usize = 100;
-const PAGE_PARTITIONS_MAX: usize = 500;
+const PAGE_PARTITIONS_MAX: u32 = 500;
 
 #[tonic::async_trait]
 impl v1::monitoring_server::Monitoring for Services {
@@ -67,9 +67,12 @@ impl v1::monitoring_server::Monitoring for Services {
         request: Request<v1::SearchPartitionsRequest>,
     ) -> Result<Response<v1::SearchPartitionsResponse>, Status> {
         Call::of(&request)?.permit(&request.get_ref().group)?;
-        let wire = request.into_inner();
+        let mut wire = request.into_inner();
         let id: GroupId = name("group", &wire.group)?;
-        at_most("limit", wire.limit as usize, PAGE_PARTITIONS_MAX)?;
+        at_most("limit", wire.limit as usize, PAGE_PARTITIONS_MAX as usize)?;
+        if wire.limit == 0 {
+            wire.limit = PAGE_PARTITIONS_MAX;
+        }
         v1::PartitionOrder::try_from(wire.order).map_err(|error| Malformed::new("order", error))?;
         self.at_leader().await?;
 

@@ -83,7 +83,9 @@ impl v1::offsets_server::Offsets for Services {
         request: Request<v1::FetchRequest>,
     ) -> Result<Response<v1::FetchResponse>, Status> {
         Call::of(&request)?.permit(&request.get_ref().group)?;
-        let (group, partitions) = validate::fetch(request.get_ref())?;
+        let mut wire = request.into_inner();
+        self.resolve_topics(&wire.group, &mut wire.partitions).await?;
+        let (group, partitions) = validate::fetch(&wire)?;
         self.at_leader().await?;
         self.linearize().await?;
         let fetched =

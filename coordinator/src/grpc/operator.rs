@@ -39,8 +39,9 @@ type Answer = Result<Response<v1::OperatorResponse>, Status>;
 #[tonic::async_trait]
 impl v1::operator_server::Operator for Services {
     async fn r#move(&self, request: Request<v1::MoveRequest>) -> Answer {
-        let wire = request.get_ref();
+        let mut wire = request.get_ref().clone();
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        self.resolve_topics(&wire.group, wire.partition.as_mut_slice()).await?;
         let wish = MovePartition {
             operator,
             group: name("group", &wire.group)?,
@@ -77,12 +78,13 @@ impl v1::operator_server::Operator for Services {
     }
 
     async fn change_intent(&self, request: Request<v1::ChangeIntentRequest>) -> Answer {
-        let wire = request.get_ref();
+        let mut wire = request.get_ref().clone();
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        self.resolve_topics(&wire.group, wire.partition.as_mut_slice()).await?;
         let change = ChangeIntent {
             operator,
             group: name("group", &wire.group)?,
-            id: validate::intent(wire)?,
+            id: validate::intent(&wire)?,
             lift: wire.lift,
             most: (wire.most != 0).then_some(wire.most),
             lasts_ms: (wire.lasts_ms != 0).then_some(wire.lasts_ms),
@@ -107,13 +109,14 @@ impl v1::operator_server::Operator for Services {
     }
 
     async fn reset_offsets(&self, request: Request<v1::ResetOffsetsRequest>) -> Answer {
-        let wire = request.get_ref();
+        let mut wire = request.get_ref().clone();
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        self.resolve_topics(&wire.group, &mut wire.partitions).await?;
         let stores_shifts = self.0.raft.with_machine(|machine| machine.state().stores_shifts());
         let reset = ResetOffsets {
             operator,
             group: name("group", &wire.group)?,
-            partitions: resets(wire)?,
+            partitions: resets(&wire)?,
             shift: wire.shift.filter(|_| stores_shifts),
         };
         let group = reset.group.clone();
@@ -450,7 +453,7 @@ fn asked<Q>(
     if let Some(group) = group {
         call.permit(group)?;
     }
-    let (mut operator, dry_run) = validate::operator(context)?;
+    let (mut operator, dry_run) = validate::operator(context, call.client().is_some())?;
     operator.actor = call.change(group.unwrap_or_default(), &operator.actor, &operator.reason);
     call.set_dry_run(dry_run);
     Ok((operator, dry_run))

@@ -9,9 +9,9 @@ use tenure_proto::convert::{name, partition};
 use tenure_proto::v1;
 use tenure_proto::v1::history_request::At;
 use tenure_proto::v1::ownership_client::OwnershipClient;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use super::forwarding::Relay;
 use super::{Services, validate, watching};
 use crate::access::Call;
 use crate::blocking::off_thread;
@@ -29,17 +29,20 @@ use crate::views::{describe, history, records};
 /// How long a node that is behind waits for a revision before it refers to the raft leader.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
 
+/// The page of a query without a limit. It fits into the 4 MiB that gRPC clients accept by default.
+const DEFAULT_PAGE_PARTITIONS: u32 = 1_000;
+
 #[tonic::async_trait]
 impl v1::ownership_server::Ownership for Services {
     async fn list_groups(
         &self,
         request: Request<v1::ListGroupsRequest>,
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
-        let ask = |mut leader: OwnershipClient<Channel>, question| async move {
+        let ask = |mut leader: OwnershipClient<Relay>, question| async move {
             leader.list_groups(question).await
         };
         let call = Call::of(&request)?;
-        if let Some(mut answer) = self.ask_leader(&request, ask).await {
+        if let Some(mut answer) = self.ask_leader(&request, ask).await? {
             answer.get_mut().groups.retain(|group| call.sees(&group.group));
             return Ok(answer);
         }
@@ -58,10 +61,10 @@ impl v1::ownership_server::Ownership for Services {
     ) -> Result<Response<v1::DescribeGroupResponse>, Status> {
         Call::of(&request)?.permit(&request.get_ref().group)?;
         let id: GroupId = name("group", &request.get_ref().group)?;
-        let ask = |mut leader: OwnershipClient<Channel>, question| async move {
+        let ask = |mut leader: OwnershipClient<Relay>, question| async move {
             leader.describe_group(question).await
         };
-        if let Some(answer) = self.ask_leader(&request, ask).await {
+        if let Some(answer) = self.ask_leader(&request, ask).await? {
             return Ok(answer);
         }
         self.catch_up_if_leader().await?;
@@ -78,14 +81,19 @@ impl v1::ownership_server::Ownership for Services {
         &self,
         request: Request<v1::QueryGroupRequest>,
     ) -> Result<Response<v1::QueryGroupResponse>, Status> {
-        let query = request.get_ref().clone();
+        let mut query = request.get_ref().clone();
         Call::of(&request)?.permit(&query.group)?;
+        if query.limit == 0 && !query.overview {
+            query.limit = DEFAULT_PAGE_PARTITIONS;
+        }
         let page = Page::read(&query.group, &query.topic, query.from.as_ref(), query.limit)?;
 
-        let ask = |mut leader: OwnershipClient<Channel>, question| async move {
+        let ask = |mut leader: OwnershipClient<Relay>, question| async move {
             leader.query_group(question).await
         };
-        if let Some(response) = self.ask_leader(&request, ask).await {
+        // A leader of release 0.1.4 has no default page.
+        let request = request.map(|_| query.clone());
+        if let Some(response) = self.ask_leader(&request, ask).await? {
             return Ok(response);
         }
 
@@ -134,8 +142,9 @@ impl v1::ownership_server::Ownership for Services {
         request: Request<v1::HistoryRequest>,
     ) -> Result<Response<v1::HistoryResponse>, Status> {
         Call::of(&request)?.permit(&request.get_ref().group)?;
-        let wire = request.get_ref();
+        let mut wire = request.into_inner();
         let id: GroupId = name("group", &wire.group)?;
+        self.resolve_topics(&wire.group, wire.partition.as_mut_slice()).await?;
         let partition = partition("partition", wire.partition.as_ref())?;
         let past = wire.at.map(|at| match at {
             At::Revision(revision) => Past::Revision(Index(revision)),

@@ -166,7 +166,10 @@ pub fn verify(wire: &v1::VerifyRequest) -> Result<Verify, Malformed> {
 }
 
 /// Reads who asks and why; makes a request id when there is none. Also says whether it is a dry run.
-pub fn operator(wire: Option<&v1::OperatorContext>) -> Result<(OperatorContext, bool), Malformed> {
+pub fn operator(
+    wire: Option<&v1::OperatorContext>,
+    is_authenticated: bool,
+) -> Result<(OperatorContext, bool), Malformed> {
     let wire = wire.ok_or_else(|| Malformed::new("context", "is missing: set actor and reason"))?;
     let request = match wire.request_id.as_str() {
         "" => name("context.request_id", &format!("op-{:032x}", rand::random::<u128>()))?,
@@ -176,7 +179,7 @@ pub fn operator(wire: Option<&v1::OperatorContext>) -> Result<(OperatorContext, 
         let problem = format!("is empty: specify a reason of 1 to {REASON_BYTES_MAX} bytes");
         return Err(Malformed::new("context.reason", problem));
     }
-    if wire.actor.trim().is_empty() {
+    if wire.actor.trim().is_empty() && !(is_authenticated && wire.actor.is_empty()) {
         let problem = format!("is empty: specify a name of 1 to {NAME_BYTES_MAX} bytes");
         return Err(Malformed::new("context.actor", problem));
     }
@@ -196,13 +199,16 @@ pub struct ClusterChange {
 }
 
 /// Reads who changes the cluster and why.
-pub fn cluster_change(wire: Option<&v1::ClusterChange>) -> Result<ClusterChange, Malformed> {
+pub fn cluster_change(
+    wire: Option<&v1::ClusterChange>,
+    is_authenticated: bool,
+) -> Result<ClusterChange, Malformed> {
     let wire = wire.ok_or_else(|| Malformed::new("change", "is missing: set actor and reason"))?;
     if wire.reason.trim().is_empty() {
         let problem = format!("is empty: specify a reason of 1 to {REASON_BYTES_MAX} bytes");
         return Err(Malformed::new("change.reason", problem));
     }
-    if wire.actor.trim().is_empty() {
+    if wire.actor.trim().is_empty() && !(is_authenticated && wire.actor.is_empty()) {
         let problem = format!("is empty: specify a name of 1 to {NAME_BYTES_MAX} bytes");
         return Err(Malformed::new("change.actor", problem));
     }

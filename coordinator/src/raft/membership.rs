@@ -278,7 +278,9 @@ impl<M: Machine> RaftNode<M> {
             let answers = change.answers_lately(node);
             let demoted = change.submit(Changes::RemoveVoters(BTreeSet::from([node]))).await?;
             if answers {
-                let patience = self.0.settings.tuning.election_timeout_max;
+                // A node that has just died still counts as answering, and the last entry needs some of the time.
+                let left = change.deadline.saturating_duration_since(Instant::now());
+                let patience = self.0.settings.tuning.election_timeout_max.min(left / 2);
                 // A node that does not hear of it in time learns less, and is removed all the same.
                 let _heard = change.caught_up(node, demoted, Instant::now() + patience).await;
             }

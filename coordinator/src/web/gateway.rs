@@ -26,10 +26,8 @@ use tonic::{Code, Status};
 
 use crate::access::Peer;
 use crate::grpc::Services;
+use crate::grpc::compression::PREFIX_BYTES;
 use crate::grpc::descriptors::{DESCRIPTORS, PACKAGE};
-
-/// Bytes before each message: whether it is compressed, and its length.
-const PREFIX_BYTES: usize = 5;
 
 /// How long a request's body may take. Whoever sends it is not known yet.
 const BODY_WAIT: Duration = Duration::from_secs(10);
@@ -44,7 +42,7 @@ impl Gateway {
         Self { grpc }
     }
 
-    /// Calls the method at this node, and at the raft leader where this node refers to it.
+    /// Calls the method at this node. Follows the redirect of a call that the node does not forward, with the caller's token.
     async fn call(
         &self,
         method: &MethodDescriptor,

@@ -261,18 +261,12 @@ async fn raft_leader_moves_on_request_and_commits_go_on() {
     assert_eq!(client.commit("ann", &grant, 2, 20).await, Ok(()));
     // Without an election: that would take a second at least.
     assert_elapsed("the transfer", asked.elapsed(), std::time::Duration::from_millis(900));
-    // The old one refers to the new one, which has nothing to do.
-    let error = error_of_status(&nodes.transfer_leader(request.clone()).await.unwrap_err());
-    let address = rig.nodes[&to].client_address().to_string();
-    assert_eq!((error.code.as_str(), error.leader_address), ("NOT_LEADER", address));
-    let mut nodes = client_of(&rig.nodes[&to]).await;
+    // The old one forwards the call to the new one, which has nothing to do.
     assert_eq!(nodes.transfer_leader(request).await.unwrap().into_inner().leader, to);
     // A raft leader that is to be removed hands over first.
-    let error = remove(&mut nodes, to).await.unwrap_err();
-    assert_eq!(error.code, "NOT_LEADER");
-    let next = rig.leader().await;
-    assert_ne!(next, to);
-    remove(&mut client_of(&rig.nodes[&next]).await, to).await.unwrap();
+    remove(&mut client_of(&rig.nodes[&to]).await, to).await.unwrap();
+    assert_ne!(rig.leader().await, to);
+    assert!(!rig.voters().await.contains(&to));
     assert!(rig.voters().await.contains(&old));
     assert_eq!(rig.client().await.commit("ann", &grant, 3, 30).await, Ok(()));
     rig.stop().await;
@@ -382,12 +376,12 @@ async fn node_that_moved_is_found_at_its_new_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn change_without_reason_or_at_a_follower_is_refused() {
-    let rig = Rig::start().await;
+async fn follower_forwards_the_status_bad_changes_are_refused_and_a_node_that_just_died_is_removed()
+{
+    let mut rig = Rig::start().await;
     let mut follower = client_of(&rig.nodes[&rig.follower().await]).await;
-    assert_eq!(remove(&mut follower, 1).await.unwrap_err().code, "NOT_LEADER");
-    let answer = follower.status(v1::ClusterStatusRequest::default()).await;
-    assert_eq!(error_of_status(&answer.unwrap_err()).code, "NOT_LEADER");
+    let forwarded = follower.status(v1::ClusterStatusRequest::default()).await.unwrap();
+    assert_eq!(forwarded.into_inner().node, rig.leader().await);
     let local = follower.status(v1::ClusterStatusRequest { local: true }).await.unwrap();
     let local = local.into_inner();
     assert_eq!((local.nodes.len(), local.nodes[0].lag), (3, None));
@@ -397,5 +391,14 @@ async fn change_without_reason_or_at_a_follower_is_refused() {
         let answer = leader.remove(v1::RemoveRequest { change, node }).await;
         assert_eq!(error_of_status(&answer.unwrap_err()).code, "INVALID_ARGUMENT");
     }
+
+    // The leader counts on the node for an election timeout, which is longer here than a change may take.
+    rig.level().await;
+    let dead = rig.follower().await;
+    rig.nodes.remove(&dead).unwrap().stop().await;
+    remove(&mut leader, dead).await.unwrap();
+    assert!(
+        rig.nodes[&rig.leader().await].raft().status().nodes.iter().all(|node| node.node.0 != dead)
+    );
     rig.stop().await;
 }

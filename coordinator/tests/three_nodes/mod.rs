@@ -38,33 +38,28 @@ async fn stop_all(nodes: Vec<Node>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_answers_with_the_address_of_the_raft_leader() {
+async fn follower_redirects_members_and_forwards_operators() {
     let Rig { nodes, _folder, .. } = rig().await;
     let leader = leader_of(&nodes).await;
     let address = nodes[leader].client_address().to_string();
     let follower = &nodes[(leader + 1) % 3];
     knows_the_leader(follower).await;
     let mut client = Client::of(follower).await;
-    let refused = [
-        client.open(join("ann", 1)).await.map(|_| ()).unwrap_err(),
-        client
-            .offsets
-            .fetch(v1::FetchRequest { group: GROUP.to_owned(), partitions: vec![] })
-            .await
-            .unwrap_err(),
-        client
-            .operator
-            .rebalance(v1::RebalanceRequest {
-                context: operator("test"),
-                group: GROUP.to_owned(),
-                ..Default::default()
-            })
-            .await
-            .unwrap_err(),
-    ];
+    let refused = [client.open(join("ann", 1)).await.map(|_| ()).unwrap_err()];
     for status in refused {
         let error = error_of_status(&status);
         assert_eq!((error.code.as_str(), &error.leader_address), ("NOT_LEADER", &address));
+    }
+    // Only the leader looks the group up for these.
+    let group = || GROUP.to_owned();
+    let fetch = v1::FetchRequest { group: group(), partitions: vec![] };
+    let rebalance =
+        v1::RebalanceRequest { context: operator("test"), group: group(), ..Default::default() };
+    for status in [
+        client.offsets.fetch(fetch).await.unwrap_err(),
+        client.operator.rebalance(rebalance).await.unwrap_err(),
+    ] {
+        assert_eq!(error_of_status(&status).code, "UNKNOWN_GROUP");
     }
     // Anyone may look at what a follower has.
     let listed = client.ownership.list_groups(v1::ListGroupsRequest {}).await.unwrap();
@@ -299,7 +294,7 @@ async fn cluster_restarted_from_disk_has_the_same_state() {
         partition_count: 3,
         ..v1::TopicReport::default()
     };
-    let report = v1::ReportTopics { request: 9, topics: vec![topics] };
+    let report = v1::ReportTopics { request: 9, topics: vec![topics], ..Default::default() };
     assert_eq!(ann.act(9, Up::ReportTopics(report)).await, Ok(()));
     until_some("all nodes to be level", || async {
         let states: Vec<_> = nodes.iter().map(state_of).collect();

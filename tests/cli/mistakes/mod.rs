@@ -13,4 +13,5 @@ mod membership;
 mod nodes;
 mod restores;
 mod security;
+mod settings;
 mod surroundings;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests are outside test functions")]
 
 mod cancel;
+mod patterns;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

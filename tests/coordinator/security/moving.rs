@@ -6,7 +6,6 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::load::{Load, Report, Shape};
-use tenure_harness::tier::Tier;
 use tenure_harness::wait::until;
 use tenure_identity::fingerprint;
 use tenure_sdk::session::Credentials;
@@ -90,10 +89,7 @@ fn no_member_loses_its_lease_on_the_way_to_tls_to_another_authority_and_to_anoth
     restart_one_by_one(&mut cluster);
     assert_undisturbed(&load, &before, "another authority");
 
-    // An open connection keeps its token, so a commit is refused if it arrives before the node closes the connection.
-    if Tier::current() == Tier::Full {
-        replace_a_token_in_use(&cluster, files.path());
-    }
+    replace_a_token_in_use(&cluster, files.path());
     let report = load.finish();
     assert!(report.complaints.is_empty(), "{:#?}", report.complaints);
 }

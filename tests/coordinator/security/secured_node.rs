@@ -119,11 +119,20 @@ pub(crate) fn certs(folder: &Path, arguments: &[&str]) {
 
 /// Makes the call at `path` with a body of bytes, and waits for the first word of the answer.
 pub(crate) async fn call(channel: &Channel, path: &str, body: Vec<u8>) -> Result<(), v1::Error> {
+    send(channel, path, Request::new(body)).await
+}
+
+/// As [`call`], with the headers of `request`.
+pub(crate) async fn send(
+    channel: &Channel,
+    path: &str,
+    request: Request<Vec<u8>>,
+) -> Result<(), v1::Error> {
     let asked = async {
         let mut grpc = tonic::client::Grpc::new(channel.clone());
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let path = path.parse::<PathAndQuery>().unwrap();
-        let mut answer = grpc.server_streaming(Request::new(body), path, Bytes).await?.into_inner();
+        let mut answer = grpc.server_streaming(request, path, Bytes).await?.into_inner();
         answer.message().await.map(|_any| ())
     };
     let answer = timeout(TIMEOUT, asked).await.unwrap();

@@ -53,7 +53,7 @@ const LAYERS: &[Layer] = &[
             "tenure-platform",
         ],
         others: &[
-            "axum", "bytes", "codeq", "crc32fast", "jiff", "futures", "http-body-util", "openraft",
+            "axum", "bytes", "codeq", "crc32fast", "jiff", "flate2", "futures", "http-body-util", "openraft",
             "parking_lot", "postcard", "prometheus", "prost", "prost-reflect", "raft-log", "rand",
             "rustix", "rustls", "serde", "serde_cbor_2", "serde_json", "sha2", "shlex", "thiserror", "tokio",
             "tokio-rustls", "tokio-stream", "toml", "tonic", "tonic-health", "tonic-reflection",

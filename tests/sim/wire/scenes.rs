@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tenure_model::{Epoch, Partition, PartitionIndex, TopicId};
+
 use super::member::{Shape, group};
 use super::outages;
 use super::shared::{End, Keepalive, LineRecord};
@@ -98,10 +100,19 @@ impl Scene {
 
 /// Asks for the offsets of all partitions, which only the raft leader tells; gives the host that asked.
 fn ask(world: &mut World, coordinators: &[String]) -> String {
-    let (host, answer) = world
-        .call(coordinators, |client| boxed(async move { client.fetch(&group(), &[], CALM).await }));
-    let offsets = answer.expect("nothing disturbs it");
-    assert!(!offsets.is_empty(), "members commit");
+    // A follower redirects this call of a member, and would forward a read.
+    let (host, answer) = world.call(coordinators, |client| {
+        boxed(async move {
+            let partition = Partition {
+                topic_id: TopicId::from_bits(1),
+                index: PartitionIndex::new(0).unwrap(),
+            };
+            let member = "stranger".parse().unwrap();
+            client.verify(&group(), &member, &[(partition, Epoch::FIRST)], CALM).await
+        })
+    });
+    let verdicts = answer.expect("nothing disturbs it");
+    assert!(matches!(verdicts[..], [Err(_)]), "the leader knows the group, and not the grant");
     host
 }
 

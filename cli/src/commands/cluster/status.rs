@@ -62,6 +62,10 @@ fn availability(survey: &Survey, down: &BTreeSet<u64>) -> Result<(), Failure> {
 
 /// Prints what deserves attention in a healthy cluster.
 fn print_notices(survey: &Survey) {
+    if survey.is_outside() {
+        line("no advertised address responds from here: check them from where the members run");
+    }
+
     for own in survey.members() {
         if let Some(end) = own.certificate_expires_unix_ms.filter(|end| ends_soon(*end)) {
             line(format_args!(

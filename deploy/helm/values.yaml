@@ -9,7 +9,8 @@ cluster: tenure
 # The node ID of each pod: one or three. An ID changes only to replace a node that lost its volume.
 nodes: [1, 2, 3]
 
-# Whether `helm install` forms a new cluster if no volumes of an earlier one exist. `helm upgrade` never does.
+# Whether `helm install` forms a new cluster, unless volumes of an earlier one exist. It waits until that has formed.
+# With `helm template`, as in Argo CD, empty volumes form a cluster for as long as this is true.
 bootstrap: true
 
 # Whether an upgrade may restart the nodes while one is not ready, which interrupts the majority.
@@ -18,8 +19,12 @@ allowOutage: false
 # Further lines for the nodes' configuration file. A change restarts the nodes one at a time.
 settings: ""
 
-# Further host names of the web UI, such as that of an Ingress. Nodes read them when they start.
+# Further host names of the nodes, such as that of an Ingress. Nodes read them when they start.
+# With `tls.source: secrets`, also pass each to make-secrets as --host.
 httpHosts: []
+
+# The DNS domain of the Kubernetes cluster. With `tls.source: secrets`, also pass it to make-secrets as --cluster-domain.
+clusterDomain: cluster.local
 
 tls:
   # secrets      the Secrets exist already, as written by deploy/kubernetes/make-secrets
@@ -48,12 +53,20 @@ storage:
   size: 10Gi
   className: ""
 
+# Of each node.
 resources:
   requests: {cpu: 500m, memory: 512Mi}
   limits: {memory: 4Gi}
 
-# For all pods: imagePullSecrets, nodeSelector, priorityClassName and tolerations.
-pod: {}
+# Of the other pods: the backup, the lag reporter, and those that run during an installation or upgrade.
+helperResources:
+  requests: {cpu: 50m, memory: 128Mi}
+  limits: {memory: 1Gi}
+
+# For all pods: annotations, imagePullSecrets, labels, nodeSelector, priorityClassName, securityContext and tolerations.
+pod:
+  # Where the namespace assigns these, as on OpenShift, set each to null.
+  securityContext: {runAsUser: 7400, runAsGroup: 7400, fsGroup: 7400}
 
 backup:
   # An existing PersistentVolumeClaim, which enables backups. The chart never deletes it.

@@ -18,6 +18,9 @@ spec:
       imagePullPolicy: IfNotPresent
       # It ends after an hour, because the next backup may need the volume on another host.
       command: [sleep, "3600"]
+      resources:
+        requests: {cpu: 10m, memory: 16Mi}
+        limits: {memory: 64Mi}
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true

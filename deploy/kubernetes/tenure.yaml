@@ -74,7 +74,7 @@ metadata:
   name: tenure
   labels: {app: tenure}
 ---
-# The address for consumers and the CLI. Any ready node responds, and redirects them to the Raft leader.
+# The address for consumers and the CLI. Any ready node forwards operators, and redirects consumers, to the Raft leader.
 apiVersion: v1
 kind: Service
 metadata:
@@ -157,21 +157,23 @@ spec:
     matchLabels: {app: tenure}
   template:
     metadata:
-      labels: {app: tenure}
+      labels:
+        app: tenure
       annotations:
-        prometheus.io/scrape: "true"
         prometheus.io/port: "7400"
+        prometheus.io/scrape: "true"
     spec:
       serviceAccountName: tenure
       automountServiceAccountToken: false
       # Service links would set TENURE_* variables in the container.
       enableServiceLinks: false
       securityContext:
+        fsGroup: 7400
+        runAsGroup: 7400
         runAsNonRoot: true
         runAsUser: 7400
-        runAsGroup: 7400
-        fsGroup: 7400
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:

@@ -12,13 +12,23 @@ use crate::release::{WITH_CHART, succeed};
 
 const CHART: &str = "deploy/helm";
 
+/// Constraints that reject only values with which no node started.
+const CORRECTED: [&str; 4] = [
+    "values requires the key \"cluster\"",
+    "values.clients.*.groups[] requires pattern",
+    "values.httpHosts[] requires anyOf",
+    "values.httpHosts[] requires maxLength",
+];
+
 #[test]
 fn released_chart_values_exist_and_have_no_new_constraints() {
     let current = inventory(Path::new(".."));
 
     for release in WITH_CHART {
         let recorded = release.recorded("chart/schema.txt", || inventory(&release.build("source")));
-        assert_eq!(breaks(&recorded, &current), [""; 0], "{release:?}");
+        let mut found = breaks(&recorded, &current);
+        found.retain(|line| !CORRECTED.iter().any(|start| line.starts_with(start)));
+        assert_eq!(found, [""; 0], "{release:?}");
     }
 }
 

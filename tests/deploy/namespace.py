@@ -101,6 +101,16 @@ class Namespace:
         return self.run(f"{IN_POD} audit").strip()
 
     @contextmanager
+    def port_forward(self, target):
+        """Yields the local address of the client port of a pod or Service."""
+        command = ["kubectl", "port-forward", target, ":7400"]
+        with subprocess.Popen(command, env=self.env, stdout=subprocess.PIPE, text=True) as kubectl:
+            try:
+                yield "localhost:" + re.search(r":(\d+) ->", kubectl.stdout.readline())[1]
+            finally:
+                kubectl.terminate()
+
+    @contextmanager
     def keeping_the_majority(self):
         """Checks that a node is away during the block, but never two at once."""
         nodes = " ".join(map(str, self.values["nodes"]))

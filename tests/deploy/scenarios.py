@@ -4,10 +4,12 @@ import json
 import os
 import re
 import shlex
+import ssl
+import urllib.request
 
 from namespace import ROOT, TIMEOUT_SECONDS, eventually
 
-LAST_RELEASE = "4209748"
+LAST_RELEASE = "0b50924"
 
 
 def setting(name):
@@ -86,6 +88,42 @@ def pod_without_credentials_is_refused(shop):
     shop.run("kubectl delete pod backup-reader")
 
 
+def operator_works_through_any_one_address(shop):
+    follower = (shop.values["nodes"].index(shop.healthy()["raft_leader"]) + 1) % 3
+    admin = f"certs/{shop.name}/tenure/client-admin"
+
+    with shop.port_forward(f"pod/tenure-{follower}") as address:
+        files = f"--authority certs/authority.pem --certificate {admin}.pem --key {admin}.key"
+        tenure = f"tenure -c {address} {files}"
+        shop.run(f"{tenure} rebalance billing --reason outside")
+        assert "nothing is wrong" in shop.repeat(f"{tenure} why billing")
+        assert voters(json.loads(shop.run(f"{tenure} cluster --output json"))) == [1, 2, 3]
+
+        tls = ssl.create_default_context(cafile=shop.directory / "certs/authority.pem")
+        tls.load_cert_chain(shop.directory / f"{admin}.pem", shop.directory / f"{admin}.key")
+        with urllib.request.urlopen(f"https://{address}/", context=tls) as page:
+            assert page.status == 200
+
+    service = f"tenure.{shop.name}.svc.cluster.local:7400"
+    shop.run(f"kubectl exec tenure-0 -- tenure rebalance billing -c {service} --reason inside")
+
+
+def invalid_client_stops_no_node(shop):
+    client = "--set 'clients.payments.role=member,clients.payments.groups={payments/*}'"
+    done = shop.attempt(f"helm upgrade tenure deploy/helm -f values.yaml {client}")
+    assert done.returncode != 0 and "/clients/payments" in done.stderr, done
+
+    shop.helm("upgrade", f"{client} --skip-schema-validation")
+    shop.run("kubectl delete pod tenure-2")
+    shop.repeat("kubectl logs tenure-2 | grep 'is no group'")
+    shop.run(f"kubectl wait pod/tenure-2 --for condition=Ready --timeout {TIMEOUT_SECONDS}s")
+
+    shop.helm("upgrade")
+    # The kubelet would take a minute to update the mounted Secret.
+    shop.run("kubectl annotate pods -l app=tenure refreshed=now")
+    assert voters(shop.healthy()) == [1, 2, 3]
+
+
 def rolling_restart_keeps_the_majority(shop):
     nodes, service = shop.pods("tenure"), shop.pods("billing")
     with shop.keeping_the_majority():
@@ -118,9 +156,17 @@ def node_that_lost_its_volume_is_replaced_while_the_others_run(shop):
     lose_volume()
     shop.repeat("kubectl logs tenure-1 | grep 'has an empty directory'")
 
-    for change, procedure in [("nodes={1}", "Rebuild the"), ("image=other", "Replace a node")]:
+    for change, refusal in [
+        ("nodes={1}", "Rebuild the"),
+        ("image=other", "Replace a node"),
+        ("nodes={1,2,4}", "pod tenure-2 is ready as node 3"),
+    ]:
         done = shop.attempt(f"helm upgrade tenure deploy/helm -f values.yaml --set '{change}'")
-        assert done.returncode != 0 and procedure in done.stderr, done
+        assert done.returncode != 0 and refusal in done.stderr, done
+
+    # A mistyped ID is taken back, and does not use up the lower ones.
+    shop.helm("upgrade", "--set 'nodes={1,44,3}'")
+    shop.helm("upgrade")
 
     shop.run("kubectl exec tenure-0 -- tenure cluster remove 2 --reason 'volume lost'")
     secrets = f"deploy/kubernetes/make-secrets --namespace {shop.name} --nodes 1,4,3"
@@ -200,17 +246,23 @@ def backup_of_the_cron_job_is_restored_on_empty_volumes(shop):
 
 
 def upgrade_from_the_last_release_keeps_the_majority(shop):
+    def image(name):
+        return "--set " + shlex.quote(f"image={setting(name)}")
+
     shop.uninstall()
-    shop.helm("install", "--set " + shlex.quote(f"image={setting('OLD_IMAGE')}"))
+    archive = f"git -C {shlex.quote(str(ROOT))} archive --prefix released/ {LAST_RELEASE}"
+    shop.run(f"{archive} deploy/helm | tar -x")
+    shop.run(f"helm install tenure released/deploy/helm -f values.yaml {image('OLD_IMAGE')}")
     old = shop.healthy()
     scale_service(shop, 1)
     shop.audit()
 
     with shop.keeping_the_majority():
-        shop.helm("upgrade")
+        shop.run(f"helm upgrade tenure deploy/helm --reuse-values {image('IMAGE')}")
         new = shop.healthy()
 
     assert new["cluster_id"] == old["cluster_id"]
+    assert 'start = "join"' in shop.run("kubectl get configmap tenure -o yaml")
     images = shop.run("kubectl get pods -l app=tenure -o jsonpath='{..spec.containers[0].image}'")
     assert images.split() == [setting("IMAGE")] * 3
 
@@ -221,6 +273,49 @@ def single_node_forms_a_cluster(shop):
     shop.helm("install")
     assert voters(shop.healthy()) == [1]
     scale_service(shop, 1)
+
+
+def pods_fit_a_quota_and_an_assigned_user(shop):
+    def wait(what, condition):
+        shop.run(f"kubectl wait {what} --for condition={condition} --timeout {TIMEOUT_SECONDS}s")
+
+    shop.uninstall()
+    shop.run("kubectl create quota memory --hard limits.memory=64Gi")
+    eventually(lambda: shop.run("kubectl get quota memory -o jsonpath='{.status.hard}'"))
+    user = {"runAsUser": 1000650000, "runAsGroup": None, "fsGroup": 1000650000}
+    shop.set_values(pod={"securityContext": user, "labels": {"team": "shop"}})
+    shop.helm("install")
+    assert shop.run("kubectl exec tenure-0 -- id -u").strip() == "1000650000"
+
+    # Other settings make the upgrade start its preflight pod.
+    more = "backup.claim=tenure-backup,lagReporter.secret=kafka,settings=queues.commands=9999"
+    shop.helm("upgrade", f"--set {more}")
+    shop.healthy()
+    shop.run("kubectl create job quota --from cronjob/tenure-backup")
+    wait("job/quota", "Complete")
+    wait("deployment/tenure-lag", "Available")
+    assert "tenure-0" in shop.run("kubectl get pods -l team=shop")
+
+    shop.run("kubectl delete quota memory")
+    shop.set_values(pod={})
+
+
+def failed_installation_is_repeated_and_lost_volumes_form_no_cluster(shop):
+    shop.uninstall()
+    shop.set_values(nodes=[1, 4, 3])
+    options = "--set image=localhost/absent:1 --rollback-on-failure --timeout 20s"
+    done = shop.attempt(f"helm install tenure deploy/helm -f values.yaml {options}")
+    assert done.returncode != 0 and "data-tenure-2" in shop.run("kubectl get pvc"), done
+
+    shop.helm("install")
+    assert voters(shop.healthy()) == [1, 3, 4]
+
+    shop.run("kubectl delete pvc -l app=tenure --wait=false")
+    shop.run("kubectl delete pods -l app=tenure")
+    for pod in range(3):
+        shop.repeat(f"kubectl logs tenure-{pod} | grep 'waiting for the other.*missing.:.{{}}'")
+    done = shop.attempt("kubectl exec tenure-0 -- tenure groups")
+    assert done.returncode != 0 and "waits for the start of its cluster" in done.stderr, done
 
 
 def plain_manifest_upgrades_that_of_the_last_release(shop):
@@ -248,6 +343,8 @@ UNDER_LOAD = [
     commands_of_the_manual_install_a_cluster_and_a_service,
     service_scales_from_one_to_three_pods_and_back,
     pod_without_credentials_is_refused,
+    operator_works_through_any_one_address,
+    invalid_client_stops_no_node,
     rolling_restart_keeps_the_majority,
     deleted_pod_of_the_leader_returns,
     cluster_forms_again_after_all_pods_are_deleted,
@@ -259,4 +356,9 @@ UNDER_LOAD = [
     upgrade_from_the_last_release_keeps_the_majority,
     single_node_forms_a_cluster,
 ]
-ALL = [*UNDER_LOAD, plain_manifest_upgrades_that_of_the_last_release]
+ALL = [
+    *UNDER_LOAD,
+    pods_fit_a_quota_and_an_assigned_user,
+    failed_installation_is_repeated_and_lost_volumes_form_no_cluster,
+    plain_manifest_upgrades_that_of_the_last_release,
+]

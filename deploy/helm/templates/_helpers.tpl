@@ -26,19 +26,42 @@ reporter: {role: reporter, groups: ["*"]}
 args: [sh, {{ .Values.settings | replace "$" "$$" | toJson }}]
 {{- end }}
 
+{{/* The cluster's DNS domain. Here and below, the defaults serve `helm upgrade --reuse-values`, which ignores values.yaml. */}}
+{{- define "tenure.domain" -}}
+{{ .Values.clusterDomain | default "cluster.local" }}
+{{- end }}
+
+{{/* The resources of each pod that is not a node. */}}
+{{- define "tenure.helperResources" -}}
+{{- $default := fromYaml "{requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 1Gi}}" -}}
+resources: {{ .Values.helperResources | default $default | toJson }}
+{{- end }}
+
+{{/* The labels and annotations of a pod. Takes the chart's context, the label `app`, and the chart's own annotations. */}}
+{{- define "tenure.metadata" -}}
+{{- $pod := (index . 0).Values.pod | default dict -}}
+labels:
+  {{- merge (dict "app" (index . 1)) ($pod.labels | default dict) | toYaml | nindent 2 }}
+{{- with merge (dict) (index . 2) ($pod.annotations | default dict) }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
 {{/* Fields of every pod. */}}
 {{- define "tenure.pod" -}}
+{{- $pod := .Values.pod | default dict }}
+{{- $security := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- range $key, $value := dig "securityContext" (dict "runAsUser" 7400 "runAsGroup" 7400 "fsGroup" 7400) $pod }}
+  {{- if not (kindIs "invalid" $value) }}{{ $_ := set $security $key $value }}{{ end }}
+{{- end -}}
 serviceAccountName: {{ .Release.Name }}
 automountServiceAccountToken: false
 # Service links would set TENURE_* variables in the container.
 enableServiceLinks: false
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 7400
-  runAsGroup: 7400
-  fsGroup: 7400
-  seccompProfile: {type: RuntimeDefault}
-{{- with .Values.pod }}
+  {{- toYaml $security | nindent 2 }}
+{{- with omit $pod "securityContext" "labels" "annotations" }}
 {{ toYaml . }}
 {{- end }}
 {{- end }}

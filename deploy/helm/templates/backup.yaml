@@ -15,7 +15,7 @@ spec:
       activeDeadlineSeconds: 3600
       template:
         metadata:
-          labels: {app: {{ $name }}-backup}
+          {{- include "tenure.metadata" (list . (printf "%s-backup" $name) dict) | nindent 10 }}
         spec:
           {{- include "tenure.pod" . | nindent 10 }}
           restartPolicy: Never
@@ -29,8 +29,7 @@ spec:
                   tenure cluster backup "/backup/tenure-$(date +%Y-%m-%dT%H%M%S)"
                   find /backup -maxdepth 1 -name 'tenure-*' -type f -mtime +{{ .Values.backup.keepDays }} -delete
               {{- include "tenure.container" . | nindent 14 }}
-              resources:
-                requests: {cpu: 50m, memory: 128Mi}
+              {{- include "tenure.helperResources" . | nindent 14 }}
               volumeMounts:
                 - {name: backup, mountPath: /backup}
                 {{- if $secured }}

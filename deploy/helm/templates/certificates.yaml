@@ -43,9 +43,23 @@ metadata:
 spec:
   commonName: node-{{ $id }}
   uris: ["tenure://{{ $.Values.cluster }}/node/{{ $id }}"]
-  dnsNames:
-    - {{ $name }}.{{ $.Release.Namespace }}.svc
-    - {{ $name }}-{{ $pod }}.{{ $.Release.Namespace }}.svc
+  {{- /* Other names would make cert-manager replace a certificate from the chart of release 0.1.4. */}}
+  {{- $existing := lookup "cert-manager.io/v1" "Certificate" $.Release.Namespace (printf "%s-%d" $name $pod) | dig "spec" "dnsNames" list }}
+  {{- if and $existing (not (has "localhost" $existing)) }}
+  dnsNames: {{ toJson $existing }}
+  {{- else }}
+  {{- $hosts := list "localhost" }}
+  {{- $addresses := list "127.0.0.1" "::1" }}
+  {{- range list $name (printf "%s-%d" $name $pod) }}
+    {{- $service := printf "%s.%s.svc" . $.Release.Namespace }}
+    {{- $hosts = concat $hosts (list . (trimSuffix ".svc" $service) $service (printf "%s.%s" $service (include "tenure.domain" $))) }}
+  {{- end }}
+  {{- range $.Values.httpHosts }}
+    {{- if regexMatch "^[0-9.]+$" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $hosts = append $hosts (trimSuffix "." .) }}{{ end }}
+  {{- end }}
+  dnsNames: {{ uniq $hosts | toJson }}
+  ipAddresses: {{ uniq $addresses | toJson }}
+  {{- end }}
   usages: [digital signature, server auth, client auth]
   duration: 8760h
   secretName: {{ $name }}-{{ $pod }}-tls

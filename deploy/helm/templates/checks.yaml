@@ -44,8 +44,15 @@
   {{- range $pod, $id := $new.nodes }}
     {{- if ne (int $id) (int (index $old.nodes $pod)) }}
       {{- $replaced = add1 $replaced }}
-      {{- if or (gt $replaced 1) (le (int64 $id) $highest) (eq (len $new.nodes) 1) }}
-        {{- fail (printf "`nodes` is %s; in a cluster of three, one ID at a time can change to a new, higher one: follow \"Replace a node\" %s" (toJson $old.nodes) $page) }}
+      {{- $live := index $old.live $pod }}
+      {{- $former := $old.former | default dict }}
+      {{- /* The volume still has the data of the former ID, and a container that has run since then still uses that ID. */}}
+      {{- $isTakenBack := and $former (eq (int $former.pod) $pod) (eq (int $former.id) (int $id)) (eq $former.claim $live.claim) }}
+      {{- if or (gt $replaced 1) (and (le (int64 $id) $highest) (not $isTakenBack)) (eq (len $new.nodes) 1) }}
+        {{- fail (printf "`nodes` is %s; in a cluster of three, one ID at a time can change to a new, higher one, or back: follow \"Replace a node\" %s" (toJson $old.nodes) $page) }}
+      {{- end }}
+      {{- if and $live.ready (not (and $isTakenBack (eq $former.container $live.container))) }}
+        {{- fail (printf "pod %s-%d is ready as node %d, so its ID cannot change to %d: `nodes` lists the IDs in the order of the pods; see \"Replace a node\" %s" $.Release.Name $pod (int (index $old.nodes $pod)) (int $id) $page) }}
       {{- end }}
     {{- end }}
   {{- end }}

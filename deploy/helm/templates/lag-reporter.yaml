@@ -11,7 +11,7 @@ spec:
     matchLabels: {app: {{ $name }}-lag}
   template:
     metadata:
-      labels: {app: {{ $name }}-lag}
+      {{- include "tenure.metadata" (list . (printf "%s-lag" $name) dict) | nindent 6 }}
     spec:
       {{- include "tenure.pod" . | nindent 6 }}
       containers:
@@ -20,8 +20,7 @@ spec:
           # Relative paths in the properties name other keys of the Secret.
           workingDir: /etc/kafka
           {{- include "tenure.container" . | nindent 10 }}
-          resources:
-            requests: {cpu: 50m, memory: 128Mi}
+          {{- include "tenure.helperResources" . | nindent 10 }}
           volumeMounts:
             - {name: kafka, mountPath: /etc/kafka, readOnly: true}
             {{- if $secured }}

@@ -18,7 +18,7 @@ spec:
       from:
         - podSelector:
             matchExpressions:
-              - {key: app, operator: In, values: [{{ $name }}, {{ $name }}-backup, {{ $name }}-lag]}
+              - {key: app, operator: In, values: [{{ $name }}, {{ $name }}-backup, {{ $name }}-formed, {{ $name }}-lag]}
         {{- with .Values.networkPolicy.from }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

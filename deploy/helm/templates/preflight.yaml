@@ -5,12 +5,9 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ .Release.Name }}-preflight
-  labels: {app: {{ .Release.Name }}-preflight}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-1"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
+  {{- $hook := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-weight" "-1" "helm.sh/hook-output-log-policy" "hook-failed" }}
+  {{- $_ := set $hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+  {{- include "tenure.metadata" (list . (printf "%s-preflight" .Release.Name) $hook) | nindent 2 }}
 spec:
   {{- include "tenure.pod" . | nindent 2 }}
   restartPolicy: Never
@@ -32,8 +29,7 @@ spec:
           [ $? -eq 1 ] || { cat output; exit 1; }
       {{- include "tenure.settings" . | nindent 6 }}
       {{- include "tenure.container" . | nindent 6 }}
-      resources:
-        requests: {cpu: 50m, memory: 128Mi}
+      {{- include "tenure.helperResources" . | nindent 6 }}
       volumeMounts:
         - {name: run, mountPath: /run/tenure}
   volumes:

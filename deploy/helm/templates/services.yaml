@@ -1,5 +1,5 @@
 {{- $name := .Release.Name -}}
-# The address for consumers and the CLI. Any ready node responds, and redirects them to the Raft leader.
+# The address for consumers and the CLI. Any ready node forwards operators, and redirects consumers, to the Raft leader.
 apiVersion: v1
 kind: Service
 metadata:
@@ -32,6 +32,8 @@ kind: Service
 metadata:
   name: {{ $name }}-nodes
   labels: {app: {{ $name }}, component: nodes}
+  {{- /* GitOps tools ignore a change to the ConfigMap, which is a hook. They sync, and so run it, when this changes. */}}
+  annotations: {checksum/configuration: {{ pick .Values "bootstrap" "clusterDomain" "httpHosts" "nodes" | toJson | sha256sum | quote }}}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

@@ -35,12 +35,8 @@ spec:
   {{- /* The template must not depend on node IDs: replacing one node would restart the remaining voters. */}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
-      {{- if not $secured }}
-      annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "7400"
-      {{- end }}
+      {{- $scrape := empty $secured | ternary (dict "prometheus.io/scrape" "true" "prometheus.io/port" "7400") dict }}
+      {{- include "tenure.metadata" (list . $name $scrape) | nindent 6 }}
     spec:
       {{- include "tenure.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 30

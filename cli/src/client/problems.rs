@@ -25,7 +25,7 @@ pub(crate) fn find(survey: &Survey, down: &BTreeSet<u64>) -> Vec<Problem> {
 
     let own = survey.members().filter_map(|own| Some((own.node, own.health.clone()?)));
     let mut problems = node_problems(&survey.status, &own.collect());
-    if survey.is_outside() {
+    if survey.is_outside {
         // Only the leader knows the condition of the nodes that this client cannot reach.
         let is_known = |problem: &&NodeProblem| {
             problems.iter().any(|known| known.kind == problem.kind && known.node == problem.node)
@@ -41,7 +41,7 @@ pub(crate) fn find(survey: &Survey, down: &BTreeSet<u64>) -> Vec<Problem> {
     for node in &survey.status.nodes {
         if down.contains(&node.node) {
             found.explain_down(node);
-        } else if !survey.is_outside() {
+        } else if !survey.is_outside {
             found.check_client_address(node);
         }
     }

@@ -23,6 +23,8 @@ pub(crate) struct Survey {
     pub(crate) status: ClusterStatusResponse,
     /// The local status at each client address, or why there is none.
     pub(crate) responses: BTreeMap<String, Result<ClusterStatusResponse, String>>,
+    /// This client reaches a cluster of several nodes only through other addresses, such as that of a load balancer.
+    pub(crate) is_outside: bool,
 }
 
 impl Survey {
@@ -30,7 +32,7 @@ impl Survey {
         let survey = Self::query_all(cluster).await?;
         let down = survey.down();
         let is_explained = |id: u64| down.contains(&id) || survey.own_status(id).is_some();
-        if survey.is_outside() || survey.status.nodes.iter().all(|node| is_explained(node.node)) {
+        if survey.is_outside || survey.status.nodes.iter().all(|node| is_explained(node.node)) {
             return Ok(survey);
         }
 
@@ -41,7 +43,7 @@ impl Survey {
 
     async fn query_all(cluster: &Cluster) -> Result<Self, Failure> {
         let status = cluster.read(Nodes::status, LOCAL).await?;
-        let mut survey = Self { status, responses: BTreeMap::new() };
+        let mut survey = Self { status, responses: BTreeMap::new(), is_outside: false };
 
         // The first node may not know all the others.
         for _ in 0..2 {
@@ -49,25 +51,32 @@ impl Survey {
             survey.choose_status();
         }
 
-        let ClusterStatusResponse { node, leader, .. } = survey.status;
-        // If the node cannot forward the call, its own status explains why.
-        if survey.is_outside()
-            && leader != node
-            && let Some((address, _)) = survey.responses.iter().find(|(_, status)| status.is_ok())
-            && let Ok(status) = query(cluster, address, OF_LEADER).await
-            && !survey.is_foreign(&status)
-        {
-            survey.status = status;
-        }
+        survey.check_outside(cluster).await;
         Ok(survey)
     }
 
-    /// Whether this client reaches a cluster of several nodes only through another address, such as a load balancer.
-    pub(crate) fn is_outside(&self) -> bool {
+    async fn check_outside(&mut self, cluster: &Cluster) {
         let is_reached = |node: &ClusterNode| {
             self.responses.get(&node.client_address).is_some_and(Result::is_ok)
         };
-        self.status.nodes.len() > 1 && !self.status.nodes.iter().any(is_reached)
+        if self.status.nodes.len() < 2 || self.status.nodes.iter().any(is_reached) {
+            return;
+        }
+
+        let is_follower = |own: &ClusterStatusResponse| own.leader != own.node;
+        let follower = self.responses.iter().find(|(_, own)| own.as_ref().is_ok_and(is_follower));
+        let Some((address, _)) = follower else {
+            self.is_outside = !is_follower(&self.status);
+            return;
+        };
+
+        // If a follower cannot reach the leader's address either, that address is wrong for every client.
+        if let Ok(status) = query(cluster, address, OF_LEADER).await
+            && !self.is_foreign(&status)
+        {
+            self.status = status;
+            self.is_outside = true;
+        }
     }
 
     async fn query_new_addresses(&mut self, cluster: &Cluster) {

@@ -89,3 +89,18 @@ fn single_node_advertises_its_new_ports() {
     let _node = Process::spawn("node", command.args(["--listen", &client, "--raft-listen", &raft]));
     eventually(tenure("cluster -c").arg(&client), 0, &raft);
 }
+
+#[test]
+fn addresses_that_neither_the_client_nor_a_follower_reaches_are_a_problem() {
+    let mut nodes = ThreeNodes::start();
+    for node in 1..=3 {
+        let right = format!("client_address = \"{}\"", nodes.client_address(node));
+        nodes.kill(node);
+        nodes.edit(node, &right, &format!("client_address = \"{}\"", free_address()));
+    }
+    (1..=3).for_each(|node| nodes.run(node));
+
+    for node in 1..=3 {
+        eventually(&mut nodes.command("cluster"), 4, &format!("node {node} advertises"));
+    }
+}

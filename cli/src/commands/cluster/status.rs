@@ -62,7 +62,7 @@ fn availability(survey: &Survey, down: &BTreeSet<u64>) -> Result<(), Failure> {
 
 /// Prints what deserves attention in a healthy cluster.
 fn print_notices(survey: &Survey) {
-    if survey.is_outside() {
+    if survey.is_outside {
         line("no advertised address responds from here: check them from where the members run");
     }
 

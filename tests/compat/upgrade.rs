@@ -117,7 +117,7 @@ fn assert_redirects(nodes: &Nodes, follower: u64) {
         let status = block_on(cluster.status(v1::ClusterStatusRequest { local: false }));
         status.map(drop).map_err(|status| error_of_status(&status).code)
     };
-    eventually(&mut code, |code| *code == Err("NOT_LEADER".to_owned()));
+    eventually(&mut code, |code| *code == Err("NOT_LEADER".to_owned())).unwrap_err();
 
     let mut ownership = block_on(OwnershipClient::connect(address)).unwrap();
     nodes.wait_for("a lease, which only the leader knows", || {

@@ -105,9 +105,9 @@ fn ask(world: &mut World, coordinators: &[String]) -> String {
         boxed(async move {
             let partition = Partition {
                 topic_id: TopicId::from_bits(1),
-                index: PartitionIndex::new(0).unwrap(),
+                index: PartitionIndex::new(0).expect("it is in range"),
             };
-            let member = "stranger".parse().unwrap();
+            let member = "stranger".parse().expect("it is a name");
             client.verify(&group(), &member, &[(partition, Epoch::FIRST)], CALM).await
         })
     });

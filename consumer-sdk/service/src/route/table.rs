@@ -58,6 +58,20 @@ impl<X: Send + 'static> Routes<X> {
             .then_some(move |topic: &TopicName| !select(&selectors, &outputs, topic).is_empty())
     }
 
+    /// Each pattern with its text, by which the group recognizes it in another process.
+    pub(crate) fn named_patterns(
+        &self,
+    ) -> impl Iterator<Item = (&str, impl Fn(&TopicName) -> bool + Send + Sync + use<X>)> {
+        self.selectors.iter().filter_map(|selector| {
+            let Selector::Pattern(pattern) = selector else { return None };
+            let alone = [selector.clone()];
+            let outputs = self.outputs.clone();
+            Some((pattern.as_str(), move |topic: &TopicName| {
+                !select(&alone, &outputs, topic).is_empty()
+            }))
+        })
+    }
+
     pub(crate) fn has_before_step(&self) -> bool {
         self.handlers.iter().any(|route| route.concurrency().is_some())
     }

@@ -101,8 +101,8 @@ impl<X: Transaction> Plan<X> {
 
         let orphans = Orphans::new(Arc::clone(&source), &settings);
         let mut builder = builder(&settings, topics, source)?.hand_over(X::Home::DIALECT.is_some());
-        if let Some(pattern) = pattern {
-            builder = builder.topics_where(pattern);
+        for (name, selects) in routes.named_patterns() {
+            builder = builder.topics_where_named(name, selects);
         }
         if !routes.has_before_step() {
             builder = builder.continue_by_default(CONTINUE_FOR);

@@ -35,7 +35,7 @@ fn starter_passes_its_tests_and_equals_a_plain_loop() {
 
 #[test]
 #[ignore = "full tier"]
-fn starter_passes_the_same_tests_with_spring_boot_4() {
+fn starter_passes_its_tests_and_equals_a_plain_loop_with_spring_boot_4() {
     run_junit("tenure-spring-boot4-tests");
 }
 

@@ -14,7 +14,7 @@ use crate::jdbc_url;
 pub(super) const EXAMPLE: &str = "billing";
 pub(super) const PARTITIONS: u16 = 6;
 
-/// The rows of the example's `@TenureListener`, and those of the `@KafkaListener` in its tests.
+/// The rows of the example's listener, and those of the one in its tests, which Spring Kafka runs.
 pub(super) const BY_TENURE: &str = "bill WHERE customer <> 'spring-kafka'";
 pub(super) const BY_KAFKA: &str = "bill WHERE customer = 'spring-kafka'";
 
@@ -25,6 +25,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) struct Billing {
     pub(super) pipeline: Pipeline,
     pub(super) invoices: Output,
+    /// If set, the orders whose numbers it divides have a negative amount.
+    pub(super) invalid_every: Option<u32>,
+    rejected: Output,
     bootstrap: String,
     example: Module,
     producer: BaseProducer,
@@ -56,6 +59,8 @@ impl Billing {
         Some(Self {
             pipeline,
             invoices: Output::new(kafka, 1, &[]),
+            invalid_every: None,
+            rejected: Output::new(kafka, 1, &[]),
             bootstrap: bootstrap.to_owned(),
             example,
             producer: producer.create().unwrap(),
@@ -72,7 +77,7 @@ impl Billing {
             format!("tenure.service.coordinators={}", cluster.addresses().join(",")),
             format!("billing.orders={name}"),
             format!("billing.invoices={}", self.invoices.topic),
-            "spring.kafka.consumer.auto-offset-reset=earliest".to_owned(),
+            format!("billing.rejected={}", self.rejected.topic),
             "tenure.service.startup-timeout=2m".to_owned(),
             "logging.level.org.apache.kafka=warn".to_owned(),
         ];
@@ -90,8 +95,10 @@ impl Billing {
     /// The members in Rust and Python read `kind` and `id`.
     pub(super) fn send(&self, numbers: Range<u32>) {
         for number in numbers {
+            let is_invalid = self.invalid_every.is_some_and(|every| number.is_multiple_of(every));
+            let amount = if is_invalid { "-1" } else { "12.50" };
             let order = format!(
-                r#"{{"kind":"order","id":{number},"number":{number},"customer":"c3","amount":12.50}}"#
+                r#"{{"kind":"order","id":{number},"number":{number},"customer":"c3","amount":{amount}}}"#
             );
             let partition = i32::try_from(number % u32::from(PARTITIONS)).unwrap();
             let record = BaseRecord::to(&self.pipeline.name).partition(partition).key("c3");
@@ -102,15 +109,20 @@ impl Billing {
 
     /// The sorted order numbers of all published events, once there are at least `count`.
     pub(super) fn published(&self, count: usize) -> Vec<u32> {
-        let number = |value: Vec<u8>| {
-            let event: serde_json::Value = serde_json::from_slice(&value).unwrap();
-            event["id"].as_u64().or(event["number"].as_u64()).unwrap().try_into().unwrap()
-        };
+        order_numbers(&self.invoices, count)
+    }
 
-        let events = self.invoices.wait_for(count).into_iter();
-        let mut numbers = Vec::from_iter(events.map(|(_, event)| number(event.value.unwrap())));
-        numbers.sort_unstable();
-        numbers
+    /// The same for the orders that the error handler has forwarded.
+    pub(super) fn forwarded(&self, count: usize) -> Vec<u32> {
+        order_numbers(&self.rejected, count)
+    }
+
+    /// Ends the lease of a process, unless the node has done so after its connection closed.
+    pub(super) fn evict(&self, client: &str) {
+        let members = self.pipeline.cluster.describe(&self.pipeline.name).unwrap().members;
+        for found in members.iter().filter(|member| member.client == client) {
+            self.pipeline.evict(&found.member);
+        }
     }
 }
 
@@ -125,4 +137,16 @@ impl Drop for Member {
 
 pub(super) fn numbers(rows: &[String]) -> Vec<u32> {
     rows.iter().map(|row| row.parse().unwrap()).collect()
+}
+
+fn order_numbers(topic: &Output, count: usize) -> Vec<u32> {
+    let number = |value: Vec<u8>| {
+        let event: serde_json::Value = serde_json::from_slice(&value).unwrap();
+        event["id"].as_u64().or(event["number"].as_u64()).unwrap().try_into().unwrap()
+    };
+
+    let events = topic.wait_for(count).into_iter();
+    let mut numbers = Vec::from_iter(events.map(|(_, event)| number(event.value.unwrap())));
+    numbers.sort_unstable();
+    numbers
 }

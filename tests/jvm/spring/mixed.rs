@@ -1,6 +1,6 @@
 //! The example in one group with a Rust and a Python member, under faults.
 //!
-//! The example's process also runs a `@KafkaListener` in a group of its own, which meets the same faults.
+//! The example's process also runs a listener on Spring Kafka, in a group of its own, which meets the same faults.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,14 +57,14 @@ fn mixed_group_handles_each_record_once_while_spring_kafka_repeats_some() {
     group.send_until_blocked(&[TENURE_GATE]);
     spring.0.pause();
     group.open_gates();
-    group.evict(SPRING);
+    group.billing.evict(SPRING);
     group.wait_for_rows();
     spring.0.resume();
 
     group.wait_for_three_owners();
     rust.0.pause();
     group.send();
-    group.evict(RUST_LINK);
+    group.billing.evict(RUST_LINK);
     group.wait_for_rows();
     rust.0.resume();
 
@@ -75,8 +75,8 @@ fn mixed_group_handles_each_record_once_while_spring_kafka_repeats_some() {
     spring.0.kill();
     python.0.kill();
     group.open_gates();
-    group.evict(SPRING);
-    group.evict(PYTHON);
+    group.billing.evict(SPRING);
+    group.billing.evict(PYTHON);
     let _restarted = (group.start_link(PYTHON), group.start_spring());
     group.wait_for_spring_kafka();
     assert!(group.repeats_of_spring_kafka() > repeats_before);
@@ -132,15 +132,6 @@ impl MixedGroup {
 
         // At this position, it rejects and defers no order.
         Member(Process::spawn(driver, link.env("LINK", "-9")))
-    }
-
-    /// Ends the lease of a process, unless the node has done so after its connection closed.
-    fn evict(&self, client: &str) {
-        let pipeline = &self.billing.pipeline;
-        let members = pipeline.cluster.describe(&pipeline.name).unwrap().members;
-        for found in members.iter().filter(|member| member.client == client) {
-            pipeline.evict(&found.member);
-        }
     }
 
     fn send(&mut self) {

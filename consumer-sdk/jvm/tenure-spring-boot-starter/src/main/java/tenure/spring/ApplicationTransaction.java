@@ -3,9 +3,12 @@ package tenure.spring;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.UnexpectedRollbackException;
+import org.springframework.transaction.support.AbstractTransactionStatus;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
@@ -15,11 +18,14 @@ import org.springframework.transaction.support.TransactionSynchronizationUtils;
  *
  * <p>Outside Tenure it would be a database transaction. It therefore has its own persistence
  * context, synchronizations and resources. Its commit does everything that precedes the database's
- * commit, while the thread still has the application's context. The rest is deferred.
+ * commit, while the thread still has the application's context. The rest is deferred. If it starts
+ * at a savepoint, its rollback does not concern the fenced transaction.
  */
 final class ApplicationTransaction {
   final TransactionStatus status;
 
+  private final FencedTransaction fenced;
+  private final FencedTransaction.@Nullable Mark start;
   private final PlatformTransactionManager manager;
   private final PersistenceContexts contexts;
   private final DeferredCallbacks deferred;
@@ -36,11 +42,15 @@ final class ApplicationTransaction {
    * @param guard stays registered in place of the fenced transaction's synchronizations
    */
   ApplicationTransaction(
+      FencedTransaction fenced,
+      FencedTransaction.@Nullable Mark start,
       PlatformTransactionManager manager,
       TransactionDefinition definition,
       PersistenceContexts contexts,
       DeferredCallbacks deferred,
       TransactionSynchronization guard) {
+    this.fenced = fenced;
+    this.start = start;
     this.manager = manager;
     this.contexts = contexts;
     this.deferred = deferred;
@@ -56,7 +66,11 @@ final class ApplicationTransaction {
   void commit() {
     // Hibernate can mark its session alone, and the fenced transaction must learn of that.
     if (status.isRollbackOnly() && !status.hasSavepoint()) {
+      var isRequested = ((AbstractTransactionStatus) status).isLocalRollbackOnly();
       rollback();
+      if (start != null && !isRequested) {
+        throw unexpectedRollback();
+      }
       return;
     }
 
@@ -67,6 +81,11 @@ final class ApplicationTransaction {
         prepare();
       }
       beforeCompletion();
+
+      // The application has caught the failure, and would take the rollback for a commit.
+      if (start != null && (status.isRollbackOnly() || fenced.isAborted())) {
+        throw unexpectedRollback();
+      }
       manager.commit(status);
       isCommitted = mayCommit;
     } finally {
@@ -108,7 +127,19 @@ final class ApplicationTransaction {
         deferred.add(callbacks, resources, isCommitted);
       }
       contexts.end(!callbacks.isEmpty());
+
+      if (start != null && isCommitted) {
+        fenced.release(start);
+      } else if (start != null) {
+        fenced.rollBackTo(start);
+      }
     }
+  }
+
+  private static UnexpectedRollbackException unexpectedRollback() {
+    return new UnexpectedRollbackException(
+        "the transaction has rolled back, because a statement or a method in it has failed; catch"
+            + " that exception outside the outermost @Transactional method");
   }
 
   private static List<TransactionSynchronization> replaceCallbacks(

@@ -51,18 +51,18 @@ final class Database {
   }
 
   /** Selects the same manager as {@code @Transactional}. */
-  static Database of(ConfigurableApplicationContext context, String qualifier) {
+  static PlatformTransactionManager manager(
+      ConfigurableApplicationContext context, String qualifier) {
     if (!qualifier.isEmpty()) {
-      return new Database(
-          BeanFactoryAnnotationUtils.qualifiedBeanOfType(
-              context.getBeanFactory(), PlatformTransactionManager.class, qualifier));
+      return BeanFactoryAnnotationUtils.qualifiedBeanOfType(
+          context.getBeanFactory(), PlatformTransactionManager.class, qualifier);
     }
 
     var configurer = context.getBeanProvider(TransactionManagementConfigurer.class).getIfUnique();
     if (configurer != null
         && configurer.annotationDrivenTransactionManager()
             instanceof PlatformTransactionManager configured) {
-      return new Database(configured);
+      return configured;
     }
 
     var manager = context.getBeanProvider(PlatformTransactionManager.class).getIfUnique();
@@ -71,7 +71,7 @@ final class Database {
           "it needs one transaction manager; set spring.datasource.url, or name a manager in the"
               + " @Transactional of its listeners");
     }
-    return new Database(manager);
+    return manager;
   }
 
   static <T> T withoutProxies(T bean, Class<T> type) {

@@ -9,6 +9,7 @@ import org.slf4j.LoggerFactory;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
+import tenure.Service;
 
 /** Completes the application's transactions, in their order, when the fenced one has ended. */
 final class DeferredCallbacks implements TransactionSynchronization {
@@ -34,11 +35,25 @@ final class DeferredCallbacks implements TransactionSynchronization {
     transactions.add(new Ended(callbacks, resources, isCommitted));
   }
 
+  /** Reports that the transactions so far have been rolled back. */
+  void undo() {
+    transactions.replaceAll(ended -> new Ended(ended.callbacks(), ended.resources(), false));
+  }
+
+  /** Returns the number of callbacks that wait for a commit. */
+  int count() {
+    return transactions.stream()
+        .filter(Ended::isCommitted)
+        .mapToInt(ended -> ended.callbacks().size())
+        .sum();
+  }
+
   @Override
   public void afterCompletion(int outcome) {
-    logFailure(() -> contexts.complete(outcome == STATUS_COMMITTED));
+    run(outcome, () -> contexts.complete(outcome == STATUS_COMMITTED));
     for (var ended : transactions) {
-      logFailure(() -> complete(ended, ended.isCommitted() ? outcome : STATUS_ROLLED_BACK));
+      var own = ended.isCommitted() ? outcome : STATUS_ROLLED_BACK;
+      run(own, () -> complete(ended, own));
     }
     contexts.close();
   }
@@ -53,7 +68,7 @@ final class DeferredCallbacks implements TransactionSynchronization {
       if (outcome == STATUS_COMMITTED) {
         callbacks.addAll(afterCommit(ended.callbacks()));
       }
-      TransactionSynchronizationUtils.invokeAfterCompletion(callbacks, outcome);
+      callbacks.forEach(callback -> run(outcome, () -> callback.afterCompletion(outcome)));
     } finally {
       ended
           .resources()
@@ -68,18 +83,22 @@ final class DeferredCallbacks implements TransactionSynchronization {
       List<TransactionSynchronization> callbacks) {
     TransactionSynchronizationManager.initSynchronization();
     try {
-      logFailure(() -> TransactionSynchronizationUtils.invokeAfterCommit(callbacks));
+      run(STATUS_COMMITTED, () -> TransactionSynchronizationUtils.invokeAfterCommit(callbacks));
       return TransactionSynchronizationManager.getSynchronizations();
     } finally {
       TransactionSynchronizationManager.clearSynchronization();
     }
   }
 
-  private static void logFailure(Runnable callback) {
+  private static void run(int outcome, Runnable callback) {
     try {
       callback.run();
-    } catch (RuntimeException error) {
-      LOG.error("a callback failed after the commit or rollback, and is not repeated", error);
+    } catch (Throwable error) {
+      if (outcome == STATUS_COMMITTED) {
+        Service.noteLostCallback(error);
+      } else {
+        LOG.error("a callback failed after the rollback, and is not repeated", error);
+      }
     }
   }
 }

@@ -18,7 +18,9 @@ import org.springframework.beans.BeanUtils;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.core.log.LogAccessor;
 import org.springframework.kafka.core.ConsumerFactory;
+import org.springframework.kafka.support.serializer.DeserializationException;
 import org.springframework.kafka.support.serializer.SerializationUtils;
+import tenure.Decoder;
 import tenure.RawRecord;
 
 /**
@@ -26,33 +28,53 @@ import tenure.RawRecord;
  *
  * <p>They are pooled, because they need not be thread-safe and may cache schemas.
  */
-final class Deserializers {
+final class Deserializers implements Decoder<ConsumerRecord<Object, Object>> {
   private static final LogAccessor LOG = new LogAccessor(Deserializers.class);
 
   private record Pair(Deserializer<?> key, Deserializer<?> value) {}
 
   private final ConsumerFactory<?, ?> factory;
   private final Map<String, Object> properties;
+  private final boolean passesFailures;
   private final Queue<Pair> idle = new ConcurrentLinkedQueue<>();
 
-  /** Creates the first pair, so that a wrong setting fails the start. */
-  Deserializers(ConsumerFactory<?, ?> factory, Map<String, Object> properties) {
+  /**
+   * Creates the first pair, so that a wrong setting fails the start.
+   *
+   * @param passesFailures whether a record for which an {@code ErrorHandlingDeserializer} has
+   *     failed is returned
+   */
+  Deserializers(
+      ConsumerFactory<?, ?> factory, Map<String, Object> properties, boolean passesFailures) {
     this.factory = factory;
     this.properties = properties;
+    this.passesFailures = passesFailures;
     idle.add(create());
   }
 
-  ConsumerRecord<Object, Object> read(RawRecord raw) {
+  /** {@code ErrorHandlingDeserializer} returns null, which must not pass for a tombstone. */
+  static void throwFailure(ConsumerRecord<?, ?> record) {
+    if (record.key() == null) {
+      throwFailure(record, SerializationUtils.KEY_DESERIALIZER_EXCEPTION_HEADER);
+    }
+    if (record.value() == null) {
+      throwFailure(record, SerializationUtils.VALUE_DESERIALIZER_EXCEPTION_HEADER);
+    }
+  }
+
+  @Override
+  public ConsumerRecord<Object, Object> decode(RawRecord raw) {
     var pair = Optional.ofNullable(idle.poll()).orElseGet(this::create);
     try {
       var record = read(pair, raw);
-      if (record.key() == null) {
-        rethrow(record, SerializationUtils.KEY_DESERIALIZER_EXCEPTION_HEADER);
-      }
-      if (record.value() == null) {
-        rethrow(record, SerializationUtils.VALUE_DESERIALIZER_EXCEPTION_HEADER);
+      if (!passesFailures) {
+        throwFailure(record);
       }
       return record;
+    } catch (DeserializationException error) {
+      throw error.getCause() instanceof SerializationException cause
+          ? classify(cause, error)
+          : error;
     } catch (SerializationException error) {
       throw classify(error, error);
     } finally {
@@ -93,13 +115,10 @@ final class Deserializers {
     }
   }
 
-  /** {@code ErrorHandlingDeserializer} returns null, which must not pass for a tombstone. */
-  private static void rethrow(ConsumerRecord<?, ?> record, String header) {
+  private static void throwFailure(ConsumerRecord<?, ?> record, String header) {
     var failure = SerializationUtils.getExceptionFromHeader(record, header, LOG);
     if (failure != null) {
-      throw failure.getCause() instanceof SerializationException cause
-          ? classify(cause, failure)
-          : failure;
+      throw failure;
     }
   }
 

@@ -1,6 +1,7 @@
 package tenure.spring;
 
 import java.lang.reflect.Modifier;
+import java.sql.Connection;
 import java.util.Arrays;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
@@ -41,7 +42,9 @@ final class FenceChecks implements BeanPostProcessor {
           bean,
           call -> {
             connections.noteConnection(name);
-            return call.proceed();
+            var connection = (Connection) call.proceed();
+            InitSql.commit(connection);
+            return connection;
           },
           "getConnection");
     }

@@ -2,6 +2,7 @@ package tenure.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
@@ -13,14 +14,17 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.core.Ordered;
 import org.springframework.jdbc.UncategorizedSQLException;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Isolation;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import tenure.Service;
 import tenure.Transaction;
 
 /** A transaction of the application's manager, in which Tenure fences and stores the offset. */
@@ -36,6 +40,22 @@ final class FencedTransaction implements Transaction {
           TransactionDefinition.PROPAGATION_MANDATORY,
           TransactionDefinition.PROPAGATION_NESTED);
 
+  /** Whether Tenure has used this thread for a listener, and so will only use it for those. */
+  private static final ThreadLocal<Boolean> IS_LISTENER_THREAD =
+      ThreadLocal.withInitial(() -> false);
+
+  /** Which outermost transactions of the application can roll back without failing the attempt. */
+  enum Separation {
+    NONE,
+    /** Those that would join a transaction. */
+    JOINING,
+    /** Also those with {@code REQUIRES_NEW}, which have none to suspend under Spring Kafka. */
+    ALL
+  }
+
+  /** A point to which the transaction can return. */
+  record Mark(Savepoint savepoint, boolean isFirst) {}
+
   private final Database database;
   private final TransactionStatus status;
   private final ConnectionHolder managed;
@@ -47,7 +67,9 @@ final class FencedTransaction implements Transaction {
   private @Nullable ConnectionHolder guarded;
 
   private @Nullable ApplicationTransaction application;
-  private @Nullable RuntimeException refusal;
+  private @Nullable RuntimeException failure;
+  private Separation separation = Separation.NONE;
+  private int markCount;
   private @Nullable Commit commit;
   private @Nullable SQLException prepareFailure;
   private boolean isCommitted;
@@ -73,7 +95,8 @@ final class FencedTransaction implements Transaction {
     // An earlier call may have left its lookup key on this thread.
     database.routing.check();
 
-    var status = database.manager.getTransaction(definition);
+    IS_LISTENER_THREAD.set(true);
+    var status = InitSql.commitWhile(() -> database.manager.getTransaction(definition));
     try {
       var transaction = new FencedTransaction(database, status);
       TransactionSynchronizationManager.registerSynchronization(transaction.new SuspensionGuard());
@@ -94,6 +117,11 @@ final class FencedTransaction implements Transaction {
 
   static FencedTransaction required() {
     return Objects.requireNonNull(CURRENT.get(), "a listener runs in a fenced transaction");
+  }
+
+  /** Whether a service may be waiting for this thread, which therefore cannot wait for it. */
+  static boolean isListenerThread() {
+    return IS_LISTENER_THREAD.get();
   }
 
   static void rebind(Object key, Object resource) {
@@ -121,26 +149,105 @@ final class FencedTransaction implements Transaction {
           }
         };
     guarded.setSynchronizedWithTransaction(true);
-    if (managed.hasTimeout()) {
-      guarded.setTimeoutInMillis(managed.getTimeToLiveInMillis());
-    }
     rebind(database.dataSource, guarded);
     contexts.bind(handlers);
   }
 
+  @Override
+  public int callbackCount() {
+    return deferred.count();
+  }
+
+  void separate(Separation separation) {
+    this.separation = separation;
+  }
+
   /** Begins a transaction of the application if it is an outermost one of this manager. */
   Optional<TransactionStatus> beginOutermost(Object manager, TransactionDefinition definition) {
+    var joining = new DefaultTransactionDefinition(definition);
+    if (separation == Separation.ALL
+        && definition.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW) {
+      joining.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRED);
+    }
     if (application != null
         || !database.target.equals(manager)
-        || !BEGINNING.contains(definition.getPropagationBehavior())) {
+        || !BEGINNING.contains(joining.getPropagationBehavior())) {
       return Optional.empty();
     }
 
     checkRouting();
+
+    // A nested transaction has a savepoint already, and no rollback may clear an earlier failure.
+    var isSeparate =
+        separation != Separation.NONE
+            && joining.getPropagationBehavior() != TransactionDefinition.PROPAGATION_NESTED
+            && !isRollbackOnly();
+    var start = isSeparate ? mark() : null;
     application =
         new ApplicationTransaction(
-            database.target, definition, contexts, deferred, new SuspensionGuard());
+            this, start, database.target, joining, contexts, deferred, new SuspensionGuard());
     return Optional.of(application.status);
+  }
+
+  Mark mark() {
+    checkFailure();
+    try {
+      // One of these is the start of a call, and the other that of its listener.
+      return new Mark(connection.setSavepoint(), ++markCount <= 2);
+    } catch (SQLException error) {
+      throw new UncategorizedSQLException("setting a savepoint", null, error);
+    }
+  }
+
+  /** Keeps what has been written since {@code mark}. The commit releases the first savepoints. */
+  void release(Mark mark) {
+    try {
+      if (!mark.isFirst()) {
+        connection.releaseSavepoint(mark.savepoint());
+      }
+    } catch (SQLException error) {
+      throw fail(new UncategorizedSQLException("releasing a savepoint", null, error));
+    }
+  }
+
+  /** Discards what has been written since {@code mark}, or fails the attempt after an outage. */
+  void rollBackTo(Mark mark) {
+    try {
+      var outage = Service.outage(null);
+      if (outage.isPresent()) {
+        throw outage.get();
+      }
+
+      connection.rollback(mark.savepoint());
+      Objects.requireNonNull(guarded).resetRollbackOnly();
+    } catch (SQLException error) {
+      fail(new UncategorizedSQLException("a transaction of the listener", null, error));
+      return;
+    }
+    release(mark);
+  }
+
+  /** Returns to the start of the call, as if all its transactions had rolled back. */
+  void undo(Mark start) {
+    rollBackTo(start);
+    checkFailure();
+    contexts.undo();
+    deferred.undo();
+  }
+
+  /** Whether a statement has failed, after which PostgreSQL can only roll back. */
+  boolean isAborted() {
+    try {
+      return connection.unwrap(BaseConnection.class).getTransactionState()
+          == TransactionState.FAILED;
+    } catch (SQLException error) {
+      throw new UncategorizedSQLException("checking the transaction", null, error);
+    }
+  }
+
+  /** Checks the deferred constraints, whose violation at the commit no error handler would see. */
+  void checkConstraints() {
+    new JdbcTemplate(database.dataSource).execute("SET CONSTRAINTS ALL IMMEDIATE");
   }
 
   /** Ends the outermost transaction of the application, or returns false for any other. */
@@ -160,11 +267,11 @@ final class FencedTransaction implements Transaction {
 
   /** Sends buffered writes, so that their failure is that of the record which caused them. */
   void flush() {
-    checkRefusal();
+    checkFailure();
     if (application != null) {
       refuse("the listener has begun a transaction without ending it; commit or roll it back");
     }
-    if (status.isRollbackOnly() || (guarded != null && guarded.isRollbackOnly())) {
+    if (isRollbackOnly()) {
       throw new UnexpectedRollbackException(
           "the listener returned, but its transaction is marked as rollback-only; rethrow the"
               + " exception that it caught, or throw Reject or Skip");
@@ -172,17 +279,25 @@ final class FencedTransaction implements Transaction {
     status.flush();
   }
 
-  /** Fails the attempt for a refused request, even if the application caught the exception. */
-  void checkRefusal() {
-    if (refusal != null) {
-      throw refusal;
+  /** Returns the refusal or the outage that fails the attempt, even if the listener caught it. */
+  Optional<RuntimeException> failure() {
+    return Optional.ofNullable(failure);
+  }
+
+  void checkFailure() {
+    if (failure != null) {
+      throw failure;
     }
   }
 
   /** Fails the attempt, even if the application catches the exception. */
   void refuse(String message) {
-    refusal = new IllegalTransactionStateException(message);
-    throw refusal;
+    throw refusal(message);
+  }
+
+  /** As {@link #refuse}, but returns the exception. */
+  RuntimeException refusal(String message) {
+    return fail(new IllegalTransactionStateException(message));
   }
 
   void checkRouting() {
@@ -223,7 +338,7 @@ final class FencedTransaction implements Transaction {
       if (!isCommitted) {
         throw error;
       }
-      LOG.error("a callback failed after the commit, and is not repeated", error);
+      Service.noteLostCallback(error);
     }
 
     if (!isCommitted) {
@@ -246,6 +361,17 @@ final class FencedTransaction implements Transaction {
       restoreResources();
       database.manager.rollback(status);
     }
+  }
+
+  private RuntimeException fail(RuntimeException error) {
+    if (failure == null) {
+      failure = error;
+    }
+    return error;
+  }
+
+  private boolean isRollbackOnly() {
+    return status.isRollbackOnly() || (guarded != null && guarded.isRollbackOnly());
   }
 
   private void restoreResources() {

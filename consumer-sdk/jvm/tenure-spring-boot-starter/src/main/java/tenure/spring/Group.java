@@ -6,8 +6,12 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.function.Function;
+import java.util.stream.LongStream;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -15,20 +19,25 @@ import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.Environment;
 import org.springframework.core.task.VirtualThreadTaskExecutor;
+import org.springframework.jdbc.core.JdbcTemplate;
 import tenure.Service;
+import tenure.spring.Endpoint.Description;
 
 /** The listeners of one group, and the settings of their service. */
 final class Group {
   private static final Logger LOG = LoggerFactory.getLogger(Group.class);
 
+  /** Kafka's default of {@code max.poll.interval.ms}, and Tenure's of a call's deadline. */
+  private static final long POLL_INTERVAL_DEFAULT_MS = 300_000;
+
   final String name;
-  final boolean isAutoStartup;
+  final List<Endpoint> endpoints;
   final List<String> publishes;
   final Database database;
   final Map<String, Object> clientProperties;
 
   private final Environment environment;
-  private final List<Listener> listeners;
+  private final List<Description> listeners;
   private final ListenerTransaction transaction;
   private final Map<String, String> settings = new HashMap<>();
 
@@ -36,45 +45,97 @@ final class Group {
   Group(
       ConfigurableApplicationContext context,
       String name,
-      List<Listener> listeners,
+      List<Endpoint> endpoints,
       Map<String, String> configured) {
     this.name = name;
-    this.listeners = listeners;
+    this.endpoints = endpoints;
     this.environment = context.getEnvironment();
+    listeners = endpoints.stream().map(Endpoint::description).toList();
     checkTopics();
+    checkAutoStartup();
 
-    isAutoStartup = common("autoStartup", each -> each.isAutoStartup);
-    publishes = listeners.stream().flatMap(each -> each.publishes.stream()).distinct().toList();
+    publishes = listeners.stream().flatMap(each -> each.publishes().stream()).distinct().toList();
     clientProperties =
         common(
             "Kafka client properties",
-            each -> KafkaClient.properties(each.consumerProperties, environment));
+            each -> KafkaClient.properties(each.consumerProperties(), environment));
+    numbers(ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG)
+        .filter(interval -> interval > POLL_INTERVAL_DEFAULT_MS)
+        .max()
+        .ifPresent(
+            interval -> clientProperties.put(ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG, interval));
 
-    transaction = common("transaction manager, isolation and timeout", each -> each.transaction);
-    database = Database.of(context, transaction.manager());
+    transaction =
+        listeners.stream()
+            .map(Description::transaction)
+            .reduce(ListenerTransaction::merge)
+            .orElseThrow();
+    database = new Database(Database.manager(context, transaction.manager()));
 
     settings.putAll(configured);
     checkSettings();
     derive("reset-policy", ConsumerConfig.AUTO_OFFSET_RESET_CONFIG);
-    derive("batch-records", ConsumerConfig.MAX_POLL_RECORDS_CONFIG);
-    deriveConcurrency();
+    if (setting("batch-records").isEmpty()) {
+      numbers(ConsumerConfig.MAX_POLL_RECORDS_CONFIG)
+          .min()
+          .ifPresent(count -> settings.put("batch-records", Long.toString(count)));
+    }
   }
 
-  /** Returns a service that has not started, without contacting a server. */
-  Service service() {
+  /**
+   * Returns a service that has not started, without contacting a server.
+   *
+   * @param recoveryTopics the topics to which error handlers may send
+   * @param isManaged as in {@link Outputs}
+   */
+  Service service(List<Endpoint> included, Set<String> recoveryTopics, boolean isManaged) {
     var definition = transaction.definition(name);
     var service =
         publisher()
+            .publishes(recoveryTopics.toArray(String[]::new))
             .kafka(clientProperties)
             .transactions(() -> FencedTransaction.begin(database, definition));
     settings.forEach(service::set);
-    listeners.forEach(listener -> listener.addTo(service));
+
+    var all = new HashSet<>(publishes);
+    all.addAll(recoveryTopics);
+    var brokers = KafkaClient.brokers(clientProperties);
+    var outputs = new Outputs(service, brokers, Set.copyOf(publishes), all, isManaged);
+    included.forEach(endpoint -> endpoint.addTo(outputs));
+    limitCalls(service, included);
 
     if (environment.getProperty("spring.threads.virtual.enabled", Boolean.class, false)
         && Runtime.version().feature() >= 21) {
       service.threads(new VirtualThreadTaskExecutor().getVirtualThreadFactory());
     }
     return service;
+  }
+
+  /** Returns the topics to which the error handlers are known to send. */
+  Set<String> recoveryTopics() {
+    var topics = new TreeSet<String>();
+    endpoints.forEach(endpoint -> topics.addAll(endpoint.recoveryTopics()));
+    return topics;
+  }
+
+  /**
+   * Returns the topics that a service must declare for the error handlers. One that does not exist
+   * yet would fail its start, so it is declared at the first send.
+   */
+  Set<String> existingRecoveryTopics() {
+    var topics = recoveryTopics();
+    if (endpoints.stream().anyMatch(Endpoint::hasErrorHandler)) {
+      topics.addAll(unsentTopics());
+    }
+
+    if (!topics.isEmpty()) {
+      var properties = listeners.get(0).consumerProperties();
+      topics.removeAll(KafkaGroups.missingTopics(topics, properties, startupTimeout()));
+    }
+
+    // A send has shown that these exist, which another broker may not know yet.
+    endpoints.forEach(endpoint -> topics.addAll(endpoint.discoveredTopics()));
+    return topics;
   }
 
   /** Returns a service that only publishes, and need not start. */
@@ -88,12 +149,35 @@ final class Group {
       return Optional.empty();
     }
 
-    var properties = listeners.get(0).consumerProperties;
-    var timeout =
-        setting("startup-timeout")
-            .map(DurationStyle::detectAndParse)
-            .orElse(Duration.ofSeconds(30));
-    return Optional.of(name).filter(group -> KafkaGroups.exists(group, properties, timeout));
+    var properties = listeners.get(0).consumerProperties();
+    return Optional.of(name)
+        .filter(group -> KafkaGroups.exists(group, properties, startupTimeout()));
+  }
+
+  /** An earlier process may have declared a topic at a send, and ended before its relay sent. */
+  private List<String> unsentTopics() {
+    var jdbc = new JdbcTemplate(database.dataSource);
+    if (jdbc.queryForList(
+            "SELECT 1 WHERE has_table_privilege(to_regclass('tenure_outbox'), 'SELECT')")
+        .isEmpty()) {
+      return List.of();
+    }
+    return jdbc.queryForList(
+        "SELECT DISTINCT topic FROM tenure_outbox WHERE group_name = ?", String.class, name);
+  }
+
+  private Duration startupTimeout() {
+    return setting("startup-timeout")
+        .map(DurationStyle::detectAndParse)
+        .orElse(Duration.ofSeconds(30));
+  }
+
+  /** Returns the values that the listeners have for a consumer property. */
+  private LongStream numbers(String property) {
+    return listeners.stream()
+        .map(each -> each.consumerProperties().get(property))
+        .filter(Objects::nonNull)
+        .mapToLong(value -> Long.parseLong(value.toString().strip()));
   }
 
   /** Returns a setting that a property or one of Tenure's variables has set. */
@@ -108,27 +192,30 @@ final class Group {
       common(
               property,
               each ->
-                  Optional.ofNullable(each.consumerProperties.get(property)).map(Object::toString))
+                  Optional.ofNullable(each.consumerProperties().get(property))
+                      .map(Object::toString))
           .ifPresent(value -> settings.put(setting, value));
     }
   }
 
   /** Code that was written for one consumer thread may lose updates in several. */
-  private void deriveConcurrency() {
-    if (setting("one-at-a-time").isPresent()) {
-      return;
-    }
-
+  private void limitCalls(Service service, List<Endpoint> included) {
     var serial =
-        listeners.stream().filter(each -> each.concurrency == 1).map(each -> each.name).toList();
-    if (serial.size() == listeners.size()) {
-      settings.put("one-at-a-time", "on");
-    } else if (!serial.isEmpty()) {
-      LOG.warn(
-          "the concurrency of 1 is ignored for {}, because another listener of group {} has a"
-              + " higher one",
-          serial,
-          name);
+        included.stream()
+            .filter(each -> each instanceof Listener && each.description().concurrency() == 1)
+            .flatMap(each -> each.description().topics().stream())
+            .toList();
+    if (setting("one-at-a-time").isEmpty() && !serial.isEmpty()) {
+      service.limitCalls(1, serial);
+    }
+  }
+
+  /** Only a container can start without the others. */
+  private void checkAutoStartup() {
+    var own = endpoints.stream().filter(Listener.class::isInstance);
+    if (own.map(Endpoint::startsAutomatically).distinct().count() > 1) {
+      throw new IllegalArgumentException(
+          "its listeners must agree on autoStartup, or have different groups");
     }
   }
 
@@ -151,28 +238,28 @@ final class Group {
   private void checkTopics() {
     var seen = new HashSet<String>();
     for (var listener : listeners) {
-      for (var topic : listener.topics) {
+      for (var topic : listener.topics()) {
         if (!seen.add(topic)) {
           throw new IllegalArgumentException(
               "two of its listeners read "
                   + topic
                   + "; give "
-                  + listener.name
+                  + listener.name()
                   + " another groupId");
         }
       }
     }
   }
 
-  private <T> T common(String what, Function<Listener, T> read) {
+  private <T> T common(String what, Function<Description, T> read) {
     var first = listeners.get(0);
     var value = read.apply(first);
     for (var other : listeners.subList(1, listeners.size())) {
       if (!value.equals(read.apply(other))) {
         throw new IllegalArgumentException(
-            first.name
+            first.name()
                 + " and "
-                + other.name
+                + other.name()
                 + " must agree on "
                 + what
                 + ", or have different groups");

@@ -1,26 +1,37 @@
 package tenure.spring;
 
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.function.Supplier;
+import java.util.stream.Collectors;
 import org.apache.kafka.clients.producer.ProducerConfig;
-import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
-import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.SmartLifecycle;
+import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
+import org.springframework.kafka.core.DefaultKafkaProducerFactory;
+import org.springframework.kafka.core.KafkaTemplate;
+import org.springframework.kafka.core.RoutingKafkaTemplate;
 import org.springframework.util.function.SingletonSupplier;
 import tenure.Service;
 
-/** The groups of all listeners, which are checked once all beans exist. */
-final class Groups implements SmartInitializingSingleton {
+/**
+ * The groups of all listeners.
+ *
+ * <p>They are checked as the first step of the application's start, when Spring Kafka has
+ * registered its containers.
+ */
+final class Groups implements SmartLifecycle {
   private static final Logger LOG = LoggerFactory.getLogger(Groups.class);
 
   /** The properties under {@code spring.kafka.listener} that apply, without their separators. */
@@ -30,7 +41,12 @@ final class Groups implements SmartInitializingSingleton {
   private final ConfigurableApplicationContext context;
   private final ListenerScanner scanner;
   private final TenureProperties properties;
-  private final Supplier<List<Group>> groups = SingletonSupplier.of(this::create);
+  private final Supplier<List<Listener>> listeners = SingletonSupplier.of(this::createListeners);
+
+  /** Guarded by this. */
+  private final Map<String, Group> groups = new TreeMap<>();
+
+  private volatile boolean isChecked;
 
   Groups(
       ConfigurableApplicationContext context,
@@ -41,44 +57,122 @@ final class Groups implements SmartInitializingSingleton {
     this.properties = properties;
   }
 
+  /** A container that is registered or unregistered later changes its group. */
   List<Group> all() {
-    return groups.get();
+    var endpoints = new ArrayList<Endpoint>(listeners.get());
+    for (var registry : registries()) {
+      if (registry instanceof ListenerRegistry own) {
+        endpoints.addAll(own.containers());
+      }
+    }
+    return update(
+        endpoints.stream().collect(Collectors.groupingBy(each -> each.description().group())));
   }
 
   @Override
-  public void afterSingletonsInstantiated() {
-    if (!all().isEmpty()) {
+  public void start() {
+    var all = all();
+    checkNames(all.stream().map(group -> group.name).toList());
+    if (!all.isEmpty()) {
       checkKafkaProperties();
     }
-    all().stream().filter(group -> !group.publishes.isEmpty()).forEach(this::checkProducer);
+    all.forEach(this::checkProducers);
+    isChecked = true;
   }
 
-  private List<Group> create() {
-    createLazyListeners();
+  @Override
+  public void stop() {}
 
-    var listeners = new TreeMap<String, List<Listener>>();
-    for (var found : scanner.found()) {
-      var listener =
-          explain(
-              "@TenureListener " + Listener.describe(found), () -> new Listener(context, found));
-      listeners.computeIfAbsent(listener.group, group -> new ArrayList<>()).add(listener);
+  @Override
+  public boolean isRunning() {
+    return isChecked;
+  }
+
+  @Override
+  public int getPhase() {
+    return Integer.MIN_VALUE;
+  }
+
+  /** A service would wait forever for a Kafka group that this application keeps using. */
+  void checkWhole(String group) {
+    for (var registry : context.getBeanProvider(KafkaListenerEndpointRegistry.class)) {
+      for (var container : registry.getAllListenerContainers()) {
+        if (!(container instanceof ListenerContainer) && group.equals(container.getGroupId())) {
+          throw new IllegalStateException(
+              "group "
+                  + group
+                  + " has listeners on Tenure, but Spring Kafka runs "
+                  + container.getListenerId()
+                  + "; move all listeners of a group in one release, with tenure.listener-groups");
+        }
+      }
     }
+  }
 
+  static <T> T explain(String subject, Supplier<T> create) {
+    try {
+      return create.get();
+    } catch (IllegalArgumentException error) {
+      throw new IllegalStateException(subject + " is refused: " + error.getMessage(), error);
+    }
+  }
+
+  private synchronized List<Group> update(Map<String, List<Endpoint>> endpoints) {
+    groups.keySet().retainAll(endpoints.keySet());
+    endpoints.forEach(
+        (name, members) -> {
+          var known = groups.get(name);
+          if (known == null || !known.endpoints.equals(members)) {
+            groups.put(
+                name,
+                explain("group " + name, () -> new Group(context, name, members, settings(name))));
+          }
+        });
+    return List.copyOf(groups.values());
+  }
+
+  private List<Listener> createListeners() {
+    createLazyListeners();
+    return scanner.found().stream()
+        .map(
+            found ->
+                explain(
+                    "@TenureListener " + Listener.describe(found),
+                    () -> new Listener(context, found)))
+        .toList();
+  }
+
+  /** Omits those of a parent context, whose own services run them. */
+  private Collection<KafkaListenerEndpointRegistry> registries() {
+    return context.getBeansOfType(KafkaListenerEndpointRegistry.class).values();
+  }
+
+  private void checkNames(List<String> names) {
     for (var name : properties.groups().keySet()) {
-      if (!listeners.containsKey(name)) {
+      if (!names.contains(name)) {
         LOG.warn(
-            "tenure.groups.{} is ignored, because the groups of the listeners are {}",
-            name,
-            listeners.keySet());
+            "tenure.groups.{} is ignored, because the groups of the listeners are {}", name, names);
       }
     }
 
-    var created = new ArrayList<Group>();
-    listeners.forEach(
-        (name, members) ->
-            created.add(
-                explain("group " + name, () -> new Group(context, name, members, settings(name)))));
-    return created;
+    // After a typing error, the listeners would run without a fence.
+    for (var name : properties.listenerGroups()) {
+      if (!name.equals(ListenerRegistry.ALL) && !names.contains(name)) {
+        throw new IllegalStateException(
+            "tenure.listener-groups names "
+                + name
+                + ", but no @KafkaListener has that group; the groups are "
+                + registries().stream()
+                    .flatMap(registry -> registry.getListenerContainers().stream())
+                    .map(container -> String.valueOf(container.getGroupId()))
+                    .distinct()
+                    .sorted()
+                    .toList());
+      }
+    }
+    if (!properties.listenerGroups().isEmpty()) {
+      names.forEach(this::checkWhole);
+    }
   }
 
   /** A lazy bean that nothing injects would otherwise never consume. */
@@ -125,6 +219,10 @@ final class Groups implements SmartInitializingSingleton {
               + " instead");
     }
 
+    if (listeners.get().isEmpty()) {
+      return;
+    }
+
     var listener = binder.bind("spring.kafka.listener", Bindable.mapOf(String.class, String.class));
     for (var name : listener.orElse(Map.of()).keySet()) {
       if (!APPLIED.contains(plain(name))) {
@@ -138,11 +236,42 @@ final class Groups implements SmartInitializingSingleton {
     }
   }
 
+  private void checkProducers(Group group) {
+    var declaring =
+        group.endpoints.stream().filter(each -> !each.description().publishes().isEmpty()).toList();
+    if (declaring.stream().anyMatch(Listener.class::isInstance)) {
+      checkTenureTemplate(group);
+    }
+    if (declaring.stream().anyMatch(ListenerContainer.class::isInstance)) {
+      checkKafkaTemplates(group);
+    }
+  }
+
+  /** Only a send shows which of several templates a listener uses. */
+  private void checkKafkaTemplates(Group group) {
+    var brokers = KafkaClient.brokers(group.clientProperties);
+    var refusals = new ArrayList<Optional<String>>();
+    for (KafkaTemplate<?, ?> template : context.getBeanProvider(KafkaTemplate.class)) {
+      refusals.add(
+          !(template instanceof RoutingKafkaTemplate)
+                  && template.getProducerFactory()
+                      instanceof DefaultKafkaProducerFactory<?, ?> factory
+              ? Sends.refusal(
+                  factory.getConfigurationProperties(), factory.transactionCapable(), brokers)
+              : Optional.empty());
+    }
+
+    if (!refusals.isEmpty() && refusals.stream().allMatch(Optional::isPresent)) {
+      throw new IllegalStateException(
+          "group " + group.name + " cannot use KafkaTemplate: " + refusals.get(0).orElseThrow());
+    }
+  }
+
   /** A service publishes with the client properties of its listeners. */
-  private void checkProducer(Group group) {
+  private void checkTenureTemplate(Group group) {
     var producer = Serializers.factory(context).getConfigurationProperties();
     var brokers = ProducerConfig.BOOTSTRAP_SERVERS_CONFIG;
-    if (!names(producer.get(brokers)).equals(names(group.clientProperties.get(brokers)))) {
+    if (!KafkaClient.brokers(producer).equals(KafkaClient.brokers(group.clientProperties))) {
       throw new IllegalStateException(
           "group "
               + group.name
@@ -162,19 +291,7 @@ final class Groups implements SmartInitializingSingleton {
         });
   }
 
-  private static Set<String> names(@Nullable Object list) {
-    return Set.copyOf(List.of(String.valueOf(list).replaceAll("^\\[|]$|\\s", "").split(",", -1)));
-  }
-
   private static String plain(String name) {
     return name.replaceAll("[-_.]", "").toLowerCase(Locale.ROOT);
-  }
-
-  private static <T> T explain(String subject, Supplier<T> create) {
-    try {
-      return create.get();
-    } catch (IllegalArgumentException error) {
-      throw new IllegalStateException(subject + " is refused: " + error.getMessage(), error);
-    }
   }
 }

@@ -4,6 +4,7 @@ import jakarta.persistence.CacheRetrieveMode;
 import jakarta.persistence.CacheStoreMode;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.EntityTransaction;
 import jakarta.persistence.TransactionRequiredException;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
@@ -91,14 +92,9 @@ final class HibernateSessions implements PersistenceContexts {
 
   @Override
   public void begin(boolean isReadOnly) {
-    var definition = new DefaultTransactionDefinition();
-    if (managed.hasTimeout()) {
-      definition.setTimeout(managed.getTimeToLiveInSeconds());
-    }
-
     var session = open();
     try {
-      opener.dialect.beginTransaction(session, definition);
+      opener.dialect.beginTransaction(session, new DefaultTransactionDefinition());
     } catch (SQLException error) {
       throw new CannotCreateTransactionException("cannot begin a JPA transaction", error);
     }
@@ -133,13 +129,21 @@ final class HibernateSessions implements PersistenceContexts {
     }
   }
 
+  @Override
+  public void undo() {
+    sessions.stream()
+        .map(Session::getTransaction)
+        .filter(EntityTransaction::isActive)
+        .forEach(EntityTransaction::setRollbackOnly);
+  }
+
   /** Hibernate updates its second-level cache and calls its post-commit listeners only now. */
   @Override
   public void complete(boolean isCommitted) {
     isComplete = true;
     for (var session : sessions) {
       var own = session.getTransaction();
-      if (own.isActive() && isCommitted) {
+      if (own.isActive() && isCommitted && !own.getRollbackOnly()) {
         own.commit();
       } else if (own.isActive()) {
         own.rollback();
@@ -208,9 +212,6 @@ final class HibernateSessions implements PersistenceContexts {
       super(managed.getEntityManager());
       setTransactionActive(true);
       setSynchronizedWithTransaction(true);
-      if (managed.hasTimeout()) {
-        setTimeoutInMillis(managed.getTimeToLiveInMillis());
-      }
     }
 
     @Override

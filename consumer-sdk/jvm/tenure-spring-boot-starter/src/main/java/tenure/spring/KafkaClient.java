@@ -6,6 +6,7 @@ import java.security.cert.Certificate;
 import java.util.Base64;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
@@ -26,16 +27,20 @@ final class KafkaClient {
           ConsumerConfig.VALUE_DESERIALIZER_CLASS_CONFIG,
           ConsumerConfig.GROUP_ID_CONFIG,
           ConsumerConfig.AUTO_OFFSET_RESET_CONFIG,
-          ConsumerConfig.MAX_POLL_RECORDS_CONFIG);
+          ConsumerConfig.MAX_POLL_RECORDS_CONFIG,
+          ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG);
 
   /** Tenure's lease replaces these. */
   private static final Set<String> TIMEOUTS =
-      Set.of(
-          ConsumerConfig.SESSION_TIMEOUT_MS_CONFIG,
-          ConsumerConfig.HEARTBEAT_INTERVAL_MS_CONFIG,
-          ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG);
+      Set.of(ConsumerConfig.SESSION_TIMEOUT_MS_CONFIG, ConsumerConfig.HEARTBEAT_INTERVAL_MS_CONFIG);
 
   private KafkaClient() {}
+
+  /** Returns the {@code bootstrap.servers} of a client, which may be text or a list. */
+  static Set<String> brokers(Map<String, Object> properties) {
+    var list = String.valueOf(properties.get(ConsumerConfig.BOOTSTRAP_SERVERS_CONFIG));
+    return Set.copyOf(List.of(list.replaceAll("^\\[|]$|\\s", "").split(",", -1)));
+  }
 
   /** Properties that Kafka does not define are meant for the deserializers. */
   static Map<String, Object> properties(
@@ -51,7 +56,7 @@ final class KafkaClient {
 
     for (var name : TIMEOUTS) {
       if (properties.remove(name) != null) {
-        LOG.warn("{} does not apply to @TenureListener; see tenure.service.lease-ttl", name);
+        LOG.warn("{} does not apply to Tenure; see tenure.service.lease-ttl", name);
       }
     }
 

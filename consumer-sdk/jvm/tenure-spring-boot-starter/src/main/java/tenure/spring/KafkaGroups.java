@@ -2,16 +2,21 @@ package tenure.spring;
 
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AdminClientConfig;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.errors.GroupIdNotFoundException;
+import org.apache.kafka.common.errors.InvalidTopicException;
+import org.apache.kafka.common.errors.TopicAuthorizationException;
+import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.springframework.boot.ssl.SslBundle;
 
-/** Looks up the Kafka group that a service may have to succeed. */
+/** Looks up what a service needs to know from Kafka before it starts. */
 final class KafkaGroups {
   private KafkaGroups() {}
 
@@ -19,18 +24,8 @@ final class KafkaGroups {
    * Whether the group has members or offsets. It throws if Kafka does not respond, because a wrong
    * guess would repeat the topic.
    */
-  static boolean exists(String group, Map<String, Object> consumerProperties, Duration timeout) {
-    var properties = new HashMap<>(consumerProperties);
-    properties
-        .keySet()
-        .removeIf(
-            name ->
-                !AdminClientConfig.configNames().contains(name)
-                    && !name.equals(SslBundle.class.getName()));
-    properties.put(AdminClientConfig.DEFAULT_API_TIMEOUT_MS_CONFIG, (int) timeout.toMillis());
-    properties.put(AdminClientConfig.REQUEST_TIMEOUT_MS_CONFIG, (int) timeout.toMillis());
-
-    try (var admin = Admin.create(properties)) {
+  static boolean exists(String group, Map<String, Object> properties, Duration timeout) {
+    try (var admin = connect(properties, timeout)) {
       // In this order, a last member that commits and leaves in between is still noticed.
       var groups = admin.describeConsumerGroups(List.of(group)).all().get();
       return groups.values().stream().anyMatch(each -> !each.members().isEmpty())
@@ -46,6 +41,40 @@ final class KafkaGroups {
       Thread.currentThread().interrupt();
       throw failure(group, properties, error);
     }
+  }
+
+  /**
+   * Returns those of {@code topics} that this client cannot see. The service reports other
+   * failures.
+   */
+  static Set<String> missingTopics(
+      Set<String> topics, Map<String, Object> properties, Duration timeout) {
+    var missing = new HashSet<String>();
+    try (var admin = connect(properties, timeout)) {
+      for (var topic : admin.describeTopics(topics).topicNameValues().entrySet()) {
+        var described = topic.getValue().toCompletionStage().toCompletableFuture();
+        var failure = described.handle((any, error) -> error).join();
+        if (failure instanceof UnknownTopicOrPartitionException
+            || failure instanceof InvalidTopicException
+            || failure instanceof TopicAuthorizationException) {
+          missing.add(topic.getKey());
+        }
+      }
+    }
+    return missing;
+  }
+
+  private static Admin connect(Map<String, Object> consumerProperties, Duration timeout) {
+    var properties = new HashMap<>(consumerProperties);
+    properties
+        .keySet()
+        .removeIf(
+            name ->
+                !AdminClientConfig.configNames().contains(name)
+                    && !name.equals(SslBundle.class.getName()));
+    properties.put(AdminClientConfig.DEFAULT_API_TIMEOUT_MS_CONFIG, (int) timeout.toMillis());
+    properties.put(AdminClientConfig.REQUEST_TIMEOUT_MS_CONFIG, (int) timeout.toMillis());
+    return Admin.create(properties);
   }
 
   private static RuntimeException failure(

@@ -9,50 +9,50 @@ import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Properties;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Future;
+import java.util.function.Function;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.context.ConfigurableApplicationContext;
-import org.springframework.core.KotlinDetector;
-import org.springframework.core.ReactiveAdapterRegistry;
-import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.annotation.RetryableTopic;
 import org.springframework.kafka.config.AbstractKafkaListenerContainerFactory;
-import org.springframework.kafka.listener.ConsumerSeekAware;
 import org.springframework.kafka.listener.adapter.RecordFilterStrategy;
+import org.springframework.kafka.support.KafkaUtils;
 import org.springframework.messaging.handler.annotation.SendTo;
-import org.springframework.scheduling.annotation.Async;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
+import tenure.Message;
+import tenure.RawRecord;
 import tenure.Service;
 import tenure.Topic;
 import tenure.spring.ListenerScanner.Found;
+import tenure.spring.MethodAdapter.Input;
 
-/** An annotated method whose attributes have been resolved and checked. */
-final class Listener {
+/** A {@link TenureListener} whose attributes have been resolved and checked. */
+final class Listener implements Endpoint {
   private static final Logger LOG = LoggerFactory.getLogger(Listener.class);
 
   private static final String DEFAULT_FACTORY = "kafkaListenerContainerFactory";
 
-  final String name;
-  final String group;
-
-  /** Names, or one pattern in Tenure's notation. */
-  final List<String> topics;
-
-  final List<String> publishes;
-  final Map<String, Object> consumerProperties;
-  final int concurrency;
-  final boolean isAutoStartup;
-  final ListenerTransaction transaction;
-
+  private final Description description;
+  private final boolean isAutoStartup;
   private final boolean takesBatches;
-  private final RecordDecoder decoder;
-  private final ListenerCalls calls;
+  private final Deserializers deserializers;
+  private final Rejections rejections;
+  private final Tracing tracing;
+  private final MethodAdapter method;
+  private final @Nullable MethodAdapter step;
+  private volatile boolean isEnabled;
+
+  /** Stands for the result of a {@code before} step that a filter has prevented. */
+  private enum Unprepared {
+    FILTERED
+  }
 
   /** Throws {@link IllegalArgumentException} for anything that Tenure cannot honor. */
   Listener(ConfigurableApplicationContext context, Found found) {
@@ -60,7 +60,7 @@ final class Listener {
     var bean = context.getBean(found.beanName());
     var expressions = new Expressions(context.getBeanFactory(), bean);
     var id = expressions.value(annotation.id(), String.class);
-    name = id.orElse(describe(found));
+    var name = id.orElse(describe(found));
     checkMethod(found);
 
     var container = container(context, expressions, annotation);
@@ -69,10 +69,10 @@ final class Listener {
         .forEach(
             (setting, instead) ->
                 LOG.warn("{} ignores the {} of its container factory: {}", name, setting, instead));
-    consumerProperties = container.consumerProperties();
+    var consumerProperties = container.consumerProperties();
     consumerProperties.putAll(overrides(expressions, annotation));
 
-    group =
+    var group =
         expressions
             .value(annotation.groupId(), String.class)
             .or(() -> id.filter(any -> annotation.idIsGroup()))
@@ -83,89 +83,173 @@ final class Listener {
                         "it has no group; set groupId, or group.id in its consumer factory"
                             + " (spring.kafka.consumer.group-id applies only to Spring Boot's own"
                             + " factory)"));
-    topics = topics(expressions, annotation);
-    publishes = expressions.names(annotation.publishes());
-    concurrency =
-        expressions.value(annotation.concurrency(), Integer.class).orElse(container.concurrency());
+    description =
+        new Description(
+            name,
+            group,
+            topics(expressions, annotation),
+            expressions.names(annotation.publishes()),
+            consumerProperties,
+            expressions
+                .value(annotation.concurrency(), Integer.class)
+                .orElse(container.concurrency()),
+            ListenerTransaction.of(context, name, found.type(), found.method()));
     isAutoStartup =
         expressions
             .value(annotation.autoStartup(), Boolean.class)
             .orElse(container.isAutoStartup());
-    transaction = ListenerTransaction.of(context, name, found);
 
     var batch =
         expressions
             .value(annotation.batch(), Boolean.class)
             .or(() -> Optional.of(true).filter(any -> container.takesBatches()));
-    takesBatches = batch.orElseGet(() -> BeanMethod.impliesBatches(found.type(), found.method()));
-    var method = new BeanMethod(context, bean, found.type(), found.method(), takesBatches);
-    var step = step(found).map(each -> new BeanMethod(context, bean, found.type(), each, false));
-    method.checkStep(step.orElse(null));
+    takesBatches = batch.orElseGet(() -> Signature.impliesBatches(found.type(), found.method()));
+    var signature = new Signature(found.type(), found.method(), takesBatches);
+    var before = step(found).map(each -> new Signature(found.type(), each, false));
+    signature.checkStep(before.orElse(null));
 
     var filter =
         expressions
             .bean(annotation.filter(), RecordFilterStrategy.class)
             .<RecordFilterStrategy<?, ?>>map(each -> each)
             .or(container::filter);
-    var rejections = new Rejections(List.of(annotation.rejectOn()));
-    decoder =
-        new RecordDecoder(
-            group,
-            new Deserializers(container.consumerFactory(), consumerProperties),
+    rejections = new Rejections(List.of(annotation.rejectOn()));
+    var adapters =
+        new MethodAdapter.Factory(
+            context,
+            bean,
             filter.orElse(null),
             container.converter().orElse(null),
-            new Payloads(
-                context, method.payload().or(() -> step.flatMap(BeanMethod::payload)).orElse(null)),
+            signature.payload().or(() -> before.flatMap(Signature::payload)).orElse(null),
             rejections);
-    calls =
-        new ListenerCalls(name, group, method, step.orElse(null), rejections, Tracing.of(context));
+    method = adapters.create(signature);
+    step = before.map(adapters::create).orElse(null);
+    deserializers = new Deserializers(container.consumerFactory(), consumerProperties, false);
+    tracing = Tracing.of(context);
   }
 
   static String describe(Found found) {
     return ClassUtils.getUserClass(found.type()).getSimpleName() + "." + found.method().getName();
   }
 
-  void addTo(Service service) {
-    for (var topic : topics) {
-      calls.add(service, Topic.of(topic, decoder), takesBatches);
+  @Override
+  public Description description() {
+    return description;
+  }
+
+  @Override
+  public boolean startsAutomatically() {
+    return isAutoStartup;
+  }
+
+  @Override
+  public boolean isEnabled() {
+    return isEnabled;
+  }
+
+  @Override
+  public void setEnabled(boolean isEnabled) {
+    this.isEnabled = isEnabled;
+  }
+
+  @Override
+  public void addTo(Outputs outputs) {
+    for (var name : description.topics()) {
+      var topic = description.transaction().limit(Topic.of(name, this::decode));
+      if (step == null) {
+        add(outputs.service(), topic, message -> new Input(message, message.value(), null));
+      } else {
+        add(
+            outputs.service(),
+            topic.before(message -> prepare(new Input(message, message.value(), null))),
+            message ->
+                new Input(message, message.value().value(), message.value().result().prepared()));
+      }
     }
+  }
+
+  private <T> void add(Service service, Topic<T> topic, Function<Message<T>, Input> input) {
+    if (takesBatches) {
+      service.onBatch(topic, (messages, tx) -> handle(messages.stream().map(input).toList()));
+    } else {
+      // Records that shared a transaction would share its persistence context and its events.
+      service.on(
+          topic.shareTransactions(false), (message, tx) -> handle(List.of(input.apply(message))));
+    }
+  }
+
+  private ConsumerRecord<Object, Object> decode(RawRecord raw) throws Exception {
+    try {
+      return deserializers.decode(raw);
+    } catch (RuntimeException error) {
+      throw rejections.decideOrAdvise(error);
+    }
+  }
+
+  private Input prepare(Input input) throws Exception {
+    KafkaUtils.setConsumerGroupId(description.group());
+    try {
+      return input.with(runStep(input, true));
+    } catch (Exception error) {
+      throw rejections.decide(Rejections.unwrap(error));
+    } finally {
+      KafkaUtils.clearConsumerGroupId();
+    }
+  }
+
+  private @Nullable Object runStep(Input input, boolean isFiltered) throws Exception {
+    var before = Objects.requireNonNull(step);
+    if (isFiltered && before.discards(input.record())) {
+      return Unprepared.FILTERED;
+    }
+    return tracing.receive(
+        description.name() + " before",
+        description.group(),
+        List.of(input.record()),
+        () -> before.invokeUnfiltered(input));
+  }
+
+  private void handle(List<Input> inputs) throws Exception {
+    var transaction = FencedTransaction.required();
+    if (!description.transaction().isDeclared()) {
+      transaction.separate(FencedTransaction.Separation.JOINING);
+    }
+
+    OtherConnections.enter(description.name());
+    KafkaUtils.setConsumerGroupId(description.group());
+    try {
+      tracing.receive(
+          description.name(),
+          description.group(),
+          inputs.stream().map(Input::record).toList(),
+          () -> {
+            method.invoke(inputs, this::complete);
+            transaction.flush();
+            return null;
+          });
+    } catch (Exception error) {
+      // A refusal is never the record's fault, even if the listener rejects the record for it.
+      transaction.checkFailure();
+      throw rejections.decide(Rejections.unwrap(error));
+    } finally {
+      KafkaUtils.clearConsumerGroupId();
+    }
+  }
+
+  /** Ahead of the transaction, a filter may discard a record that it accepts in its turn. */
+  private Input complete(Input accepted) throws Exception {
+    return Unprepared.FILTERED.equals(accepted.prepared())
+        ? accepted.with(runStep(accepted, false))
+        : accepted;
   }
 
   private static void checkMethod(Found found) {
+    var type = found.type();
     var method = found.method();
-    var refused =
-        Map.of(
-            KafkaListener.class, "remove it",
-            RetryableTopic.class, "throw RetryAfter instead",
-            SendTo.class, "publish with TenureTemplate instead",
-            Async.class, "its writes would not be fenced, so remove it");
-    refused.forEach(
-        (annotation, fix) -> {
-          if (AnnotatedElementUtils.hasAnnotation(method, annotation)
-              || AnnotatedElementUtils.hasAnnotation(found.type(), annotation)) {
-            throw new IllegalArgumentException(
-                "it cannot have @" + annotation.getSimpleName() + "; " + fix);
-          }
-        });
-
-    if (ConsumerSeekAware.class.isAssignableFrom(found.type())) {
-      throw new IllegalArgumentException(
-          "Tenure does not call ConsumerSeekAware; remove it, and set the start of a new group with"
-              + " spring.kafka.consumer.auto-offset-reset, or move a group with `tenure offsets"
-              + " reset`");
-    }
-    checkSynchronous(method);
-  }
-
-  private static void checkSynchronous(Method method) {
-    var result = method.getReturnType();
-    if (Future.class.isAssignableFrom(result)
-        || CompletionStage.class.isAssignableFrom(result)
-        || ReactiveAdapterRegistry.getSharedInstance().getAdapter(result) != null
-        || KotlinDetector.isSuspendingFunction(method)) {
-      throw new IllegalArgumentException(
-          method.getName() + " is asynchronous; finish the work before the method returns");
-    }
+    MethodChecks.refuse(type, method, KafkaListener.class, "remove it");
+    MethodChecks.refuse(type, method, RetryableTopic.class, "throw RetryAfter instead");
+    MethodChecks.refuse(type, method, SendTo.class, "publish with TenureTemplate instead");
+    MethodChecks.check(type, method);
   }
 
   private static ContainerSettings container(
@@ -217,8 +301,7 @@ final class Listener {
       throw new IllegalArgumentException("set either topics or topicPattern");
     }
 
-    // Kafka matches the whole name, and Tenure its beginning.
-    pattern.ifPresent(each -> topics.add("^(?:" + each + ")$"));
+    pattern.ifPresent(each -> topics.add(Endpoint.topicsOf(each)));
     return topics;
   }
 
@@ -239,7 +322,7 @@ final class Listener {
           "before must name one method of the bean, but " + methods.size() + " are named " + name);
     }
 
-    checkSynchronous(methods.get(0));
+    MethodChecks.checkSynchronous(methods.get(0));
     return Optional.of(methods.get(0));
   }
 }

@@ -1,6 +1,10 @@
 package tenure.spring;
 
+import java.lang.reflect.Method;
+import java.time.Duration;
+import java.util.Objects;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.context.ConfigurableApplicationContext;
@@ -10,20 +14,25 @@ import org.springframework.transaction.interceptor.NoRollbackRuleAttribute;
 import org.springframework.transaction.interceptor.RuleBasedTransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionAttributeSource;
+import org.springframework.transaction.support.AbstractPlatformTransactionManager;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
-import tenure.spring.ListenerScanner.Found;
+import tenure.Topic;
 
 /**
  * What a listener's own {@code @Transactional} requests of the transaction that it joins.
  *
+ * @param name the listener, for messages
+ * @param isDeclared whether it has that annotation
  * @param manager the qualifier of the transaction manager, or empty for the default
+ * @param timeoutSeconds the listener's deadline, or not positive for that of the service
  */
-record ListenerTransaction(String manager, int isolation, int timeout) {
+record ListenerTransaction(
+    String name, boolean isDeclared, String manager, int isolation, int timeoutSeconds) {
   private static final Logger LOG = LoggerFactory.getLogger(ListenerTransaction.class);
 
-  private static final ListenerTransaction DEFAULT =
-      new ListenerTransaction(
-          "", TransactionDefinition.ISOLATION_DEFAULT, TransactionDefinition.TIMEOUT_DEFAULT);
+  /** For a listener that writes nothing, and so agrees with every other. */
+  static final ListenerTransaction UNUSED =
+      new ListenerTransaction("", false, "", TransactionDefinition.ISOLATION_DEFAULT, 0);
 
   private static final Set<Integer> JOINING =
       Set.of(
@@ -31,45 +40,92 @@ record ListenerTransaction(String manager, int isolation, int timeout) {
           TransactionDefinition.PROPAGATION_SUPPORTS,
           TransactionDefinition.PROPAGATION_MANDATORY);
 
-  static ListenerTransaction of(ConfigurableApplicationContext context, String name, Found found) {
-    var source =
-        context
-            .getBeanProvider(TransactionAttributeSource.class)
-            .getIfUnique(() -> new AnnotationTransactionAttributeSource(false));
-    var attribute = source.getTransactionAttribute(found.method(), found.type());
+  private static final Set<Integer> BEGINNING =
+      Set.of(
+          TransactionDefinition.PROPAGATION_REQUIRED,
+          TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+
+  /** For a {@link TenureListener}, which need not have the annotation. */
+  static ListenerTransaction of(
+      ConfigurableApplicationContext context, String name, Class<?> type, Method method) {
+    var attribute = attribute(context, type, method);
     if (attribute == null) {
-      return DEFAULT;
-    }
-
-    check(attribute);
-    if (found.method().getExceptionTypes().length > 0 && !attribute.rollbackOn(new Exception())) {
       LOG.warn(
-          "a checked exception of {} rolls back its transaction, although @Transactional would"
-              + " commit; set rollbackFor = Exception.class to confirm that",
+          "{} is not @Transactional, so the transactions that it calls commit only when it returns,"
+              + " and a lock or another thread around them sees no commit; annotate it",
           name);
+      var timeout = defaultTimeout(context, "");
+      return new ListenerTransaction(
+          name, false, "", TransactionDefinition.ISOLATION_DEFAULT, timeout);
     }
 
-    var qualifier = attribute.getQualifier();
-    return new ListenerTransaction(
-        qualifier == null ? "" : qualifier, attribute.getIsolationLevel(), attribute.getTimeout());
+    if (attribute.isReadOnly()) {
+      throw new IllegalArgumentException(
+          "its transaction stores the offset; remove readOnly from its @Transactional");
+    }
+    return declared(context, name, method, attribute, JOINING);
+  }
+
+  /** For a {@code @KafkaListener}, which must begin one transaction under Spring Kafka too. */
+  static ListenerTransaction required(
+      ConfigurableApplicationContext context, String name, Class<?> type, Method method) {
+    var attribute = attribute(context, type, method);
+    if (attribute == null) {
+      throw new IllegalArgumentException(
+          "all that "
+              + method.getName()
+              + " writes would commit together, when it returns, but it is not @Transactional; add"
+              + " that annotation, and test it under Spring Kafka first");
+    }
+    return declared(context, name, method, attribute, BEGINNING);
+  }
+
+  /** Returns the transaction for two methods of one service. It has the longer timeout. */
+  ListenerTransaction merge(ListenerTransaction other) {
+    if (equals(UNUSED) || other.equals(UNUSED)) {
+      return equals(UNUSED) ? other : this;
+    }
+    if (!manager.equals(other.manager) || isolation != other.isolation) {
+      throw new IllegalArgumentException(
+          (name.equals(other.name) ? "its methods" : name + " and " + other.name)
+              + " must agree on the transaction manager and the isolation, or have different"
+              + " groups");
+    }
+
+    var hasTimeouts = timeoutSeconds > 0 && other.timeoutSeconds > 0;
+    var timeout = hasTimeouts ? Math.max(timeoutSeconds, other.timeoutSeconds) : 0;
+    return new ListenerTransaction(name, isDeclared, manager, isolation, timeout);
   }
 
   TransactionDefinition definition(String group) {
     var definition = new DefaultTransactionDefinition();
     definition.setName("tenure/" + group);
     definition.setIsolationLevel(isolation);
-    definition.setTimeout(timeout);
     return definition;
   }
 
-  private static void check(TransactionAttribute attribute) {
-    if (!JOINING.contains(attribute.getPropagationBehavior())) {
+  /** Makes the timeout the deadline of a handler. */
+  <T> Topic<T> limit(Topic<T> topic) {
+    return timeoutSeconds > 0 ? topic.deadline(Duration.ofSeconds(timeoutSeconds)) : topic;
+  }
+
+  private static @Nullable TransactionAttribute attribute(
+      ConfigurableApplicationContext context, Class<?> type, Method method) {
+    return context
+        .getBeanProvider(TransactionAttributeSource.class)
+        .getIfUnique(() -> new AnnotationTransactionAttributeSource(false))
+        .getTransactionAttribute(method, type);
+  }
+
+  private static ListenerTransaction declared(
+      ConfigurableApplicationContext context,
+      String name,
+      Method method,
+      TransactionAttribute attribute,
+      Set<Integer> propagations) {
+    if (!propagations.contains(attribute.getPropagationBehavior())) {
       throw new IllegalArgumentException(
           "it runs in Tenure's transaction; remove the propagation of its @Transactional");
-    }
-    if (attribute.isReadOnly()) {
-      throw new IllegalArgumentException(
-          "its transaction stores the offset; remove readOnly from its @Transactional");
     }
     if (attribute instanceof RuleBasedTransactionAttribute rules
         && rules.getRollbackRules().stream().anyMatch(NoRollbackRuleAttribute.class::isInstance)) {
@@ -77,5 +133,23 @@ record ListenerTransaction(String manager, int isolation, int timeout) {
           "every exception rolls back its transaction; remove noRollbackFor, and catch the"
               + " exception to keep the writes");
     }
+    if (method.getExceptionTypes().length > 0 && !attribute.rollbackOn(new Exception())) {
+      LOG.warn(
+          "a checked exception of {} rolls back its transaction, although @Transactional would"
+              + " commit; set rollbackFor = Exception.class to confirm that",
+          name);
+    }
+
+    var manager = Objects.requireNonNullElse(attribute.getQualifier(), "");
+    var timeout =
+        attribute.getTimeout() > 0 ? attribute.getTimeout() : defaultTimeout(context, manager);
+    return new ListenerTransaction(name, true, manager, attribute.getIsolationLevel(), timeout);
+  }
+
+  private static int defaultTimeout(ConfigurableApplicationContext context, String qualifier) {
+    var manager = Database.withoutProxies(Database.manager(context, qualifier), Object.class);
+    return manager instanceof AbstractPlatformTransactionManager known
+        ? known.getDefaultTimeout()
+        : 0;
   }
 }

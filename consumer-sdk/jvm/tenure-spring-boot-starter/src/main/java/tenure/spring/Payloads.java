@@ -2,22 +2,34 @@ package tenure.spring;
 
 import java.io.IOException;
 import java.lang.reflect.Type;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
+import java.util.Objects;
 import java.util.function.Supplier;
 import org.apache.kafka.common.utils.Bytes;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.BeanUtils;
-import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.boot.convert.ApplicationConversionService;
 import org.springframework.core.ResolvableType;
 import org.springframework.core.convert.ConversionException;
+import org.springframework.core.convert.ConversionService;
+import org.springframework.core.convert.TypeDescriptor;
+import org.springframework.format.support.DefaultFormattingConversionService;
+import org.springframework.format.support.FormattingConversionService;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.function.SingletonSupplier;
 import org.springframework.validation.BeanPropertyBindingResult;
+import org.springframework.validation.Errors;
 import org.springframework.validation.SmartValidator;
+import org.springframework.validation.Validator;
 import tenure.Reject;
 
-/** Converts a deserialized value to the type that a listener takes, and validates it. */
+/**
+ * Converts a value to the type that a {@link TenureListener} takes, and validates it. Unlike Spring
+ * Kafka, it falls back to JSON, and treats each element of a batch in the same way.
+ */
 final class Payloads {
   /**
    * What a method declares about the value.
@@ -28,16 +40,25 @@ final class Payloads {
 
   private static final Target NONE = new Target(ResolvableType.forClass(Object.class), false, null);
 
+  /** Numbers, times, enums and the like, which are not JSON. */
+  private static final ConversionService SIMPLE = simpleConversions();
+
   private final Target target;
   private final Supplier<Json> json;
-  private final @Nullable SmartValidator validator;
+  private final @Nullable Validator validator;
 
-  Payloads(BeanFactory beans, @Nullable Target declared) {
+  /** Only the application's, because Spring's defaults would pass JSON to a constructor. */
+  private final FormattingConversionService converters = new FormattingConversionService();
+
+  /** Takes the validator of a {@code KafkaListenerConfigurer}, or else uses the bean. */
+  Payloads(ListableBeanFactory beans, @Nullable Target declared, @Nullable Validator configured) {
     target = declared == null ? NONE : declared;
     json = SingletonSupplier.of(() -> Json.of(beans));
+    ApplicationConversionService.addBeans(converters, beans);
+
     validator =
-        target.validationGroups() == null
-            ? null
+        target.validationGroups() == null || configured != null
+            ? configured
             : beans.getBeanProvider(SmartValidator.class).getIfUnique();
     if (target.validationGroups() != null && validator == null) {
       throw new IllegalArgumentException(
@@ -46,9 +67,12 @@ final class Payloads {
     }
   }
 
-  /** Whether the listener takes the value other than in a {@code ConsumerRecord}. */
-  boolean isTaken() {
-    return !target.equals(NONE);
+  /** Describes the first error of a validation, without the value. */
+  static String violation(Errors errors) {
+    var field = errors.getFieldError();
+    var where = field == null ? "the value" : field.getField();
+    var error = field == null ? errors.getAllErrors().get(0) : field;
+    return where + " is invalid: " + Objects.toString(error.getDefaultMessage(), error.getCode());
   }
 
   Type type() {
@@ -72,6 +96,12 @@ final class Payloads {
       return value;
     }
 
+    var from = TypeDescriptor.valueOf(value.getClass());
+    var to = new TypeDescriptor(target.type(), null, null);
+    if (converters.canConvert(from, to)) {
+      return converters.convert(value, from, to);
+    }
+
     var bytes = bytes(value);
     if (bytes == null) {
       throw new Reject(
@@ -90,7 +120,7 @@ final class Payloads {
 
   private static @Nullable Object convertSimple(Object value, Class<?> type) {
     try {
-      return Conversions.SERVICE.convert(value, type);
+      return SIMPLE.convert(value, type);
     } catch (ConversionException error) {
       throw new Reject("the value is not a " + type.getSimpleName(), error);
     }
@@ -114,13 +144,25 @@ final class Payloads {
     }
 
     var errors = new BeanPropertyBindingResult(payload, "payload");
-    validator.validate(payload, errors, groups.toArray());
-    if (errors.hasErrors()) {
-      var field = errors.getFieldError();
-      var where = field == null ? "the value" : field.getField();
-      var error = field == null ? errors.getAllErrors().get(0) : field;
-      throw new Reject(where + " is invalid: " + error.getDefaultMessage());
+    if (validator instanceof SmartValidator smart) {
+      smart.validate(payload, errors, groups.toArray());
+    } else {
+      validator.validate(payload, errors);
     }
+    if (errors.hasErrors()) {
+      throw new Reject(violation(errors));
+    }
+  }
+
+  private static ConversionService simpleConversions() {
+    var service = new DefaultFormattingConversionService();
+    service.addConverter(
+        byte[].class, String.class, bytes -> new String(bytes, StandardCharsets.UTF_8));
+    service.addConverter(byte[].class, Long.class, bytes -> ByteBuffer.wrap(bytes).getLong());
+    service.addConverter(byte[].class, Integer.class, bytes -> ByteBuffer.wrap(bytes).getInt());
+    service.addConverter(byte[].class, Short.class, bytes -> ByteBuffer.wrap(bytes).getShort());
+    service.addConverter(byte[].class, Byte.class, bytes -> ByteBuffer.wrap(bytes).get());
+    return service;
   }
 
   private static byte @Nullable [] bytes(Object value) {

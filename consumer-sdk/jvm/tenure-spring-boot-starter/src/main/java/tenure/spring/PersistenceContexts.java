@@ -34,6 +34,9 @@ interface PersistenceContexts {
    */
   default void end(boolean hasCallbacks) {}
 
+  /** Reports that the writes of all contexts so far have been rolled back. */
+  default void undo() {}
+
   /** Reports the outcome of the fenced transaction, before the application's callbacks. */
   default void complete(boolean isCommitted) {}
 

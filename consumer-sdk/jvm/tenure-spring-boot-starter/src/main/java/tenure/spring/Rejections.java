@@ -2,8 +2,14 @@ package tenure.spring;
 
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.stream.Stream;
 import org.postgresql.util.PSQLException;
+import org.springframework.kafka.listener.ErrorHandlingUtils;
+import org.springframework.kafka.support.converter.ConversionException;
+import org.springframework.messaging.converter.MessageConversionException;
+import org.springframework.messaging.handler.annotation.support.MethodArgumentNotValidException;
+import tenure.Pause;
 import tenure.Reject;
 import tenure.RetryAfter;
 import tenure.Skip;
@@ -14,15 +20,54 @@ record Rejections(List<Class<? extends Throwable>> rejectOn) {
   /** Bounds the search, because causes can form a cycle. */
   private static final int CAUSES_MAX = 32;
 
-  /** Returns the exception that Tenure should see. */
-  Exception decide(Exception error) {
-    var causes = causes(error);
-    for (var cause : causes) {
-      if (isDecision(cause)) {
-        return (Exception) cause;
-      }
+  /** Returns the decision that an exception is, or has as a cause. */
+  static Optional<Exception> decision(Throwable error) {
+    return causes(error).stream()
+        .filter(Rejections::isDecision)
+        .map(Exception.class::cast)
+        .findFirst();
+  }
+
+  static <T> Optional<T> cause(Throwable error, Class<T> type) {
+    return causes(error).stream().filter(type::isInstance).map(type::cast).findFirst();
+  }
+
+  /** Removes the wrappers of Spring Kafka's adapters. */
+  static Exception unwrap(Exception error) {
+    return ErrorHandlingUtils.findRootCause(error);
+  }
+
+  /** Describes an exception in one line, for operators. */
+  static String describe(Exception error) {
+    return reason(unwrap(error), causes(error)).lines().findFirst().orElse("");
+  }
+
+  /** Rejects invalid JSON and a payload that is not valid. Otherwise returns the cause. */
+  static Exception rejectInvalid(Exception error) {
+    var cause = unwrap(error);
+    var isConversion =
+        cause instanceof ConversionException || cause instanceof MessageConversionException;
+    var json = causes(cause).stream().filter(Json::isInvalidData).findFirst();
+    if (isConversion && json.isPresent()) {
+      return Json.reject(json.get());
     }
 
+    // The message of this exception contains the record's values.
+    if (cause instanceof MethodArgumentNotValidException invalid) {
+      var errors = invalid.getBindingResult();
+      return new Reject(errors == null ? "the value is invalid" : Payloads.violation(errors));
+    }
+    return cause;
+  }
+
+  /** Returns the exception that Tenure should see. */
+  Exception decide(Exception error) {
+    var decision = decision(error);
+    if (decision.isPresent()) {
+      return decision.get();
+    }
+
+    var causes = causes(error);
     for (var cause : causes) {
       if (rejectOn.stream().anyMatch(type -> type.isInstance(cause))) {
         return new Reject(reason(cause, causes), error);
@@ -31,7 +76,10 @@ record Rejections(List<Class<? extends Throwable>> rejectOn) {
     return error;
   }
 
-  /** Like {@link #decide}, for a decoder, whose failure the application cannot catch. */
+  /**
+   * Like {@link #decide}, for a deserializer or a converter, whose failure the application cannot
+   * catch.
+   */
   Exception decideOrAdvise(Exception error) {
     var decided = decide(error);
     if (isDecision(decided)) {
@@ -45,7 +93,10 @@ record Rejections(List<Class<? extends Throwable>> rejectOn) {
   }
 
   private static boolean isDecision(Throwable error) {
-    return error instanceof Reject || error instanceof RetryAfter || error instanceof Skip;
+    return error instanceof Reject
+        || error instanceof RetryAfter
+        || error instanceof Skip
+        || error instanceof Pause;
   }
 
   private static List<Throwable> causes(Throwable error) {

@@ -1,6 +1,7 @@
 package tenure.spring;
 
 import io.micrometer.core.instrument.binder.MeterBinder;
+import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
@@ -9,7 +10,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 
-/** Runs a service for each group of {@link TenureListener} methods. */
+/** Runs a service for each group of {@code tenure.listener-groups} or {@link TenureListener}. */
 @AutoConfiguration
 @EnableConfigurationProperties(TenureProperties.class)
 public final class TenureAutoConfiguration {
@@ -18,6 +19,12 @@ public final class TenureAutoConfiguration {
   @Bean
   static ListenerScanner tenureListenerScanner() {
     return new ListenerScanner();
+  }
+
+  @Bean
+  static BeanFactoryPostProcessor tenureListenerRegistryInstaller(
+      ConfigurableApplicationContext context) {
+    return ListenerRegistry.installer(context);
   }
 
   @Bean

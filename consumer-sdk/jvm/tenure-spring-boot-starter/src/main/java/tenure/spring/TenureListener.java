@@ -8,7 +8,9 @@ import java.lang.annotation.Target;
 import org.springframework.core.annotation.AliasFor;
 
 /**
- * Marks a bean's method that handles Kafka records, in place of {@code @KafkaListener}.
+ * Marks a bean's method that handles Kafka records, in place of {@code @KafkaListener}. It is
+ * needed only for a {@link #before} step or a {@link tenure.Message}; the property {@code
+ * tenure.listener-groups} moves a {@code @KafkaListener} to Tenure as it is.
  *
  * <p>Each call runs in a transaction of the application's transaction manager, which also checks
  * the partition's owner and stores the offset. JPA, {@code JdbcTemplate} and {@code @Transactional}
@@ -65,9 +67,9 @@ public @interface TenureListener {
   String batch() default "";
 
   /**
-   * If it is 1 for all listeners of the group, the process runs one of their calls at a time.
-   * Otherwise partitions run in parallel, up to {@code tenure.service.connections-max}. The default
-   * is {@code spring.kafka.listener.concurrency}, or else 1.
+   * If it is 1, the process runs one call at a time of all such listeners of the group. Otherwise
+   * partitions run in parallel, up to {@code tenure.service.connections-max}. The default is {@code
+   * spring.kafka.listener.concurrency}, or else 1.
    */
   String concurrency() default "";
 

@@ -1,5 +1,6 @@
 package tenure.spring;
 
+import java.util.List;
 import java.util.Map;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
@@ -9,6 +10,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  *
  * @param service settings of every service, such as {@code lease-ttl}
  * @param groups settings of single groups, which override those of every service
+ * @param listenerGroups the groups whose {@code @KafkaListener} methods Tenure runs, or {@code *}
+ * @param publishes the topics to which those methods publish exactly once
  * @param autoStartup whether services start with the application
  * @param succession whether a service succeeds the Kafka group of its name if that exists
  * @param checks whether data sources, transaction managers and task executors are wrapped, to give
@@ -19,6 +22,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 public record TenureProperties(
     @DefaultValue Map<String, String> service,
     @DefaultValue Map<String, Map<String, String>> groups,
+    @DefaultValue List<String> listenerGroups,
+    @DefaultValue List<String> publishes,
     @DefaultValue("true") boolean autoStartup,
     @DefaultValue("true") boolean succession,
     @DefaultValue("true") boolean checks) {}

@@ -1,15 +1,20 @@
 package tenure.spring;
 
+import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.boot.availability.AvailabilityChangeEvent;
 import org.springframework.boot.availability.LivenessState;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
-import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.listener.AbstractMessageListenerContainer;
 import tenure.Service;
 
@@ -37,7 +42,20 @@ public final class TenureServices implements SmartLifecycle {
   private final ConfigurableApplicationContext context;
   private final Groups groups;
   private final TenureProperties properties;
-  private final Map<String, Service> started = new ConcurrentHashMap<>();
+  private final Map<String, Started> started = new ConcurrentHashMap<>();
+
+  /** Whether this thread is in {@link #changeTogether}. */
+  private final ThreadLocal<Boolean> isChanging = ThreadLocal.withInitial(() -> false);
+
+  /** What a service consists of. It is replaced when this changes. */
+  private record Content(List<Endpoint> endpoints, List<Set<String>> discoveredTopics) {
+    static Content of(Group group) {
+      var enabled = group.endpoints.stream().filter(Endpoint::isEnabled).toList();
+      return new Content(enabled, enabled.stream().map(Endpoint::discoveredTopics).toList());
+    }
+  }
+
+  private record Started(Service service, Content content) {}
 
   TenureServices(
       ConfigurableApplicationContext context, Groups groups, TenureProperties properties) {
@@ -53,13 +71,14 @@ public final class TenureServices implements SmartLifecycle {
    * @throws IllegalArgumentException if no listener has the group
    */
   public Service create(String group) {
-    return find(group).service();
+    var found = find(group);
+    return found.service(found.endpoints, found.recoveryTopics(), false);
   }
 
   /** Returns the state of each group's service, by the group's name. */
   public Map<String, State> states() {
     var states = new TreeMap<String, State>();
-    groups.all().forEach(group -> states.put(group.name, state(group.name)));
+    groups.all().forEach(group -> states.put(group.name, state(group)));
     return states;
   }
 
@@ -67,9 +86,8 @@ public final class TenureServices implements SmartLifecycle {
   @Override
   public synchronized void start() {
     try {
-      groups.all().stream()
-          .filter(group -> group.isAutoStartup)
-          .forEach(group -> start(group.name));
+      endpoints().filter(Endpoint::startsAutomatically).forEach(each -> each.setEnabled(true));
+      reconcile();
     } catch (RuntimeException error) {
       stop();
       throw error;
@@ -77,46 +95,34 @@ public final class TenureServices implements SmartLifecycle {
   }
 
   /**
-   * Starts the service of a group unless it has been started, and returns after its startup checks.
+   * Starts the service of a group with all its listeners, and returns after its startup checks.
    *
    * @throws IllegalArgumentException if no listener has the group
    */
   public synchronized void start(String group) {
-    if (started.containsKey(group)) {
-      return;
+    var endpoints = find(group).endpoints;
+    endpoints.forEach(each -> each.setEnabled(true));
+    try {
+      reconcile();
+    } catch (RuntimeException error) {
+      endpoints.forEach(each -> each.setEnabled(false));
+      throw error;
     }
-
-    var found = find(group);
-    var service = found.service();
-    if (properties.succession()) {
-      checkKafkaListeners(group);
-      found.predecessor().ifPresent(predecessor -> succeed(service, predecessor));
-    }
-
-    service.start();
-    started.put(group, service);
-    service.ended().exceptionally(error -> reportFailure(group, error));
   }
 
   /** Stops all services. */
   @Override
   public synchronized void stop() {
-    // Each waits for its listeners, and their deadlines must not add up.
-    var closing =
-        started.values().stream()
-            .map(service -> new Thread(service::close, "tenure-stop"))
-            .toList();
-    closing.forEach(Thread::start);
-    started.values().forEach(Service::close);
-    started.clear();
+    endpoints().forEach(each -> each.setEnabled(false));
+    close(List.copyOf(started.keySet()));
   }
 
   /** Stops the service of a group, if it has been started. */
   public synchronized void stop(String group) {
-    var service = started.remove(group);
-    if (service != null) {
-      service.close();
-    }
+    endpoints()
+        .filter(each -> each.description().group().equals(group))
+        .forEach(each -> each.setEnabled(false));
+    close(List.of(group));
   }
 
   @Override
@@ -134,6 +140,92 @@ public final class TenureServices implements SmartLifecycle {
     return AbstractMessageListenerContainer.DEFAULT_PHASE;
   }
 
+  /** Applies a change of a container. On a listener's thread, it only requests that. */
+  void refresh() {
+    if (isChanging.get()) {
+      return;
+    }
+    if (!FencedTransaction.isListenerThread()) {
+      reconcile();
+      return;
+    }
+
+    Runnable reconcile =
+        () -> {
+          // The thread inherits the listener, for which it does not work.
+          OtherConnections.leave();
+          try {
+            reconcile();
+          } catch (RuntimeException error) {
+            reportFailure("a service cannot restart", error);
+          }
+        };
+    new Thread(reconcile, "tenure-restart").start();
+  }
+
+  /** Replaces each service at most once for all that {@code changes} does to its containers. */
+  void changeTogether(Runnable changes) {
+    isChanging.set(true);
+    try {
+      changes.run();
+    } finally {
+      isChanging.remove();
+    }
+    refresh();
+  }
+
+  /** Makes each group's service consist of its enabled listeners. */
+  private synchronized void reconcile() {
+    var all = groups.all();
+    var wanted = new HashMap<String, Content>();
+    all.forEach(group -> wanted.put(group.name, Content.of(group)));
+
+    close(
+        started.entrySet().stream()
+            .filter(each -> !each.getValue().content().equals(wanted.get(each.getKey())))
+            .map(Map.Entry::getKey)
+            .toList());
+
+    for (var group : all) {
+      var content = Objects.requireNonNull(wanted.get(group.name));
+      if (!content.endpoints().isEmpty()
+          && !started.containsKey(group.name)
+          && !context.isClosed()) {
+        launch(group, content);
+      }
+    }
+  }
+
+  private void launch(Group group, Content content) {
+    if (properties.succession()) {
+      groups.checkWhole(group.name);
+    }
+    var predecessor = properties.succession() ? group.predecessor() : Optional.<String>empty();
+
+    var service = group.service(content.endpoints(), group.existingRecoveryTopics(), true);
+    predecessor.ifPresent(name -> succeed(service, name));
+    service.start();
+
+    started.put(group.name, new Started(service, content));
+    service
+        .ended()
+        .exceptionally(
+            error -> reportFailure("the service of group " + group.name + " has failed", error));
+  }
+
+  private void close(List<String> names) {
+    var services =
+        names.stream().map(started::remove).filter(Objects::nonNull).map(Started::service).toList();
+
+    // Each waits for its listeners, and their deadlines must not add up.
+    services.forEach(service -> new Thread(service::close, "tenure-stop").start());
+    services.forEach(Service::close);
+  }
+
+  private Stream<Endpoint> endpoints() {
+    return groups.all().stream().flatMap(group -> group.endpoints.stream());
+  }
+
   private Group find(String name) {
     return groups.all().stream()
         .filter(group -> group.name.equals(name))
@@ -141,37 +233,22 @@ public final class TenureServices implements SmartLifecycle {
         .orElseThrow(
             () ->
                 new IllegalArgumentException(
-                    "no @TenureListener has the group "
+                    "no listener on Tenure has the group "
                         + name
                         + "; the groups are "
                         + states().keySet()));
   }
 
-  private State state(String group) {
-    var service = started.get(group);
-    if (service == null) {
-      return State.STOPPED;
+  private State state(Group group) {
+    var running = started.get(group.name);
+    if (running == null) {
+      var isRestarting = group.endpoints.stream().anyMatch(Endpoint::isEnabled);
+      return isRestarting ? State.NOT_READY : State.STOPPED;
     }
-    if (service.failure().isPresent()) {
+    if (running.service().failure().isPresent()) {
       return State.FAILED;
     }
-    return service.isReady() ? State.READY : State.NOT_READY;
-  }
-
-  /** The service would wait forever for a Kafka group that this application keeps using. */
-  private void checkKafkaListeners(String group) {
-    for (var registry : context.getBeanProvider(KafkaListenerEndpointRegistry.class)) {
-      for (var container : registry.getListenerContainers()) {
-        if (group.equals(container.getGroupId())) {
-          throw new IllegalStateException(
-              "group "
-                  + group
-                  + " has both a @TenureListener and the @KafkaListener "
-                  + container.getListenerId()
-                  + "; move all listeners of a group in one release");
-        }
-      }
-    }
+    return running.service().isReady() ? State.READY : State.NOT_READY;
   }
 
   private static void succeed(Service service, String predecessor) {
@@ -182,8 +259,8 @@ public final class TenureServices implements SmartLifecycle {
   }
 
   @SuppressWarnings("NullAway") // The stage's type is Void.
-  private Void reportFailure(String group, Throwable error) {
-    LOG.error("the service of group {} has failed; restart the application", group, error);
+  private Void reportFailure(String what, Throwable error) {
+    LOG.error("{}; restart the application", what, error);
     AvailabilityChangeEvent.publish(context, LivenessState.BROKEN);
     return null;
   }

@@ -59,8 +59,8 @@ public final class TenureTemplate {
   /**
    * Publishes a record with headers.
    *
-   * @throws IllegalArgumentException if it has a partition or a timestamp, or its topic is in no
-   *     listener's {@link TenureListener#publishes}
+   * @throws IllegalArgumentException if it has a partition or a timestamp, or its topic is neither
+   *     in {@code tenure.publishes} nor in a {@link TenureListener#publishes}
    * @throws IllegalTransactionStateException without a transaction
    */
   public void send(ProducerRecord<?, ?> record) {
@@ -142,7 +142,8 @@ public final class TenureTemplate {
                     new IllegalArgumentException(
                         "topic "
                             + topic
-                            + " is not declared; add it to publishes of a @TenureListener"));
+                            + " is not declared; add it to tenure.publishes, or to publishes of a"
+                            + " @TenureListener"));
     return new Outbox(
         group.publisher(), group.database, new JdbcTemplate(group.database.dataSource));
   }

@@ -7,6 +7,7 @@ import io.micrometer.observation.transport.ReceiverContext;
 import io.micrometer.observation.transport.SenderContext;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.common.header.Headers;
 import org.jspecify.annotations.Nullable;
 import org.springframework.context.ApplicationContext;
@@ -26,13 +27,13 @@ record Tracing(ObservationRegistry registry) {
   @Nullable Object receive(
       String listener,
       String group,
-      List<Input> inputs,
+      List<ConsumerRecord<Object, Object>> records,
       Observation.CheckedCallable<@Nullable Object, Exception> call)
       throws Exception {
-    var record = inputs.get(0).decoded().record();
+    var record = records.get(0);
     var context =
         new ReceiverContext<Headers>(
-            (headers, name) -> inputs.size() == 1 ? text(headers, name) : null, Kind.CONSUMER);
+            (headers, name) -> records.size() == 1 ? text(headers, name) : null, Kind.CONSUMER);
     context.setCarrier(record.headers());
 
     return observation("tenure.listener", context, record.topic(), "process")

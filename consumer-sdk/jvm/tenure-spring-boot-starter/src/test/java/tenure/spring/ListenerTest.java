@@ -21,6 +21,7 @@ import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.annotation.Bean;
+import org.springframework.kafka.annotation.KafkaListenerConfigurer;
 import org.springframework.kafka.config.ConcurrentKafkaListenerContainerFactory;
 import org.springframework.kafka.core.DefaultKafkaConsumerFactory;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
@@ -37,6 +38,7 @@ import org.springframework.messaging.handler.annotation.Payload;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.validation.annotation.Validated;
 import org.springframework.validation.beanvalidation.LocalValidatorFactoryBean;
 import tenure.Drill;
 import tenure.Reject;
@@ -173,6 +175,47 @@ class ListenerTest extends World {
 
     await(World::notes, List.of("deferred 2 outside", "null 1 outside"));
     assertThat(letters()).isEmpty();
+  }
+
+  /** The filter accepts a record once the one before it is stored. */
+  static class Filtering {
+    @Bean
+    static KafkaCases.Parser parser() {
+      return new KafkaCases.Parser();
+    }
+
+    @Bean
+    static KafkaListenerConfigurer validation() {
+      return KafkaCases.validation();
+    }
+
+    @Bean
+    RecordFilterStrategy<String, String> filter() {
+      var query = "SELECT count(*) < ? FROM note";
+      return record ->
+          record.value().equals("other")
+              || JDBC.queryForObject(query, Boolean.class, Math.min(record.offset(), 1));
+    }
+
+    long prepare(KafkaCases.Payment payment) {
+      return -payment.cents();
+    }
+
+    @TenureListener(topics = NAME, groupId = NAME, filter = "filter", before = "prepare")
+    void handle(@Validated KafkaCases.Payment payment, @BeforeResult long prepared) {
+      insert(payment.cents() + " " + prepared);
+    }
+  }
+
+  @Test
+  void filterSeesEarlierRecordsAndTheApplicationsConverterAndValidatorApply() throws Exception {
+    createTopics();
+    send("1", "other", "2", "3");
+    refresh(child(KafkaBeans.class, Filtering.class));
+    awaitCommitted(4);
+
+    assertThat(notes()).containsExactly("100 -100", "300 -300");
+    assertThat(letters()).containsExactly("the value is invalid: two");
   }
 
   /** Fails like the client of a schema registry that is down for its first two requests. */

@@ -1,6 +1,7 @@
 package tenure.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.springframework.transaction.annotation.Propagation.NESTED;
 import static org.springframework.transaction.annotation.Propagation.REQUIRES_NEW;
 import static org.springframework.transaction.event.TransactionPhase.AFTER_ROLLBACK;
@@ -23,6 +24,7 @@ import org.springframework.dao.DataAccessException;
 import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -285,6 +287,32 @@ class PlainLoopTest extends World {
     }
   }
 
+  /** Each transaction that fails rolls back alone. */
+  static class CaughtTransactions extends Case {
+    @Override
+    public void handle(Event event) {
+      try {
+        helper.run(() -> work(event));
+      } catch (RuntimeException error) {
+        insert(event.id() + " caught " + error.getClass().getSimpleName());
+      }
+      helper.run(() -> ENTITIES.persist(new Note(event.id() + " continued")));
+    }
+
+    private void work(Event event) {
+      ENTITIES.persist(new Note(event.id() + " written"));
+      ENTITIES.flush();
+      switch (event.id() % 6) {
+        case 0 -> throw new IllegalStateException();
+        case 1 -> ENTITIES.persist(new Note("invalid"));
+        case 2 -> insert("invalid");
+        case 3 -> TransactionAspectSupport.currentTransactionStatus().setRollbackOnly();
+        case 4 -> assertThatThrownBy(() -> helper.run(() -> Integer.parseInt("")));
+        default -> {}
+      }
+    }
+  }
+
   /** The number of notes shows that the case does what it claims. */
   static Stream<Arguments> cases() {
     return Stream.of(
@@ -298,6 +326,7 @@ class PlainLoopTest extends World {
         Arguments.of(SeveralTransactions.class, Jpa.class, 48),
         Arguments.of(NoTransaction.class, Jpa.class, 48),
         Arguments.of(BoundResources.class, Jpa.class, 48),
+        Arguments.of(CaughtTransactions.class, Jpa.class, 44),
         Arguments.of(Savepoints.class, Jdbc.class, 36),
         Arguments.of(IsolationLevel.class, Jpa.class, 24),
         Arguments.of(IsolationLevel.class, Jdbc.class, 24));

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.IOException;
 import java.net.URI;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -12,6 +13,7 @@ import java.util.UUID;
 import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.common.TopicPartition;
@@ -59,6 +61,19 @@ final class Servers {
         new KafkaConsumer<>(properties, new StringDeserializer(), new StringDeserializer());
     reader.assign(List.of(new TopicPartition(topic, 0)));
     return reader;
+  }
+
+  /** Returns all committed records of a topic that has one partition. */
+  static List<ConsumerRecord<String, String>> read(String topic) {
+    var records = new ArrayList<ConsumerRecord<String, String>>();
+    var partition = new TopicPartition(topic, 0);
+    try (var reader = reader(topic)) {
+      long end = reader.endOffsets(List.of(partition)).get(partition);
+      while (reader.position(partition) < end) {
+        reader.poll(Duration.ofMillis(100)).forEach(records::add);
+      }
+    }
+    return records;
   }
 
   /** Returns the JDBC URL of an empty database. */

@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.springframework.transaction.TransactionDefinition.ISOLATION_READ_COMMITTED;
 import static org.springframework.transaction.TransactionDefinition.ISOLATION_SERIALIZABLE;
 
+import com.zaxxer.hikari.HikariDataSource;
 import jakarta.persistence.EntityManagerFactory;
 import java.io.IOException;
 import java.sql.Connection;
@@ -15,6 +16,7 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
+import javax.sql.DataSource;
 import org.hibernate.CacheMode;
 import org.hibernate.Hibernate;
 import org.hibernate.Session;
@@ -26,11 +28,13 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.jdbc.core.ConnectionCallback;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.transaction.NestedTransactionNotSupportedException;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionPhase;
 import org.springframework.transaction.event.TransactionalEventListener;
 import org.springframework.transaction.support.TransactionSynchronization;
@@ -107,10 +111,41 @@ class TransactionTest extends World {
     awaitLog("REQUIRES_NEW, NOT_SUPPORTED or another transaction manager");
   }
 
+  static class Declared extends Scripted {
+    @Override
+    @Transactional(rollbackFor = Exception.class)
+    void handle(String value) throws Exception {
+      super.handle(value);
+    }
+  }
+
   @ParameterizedTest
   @ValueSource(classes = {Jpa.class, Jdbc.class})
-  void rollbackOnlyFailsTheRecord(Class<?> manager) throws Exception {
+  void outageFailsTheAttemptEvenIfTheListenerCatchesItAroundATransaction(Class<?> manager)
+      throws Exception {
+    var conditions =
+        List.of(
+            "undefined_table", "insufficient_privilege", "deadlock_detected", "unique_violation");
     handleOne(
+        manager,
+        call -> {
+          try {
+            var sql = "DO $$ BEGIN RAISE " + conditions.get(call - 1) + "; END $$";
+            template(Propagation.REQUIRED).executeWithoutResult(status -> JDBC.execute(sql));
+          } catch (RuntimeException error) {
+            insert("caught " + call);
+          }
+        });
+
+    assertThat(notes()).containsExactly("caught 4");
+    assertThat(log()).filteredOn(line -> line.contains("is not @Transactional")).hasSize(1);
+  }
+
+  @ParameterizedTest
+  @ValueSource(classes = {Jpa.class, Jdbc.class})
+  void rollbackOnlyFailsTheRecordOfATransactionalListener(Class<?> manager) throws Exception {
+    handleOne(
+        Declared.class,
         manager,
         call -> {
           insert("call " + call);
@@ -180,6 +215,33 @@ class TransactionTest extends World {
 
     assertThat(notes()).containsExactly("call 2");
     assertThat(letters()).isEmpty();
+  }
+
+  static class Zoned {
+    @Bean
+    DataSource dataSource() {
+      var pool = (HikariDataSource) new PublishingTest.WithoutAutocommit().dataSource();
+      pool.setConnectionInitSql("SET TIME ZONE 'Asia/Tokyo'");
+      return pool;
+    }
+  }
+
+  @Test
+  void initSqlOfAPoolWithoutAutocommitSurvivesRollbacks() throws Exception {
+    var zones = new CopyOnWriteArrayList<String>();
+    context = start(Scripted.class, Zoned.class, Jdbc.class);
+    var dataSource = context.getBean(DataSource.class);
+    context.getBean(Scripted.class).body =
+        call -> {
+          zones.add(new JdbcTemplate(dataSource).queryForObject("SHOW TimeZone", String.class));
+          if (call < 4) {
+            throw new IOException("rolls back");
+          }
+        };
+    send("first");
+    awaitCommitted(1);
+
+    assertThat(zones).hasSize(4).containsOnly("Asia/Tokyo");
   }
 
   @Test
@@ -406,8 +468,12 @@ class TransactionTest extends World {
   }
 
   private void handleOne(Class<?> manager, Body body) throws Exception {
-    context = start(Scripted.class, manager);
-    context.getBean(Scripted.class).body = body;
+    handleOne(Scripted.class, manager, body);
+  }
+
+  private void handleOne(Class<?> listener, Class<?> manager, Body body) throws Exception {
+    context = start(listener, manager);
+    Database.withoutProxies(context.getBean(Scripted.class), Scripted.class).body = body;
 
     send("first");
     awaitCommitted(1);

@@ -185,6 +185,11 @@ abstract class World {
     return OBSERVER.queryForList("SELECT text FROM note ORDER BY text COLLATE \"C\"", String.class);
   }
 
+  /** Returns the sorted values of a topic that has one partition. */
+  static List<String> published(String topic) {
+    return Servers.read(topic).stream().map(record -> record.value()).sorted().toList();
+  }
+
   static void insert(String note) {
     JDBC.update("INSERT INTO note (text) VALUES (?)", note);
   }

@@ -1,35 +1,39 @@
 package com.example.billing;
 
 import org.springframework.beans.factory.annotation.Value;
+import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.annotation.Transactional;
-import tenure.Reject;
-import tenure.spring.TenureListener;
-import tenure.spring.TenureTemplate;
+import tools.jackson.databind.ObjectMapper;
 
 @Component
 public class OrderListener {
   private final BillRepository bills;
-  private final TenureTemplate template;
+  private final KafkaTemplate<String, String> template;
+  private final ObjectMapper json;
   private final String invoices;
 
   public OrderListener(
       BillRepository bills,
-      TenureTemplate template,
+      KafkaTemplate<String, String> template,
+      ObjectMapper json,
       @Value("${billing.invoices}") String invoices) {
     this.bills = bills;
     this.template = template;
+    this.json = json;
     this.invoices = invoices;
   }
 
-  @TenureListener(topics = "${billing.orders}", publishes = "${billing.invoices}")
+  @KafkaListener(topics = "${billing.orders}")
   @Transactional
   public void bill(Order order) {
     if (order.amount().signum() < 0) {
-      throw new Reject("the amount is negative");
+      throw new IllegalArgumentException("the amount is negative");
     }
 
     bills.save(new Bill(order.number(), order.customer(), order.amount()));
-    template.send(invoices, order.customer(), new Invoice(order.number(), order.amount()));
+    var invoice = new Invoice(order.number(), order.amount());
+    template.send(invoices, order.customer(), json.writeValueAsString(invoice));
   }
 }

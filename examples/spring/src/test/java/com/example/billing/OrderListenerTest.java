@@ -1,6 +1,5 @@
 package com.example.billing;
 
-import static org.assertj.core.api.Assertions.assertThat;
 
 import java.math.BigDecimal;
 import org.junit.jupiter.api.Test;
@@ -18,14 +17,12 @@ class OrderListenerTest {
   void billsEachValidOrderOnce() {
     bills.deleteAll();
 
-    var report =
-        new Drill()
-            .send("orders", "c3", new Order(1, "c3", new BigDecimal("12.50")))
-            .send("orders", "c3", new Order(2, "c3", new BigDecimal("-1")))
-            .expect("SELECT order_number, amount FROM bill", "1|12.50")
-            .expectPublished("invoices", "c3|{\"number\":1,\"amount\":12.50}")
-            .run(services.create("billing"));
-
-    assertThat(report.deadLetters()).hasSize(1);
+    new Drill()
+        .send("orders", "c3", new Order(1, "c3", new BigDecimal("12.50")))
+        .send("orders", "c3", new Order(2, "c3", new BigDecimal("-1")))
+        .expect("SELECT order_number, amount FROM bill", "1|12.50")
+        .expectPublished("invoices", "c3|{\"number\":1,\"amount\":12.50}")
+        .expectPublished("rejected-orders", "c3|{\"number\":2,\"customer\":\"c3\",\"amount\":-1}")
+        .run(services.create("billing"));
   }
 }

@@ -1,0 +1,174 @@
+package tenure.spring;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.jspecify.annotations.Nullable;
+import org.springframework.kafka.listener.KafkaBackoffException;
+import org.springframework.kafka.listener.ListenerExecutionFailedException;
+import org.springframework.kafka.support.KafkaUtils;
+import tenure.Pause;
+import tenure.Service;
+
+/**
+ * One attempt of a {@code @KafkaListener}, in a fenced transaction.
+ *
+ * <table>
+ *   <caption>The first row that applies decides what follows a failure</caption>
+ *   <tr><th>Failure<th>Result
+ *   <tr><td>A refusal, or an outage<td>Tenure retries
+ *   <tr><td>{@code Reject} or another decision<td>Tenure applies it
+ *   <tr><td>Without an error handler<td>A dead letter for invalid data; otherwise Tenure retries
+ *   <tr><td>Of several records<td>Tenure splits the batch
+ *   <tr><td>The error handler backs off<td>The partition pauses
+ *   <tr><td>The error handler recovers<td>Only the recoverer's writes commit, with the offset
+ * </table>
+ */
+final class ContainerCall {
+  private static final ThreadLocal<ContainerCall> CURRENT = new ThreadLocal<>();
+
+  final Sends sends;
+
+  private final ListenerContainer container;
+  private final List<ConsumerRecord<Object, Object>> records;
+  private final FencedTransaction transaction = FencedTransaction.required();
+  private final CallAcknowledgment acknowledgment;
+  private final Delivery delivery;
+  private boolean needsAcknowledgment;
+
+  ContainerCall(
+      ListenerContainer container, List<ConsumerRecord<Object, Object>> records, Sends sends) {
+    this.container = container;
+    this.records = records;
+    this.sends = sends;
+    acknowledgment = new CallAcknowledgment(container.takesBatches());
+    delivery = new Delivery(container, records, acknowledgment);
+  }
+
+  /** Returns the call that runs on this thread. It ends before the commit and its callbacks. */
+  static Optional<ContainerCall> current() {
+    return Optional.ofNullable(CURRENT.get());
+  }
+
+  void run() throws Exception {
+    var description = container.description();
+    container.retries().checkDue(records);
+    transaction.separate(FencedTransaction.Separation.ALL);
+
+    CURRENT.set(this);
+    OtherConnections.enter(description.name());
+    KafkaUtils.setConsumerGroupId(description.group());
+    try {
+      attempt();
+      container.retries().forget(records);
+    } finally {
+      acknowledgment.end();
+      CURRENT.remove();
+      KafkaUtils.clearConsumerGroupId();
+    }
+  }
+
+  /** Reports that a method which takes the {@code Acknowledgment} has returned. */
+  void requireAcknowledgment() {
+    needsAcknowledgment = delivery.isAcknowledgedManually();
+  }
+
+  /** Returns the exception for Tenure, if {@code error} must not reach an error handler. */
+  Optional<Exception> verdict(Exception error) {
+    return transaction
+        .failure()
+        .<Exception>map(failure -> failure)
+        .or(() -> Service.outage(error))
+        .or(() -> Rejections.decision(error))
+        .or(() -> Rejections.cause(error, KafkaBackoffException.class).map(this::untilDue));
+  }
+
+  private void attempt() throws Exception {
+    var description = container.description();
+    var start = container.retries().hasErrorHandler() ? transaction.mark() : null;
+    try {
+      container
+          .tracing()
+          .receive(description.name(), description.group(), records, () -> deliver(start != null));
+    } catch (Exception error) {
+      recover(error, start);
+    } finally {
+      delivery.end();
+    }
+  }
+
+  private @Nullable Object deliver(boolean hasErrorHandler) throws Exception {
+    delivery.run();
+    sends.check();
+
+    var nack = acknowledgment.nacked();
+    if (nack.isPresent()) {
+      var record = delivery.delivered().get(nack.get().index());
+      throw container
+          .retries()
+          .hold(records, record, nack.get().delay(), "the listener called nack");
+    }
+    if (needsAcknowledgment && !acknowledgment.isComplete()) {
+      transaction.refuse(
+          "the listener returned without acknowledge or nack; call one of them before it returns");
+    }
+
+    transaction.flush();
+    if (hasErrorHandler) {
+      transaction.checkConstraints();
+    }
+    return null;
+  }
+
+  private void recover(Exception error, FencedTransaction.@Nullable Mark start) throws Exception {
+    var verdict = verdict(error);
+    if (verdict.isPresent()) {
+      throw verdict.get();
+    }
+    if (start == null) {
+      throw Rejections.rejectInvalid(error);
+    }
+    if (records.size() > 1) {
+      throw Retries.split();
+    }
+
+    transaction.undo(start);
+    sends.beginRecovery();
+    var failed = delivery.delivered().size() == 1 ? delivery.delivered().get(0) : records.get(0);
+    var outcome = container.retries().handle(container, failed, decorate(error));
+
+    // The error handler catches what its recoverer throws.
+    var outage = Service.outage(null);
+    if (outage.isPresent()) {
+      container.retries().forget(records);
+      throw outage.get();
+    }
+    sends.check();
+    transaction.flush();
+
+    var backOff = outcome.backOff();
+    if (backOff != null) {
+      var reason = "the error handler retries after " + Rejections.describe(error);
+      throw container.retries().hold(records, records.get(0), backOff, reason);
+    }
+    if (!outcome.isRecovered()) {
+      throw Rejections.unwrap(error);
+    }
+  }
+
+  /** A record of a retry topic is early. The pause replaces that of Spring Kafka's scheduler. */
+  private Pause untilDue(KafkaBackoffException early) {
+    container.resumePartition(early.getTopicPartition());
+    var delayMs = Math.max(0, early.getDueTimestamp() - System.currentTimeMillis());
+    return new Pause(Duration.ofMillis(delayMs), "the next record of the retry topic is not due");
+  }
+
+  /** Error handlers and the headers of dead-letter records expect this form. */
+  private Exception decorate(Exception error) {
+    var group = container.description().group();
+    return error instanceof ListenerExecutionFailedException
+        ? new ListenerExecutionFailedException(error.getMessage(), group, error.getCause())
+        : new ListenerExecutionFailedException("Listener failed", group, error);
+  }
+}

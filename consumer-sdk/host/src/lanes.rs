@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 
+use crate::admission::Admission;
 use crate::call::{Command, Failure, Open, Reply};
 use crate::host::Context;
 use crate::mailbox::Mailbox;
@@ -55,12 +56,23 @@ impl Lanes {
         count: u16,
         reconnect: &Arc<Reconnect>,
     ) -> Arc<Self> {
+        Self::limited(context, settings, &Arc::new(Semaphore::new(count.into())), count, reconnect)
+    }
+
+    /// As [`Lanes::connected`], with `count` permits that other services may compete for.
+    pub(crate) fn limited(
+        context: &Context,
+        settings: &Settings,
+        permits: &Arc<Semaphore>,
+        count: u16,
+        reconnect: &Arc<Reconnect>,
+    ) -> Arc<Self> {
         reconnect.follow(&context.mailbox.pulse);
         Arc::new(Self {
             mailbox: Arc::clone(&context.mailbox),
             reconnect: Arc::clone(reconnect),
             idle: Mutex::default(),
-            permits: Arc::new(Semaphore::new(count.into())),
+            permits: Arc::clone(permits),
             replacements: Semaphore::new(count.into()),
             not_lost: Semaphore::new(count.into()),
             deadline: settings.deadline(),
@@ -79,7 +91,7 @@ impl Lanes {
         Lane {
             pool,
             started,
-            permit,
+            permits: Permits { lane: permit, admission: None },
             is_new,
             needs_rollback: false,
             is_reusable: true,
@@ -104,24 +116,22 @@ impl Lanes {
         lane.map_err(|_| SinkError::transient(cause))
     }
 
-    async fn roll_back(self: Arc<Self>, lane: Started, permit: Option<OwnedSemaphorePermit>) {
+    async fn roll_back(self: Arc<Self>, lane: Started, permits: Permits) {
         let rolled_back = self.mailbox.send(lane.id, Command::RollBack);
         match self.reconnect.timeout(CLEANUP_MAX, rolled_back).await {
             Ok(Ok(Ok(_))) => self.idle.lock().push(lane),
-            Ok(_) | Err(_) => self.close(lane.id, permit, None).await,
+            Ok(_) | Err(_) => self.close(lane.id, permits, None).await,
         }
     }
 
-    async fn close(
-        self: Arc<Self>,
-        id: u64,
-        permit: Option<OwnedSemaphorePermit>,
-        user_code_since: Option<Instant>,
-    ) {
+    async fn close(self: Arc<Self>, id: u64, permits: Permits, user_code_since: Option<Instant>) {
         let mut closed = self.mailbox.send(id, Command::Close);
         if self.reconnect.timeout(CLEANUP_MAX, &mut closed).await.is_ok() {
             return;
         }
+
+        // The call has lost its connection, so only its thread remains in use.
+        drop(permits.admission);
 
         let replacements_left = self.replacements.available_permits();
         tracing::warn!(
@@ -134,7 +144,7 @@ impl Lanes {
             () = self.count_as_lost(user_code_since) => return,
         };
 
-        drop(permit);
+        drop(permits.lane);
         drop(closed.await);
     }
 
@@ -156,7 +166,7 @@ impl Lanes {
 pub(crate) struct Lane {
     pool: Arc<Lanes>,
     started: Started,
-    permit: Option<OwnedSemaphorePermit>,
+    permits: Permits,
     is_new: bool,
     needs_rollback: bool,
     /// False during a command, and after the connection has failed.
@@ -164,6 +174,13 @@ pub(crate) struct Lane {
     /// The start of the running command, if that calls a decoder, a `before` step or a handler.
     user_code_since: Option<Instant>,
     callbacks: Arc<ForeignCallbacks>,
+}
+
+/// What a lane keeps until it has returned its connection.
+#[derive(Default)]
+struct Permits {
+    lane: Option<OwnedSemaphorePermit>,
+    admission: Option<Admission>,
 }
 
 /// Queries a busy lane.
@@ -176,6 +193,10 @@ impl Lane {
     /// Whether this is the first use of the lane, which therefore has yet to connect.
     pub(crate) const fn is_new(&self) -> bool {
         self.is_new
+    }
+
+    pub(crate) fn keep(&mut self, admission: Option<Admission>) {
+        self.permits.admission = admission;
     }
 
     pub(crate) fn activity(&self) -> Arc<dyn Activity> {
@@ -232,12 +253,13 @@ impl Drop for Lane {
     fn drop(&mut self) {
         // The binding closes all lanes when the runtime has ended.
         let Ok(runtime) = Handle::try_current() else { return };
-        let (pool, permit) = (Arc::clone(&self.pool), self.permit.take());
+        let pool = Arc::clone(&self.pool);
+        let permits = std::mem::take(&mut self.permits);
 
         if !self.is_reusable {
-            runtime.spawn(pool.close(self.started.id, permit, self.user_code_since));
+            runtime.spawn(pool.close(self.started.id, permits, self.user_code_since));
         } else if self.needs_rollback {
-            runtime.spawn(pool.roll_back(self.started, permit));
+            runtime.spawn(pool.roll_back(self.started, permits));
         } else {
             pool.idle.lock().push(self.started);
         }

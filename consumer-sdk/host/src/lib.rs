@@ -5,6 +5,7 @@
 
 #![warn(missing_docs)]
 
+mod admission;
 mod call;
 mod class;
 mod host;
@@ -13,6 +14,7 @@ mod lock;
 pub mod log;
 mod login;
 mod mailbox;
+mod pool;
 mod postgres;
 mod route;
 mod service;
@@ -24,5 +26,6 @@ pub use host::{Host, Outcome};
 pub use lock::Lock;
 pub use login::read_login;
 pub use mailbox::Inbox;
+pub use pool::share_of_pool;
 pub use service::{Plan, Store, Task};
 pub use tenure_sink_postgres::PostgresUrl;

@@ -18,6 +18,7 @@ use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_se
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
+use crate::admission::{Admission, Gate, Terms};
 use crate::call::{Command, Failure, Open, Reply};
 use crate::host::Context;
 use crate::lanes::{Lane, Lanes};
@@ -37,6 +38,8 @@ pub(crate) struct Postgres {
     /// Never runs user code, so that epochs are registered while all handlers are stalled.
     reserved: Arc<Lanes>,
     handlers: Arc<Lanes>,
+    /// `None` if nothing but the lanes limits the handlers.
+    gate: Option<Gate>,
     /// The time that a lane may need for its connection.
     connect_timeout: Duration,
     is_pool: bool,
@@ -51,15 +54,24 @@ impl Postgres {
         context: &Context,
         settings: &Settings,
         is_pool: bool,
+        terms: Option<&Terms>,
     ) -> Result<Self, SinkError> {
         // A second lane would connect on demand, when handlers may have emptied the pool.
         let handler_count = handler_connections(settings.connections_max.into());
         let handler_count = u16::try_from(handler_count).unwrap_or(u16::MAX);
         let reserved_count = if is_pool { 1 } else { settings.connections_max - handler_count };
         let statements = Statements::new(postgres_settings(settings), &PostgresUrl::default())?;
+        let reconnect = statements.reconnect();
+
+        let gate = terms.map(|terms| Gate::new(terms, handler_count.into()));
+        let reserved = match &gate {
+            Some(gate) => Lanes::limited(context, settings, gate.reserved(), 1, reconnect),
+            None => Lanes::connected(context, settings, reserved_count, reconnect),
+        };
         Ok(Self {
-            reserved: Lanes::connected(context, settings, reserved_count, statements.reconnect()),
-            handlers: Lanes::connected(context, settings, handler_count, statements.reconnect()),
+            reserved,
+            handlers: Lanes::connected(context, settings, handler_count, reconnect),
+            gate,
             connect_timeout: statements.settings().connect_timeout
                 + settings.database_login.timeout(),
             statements,
@@ -73,12 +85,16 @@ impl Postgres {
     async fn open(
         &self,
         lanes: &Arc<Lanes>,
+        admission: Option<Admission>,
         grant: &Grant,
         command: Command,
     ) -> Result<(Tx, Rows), SinkError> {
         let settings = self.statements.settings();
+        let mut lane = lanes.acquire_within(settings.connect_timeout).await?;
+        lane.keep(admission);
+
         let mut tx = Tx {
-            lane: lanes.acquire_within(settings.connect_timeout).await?,
+            lane,
             reconnect: Arc::clone(self.statements.reconnect()),
             grant: grant.clone(),
             response_timeout: settings.answer_timeout(&grant.lease),
@@ -122,6 +138,15 @@ impl Driver for Postgres {
         &self.statements
     }
 
+    /// A transaction that waits for the limit of its topics has no connection, and must not count as having one.
+    fn connections_max(&self) -> usize {
+        if self.gate.as_ref().is_some_and(Gate::limits_calls) {
+            u16::MAX.into()
+        } else {
+            self.statements.settings().connections_max
+        }
+    }
+
     /// Rust's drivers connect at startup, but handlers here have lanes of their own. A user's pool is left alone.
     async fn warm_up(&self, text: &str) {
         let Some(_turn) = self.warming.try_acquire().ok().filter(|_| !self.is_pool) else { return };
@@ -132,7 +157,7 @@ impl Driver for Postgres {
     }
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
-        let run = |text| self.open(&self.reserved, grant, own_transaction(text));
+        let run = |text| self.open(&self.reserved, None, grant, own_transaction(text));
 
         // A library or a pooler that sets them does so for every connection.
         if !self.is_inspected.load(Ordering::Relaxed) {
@@ -147,7 +172,13 @@ impl Driver for Postgres {
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
         let text =
             format!("SET TRANSACTION READ WRITE; {}; {text}", self.statements.honor_read_only());
-        Ok(self.open(&self.handlers, grant, Command::Begin(text)).await?.0)
+
+        // The calls that it waits for end by their deadline, so this has no timeout.
+        let admission = match &self.gate {
+            Some(gate) => Some(Box::pin(gate.admit(&grant.topic)).await),
+            None => None,
+        };
+        Ok(self.open(&self.handlers, admission, grant, Command::Begin(text)).await?.0)
     }
 
     fn watch(tx: &Tx) -> Option<&Watch> {

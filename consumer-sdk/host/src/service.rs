@@ -9,6 +9,7 @@ use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
 use tenure::{NoTx, Service, Settings, Transaction};
 
+use crate::admission::Terms;
 use crate::host::{Context, Host, Outcome};
 use crate::lanes::Lanes;
 use crate::postgres::{self, Postgres};
@@ -56,6 +57,7 @@ pub struct Plan {
     topics: Vec<Topic>,
     outputs: Vec<String>,
     leaves_when_stalled: bool,
+    terms: Option<Terms>,
 }
 
 #[derive(Clone)]
@@ -79,6 +81,7 @@ impl Plan {
             topics: Vec::new(),
             outputs: Vec::new(),
             leaves_when_stalled: false,
+            terms: None,
         }
     }
 
@@ -106,6 +109,22 @@ impl Plan {
         if let Some(topic) = self.topics.last_mut() {
             topic.deadline = Some(deadline);
         }
+    }
+
+    /// Makes the service share one budget and one reserved connection with all others that have the same `pool`.
+    ///
+    /// The binding must lend that connection to whichever lane runs a [`Command::Run`](crate::Command::Run).
+    pub fn share_pool(&mut self, pool: u64) {
+        self.terms.get_or_insert_default().pool = Some(pool);
+    }
+
+    /// Runs at most `count` PostgreSQL transactions of `topics` at once. These are names or patterns of handlers.
+    ///
+    /// # Errors
+    ///
+    /// If a pattern is invalid.
+    pub fn limit_calls(&mut self, count: u16, topics: &[String]) -> Result<()> {
+        self.terms.get_or_insert_default().limit_calls(count, topics)
     }
 
     /// Allows publishing to a topic.
@@ -160,7 +179,9 @@ impl Plan {
         match (self.store, task) {
             (Store::Postgres | Store::PostgresPool, task) => {
                 let is_pool = matches!(self.store, Store::PostgresPool);
-                let sink = Postgres::new(context, &self.settings, is_pool)?;
+                // The owners of a drill keep their transactions open while the next one runs.
+                let terms = self.terms.as_ref().filter(|_| matches!(task, Task::Run));
+                let sink = Postgres::new(context, &self.settings, is_pool, terms)?;
                 let call: Caller<postgres::Tx> = |tx, _, command| Box::pin(tx.call(command));
                 Box::pin(on_database(self.service(sink, call, context), task, context)).await
             }

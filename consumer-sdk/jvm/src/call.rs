@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure::backend::{Decision, Entry, Value};
+use tenure::sdk::sink::SinkError;
 use tenure_host::{Call, Command, Failure, Reply};
 
 use crate::record;
@@ -130,6 +131,11 @@ pub(crate) fn classify(input: &mut Reader<'_>, out: &mut Writer) {
     let index = Failure::decisive(&causes);
     out.count(index);
     out.flag(causes[index].is_transient());
+}
+
+/// Whether a database error is not the fault of the data.
+pub(crate) fn is_outage(input: &mut Reader<'_>) -> bool {
+    SinkError::from(read_failure(input)).class().is_outage()
 }
 
 fn write_entry(out: &mut Writer, entry: Entry) {

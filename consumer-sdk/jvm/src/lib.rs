@@ -16,12 +16,12 @@ use tenure::backend::{json_parts, render_metrics};
 
 use crate::wire::{Reader, Writer};
 
-/// Performs an operation. The numbers are the ordinals of `Native.Operation`, and `id` names a task or a call.
+/// Performs an operation. The numbers are the ordinals of `Native.Operation`, and `id` names a task, a call or a pool.
 fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Writer) -> Result<()> {
     match operation {
         0 => response.text(env!("CARGO_PKG_VERSION")),
         1 => response.list(&settings::names(), |response, name| response.text(name)),
-        2 => response.long(task::add(plan::start(request)?)),
+        2 => response.long(task::add(plan::start(id.cast_unsigned(), request)?)),
         3 => task::take(id, response)?,
         4 => task::stop(id),
         5 => task::release(id),
@@ -39,6 +39,7 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
         14 => write_json_parts(request.bytes().unwrap_or_default(), response),
         15 => call::note_pending_callbacks(id, request),
         16 => call::note_failed_callback(id),
+        17 => response.flag(call::is_outage(request)),
         _ => bail!("unknown operation {operation}"),
     }
     Ok(())

@@ -14,16 +14,24 @@ use crate::{record, settings};
 /// In the order of SLF4J's levels.
 pub(crate) const LEVELS: [Level; 4] = [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG];
 
-pub(crate) fn start(input: &mut Reader<'_>) -> Result<Host> {
+/// `pool` identifies the `DataSource`.
+pub(crate) fn start(pool: u64, input: &mut Reader<'_>) -> Result<Host> {
     // First, because reading the settings warns of ignored Kafka properties.
     log::set_level(LEVELS[input.optional().unwrap_or(0_usize)]);
 
     let settings = settings::read(input)?;
     let mut plan = Plan::new(settings, Store::PostgresPool, input.list(Reader::text));
     plan.leave_when_stalled();
+    plan.share_pool(pool);
 
     input.list(|input| add_topic(&mut plan, input));
     input.list(|input| plan.add_output(input.text()));
+    let limits =
+        input.list(|input| (input.optional().unwrap_or(u16::MAX), input.list(Reader::text)));
+    for (count, topics) in limits {
+        plan.limit_calls(count, &topics)?;
+    }
+
     Ok(plan.start(read_task(input)?)?)
 }
 

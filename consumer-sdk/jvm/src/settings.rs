@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use tenure::Settings;
 use tenure::kafka::KafkaSettings;
+use tenure_host::share_of_pool;
 
 use crate::wire::Reader;
 
@@ -55,14 +56,4 @@ pub(crate) fn read(input: &mut Reader<'_>) -> Result<Settings> {
 fn name_of(variable: &str) -> Option<String> {
     let name = variable.strip_prefix("TENURE_").unwrap_or(variable);
     (!variable.starts_with("DATABASE_")).then(|| name.to_lowercase().replace('_', "-"))
-}
-
-/// By default, half of the pool remains for the rest of the application.
-fn share_of_pool(wanted: Option<u16>, size: u16, default_max: u16) -> Result<u16> {
-    let share = wanted.unwrap_or((size / 2).clamp(2, default_max));
-    ensure!(
-        share <= size,
-        "the service needs {share} connections (connections-max, at least 2), but the pool has {size}: enlarge the pool"
-    );
-    Ok(share)
 }

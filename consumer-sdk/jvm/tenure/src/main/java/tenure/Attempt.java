@@ -4,6 +4,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /** One transaction of handlers, from its start to its callbacks. */
@@ -37,7 +38,8 @@ final class Attempt {
   static Attempt current() {
     Attempt attempt = HANDLING.get();
     if (attempt == null) {
-      throw new TenureException("only a running handler can call afterCommit(), on its own thread");
+      throw new TenureException(
+          "only a running handler can call afterCommit() or outage(), on its own thread");
     }
     return attempt;
   }
@@ -48,6 +50,20 @@ final class Attempt {
 
   void afterCommit(Runnable callback) {
     callbacks.add(callback);
+  }
+
+  /** As {@link Service#outage}. */
+  Optional<SQLException> outage(@Nullable Throwable failure) {
+    if (Lane.isCancelled()) {
+      return Optional.of(new SQLException("the call was cancelled", Failure.CONNECTION_FAILURE));
+    }
+
+    Optional<SQLException> found =
+        Failure.outage(guard.lastError()).or(() -> Failure.outage(failure));
+    if (found.isEmpty() && Sql.isClosed(connection)) {
+      return Optional.of(new SQLException("the connection is closed", Failure.CONNECTION_FAILURE));
+    }
+    return found;
   }
 
   /** Runs the first script of the transaction. */

@@ -11,6 +11,7 @@ import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
@@ -28,7 +29,10 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
   /** HikariCP closes a connection after this error, although it works. */
   static final String FEATURE_NOT_SUPPORTED = "0A000";
 
-  private static final String CONNECTION_FAILURE = "08006";
+  static final String CONNECTION_FAILURE = "08006";
+
+  /** It only repeats that an earlier statement of the transaction has failed. */
+  static final String IN_FAILED_TRANSACTION = "25P02";
 
   /** Bounds the search, because a batch has an exception for each of its statements. */
   private static final int CAUSES_MAX = 100;
@@ -52,6 +56,17 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
     Throwable error = unwrap(thrown);
     long delayMs = TimeUnit.MILLISECONDS.convert(delayOf(error));
     return new Failure(describe(error, diagnosis), decisionOf(error), delayMs, diagnosis);
+  }
+
+  /** Returns the first database error behind an exception that is not the fault of the data. */
+  static Optional<SQLException> outage(@Nullable Throwable thrown) {
+    for (Throwable cause : thrown == null ? List.<Throwable>of() : causes(thrown)) {
+      if (cause instanceof SQLException error
+          && diagnoses(error).stream().anyMatch(Failure::isOutage)) {
+        return Optional.of(error);
+      }
+    }
+    return Optional.empty();
   }
 
   /** Describes an error without the script that may follow its first paragraph. */
@@ -91,6 +106,13 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
     WireWriter request =
         new WireWriter().list(diagnoses, (out, each) -> new Failure("", "", 0, each).write(out));
     return Native.call(Native.Operation.CLASSIFY, 0, request);
+  }
+
+  private static boolean isOutage(Diagnosis diagnosis) {
+    WireWriter request = new WireWriter();
+    new Failure("", "", 0, diagnosis).write(request);
+    return !diagnosis.code().equals(IN_FAILED_TRANSACTION)
+        && Native.call(Native.Operation.IS_OUTAGE, 0, request).flag();
   }
 
   private static Duration delayOf(Throwable error) {

@@ -46,6 +46,7 @@ final class Guard {
   /** For each SQLSTATE, the statement that ran longest. */
   private final Map<String, StatementError> errors = new ConcurrentHashMap<>();
 
+  private volatile @Nullable SQLException lastError;
   private volatile boolean hasEnded;
 
   private record StatementError(SQLException error, long tookNanos) {}
@@ -62,6 +63,11 @@ final class Guard {
 
   Connection connection() {
     return guarded;
+  }
+
+  /** Returns the error of the last statement that failed for a reason of its own. */
+  @Nullable SQLException lastError() {
+    return lastError;
   }
 
   void end() {
@@ -142,6 +148,10 @@ final class Guard {
       return method.invoke(target, arguments);
     } catch (InvocationTargetException failed) {
       if (failed.getCause() instanceof SQLException error && error.getSQLState() != null) {
+        if (!error.getSQLState().equals(Failure.IN_FAILED_TRANSACTION)) {
+          lastError = error;
+        }
+
         StatementError found = new StatementError(error, System.nanoTime() - started);
         errors.merge(
             error.getSQLState(),

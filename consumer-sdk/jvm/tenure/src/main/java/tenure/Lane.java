@@ -2,7 +2,6 @@ package tenure;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -16,20 +15,14 @@ import org.jspecify.annotations.Nullable;
 final class Lane {
   private static final ThreadLocal<Lane> CURRENT = new ThreadLocal<>();
 
-  /** How long a new reserved connection waits for the end of a call. */
-  private static final Duration EXCHANGE_MAX = Duration.ofSeconds(1);
-
   private final Plan plan;
   private final Values values;
-  private final Renewal renewal;
+  private final Reserved reserved;
   private final BlockingQueue<Call> calls = new LinkedBlockingQueue<>();
   private final Thread thread;
 
-  /**
-   * Kept for Tenure's own statements, so that epochs are registered even if stalled handlers hold
-   * the rest of the pool.
-   */
-  private volatile @Nullable JdbcTransaction reserved;
+  /** The reserved connection, from the start of a script until its transaction has ended. */
+  private volatile @Nullable JdbcTransaction borrowed;
 
   private volatile @Nullable Attempt attempt;
   private volatile boolean isClosing;
@@ -41,24 +34,33 @@ final class Lane {
   /** The running call. Only the lane's thread uses it. */
   private @Nullable Call running;
 
+  /** Whether it has run one of Tenure's own transactions. Only the lane's thread uses it. */
+  private boolean usesReserved;
+
   /** The record of the running call, for the log. */
   private String subject = "";
 
-  private Lane(Plan plan, Values values, Renewal renewal) {
+  private Lane(Plan plan, Values values, Reserved reserved) {
     this.plan = plan;
     this.values = values;
-    this.renewal = renewal;
+    this.reserved = reserved;
     thread = plan.newThread(this::serve);
   }
 
-  static Lane start(Plan plan, Values values, Renewal renewal) {
-    Lane lane = new Lane(plan, values, renewal);
+  static Lane start(Plan plan, Values values, Reserved reserved) {
+    Lane lane = new Lane(plan, values, reserved);
     lane.thread.start();
     return lane;
   }
 
   static boolean isCurrentThread() {
     return CURRENT.get() != null;
+  }
+
+  /** Whether the call on this thread has been cancelled. */
+  static boolean isCancelled() {
+    Lane lane = CURRENT.get();
+    return lane != null && lane.isClosing;
   }
 
   /** Logs a commit callback that has failed, and counts it if a lane runs it. */
@@ -102,25 +104,6 @@ final class Lane {
     thread.interrupt();
   }
 
-  /** Replaces the reserved connection between two calls. Returns the one that it does not keep. */
-  synchronized JdbcTransaction exchange(JdbcTransaction offered) {
-    long deadline = System.nanoTime() + EXCHANGE_MAX.toNanos();
-    try {
-      while (isBusy && deadline - System.nanoTime() > 0) {
-        TimeUnit.NANOSECONDS.timedWait(this, deadline - System.nanoTime());
-      }
-    } catch (InterruptedException closing) {
-      return offered;
-    }
-
-    JdbcTransaction previous = reserved;
-    if (previous == null || isBusy || isClosing) {
-      return offered;
-    }
-    reserved = offered;
-    return previous;
-  }
-
   void join(long nanos) throws InterruptedException {
     TimeUnit.NANOSECONDS.timedJoin(thread, nanos);
   }
@@ -140,6 +123,11 @@ final class Lane {
 
     try {
       disconnect();
+
+      // While its task runs, Rust closes a lane only if connections have failed.
+      if (usesReserved && call.id() != 0) {
+        reserved.discard();
+      }
     } finally {
       call.abandon();
       CURRENT.remove();
@@ -196,23 +184,20 @@ final class Lane {
   }
 
   private List<List<@Nullable String>> run(String sql) throws SQLException {
-    JdbcTransaction transaction = reserved;
-    if (transaction == null) {
-      renewal.follow(this);
-      renewal.checkLogin();
-      transaction = JdbcTransaction.begin(plan.dataSource);
-      reserved = transaction;
-      checkOpen();
-    }
+    usesReserved = true;
+    JdbcTransaction transaction = reserved.take();
+    borrowed = transaction;
+    checkOpen();
 
     Pooler.adapt(Sql.physical(transaction.connection()));
     List<List<@Nullable String>> rows = Sql.begin(transaction.connection(), sql);
     transaction.connection().commit();
+    returnReserved();
     return rows;
   }
 
   private void begin(String sql) throws Exception {
-    renewal.checkLogin();
+    reserved.checkLogin();
     Attempt begun = Attempt.begin(plan.transactions);
     attempt = begun;
     checkOpen();
@@ -264,22 +249,36 @@ final class Lane {
 
   private void rollBack() throws Exception {
     Attempt ended = attempt;
-    JdbcTransaction kept = reserved;
+    JdbcTransaction kept = borrowed;
     try {
       if (ended != null) {
         ended.rollBack();
       }
       if (kept != null) {
         kept.connection().rollback();
+        returnReserved();
       }
     } finally {
       attempt = null;
     }
   }
 
+  /** A lane that is closing keeps the connection, because it may be aborted. */
+  private void returnReserved() {
+    JdbcTransaction returned;
+    synchronized (this) {
+      returned = isClosing ? null : borrowed;
+      if (returned == null) {
+        return;
+      }
+      borrowed = null;
+    }
+    reserved.keep(returned);
+  }
+
   private void disconnect() {
     Attempt ended = attempt;
-    JdbcTransaction kept = reserved;
+    JdbcTransaction kept = borrowed;
     Thread aborting = aborter;
     if (aborting != null) {
       awaitAbort(aborting);
@@ -348,7 +347,7 @@ final class Lane {
 
   private @Nullable Connection connection() {
     Attempt open = attempt;
-    JdbcTransaction kept = reserved;
+    JdbcTransaction kept = borrowed;
     if (open != null) {
       return open.connection();
     }
@@ -365,6 +364,5 @@ final class Lane {
   private synchronized void setBusy(boolean isBusy) {
     this.isBusy = isBusy;
     Thread.interrupted();
-    notifyAll();
   }
 }

@@ -22,12 +22,13 @@ final class Native {
     PUBLISH_SQL,
     JSON_PARTS,
     NOTE_PENDING_CALLBACKS,
-    NOTE_FAILED_CALLBACK
+    NOTE_FAILED_CALLBACK,
+    IS_OUTAGE
   }
 
   private Native() {}
 
-  /** Performs an operation on the task or call {@code id}. */
+  /** Performs an operation on the task, call or pool {@code id}. */
   static WireReader call(Operation operation, long id, @Nullable WireWriter request) {
     byte[] bytes = perform(number(operation), id, request == null ? null : request.toBytes());
     WireReader response = new WireReader(bytes == null ? new byte[1] : bytes);

@@ -25,6 +25,7 @@ final class Plan {
   final List<String> schema = new ArrayList<>();
   final List<Route> routes = new ArrayList<>();
   final Set<String> outputs = new TreeSet<>();
+  final List<Map.Entry<Integer, List<String>>> limits = new ArrayList<>();
   Transactions transactions;
   ThreadFactory threads = Plan::daemon;
 
@@ -47,10 +48,13 @@ final class Plan {
         .text(group)
         .pairs(settings.entrySet())
         .pairs(kafka.entrySet())
-        .integer(poolSize())
+        .integer((int) poolSetting("getMaximumPoolSize"))
         .list(schema, WireWriter::text)
         .list(routes, (out, route) -> route.write(out))
         .list(outputs, WireWriter::text)
+        .list(
+            limits,
+            (out, limit) -> out.integer(limit.getKey()).list(limit.getValue(), WireWriter::text))
         .text(task);
   }
 
@@ -89,14 +93,14 @@ final class Plan {
     return thread;
   }
 
-  /** Returns the limit of a HikariCP pool, or -1. JDBC has no method for it. */
-  private int poolSize() {
+  /** Returns a setting of a HikariCP pool, or -1. JDBC has no methods for them. */
+  long poolSetting(String getter) {
     try {
       Class<?> type =
           Class.forName(
               "com.zaxxer.hikari.HikariDataSource", false, dataSource.getClass().getClassLoader());
       Object pool = dataSource.unwrap(type);
-      return (Integer) type.getMethod("getMaximumPoolSize").invoke(pool);
+      return ((Number) type.getMethod(getter).invoke(pool)).longValue();
     } catch (ReflectiveOperationException | SQLException | RuntimeException otherPool) {
       return -1;
     }

@@ -36,7 +36,7 @@ public final class Service implements AutoCloseable {
   /**
    * Creates a member of {@code group}, with the settings of the environment.
    *
-   * @param dataSource a pool of PostgreSQL connections, of which the service keeps one
+   * @param dataSource a pool of PostgreSQL connections, of which all its services together keep one
    * @throws TenureException if the native library cannot be loaded
    */
   public Service(String group, DataSource dataSource) {
@@ -118,6 +118,21 @@ public final class Service implements AutoCloseable {
     }
 
     changeable().routes.add(Route.of(topic, true, Objects.requireNonNull(handler, "handler")));
+    return this;
+  }
+
+  /**
+   * Runs at most {@code count} transactions of {@code topics} at once in this process. The others
+   * wait without a connection.
+   *
+   * @param topics names or patterns, as in {@link Topic#of}
+   */
+  public Service limitCalls(int count, List<String> topics) {
+    if (count < 1) {
+      throw new IllegalArgumentException("the count must be at least 1, not " + count);
+    }
+
+    changeable().limits.add(Map.entry(count, List.copyOf(topics)));
     return this;
   }
 
@@ -263,6 +278,20 @@ public final class Service implements AutoCloseable {
    */
   public static void afterCommit(Runnable callback) {
     Attempt.current().afterCommit(Objects.requireNonNull(callback, "callback"));
+  }
+
+  /**
+   * Returns the error that shows that a failure of the running handler is not its record's fault. A
+   * framework calls this before it lets an error handler or a savepoint absorb the failure.
+   *
+   * <p>That is a cancellation, a lost connection, a conflict, a timeout, or a missing table or
+   * privilege. The handler's last failed statement counts even if its exception was caught.
+   *
+   * @param failure the exception of the handler's code, if it is known
+   * @throws TenureException unless a handler runs on this thread
+   */
+  public static Optional<SQLException> outage(@Nullable Throwable failure) {
+    return Attempt.current().outage(failure);
   }
 
   /**

@@ -13,7 +13,7 @@ final class Task {
 
   private final long id;
   private final Plan plan;
-  private final Renewal renewal;
+  private final Reserved reserved;
   private final Values values = new Values();
   private final Map<Long, Lane> lanes = new HashMap<>();
 
@@ -21,14 +21,21 @@ final class Task {
 
   record Outcome(boolean wasStalled, WireReader result) {}
 
-  private Task(long id, Plan plan) {
+  private Task(long id, Plan plan, Reserved reserved) {
     this.id = id;
     this.plan = plan;
-    renewal = new Renewal(plan);
+    this.reserved = reserved;
   }
 
   static Task start(Plan plan, WireWriter request) {
-    return new Task(Native.call(Native.Operation.START, 0, request).wide(), plan);
+    Reserved reserved = Reserved.join(plan);
+    try {
+      long id = Native.call(Native.Operation.START, reserved.number, request).wide();
+      return new Task(id, plan, reserved);
+    } catch (Throwable error) {
+      reserved.leave();
+      throw error;
+    }
   }
 
   /** Runs a task to its end, and returns its result. */
@@ -49,7 +56,6 @@ final class Task {
       return outcome;
     } finally {
       release();
-      renewal.close();
       closeLanes();
     }
   }
@@ -60,6 +66,7 @@ final class Task {
 
   void release() {
     Native.signal(Native.Operation.RELEASE, id);
+    reserved.leave();
   }
 
   Status status() {
@@ -90,7 +97,7 @@ final class Task {
       return;
     }
     if (call.kind() != Call.Kind.CLOSE) {
-      lanes.computeIfAbsent(call.lane(), unused -> Lane.start(plan, values, renewal)).submit(call);
+      lanes.computeIfAbsent(call.lane(), unused -> Lane.start(plan, values, reserved)).submit(call);
       return;
     }
 

@@ -10,10 +10,12 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.postgresql.PGConnection;
 import org.postgresql.ds.PGSimpleDataSource;
@@ -103,6 +105,56 @@ class PoolTest extends Fixture {
         "0");
     Broker.send(name, "2");
     reaches(BILLS, "1 2");
+  }
+
+  @Test
+  void twentyServicesShareHalfOfThePoolAndABlockedOneLeavesAConnection() throws Exception {
+    Broker.create(name);
+    List<Service> others = new ArrayList<>();
+    Service blocked = service();
+    for (int number = 0; number < 4; number++) {
+      Broker.create(name + "_" + number, "1");
+      blocked.on(
+          name + "_" + number,
+          Long.class,
+          (cents, tx) -> execute(tx, "SELECT pg_advisory_xact_lock_shared(1)"));
+    }
+
+    try (Connection gate = database.getConnection()) {
+      execute(gate, "SELECT pg_advisory_lock(1)");
+      for (int number = 1; number < 20; number++) {
+        Service other = new Service(name + "_" + number, pool).set("lease-ttl", "2m");
+        others.add(other.on(name, Long.class, Fixture::bill).start());
+      }
+      blocked.start();
+      reaches(
+          "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()"
+              + " AND wait_event = 'advisory'",
+          "3");
+
+      Broker.send(name, "1");
+      reaches("SELECT count(*) FROM bills", "19");
+      eventually(pool.getHikariPoolMXBean()::getActiveConnections, 4);
+    } finally {
+      others.parallelStream().forEach(Service::close);
+    }
+
+    blocked.close();
+    eventually(pool.getHikariPoolMXBean()::getActiveConnections, 0);
+  }
+
+  /** A busy machine can delay the exchange beyond any threshold. */
+  @Test
+  @Tag("full")
+  void reservedConnectionIsNotReportedAsALeak() throws Exception {
+    pool.setLeakDetectionThreshold(2000);
+    Broker.create(name, "1");
+    service(Fixture::bill).start();
+    reaches(BILLS, "1");
+
+    Thread.sleep(6000);
+
+    assertEquals("", Output.linesWith("leak detection triggered"));
   }
 
   @Test

@@ -96,7 +96,11 @@ final class Groups implements SmartLifecycle {
   /** A service would wait forever for a Kafka group that this application keeps using. */
   void checkWhole(String group) {
     for (var registry : context.getBeanProvider(KafkaListenerEndpointRegistry.class)) {
-      for (var container : registry.getAllListenerContainers()) {
+      var containers =
+          registry instanceof ListenerRegistry
+              ? registry.getAllListenerContainers()
+              : registry.getListenerContainers();
+      for (var container : containers) {
         if (!(container instanceof ListenerContainer) && group.equals(container.getGroupId())) {
           throw new IllegalStateException(
               "group "
@@ -172,6 +176,8 @@ final class Groups implements SmartLifecycle {
     }
     if (!properties.listenerGroups().isEmpty()) {
       names.forEach(this::checkWhole);
+    } else if (!properties.publishes().isEmpty()) {
+      LOG.warn("tenure.publishes is ignored, because tenure.listener-groups is empty");
     }
   }
 

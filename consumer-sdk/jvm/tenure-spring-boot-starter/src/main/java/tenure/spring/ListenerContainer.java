@@ -239,7 +239,9 @@ final class ListenerContainer extends ConcurrentMessageListenerContainer<Object,
     try {
       registry.services().refresh();
     } catch (RuntimeException error) {
+      // The other listeners of the group have stopped for this one.
       setRunning(false);
+      registry.services().refresh();
       throw error;
     }
   }

@@ -34,6 +34,9 @@ record ListenerTransaction(
   static final ListenerTransaction UNUSED =
       new ListenerTransaction("", false, "", TransactionDefinition.ISOLATION_DEFAULT, 0);
 
+  /** The longest that {@link Topic#deadline} accepts. */
+  private static final Duration DEADLINE_MAX = Duration.ofHours(24);
+
   private static final Set<Integer> JOINING =
       Set.of(
           TransactionDefinition.PROPAGATION_REQUIRED,
@@ -106,7 +109,8 @@ record ListenerTransaction(
 
   /** Makes the timeout the deadline of a handler. */
   <T> Topic<T> limit(Topic<T> topic) {
-    return timeoutSeconds > 0 ? topic.deadline(Duration.ofSeconds(timeoutSeconds)) : topic;
+    var deadline = Duration.ofSeconds(Math.min(timeoutSeconds, DEADLINE_MAX.toSeconds()));
+    return timeoutSeconds > 0 ? topic.deadline(deadline) : topic;
   }
 
   private static @Nullable TransactionAttribute attribute(

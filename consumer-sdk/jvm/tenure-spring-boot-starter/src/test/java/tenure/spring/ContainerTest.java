@@ -266,20 +266,20 @@ class ContainerTest extends World {
     var registry = context.getBean(KafkaListenerEndpointRegistry.class);
     var first = registry.getListenerContainer("first");
     assertThat(registry.getListenerContainer("other")).isNotInstanceOf(ListenerContainer.class);
-    Servers.PRODUCER.send(new ProducerRecord<>(name + "-dlt", "other"));
 
     first.pause();
     send("stop", "later");
-    awaitLog("the application has paused first");
-    await(World::notes, List.of("other"));
+    Servers.PRODUCER.send(new ProducerRecord<>(name + "-dlt", "other"));
+    Servers.PRODUCER.send(new ProducerRecord<>(name + "_output", "paused"));
+    await(World::notes, List.of("other", "paused"));
 
     first.resume();
     await(first::isRunning, false);
     Servers.PRODUCER.send(new ProducerRecord<>(name + "_output", "second"));
-    await(World::notes, List.of("other", "second", "stop"));
+    await(World::notes, List.of("other", "paused", "second", "stop"));
 
     first.start();
-    await(World::notes, List.of("later", "other", "second", "stop"));
+    await(World::notes, List.of("later", "other", "paused", "second", "stop"));
 
     context.stop();
     var services = context.getBean(TenureServices.class);
@@ -318,7 +318,7 @@ class ContainerTest extends World {
     Servers.PRODUCER.send(new ProducerRecord<>(name + "_output", "other"));
     await(World::notes, List.of("other"));
     Threads.MAY_END.countDown();
-    awaitCommitted(30);
+    awaitCommitted(31);
 
     assertThat(OBSERVER.queryForObject("SELECT sum(balance) FROM account", Integer.class))
         .isEqualTo(30);

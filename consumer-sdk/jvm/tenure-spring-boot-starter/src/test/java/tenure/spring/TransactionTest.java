@@ -325,7 +325,7 @@ class TransactionTest extends World {
                 }
               });
         });
-    awaitLog("a callback failed after the commit");
+    awaitLog("a commit callback failed");
 
     send("second");
     awaitCommitted(2);

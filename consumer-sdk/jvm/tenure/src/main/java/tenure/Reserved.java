@@ -3,7 +3,6 @@ package tenure;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.IdentityHashMap;
-import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import javax.sql.DataSource;
@@ -24,7 +23,7 @@ final class Reserved {
   private static final Set<String> REFUSALS = Set.of("28000", "28P01", "3D000", "42501", "08P01");
 
   /** Guarded by the class, as are {@link #lastNumber} and {@link #userCount}. */
-  private static final Map<DataSource, Reserved> IN_USE = new IdentityHashMap<>();
+  private static final IdentityHashMap<DataSource, Reserved> IN_USE = new IdentityHashMap<>();
 
   private static long lastNumber;
 

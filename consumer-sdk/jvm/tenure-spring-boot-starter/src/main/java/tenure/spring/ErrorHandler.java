@@ -47,7 +47,7 @@ final class ErrorHandler {
 
   /** What the handler knows of one partition, between two of its calls. */
   static final class Counts {
-    private final Map<Map<Thread, Object>, Object> states = new IdentityHashMap<>();
+    private final IdentityHashMap<Map<Thread, Object>, Object> states = new IdentityHashMap<>();
   }
 
   /**

@@ -291,6 +291,7 @@ final class FencedTransaction implements Transaction {
   }
 
   /** Fails the attempt, even if the application catches the exception. */
+  @SuppressWarnings("DoNotCallSuggester") // Throwing is its purpose.
   void refuse(String message) {
     throw refusal(message);
   }

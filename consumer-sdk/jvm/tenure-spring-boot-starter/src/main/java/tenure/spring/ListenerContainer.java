@@ -333,6 +333,8 @@ final class ListenerContainer extends ConcurrentMessageListenerContainer<Object,
           ContainerChecks.check(context, name, this);
           var transaction = ContainerChecks.transaction(context, name, endpoint);
 
+          Tracing.detach(getContainerProperties().getMessageListener());
+
           var properties = consumerProperties();
           var description =
               new Description(

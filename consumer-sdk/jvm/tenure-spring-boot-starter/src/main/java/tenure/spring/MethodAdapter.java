@@ -51,6 +51,8 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
       Objects.requireNonNull(
           ReflectionUtils.findMethod(RecordMessageConverter.class, "toMessage", (Class<?>[]) null));
 
+  private static final ThreadLocal<Call> CURRENT = new ThreadLocal<>();
+
   /** A record with its delivery, and the result of its {@code before} step. */
   record Input(
       tenure.Message<?> message, ConsumerRecord<Object, Object> record, @Nullable Object prepared) {
@@ -126,12 +128,12 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
 
   private record Converted(Input input, Message<?> message) {}
 
-  private final ThreadLocal<Call> current = new ThreadLocal<>();
   private final Factory factory;
   private final Signature signature;
   private final HandlerMethodArgumentResolver headers;
   private final RecordMessagingMessageListenerAdapter<Object, Object> records;
-  private final BatchMessagingMessageListenerAdapter<Object, Object> batches;
+  private final FilteringMessageListenerAdapter<Object, Object> filteredRecords;
+  private final FilteringBatchMessageListenerAdapter<Object, Object> batches;
 
   @SuppressWarnings("NullAway") // Without a method, an adapter allows Tenure's parameters.
   private MethodAdapter(Factory factory, Signature signature) {
@@ -154,10 +156,13 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
     records = new RecordMessagingMessageListenerAdapter<>(factory.bean, null);
     records.setMessageConverter(recordConverter());
     records.setHandlerMethod(handler);
+    filteredRecords =
+        Tracing.detach(new FilteringMessageListenerAdapter<>(records, factory.filter));
 
-    batches = new BatchMessagingMessageListenerAdapter<>(factory.bean, null);
-    batches.setBatchMessageConverter(new BatchConverter());
-    batches.setHandlerMethod(handler);
+    var whole = new BatchMessagingMessageListenerAdapter<Object, Object>(factory.bean, null);
+    whole.setBatchMessageConverter(new BatchConverter());
+    whole.setHandlerMethod(handler);
+    batches = Tracing.detach(new FilteringBatchMessageListenerAdapter<>(whole, factory.filter));
   }
 
   boolean discards(ConsumerRecord<Object, Object> record) {
@@ -167,14 +172,11 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
   /** Calls the method for those of {@code inputs} that the filter accepts, if any. */
   void invoke(List<Input> inputs, Completion completion) {
     var all = new ArrayList<>(inputs.stream().map(Input::record).toList());
-    Runnable deliver =
+    run(
+        new Call(inputs, completion),
         signature.takesBatches
-            ? () ->
-                new FilteringBatchMessageListenerAdapter<>(batches, factory.filter).onMessage(all)
-            : () ->
-                new FilteringMessageListenerAdapter<>(records, factory.filter)
-                    .onMessage(all.get(0));
-    run(new Call(inputs, completion), deliver);
+            ? () -> batches.onMessage(all)
+            : () -> filteredRecords.onMessage(all.get(0)));
   }
 
   /** Returns the method's result for one record. */
@@ -202,16 +204,18 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
     }
 
     var arguments = new ArrayList<@Nullable Object>();
-    current.get().accepted.forEach(each -> arguments.add(argument(kind, each)));
+    CURRENT.get().accepted.forEach(each -> arguments.add(argument(kind, each)));
     return signature.takesBatches ? arguments : arguments.get(0);
   }
 
-  private void run(Call call, Runnable deliver) {
-    current.set(call);
+  private static void run(Call call, Runnable deliver) {
+    // A step can run within the call of its listener.
+    var outer = CURRENT.get();
+    CURRENT.set(call);
     try {
       deliver.run();
     } finally {
-      current.remove();
+      CURRENT.set(outer);
     }
   }
 
@@ -249,7 +253,7 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
 
   /** Converts a record that has passed the filter, and adds it to the call. */
   private Message<?> accept(ConsumerRecord<?, ?> record) {
-    var call = current.get();
+    var call = CURRENT.get();
     try {
       var message = convert(record);
       var input =
@@ -310,7 +314,7 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
 
     @Override
     public @Nullable Object invoke(Message<?> message, Object... provided) throws Exception {
-      var call = current.get();
+      var call = CURRENT.get();
       if (!call.accepted.isEmpty()) {
         call.result = super.invoke(message);
       }

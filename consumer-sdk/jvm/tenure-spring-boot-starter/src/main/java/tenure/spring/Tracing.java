@@ -5,15 +5,44 @@ import io.micrometer.observation.ObservationRegistry;
 import io.micrometer.observation.transport.Kind;
 import io.micrometer.observation.transport.ReceiverContext;
 import io.micrometer.observation.transport.SenderContext;
+import java.lang.reflect.Proxy;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.common.header.Headers;
 import org.jspecify.annotations.Nullable;
 import org.springframework.context.ApplicationContext;
+import org.springframework.kafka.listener.DelegatingMessageListener;
+import org.springframework.util.ReflectionUtils;
 
 /** Observes calls and published records, which gives them timers and continues their traces. */
 record Tracing(ObservationRegistry registry) {
+  /** Unlike {@code ObservationRegistry.NOOP}, it hides the observation of the thread. */
+  private static final ObservationRegistry HIDING =
+      (ObservationRegistry)
+          Proxy.newProxyInstance(
+              ObservationRegistry.class.getClassLoader(),
+              new Class<?>[] {ObservationRegistry.class},
+              (proxy, method, arguments) ->
+                  method.getName().equals("getCurrentObservation")
+                      ? null
+                      : method.invoke(ObservationRegistry.NOOP, arguments));
+
+  /** Keeps an adapter and its delegates from stopping the observation of {@link #receive}. */
+  static <T> T detach(T adapter) {
+    var target = Database.withoutProxies(adapter, Object.class);
+    var setter =
+        ReflectionUtils.findMethod(
+            target.getClass(), "setObservationRegistry", ObservationRegistry.class);
+    if (setter != null) {
+      ReflectionUtils.invokeMethod(setter, target, HIDING);
+    }
+    if (target instanceof DelegatingMessageListener<?> outer) {
+      detach(outer.getDelegate());
+    }
+    return adapter;
+  }
+
   static Tracing of(ApplicationContext context) {
     var isEnabled =
         context

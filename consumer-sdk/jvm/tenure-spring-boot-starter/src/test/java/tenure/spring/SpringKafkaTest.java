@@ -6,6 +6,8 @@ import static java.util.stream.Collectors.joining;
 import static java.util.stream.Collectors.mapping;
 import static org.assertj.core.api.Assertions.assertThat;
 
+import io.micrometer.core.instrument.MeterRegistry;
+import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.stream.Stream;
@@ -77,6 +79,10 @@ class SpringKafkaTest extends World {
         .startsWith(name);
 
     if (isTenure) {
+      for (var listener : List.of("plain", "deduplicated", "replied")) {
+        var calls = SHARED.getBean(MeterRegistry.class).get("tenure.listener");
+        await(() -> calls.tag("tenure.listener.id", listener).timer().count(), 4L);
+      }
       assertThat(
               OBSERVER.queryForList(
                   "SELECT topic FROM tenure_outbox_topic WHERE group_name = ?", String.class, name))

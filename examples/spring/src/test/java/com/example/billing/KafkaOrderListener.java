@@ -4,6 +4,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.config.ContainerPostProcessor;
+import org.springframework.kafka.listener.AbstractMessageListenerContainer;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.annotation.Transactional;
@@ -21,7 +22,8 @@ class KafkaOrderListener {
 
   /** The example's error handler would forward valid orders during an outage. */
   @Bean
-  static ContainerPostProcessor<?, ?, ?> patient() {
+  static ContainerPostProcessor<Object, Object, AbstractMessageListenerContainer<Object, Object>>
+      patient() {
     return container ->
         container.setCommonErrorHandler(
             new DefaultErrorHandler(new FixedBackOff(100, FixedBackOff.UNLIMITED_ATTEMPTS)));

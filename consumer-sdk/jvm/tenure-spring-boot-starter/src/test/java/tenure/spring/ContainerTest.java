@@ -203,6 +203,16 @@ class ContainerTest extends World {
     assertThat(letters()).isEmpty();
   }
 
+  @Test
+  void recordOfATopicThatOnlyAnEarlierProcessDeclaredIsSent() throws Exception {
+    startOnTenure(Batches.class).close();
+    OBSERVER.queryForList("SELECT tenure_publish(?, ?, 'key', 'left')", name, name + "_output");
+
+    refresh(child(KafkaBeans.class, Handlers.class, Batches.class), "tenure.listener-groups=*");
+
+    await(() -> published(name + "_output"), List.of("left"));
+  }
+
   static class Acknowledging extends Counting {
     @KafkaListener(topics = NAME, groupId = NAME, containerFactory = "manual")
     @Transactional

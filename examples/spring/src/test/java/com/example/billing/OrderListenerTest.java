@@ -1,6 +1,5 @@
 package com.example.billing;
 
-
 import java.math.BigDecimal;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;

@@ -11,18 +11,17 @@ use tokio::sync::{Notify, Semaphore};
 /// The pools that services use, by the number that the binding has given them.
 static POOLS: Mutex<BTreeMap<u64, Weak<Pool>>> = Mutex::new(BTreeMap::new());
 
-/// Returns how many connections of a pool of `size` the services use together: `wanted`, or else half of them.
+/// Returns how many connections of a pool of `size` the services use together: up to `wanted`, or else half.
 ///
 /// # Errors
 ///
-/// If the pool is too small.
+/// If the pool has fewer than two.
 pub fn share_of_pool(wanted: Option<u16>, size: u16, default_max: u16) -> Result<u16> {
-    let share = wanted.unwrap_or((size / 2).clamp(2, default_max));
     ensure!(
-        share <= size,
-        "the service needs {share} connections (connections-max, at least 2), but the pool has {size}: enlarge the pool"
+        size >= 2,
+        "the pool must allow at least 2 connections, because Tenure keeps one: enlarge the pool"
     );
-    Ok(share)
+    Ok(wanted.unwrap_or((size / 2).clamp(2, default_max)).min(size))
 }
 
 /// Each service has its own runtime, so nothing here may depend on one.
@@ -250,11 +249,11 @@ mod tests {
 
     #[test]
     fn share_is_half_of_the_pool_unless_it_is_set() {
-        let shares = [(None, 10), (None, 3), (None, 100), (Some(8), 10)];
+        let shares = [(None, 10), (None, 3), (None, 100), (Some(8), 10), (Some(11), 10)];
         assert_eq!(
             shares.map(|(wanted, size)| share_of_pool(wanted, size, 16).unwrap()),
-            [5, 2, 16, 8]
+            [5, 2, 16, 8, 10]
         );
-        assert!(share_of_pool(Some(11), 10, 16).is_err());
+        assert!(share_of_pool(None, 1, 16).is_err());
     }
 }

@@ -30,6 +30,9 @@ const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
 /// How many partitions open connections ahead of their grant.
 const WARMING_MAX: usize = 4;
 
+/// Parts of the errors with which psycopg, SQLAlchemy and HikariCP stop waiting for a free connection.
+const POOL_TIMEOUTS: [&str; 3] = ["PoolTimeout", "QueuePool limit", "Connection is not available"];
+
 const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step, raise \
      TENURE_IDLE_IN_TRANSACTION_TIMEOUT, or let it not share transactions";
 
@@ -111,6 +114,14 @@ impl Postgres {
         };
         let borrows = self.is_pool && matches!(command, Command::Begin(_));
         match tx.sql_within(command, limit).await {
+            // The pool's own timeout is shorter than ours.
+            Some(Err(error))
+                if borrows
+                    && is_pool_timeout(&error)
+                    && Box::pin(self.waits_for_pool(&tx)).await =>
+            {
+                Err(tx.reconnect.note_exhaustion())
+            }
             Some(rows) => Ok((tx, rows?)),
             None if borrows && Box::pin(self.waits_for_pool(&tx)).await => {
                 Err(tx.reconnect.note_exhaustion())
@@ -129,6 +140,11 @@ impl Postgres {
             async { self.reserved.acquire().await.call(Command::Run("SELECT 1".into())).await };
         matches!(tx.reconnect.timeout(self.connect_timeout, pin!(probe)).await, Ok(Ok(_)))
     }
+}
+
+fn is_pool_timeout(error: &SinkError) -> bool {
+    let text = tenure::sdk::sink::describe(error);
+    error.class() == ErrorClass::Transient && POOL_TIMEOUTS.iter().any(|part| text.contains(part))
 }
 
 impl Driver for Postgres {

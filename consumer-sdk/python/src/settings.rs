@@ -84,3 +84,12 @@ pub(crate) fn parse_postgres_url(url: &str) -> PyResult<HashMap<String, String>>
         Err(other) => Err(error(other)),
     }
 }
+
+/// Returns how many connections of the user's pool a service uses.
+#[pyfunction]
+pub(crate) fn share_of_pool(settings: &Settings, is_set: bool, size: usize) -> PyResult<u16> {
+    let connections_max = settings.0.connections_max;
+    let size = u16::try_from(size).unwrap_or(u16::MAX);
+    tenure_host::share_of_pool(is_set.then_some(connections_max), size, connections_max)
+        .map_err(error)
+}

@@ -420,7 +420,7 @@ class Service:
         settings = _settings.parse(self._group, keywords)
         driver = _drivers.select(first, pool, self._database, settings)
         if driver.pool_size is not None:
-            settings = _settings.parse(self._group, _settings.fit_pool(keywords, driver.pool_size))
+            settings = _settings.parse_for_pool(self._group, keywords, driver.pool_size)
 
         plan = Plan(settings, driver.store, self._schema)
         for route in routes:

@@ -5,11 +5,10 @@ import os
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
-from ._native import Error, Settings
+from ._native import Settings, share_of_pool
 
 Setting = str | int | timedelta | os.PathLike[str] | Sequence[str] | Mapping[str, object] | None
 
-POOL_SHARE_DEFAULT = 16
 VARIABLES = {name.removeprefix("TENURE_").lower(): name for name in Settings.variables()}
 
 
@@ -37,14 +36,11 @@ def parse(group: str, keywords: Mapping[str, Setting]) -> Settings:
     return Settings(group, variables, kafka)
 
 
-def fit_pool(keywords: dict[str, Setting], size: int) -> dict[str, Setting]:
-    """Keeps handlers from queuing for the connection that registers epochs."""
-    if size < 2:
-        raise Error("the pool must allow at least 2 connections, because Tenure keeps one")
-
-    given = _text("connections_max", keywords.get("connections_max"))
-    wanted = int(given.strip() or POOL_SHARE_DEFAULT)
-    return keywords | {"connections_max": min(wanted, size)}
+def parse_for_pool(group: str, keywords: dict[str, Setting], size: int) -> Settings:
+    """Limits the service to its share of the application's pool."""
+    is_set = bool(_text("connections_max", keywords.get("connections_max")).strip())
+    share = share_of_pool(parse(group, keywords), is_set, size)
+    return parse(group, keywords | {"connections_max": share})
 
 
 def _kafka_properties(properties: Mapping[str, object]) -> list[tuple[str, str]]:

@@ -16,13 +16,13 @@ use tenure_sdk::sink::{
     Reconnect, SinkError, Verified,
 };
 
+use crate::calls::Calls;
 use crate::dialect::Dialect;
 use crate::outbox::Outbox;
 use crate::route::delivery::Origin;
 use crate::route::rejection::Classify;
 use crate::route::{Entry, Route};
 use crate::settings::Settings;
-use crate::worker::calls::Calls;
 
 /// The result of a call to a home.
 pub type Pending<'a, T> = BoxFuture<'a, Result<T, SinkError>>;

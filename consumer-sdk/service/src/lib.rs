@@ -2,6 +2,7 @@
 #![warn(missing_docs)]
 
 mod api;
+mod calls;
 mod dialect;
 mod gauge;
 mod home;

@@ -5,7 +5,6 @@ pub(crate) mod backlog;
 mod batch;
 mod before;
 mod blame;
-pub(crate) mod calls;
 mod commit;
 mod due;
 mod locks;

@@ -1,6 +1,7 @@
 """A slow or hung call is reported as what it is."""
 
 import re
+import threading
 
 import psycopg
 import pytest
@@ -56,6 +57,29 @@ def test_exhausted_pool_is_not_reported_as_an_outage(db):
             for connection in taken:
                 pool.putconn(connection)
             db.has_committed(1)
+
+
+def test_half_of_the_pool_remains_for_the_application(db):
+    topic, running_calls, released = Topic(8), [], threading.Event()
+    topic.produce(range(8))
+    with ConnectionPool(db.url, min_size=8) as pool:
+        service = tenure.Service(topic.name, **topic.settings(database=pool))
+
+        @service.on(topic.name)
+        def handle(message, tx: psycopg.Connection):
+            running_calls.append(message.value)
+            released.wait(TIMEOUT)
+
+        with running(service):
+            db.reaches("SELECT count(*) FROM tenure_fence", 8)
+            eventually(lambda: len(running_calls) >= 2)
+            taken = [pool.getconn(TIMEOUT / 2) for _ in range(4)]
+            assert len(running_calls) <= 3
+
+            released.set()
+            for connection in taken:
+                pool.putconn(connection)
+            db.has_committed(8)
 
 
 @pytest.mark.parametrize("shares", [False, True])

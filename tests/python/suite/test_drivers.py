@@ -29,7 +29,9 @@ from world import TIMEOUT, Database, Topic, free_address
 NEW = [stacks.ASYNCPG, stacks.ASYNCPG_POOL, stacks.SESSIONS[1], stacks.SESSIONS[3]]
 
 
-def drill(db, stack, body, values=(1,), expect=None, isolation=None, prepare=lambda _: None):
+def drill(
+    db, stack, body, values=(1,), expect=None, isolation=None, prepare=lambda _: None, shares=False
+):
     async def main():
         async with stack.database(db, isolation) as database:
             prepare(database)
@@ -38,7 +40,7 @@ def drill(db, stack, body, values=(1,), expect=None, isolation=None, prepare=lam
                 drill.send("orders", value)
             for query, rows in (expect or {}).items():
                 drill.expect(query, rows)
-            return await drill.run_async(stack.service(body))
+            return await drill.run_async(stack.service(body, shares=shares))
 
     return asyncio.run(main())
 
@@ -223,12 +225,12 @@ PATHS = {
 
 
 def test_timeout_of_tenure_that_a_handler_ignores_fails_the_attempt():
-    """All paths wait for the timeout at once."""
+    """Only shared transactions have it. All paths wait for the timeout at once."""
 
     def check(stack, action):
         db = Database()
         with db.connection:
-            check_failed(db, "57014", stack, ignoring(stack, action))
+            check_failed(db, "57014", stack, ignoring(stack, action), shares=True)
 
     with ThreadPoolExecutor(len(PATHS)) as threads:
         checks = {name: threads.submit(check, *path) for name, path in PATHS.items()}

@@ -294,9 +294,7 @@ def test_idle_timeout_that_is_set_limits_a_handler_but_no_before_step(db):
         db.reaches(f"SELECT count(*) FROM pg_stat_activity WHERE pid = {tx.info.backend_pid}", 0)
         tx.execute(INSERT)
 
-    with pytest.raises(
-        AssertionError, match=r"`before` step .* TENURE_IDLE_IN_TRANSACTION_TIMEOUT"
-    ):
+    with pytest.raises(AssertionError, match="raise TENURE_IDLE_IN_TRANSACTION_TIMEOUT"):
         drill(db.url, 1).run(service_of(slow, **short_pauses))
 
     pauses = iter([4])

@@ -6,7 +6,7 @@ use tenure::prelude::*;
 use tenure::testing::Drill;
 use tenure::{postgres, sqlite};
 
-use crate::embedded::{BILLS, Embed, RUNTIME, SCHEMA, bills_pipeline, start};
+use crate::embedded::{BILLS, Embed, RUNTIME, SCHEMA, bill, bills_pipeline, start};
 
 #[test]
 fn name_precedes_the_patterns_and_conditions_fall_through() {
@@ -65,4 +65,26 @@ fn later_topics_are_read_from_their_start_and_an_output_is_never_read() {
     let read =
         format!("SELECT count(*) FROM tenure_fence WHERE resource LIKE '{}/%'", pipeline.name);
     assert_eq!((pipeline.db.sql(&read), pipeline.db.sql(BILLS)), ("3".into(), "1 2 3".into()));
+}
+
+#[test]
+fn topic_that_appears_while_no_process_runs_is_read_from_its_start_under_latest() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let [old, new] = ["old", "new"].map(|end| format!("{}.{end}", pipeline.name));
+    pipeline.kafka.create_topic(&old, 1);
+    pipeline.kafka.produce(&old, 0, &["1"]);
+    let run = || {
+        let service = pipeline.service(&[("TENURE_RESET_POLICY", "latest")]);
+        start(service.schema(SCHEMA).on(format!(r"^{}\.", pipeline.name), bill))
+    };
+    let first = run();
+    pipeline.db.reaches("SELECT count(*) FROM pg_tables WHERE tablename = 'tenure_fence'", "1");
+    pipeline.db.reaches("SELECT max(next_offset) FROM tenure_fence", "1");
+    first.stop();
+
+    pipeline.kafka.create_topic(&new, 1);
+    pipeline.kafka.produce(&new, 0, &["2"]);
+    let _second = run();
+
+    pipeline.db.reaches(BILLS, "2");
 }

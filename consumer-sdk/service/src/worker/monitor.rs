@@ -13,9 +13,9 @@ use tenure_sdk::report::{Reporter, SlowBatches, SlowCall};
 use tenure_sdk::source::Record;
 use tokio::time::{Instant, sleep};
 
-use super::calls::Calls;
 use super::locks;
 use super::skips::Skips;
+use crate::calls::Calls;
 use crate::home::Home;
 use crate::route::Item;
 

@@ -14,7 +14,7 @@ use tenure_sdk::sink::{FencedSink, FencedWriter, SinkError};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use super::calls::Calls;
+use crate::calls::Calls;
 use crate::home::{Home, Work};
 use crate::route::delivery::{Delivery, Origin};
 use crate::worker::before::Ending;

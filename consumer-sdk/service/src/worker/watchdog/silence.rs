@@ -10,8 +10,8 @@ use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{Reconnect, SinkError};
 use tokio::time::{Instant, sleep};
 
+use crate::calls::Calls;
 use crate::home::Home;
-use crate::worker::calls::Calls;
 
 /// How long a write runs before the first probe, and the shortest time between two probes of a service.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);

@@ -18,8 +18,10 @@ class SettingsTest extends Fixture {
         "unknown setting lease-tll",
         "lease-ttl");
     assertContains(refusal(service(Fixture::bill).set("lease-ttl", "soon")), "TENURE_LEASE_TTL");
-    assertContains(refusal(service(Fixture::bill).set("connections-max", 11)), "enlarge the pool");
     assertContains(refusal(service()), "add one with on()");
+
+    pool.setMaximumPoolSize(1);
+    assertContains(refusal(service(Fixture::bill)), "enlarge the pool");
   }
 
   @Test

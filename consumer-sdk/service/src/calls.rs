@@ -43,29 +43,29 @@ impl Calls {
     }
 
     /// How many have started.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.lock().count
     }
 
     /// The start of the call that runs now.
-    pub(super) fn running_since(&self) -> Option<Instant> {
+    pub(crate) fn running_since(&self) -> Option<Instant> {
         let LastCall::Running { since, .. } = self.0.lock().last else { return None };
         Some(since)
     }
 
     /// Whether the last call runs or was cancelled.
-    pub(super) fn is_unfinished(&self) -> bool {
+    pub(crate) fn is_unfinished(&self) -> bool {
         matches!(self.0.lock().last, LastCall::Running { .. } | LastCall::Cancelled)
     }
 
     /// When the last call started and returned, if it succeeded.
-    pub(super) fn succeeded(&self) -> Option<Range<Instant>> {
+    pub(crate) fn succeeded(&self) -> Option<Range<Instant>> {
         let LastCall::Succeeded(times) = &self.0.lock().last else { return None };
         Some(times.clone())
     }
 
     /// The start of the running call, if that may be waiting for the database.
-    pub(super) async fn waiting_since(&self) -> Option<Instant> {
+    pub(crate) async fn waiting_since(&self) -> Option<Instant> {
         let (since, activity) = self.running()?;
         match activity {
             Some(activity) => activity.is_waiting().await.then_some(since),

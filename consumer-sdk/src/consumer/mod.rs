@@ -70,7 +70,9 @@ use crate::offsets::CoordinatorOffsets;
 #[doc(inline)]
 pub use crate::partition::End;
 use crate::report::Reporter;
-use crate::session::{EndCause, Extensions, Session, SessionConfig, SessionEvent};
+use crate::session::{
+    CoordinatorClient, EndCause, Extensions, Session, SessionConfig, SessionEvent,
+};
 use crate::sink::{BoxError, FencedSink};
 use crate::source::RecordSource;
 
@@ -263,16 +265,21 @@ impl Member {
             let subscription = self.subscription();
             let mut stop = self.stop.subscribe();
             let interval = self.parts.settings.topics_interval;
+            let client = CoordinatorClient::identified(
+                self.session.coordinators.clone(),
+                self.session.credentials.clone(),
+            );
             tokio::select! {
                 biased;
                 // Before there is a topic to read, there is no group to leave.
                 Ok(_) = stop.wait_for(Option::is_some) => {
                     return Ok(Stopped { clean: true, handlers_aborted: 0 });
                 }
-                () = topics::first(&subscription, &*self.parts.source, interval), if subscription.has_patterns() => {}
+                () = topics::first(&subscription, &*self.parts.source, &client, interval), if subscription.has_patterns() => {}
                 () = std::future::ready(()), if !subscription.has_patterns() => {}
             }
             self.session.topics = subscription.names();
+            self.extensions.has_patterns = subscription.has_patterns();
             let (session, events) = Session::start_with(self.session.clone(), self.extensions);
             let coordinator = Arc::new(SessionCoordinator::new(session));
             self.run_on(coordinator, events, handler, subscription).await

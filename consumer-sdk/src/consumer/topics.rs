@@ -10,22 +10,26 @@ use tokio::sync::Notify;
 use super::subscription::Subscription;
 use crate::backoff::{Backoff, Pauses};
 use crate::coordinator::Coordinator;
+use crate::session::CoordinatorClient;
 use crate::session::machine::Act;
 use crate::source::{RecordSource, SourceError};
 
 /// How long the coordinator may take to name the topics of the group.
 const CALL_MAX: Duration = Duration::from_secs(2);
 
-/// Waits until there is a topic to read.
+/// Waits until there is a topic to read, or the group can record a pattern that matches none.
 pub(super) async fn first(
     subscription: &Subscription,
     source: &dyn RecordSource,
+    coordinator: &CoordinatorClient,
     interval: Duration,
 ) {
     let mut pauses = pauses(interval);
     loop {
         match list(source).await.map(|listed| subscription.add_matches(&listed)) {
             Ok(()) if !subscription.names().is_empty() => return,
+            // Otherwise another process could see the first topic before this one, and start at its end.
+            Ok(()) if coordinator.supports_patterns(CALL_MAX).await.unwrap_or(false) => return,
             Ok(()) => tracing::debug!("no topic matches the pattern yet"),
             // Only a member of the group can report the error to the coordinator.
             Err(_) if !subscription.named().is_empty() => return,

@@ -53,12 +53,17 @@ pub struct SessionConfig {
     pub clock: Arc<dyn Clock>,
 }
 
+/// The feature level from which a group knows about patterns and deleted topics.
+pub(super) const PATTERNS_LEVEL: u32 = 5;
+
 /// Settings that only a consumer gives its session. [`SessionConfig`] cannot gain fields.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Extensions {
     pub(crate) continue_for: Duration,
     pub(crate) silence_max: Duration,
     pub(crate) hands_over: bool,
+    /// Whether it may join without a topic.
+    pub(crate) has_patterns: bool,
 }
 
 impl SessionConfig {

@@ -122,7 +122,7 @@ impl Prepared {
         });
         let client = CoordinatorClient::by(config.coordinators.clone(), transport.clone());
         let handle = SessionHandle::new(orders, Arc::clone(&view), client.clone());
-        let driver = match check(&config) {
+        let driver = match check(&config, extensions) {
             Ok(()) => {
                 let told = events.clone();
                 let driver =
@@ -139,11 +139,11 @@ impl Prepared {
     }
 }
 
-fn check(config: &SessionConfig) -> Result<(), String> {
+fn check(config: &SessionConfig, extensions: Extensions) -> Result<(), String> {
     if config.coordinators.is_empty() {
         return Err("no coordinator is set: specify the host:port of at least one node".to_owned());
     }
-    if config.topics.is_empty() {
+    if config.topics.is_empty() && !extensions.has_patterns {
         return Err("no topic is set: specify at least one".to_owned());
     }
     if config.returning_within.is_some() && config.instance.is_none() {

@@ -38,6 +38,7 @@ use self::grants::Grants;
 use self::reports::Reports;
 pub use self::reports::Status;
 use super::client::Refused;
+use super::config::PATTERNS_LEVEL;
 use super::event::{EndCause, Failure, LostCause, Phase, Preparing, Progress, ReleaseReason};
 use super::secret::Secret;
 use super::wire;
@@ -378,8 +379,6 @@ pub struct Machine {
     reports: Reports,
     /// What the topics looked like last; goes with every `Join`.
     topics: Vec<TopicInfo>,
-    /// The subscription has become empty.
-    awaits_topics: bool,
     /// From the last response to a heartbeat; 0: unknown.
     feature_level: u32,
 }
@@ -406,7 +405,6 @@ impl Machine {
             acts: Acts::new(settings.seed, settings.lease.ttl()),
             reports: Reports::default(),
             topics: Vec::new(),
-            awaits_topics: false,
             feature_level: 0,
             settings,
         }
@@ -477,7 +475,7 @@ impl Machine {
     /// Whether the coordinator accepts deleted topics and an empty subscription.
     #[must_use]
     pub const fn may_drop_topics(&self) -> bool {
-        self.feature_level >= connection::PATTERNS_LEVEL
+        self.feature_level >= PATTERNS_LEVEL
     }
 
     /// Whether [`Act::Stopping`] can reach the coordinator now.

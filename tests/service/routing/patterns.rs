@@ -88,3 +88,22 @@ fn topic_that_appears_while_no_process_runs_is_read_from_its_start_under_latest(
 
     pipeline.db.reaches(BILLS, "2");
 }
+
+#[test]
+fn first_topic_of_a_pattern_is_read_from_its_start_by_a_later_process() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let run = || {
+        let service = pipeline.service(&[("TENURE_RESET_POLICY", "latest")]);
+        start(service.on(format!(r"^{}\.", pipeline.name), bill))
+    };
+    let first = run();
+    pipeline.why_shows("no topic matches its patterns");
+    first.stop();
+
+    let topic = format!("{}.first", pipeline.name);
+    pipeline.kafka.create_topic(&topic, 1);
+    pipeline.kafka.produce(&topic, 0, &["1"]);
+    let _second = run();
+
+    pipeline.db.reaches(BILLS, "1");
+}

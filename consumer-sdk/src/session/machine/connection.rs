@@ -37,9 +37,6 @@ const CONTINUITY_LEVEL: u32 = 3;
 /// The feature level from which a member may be replaced before its lease expires.
 const SILENCE_LEVEL: u32 = 4;
 
-/// The feature level from which a group knows about patterns and deleted topics.
-pub(super) const PATTERNS_LEVEL: u32 = 5;
-
 /// State of the connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Connection {
@@ -247,7 +244,6 @@ impl Machine {
         if self.settings.topics == topics || self.leaving {
             return;
         }
-        self.awaits_topics = topics.is_empty();
         self.settings.topics = topics;
         self.join_again(now, out);
     }
@@ -360,7 +356,7 @@ impl Machine {
             hands_over: self.settings.hands_over,
             follows: self.follows.as_ref().map_or_else(String::new, ToString::to_string),
             silence_max_ms: self.silence_max_ms(),
-            awaits_topics: self.awaits_topics,
+            awaits_topics: self.settings.topics.is_empty(),
         };
         out.push(Output::Send(v1::SessionUp { up: Some(v1::session_up::Up::Join(join)) }));
     }

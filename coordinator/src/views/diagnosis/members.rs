@@ -65,6 +65,13 @@ impl Known<'_> {
         if !member.owned.is_empty() || group.target_epoch != group.epoch {
             return None;
         }
+        if member.topics.is_empty() {
+            return Some(Diagnosis::new(
+                Problem::TopicNotFound,
+                format!("{name} owns nothing: no topic matches its patterns"),
+                "create a matching topic, or check the patterns and the permission to describe their topics",
+            ));
+        }
         // A lock is found by its name: in a group of many nobody goes through all for each member.
         let is_resource = |name| group.topics.contains_key(&TopicId::of_name(name));
         let is_known = member.topics.iter().any(is_resource)

@@ -703,6 +703,16 @@ const CASES: &[Case] = &[
         "ann owns nothing: no partition of orders is known",
     ),
     (
+        |scene| {
+            scene.ann().owned.clear();
+            scene.ann().topics.clear();
+            scene.group.topics.clear();
+            scene.group.partitions.clear();
+        },
+        Problem::TopicNotFound,
+        "ann owns nothing: no topic matches its patterns",
+    ),
+    (
         |scene| scene.held.error = "slow".to_owned(),
         Problem::ErrorReported,
         "ann runs orders/0 and reports an error: slow",

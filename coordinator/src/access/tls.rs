@@ -89,7 +89,11 @@ fn server_config(
         .with_client_cert_verifier(verifier)
         .with_single_cert(pair.chain.clone(), pair.key.clone_key());
     let mut config = config.map_err(|error| error.to_string())?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.alpn_protocols = match port {
+        // Health checks and scripts often offer only the second.
+        Port::Clients => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+        Port::Nodes => vec![b"h2".to_vec()],
+    };
     // A session that was taken up again would not show its certificate, which may have ended.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

@@ -37,8 +37,12 @@ fn foreign(
     own_hosts: &[String],
 ) -> Option<&'static str> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    // The health check of a load balancer, such as HAProxy, uses HTTP/1.0. A browser always names the host.
+    if address.is_none() && !headers.contains_key(header::HOST) {
+        return None;
+    }
     let Some(address) = address.or_else(|| text(header::HOST.as_str())) else {
-        return Some("it has no Host header");
+        return Some("its Host header is not text");
     };
     let host = host_of(address);
     // A foreign name that leads to this machine: the browser takes both for one site.
@@ -90,6 +94,7 @@ mod tests {
     fn calls_of_other_sites_are_refused_and_those_of_the_page_and_of_scripts_are_not() {
         let host = ("host", "127.0.0.1:7400");
         assert!(check(&[host]), "a script");
+        assert!(check(&[]), "a health check");
         assert!(check(&[host, ("sec-fetch-site", "none")]), "an address typed by hand");
         let own = ("origin", "http://127.0.0.1:7400");
         assert!(check(&[host, own, ("sec-fetch-site", "same-origin")]), "the page");

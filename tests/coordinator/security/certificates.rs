@@ -111,6 +111,28 @@ async fn refused_by_server(secured: &SecuredNode, name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn health_check_needs_neither_http_2_nor_a_host_header() {
+    let secured = SecuredNode::start(&client("ann", "admin", "*"), "127.0.0.1").await;
+    let mut config =
+        rustls::ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(read_authorities(&secured.file("authority.pem")).unwrap())
+            .with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let stream = TcpStream::connect(secured.node.client_address()).await.unwrap();
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    let mut stream = connector.connect("127.0.0.1".try_into().unwrap(), stream).await.unwrap();
+
+    stream.write_all(b"GET /live HTTP/1.0\r\n\r\n").await.unwrap();
+
+    let mut status = [0; 12];
+    timeout(TIMEOUT, stream.read_exact(&mut status)).await.unwrap().unwrap();
+    assert_eq!(&status, b"HTTP/1.0 200");
+    secured.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn node_is_believed_by_its_host_and_authority_alone() {
     let secured = SecuredNode::start(&client("ann", "admin", "*"), "elsewhere.example").await;
     let error = secured.connect(Some(secured.token("ann"))).await.unwrap_err();

@@ -19,7 +19,7 @@ service.schema("CREATE TABLE IF NOT EXISTS bills (customer text, number bigint)"
 @service.on("orders")
 def bill(message: tenure.Message[Order], tx: psycopg.Connection) -> None:
     insert = "INSERT INTO bills VALUES (%s, %s)"
-    tenure.queue(tx, insert, [message.value.customer, message.value.order])
+    tx.execute(insert, [message.value.customer, message.value.order])
 
 
 if __name__ == "__main__":

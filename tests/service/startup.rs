@@ -94,6 +94,9 @@ fn postgres_role_without_privileges_works_after_the_printed_sql() {
     pipeline.produce(1, &["3"]);
     let _running = start(service());
     pipeline.db.reaches(BILLS, "1 2 3");
+
+    // A registration completes each pair.
+    pipeline.db.sql("SELECT tenure_fence_register(resource, epoch, holder) FROM tenure_fence");
     let stored = "SELECT next_offset, leader_epoch FROM tenure_fence_leader_epoch ORDER BY 1";
     assert_eq!(pipeline.db.sql(stored), "1|0 3|0");
 }

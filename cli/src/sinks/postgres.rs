@@ -145,6 +145,9 @@ async fn functions(report: &mut Report, client: &Client, table: &str) {
             let is_new = u32::try_from(version).is_ok_and(|version| version >= sql::VERSION);
             if is_new {
                 report.ok(CHECK, format!("version {version}"));
+            } else if version == 3 {
+                let found = "version 3: each write is slower than the last while another session holds a snapshot";
+                report.warn(CHECK, found, next);
             } else {
                 let found = format!(
                     "version {version}: a blocked owner delays the next, and a registration may not wait for standbys"

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure::backend::{Decision, Delivery, Entry, ForeignCallbacks, Value};
+use tenure::backend::{Decision, Delivery, Entry, ForeignCallbacks, Value, resume_here};
 use tenure_sink_postgres::statements::{Rows, Terms, Watch};
 use tokio::sync::{Notify, oneshot};
+
+use crate::mailbox;
 
 /// What a lane does. Exhaustive, because a binding must implement all of it. SQL may consist of several statements.
 /// A number selects a handler, in the order in which they were added.
@@ -27,6 +29,9 @@ pub enum Command {
     Before(usize, Entry),
     /// Runs SQL in the open transaction, commits, and runs the handlers' callbacks, each after [`Call::note_callback`].
     Commit(String, Arc<Notify>),
+    /// Runs SQL that commits the open transaction and begins the next on its connection. It follows only a reply with
+    /// [`Reply::can_chain`], and the transaction has no callbacks.
+    Chain(String),
     /// Rolls back the open transaction, if any.
     RollBack,
     /// Interrupts the running command, closes the connection and ends the lane. Only this and the next command reach a busy lane.
@@ -113,6 +118,19 @@ impl Call {
     pub fn respond(self, response: Result<Reply, Failure>) {
         drop(self.response.send(response));
     }
+
+    /// Sends the response, and returns the lane's next call if that follows at once.
+    ///
+    /// The partition decides on this thread, which must not hold a lock of its language.
+    #[must_use]
+    pub fn respond_and_continue(self, reply: Reply) -> Option<Self> {
+        if self.open.is_none() {
+            self.respond(Ok(reply));
+            return None;
+        }
+
+        mailbox::intercept(self.lane, || resume_here(|| self.respond(Ok(reply))))
+    }
 }
 
 /// The result of a command.
@@ -127,6 +145,8 @@ pub struct Reply {
     pub decoded: Vec<Result<Value, Failure>>,
     /// Whether [`Command::Flush`] must follow the handlers.
     pub has_queued: bool,
+    /// Whether the library's commit after these handlers would do nothing but send `COMMIT`.
+    pub can_chain: bool,
     /// Those of the transaction in which the command ran.
     pub(crate) callbacks: Option<Arc<ForeignCallbacks>>,
 }

@@ -1,5 +1,6 @@
 //! The queue of calls, and the socket that signals them.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
@@ -14,6 +15,21 @@ use tenure::backend::ForeignCallbacks;
 use tokio::sync::oneshot;
 
 use crate::call::{Call, Command, Failure, Open, Reply};
+
+thread_local! {
+    /// The lane that waits on this thread for its next call.
+    static INTERCEPTING: Cell<Option<u64>> = const { Cell::new(None) };
+    static INTERCEPTED: Cell<Option<Call>> = const { Cell::new(None) };
+}
+
+/// Returns the first call that `decide` sends to `lane`, which then wakes no thread.
+pub(crate) fn intercept(lane: u64, decide: impl FnOnce()) -> Option<Call> {
+    INTERCEPTING.set(Some(lane));
+    decide();
+
+    INTERCEPTING.set(None);
+    INTERCEPTED.take()
+}
 
 /// Holds at most three calls per lane.
 pub(crate) struct Mailbox {
@@ -72,6 +88,12 @@ impl Mailbox {
 
         // A busy lane does not read its inbox.
         let is_for_busy_lane = matches!(call.command, Command::Close | Command::IsWaiting);
+        if !is_for_busy_lane && INTERCEPTING.get() == Some(lane) {
+            INTERCEPTING.set(None);
+            INTERCEPTED.set(Some(call));
+            return received;
+        }
+
         let inboxes = self.inboxes.lock();
         if let Some(inbox) = inboxes.get(&lane).filter(|_| !is_for_busy_lane) {
             drop(inbox.send(Some(call)));

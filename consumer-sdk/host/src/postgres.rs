@@ -104,6 +104,7 @@ impl Postgres {
             opened_at: Instant::now(),
             open: Arc::default(),
             needs_flush: false,
+            can_chain: false,
         };
 
         // A silent connection should not cost the time of a login too.
@@ -186,8 +187,7 @@ impl Driver for Postgres {
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
-        let text =
-            format!("SET TRANSACTION READ WRITE; {}; {text}", self.statements.honor_read_only());
+        let text = format!("SET TRANSACTION READ WRITE; {text}");
 
         // The calls that it waits for end by their deadline, so this has no timeout.
         let admission = match &self.gate {
@@ -202,13 +202,23 @@ impl Driver for Postgres {
     }
 
     async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
-        let limit = tx.response_max();
-        let executed = tx.sql_within(Command::Execute(text.into()), limit).await;
-        executed.unwrap_or_else(|| Err(tx.note_silence(limit))).map(drop)
+        tx.sql(Command::Execute(text.into())).await
     }
 
     async fn commit_with(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
         tx.commit(text).await.map_err(SinkError::in_doubt)
+    }
+
+    fn can_chain(tx: &Tx) -> bool {
+        tx.can_chain
+    }
+
+    async fn chain(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<Tx, SinkError> {
+        tx.sql(Command::Chain(text.into())).await?;
+
+        tx.opened_at = Instant::now();
+        tx.open = Arc::default();
+        Ok(tx)
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
@@ -228,9 +238,17 @@ pub(crate) struct Tx {
     opened_at: Instant,
     open: Arc<Open>,
     needs_flush: bool,
+    can_chain: bool,
 }
 
 impl Tx {
+    /// Runs Tenure's own SQL in the open transaction.
+    async fn sql(&mut self, command: Command) -> Result<(), SinkError> {
+        let limit = self.response_max();
+        let executed = self.sql_within(command, limit).await;
+        executed.unwrap_or_else(|| Err(self.note_silence(limit))).map(drop)
+    }
+
     /// Runs Tenure's own SQL. Returns `None` if there is no response within `limit`.
     async fn sql_within(
         &mut self,
@@ -286,11 +304,14 @@ impl Tx {
     }
 
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
-        let follows_handler =
-            matches!(command, Command::Handle(..) | Command::Flush | Command::Commit(..));
+        let follows_handler = matches!(
+            command,
+            Command::Handle(..) | Command::Flush | Command::Commit(..) | Command::Chain(_)
+        );
         let mut failure = match self.lane.call_within(Some(Arc::clone(&self.open)), command).await {
             Ok(reply) => {
                 self.needs_flush = reply.has_queued;
+                self.can_chain = reply.can_chain;
                 return Ok(reply);
             }
             Err(failure) => failure,

@@ -29,25 +29,44 @@ impl Drop for Object {
     }
 }
 
-/// Writes a call, and keeps it for its response. The kinds are the ordinals of `Call.Kind`.
-pub(crate) fn add(mut call: Call, released: &Released, out: &mut Writer) {
-    let id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
+/// In the order of `Call.Kind`.
+enum Kind {
+    Run,
+    Begin,
+    Execute,
+    Commit,
+    RollBack,
+    Close,
+    Decode,
+    Before,
+    Handle,
+    IsWaiting,
+    Chain,
+}
+
+/// Writes a call, and keeps it for its response.
+pub(crate) fn add(call: Call, released: &Released, out: &mut Writer) {
+    add_as(LAST_ID.fetch_add(1, Ordering::Relaxed) + 1, call, released, out);
+}
+
+fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
     let (kind, sql, route) = match &call.command {
-        Command::Run(sql) => (0, sql.as_str(), 0),
-        Command::Begin(sql) => (1, sql.as_str(), 0),
-        Command::Execute(sql) => (2, sql.as_str(), 0),
-        Command::Commit(sql, _) => (3, sql.as_str(), 0),
-        Command::RollBack => (4, "", 0),
-        Command::Close => (5, "", 0),
-        Command::Decode(route, _) => (6, "", *route),
-        Command::Before(route, _) => (7, "", *route),
-        Command::Handle(route, _) => (8, "", *route),
-        Command::IsWaiting => (9, "", 0),
+        Command::Run(sql) => (Kind::Run, sql.as_str(), 0),
+        Command::Begin(sql) => (Kind::Begin, sql.as_str(), 0),
+        Command::Execute(sql) => (Kind::Execute, sql.as_str(), 0),
+        Command::Commit(sql, _) => (Kind::Commit, sql.as_str(), 0),
+        Command::Chain(sql) => (Kind::Chain, sql.as_str(), 0),
+        Command::RollBack => (Kind::RollBack, "", 0),
+        Command::Close => (Kind::Close, "", 0),
+        Command::Decode(route, _) => (Kind::Decode, "", *route),
+        Command::Before(route, _) => (Kind::Before, "", *route),
+        Command::Handle(route, _) => (Kind::Handle, "", *route),
+        Command::IsWaiting => (Kind::IsWaiting, "", 0),
         Command::Flush => unreachable!("Java queues no writes"),
     };
     out.long(id);
     out.long(call.lane.cast_signed());
-    out.int(kind);
+    out.int(kind as i32);
     out.text(sql);
     out.count(route);
 
@@ -63,6 +82,7 @@ pub(crate) fn add(mut call: Call, released: &Released, out: &mut Writer) {
         | Command::Begin(_)
         | Command::Execute(_)
         | Command::Commit(..)
+        | Command::Chain(_)
         | Command::Flush
         | Command::RollBack
         | Command::Close
@@ -74,8 +94,8 @@ pub(crate) fn add(mut call: Call, released: &Released, out: &mut Writer) {
     PENDING.lock().insert(id, (call, Arc::clone(released)));
 }
 
-/// Reads a failure, or else the rows, the result of a `before` step and the results of a decoder.
-pub(crate) fn respond(id: i64, input: &mut Reader<'_>) {
+/// Reads a failure, or else the fields of a [`Reply`]. Writes the lane's next call if that follows at once.
+pub(crate) fn respond(id: i64, input: &mut Reader<'_>, out: &mut Writer) {
     let Some((call, released)) = PENDING.lock().remove(&id) else { return };
     if input.flag() {
         return call.respond(Err(read_failure(input)));
@@ -85,11 +105,16 @@ pub(crate) fn respond(id: i64, input: &mut Reader<'_>) {
         Arc::new(Object { id: input.long(), released: Arc::clone(&released) })
     };
     let mut reply = Reply::default();
+    reply.can_chain = input.flag();
     reply.rows = input.list(|input| input.list(Reader::optional_text));
     reply.value = input.flag().then(|| object(input));
     reply.decoded =
         input.list(|input| if input.flag() { Err(read_failure(input)) } else { Ok(object(input)) });
-    call.respond(Ok(reply));
+
+    // If the heap is full, Java cannot read the next call and fails the one that it knows. So both have one number.
+    if let Some(next) = call.respond_and_continue(reply) {
+        add_as(id, next, &released, out);
+    }
 }
 
 /// Fails a call that has no response yet.
@@ -103,7 +128,8 @@ pub(crate) fn abandon_all(released: &Released) {
 }
 
 pub(crate) fn is_imposed(id: i64, input: &mut Reader<'_>) -> bool {
-    let (sqlstate, took) = (input.text(), Duration::from_nanos(input.long().unsigned_abs()));
+    let sqlstate = input.text();
+    let took = Duration::from_nanos(input.long().unsigned_abs());
     PENDING.lock().get(&id).is_some_and(|(call, _)| call.is_imposed(&sqlstate, took))
 }
 
@@ -155,7 +181,8 @@ fn read_failure(input: &mut Reader<'_>) -> Failure {
     let mut failure = Failure::default();
     failure.message = input.text();
 
-    let (decision, delay) = (input.text(), Duration::from_millis(input.long().unsigned_abs()));
+    let decision = input.text();
+    let delay = Duration::from_millis(input.long().unsigned_abs());
     failure.decision = match decision.as_str() {
         "reject" => Some(Decision::Reject),
         "defer" => Some(Decision::Defer(delay)),

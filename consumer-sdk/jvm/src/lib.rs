@@ -16,30 +16,54 @@ use tenure::backend::{json_parts, render_metrics};
 
 use crate::wire::{Reader, Writer};
 
-/// Performs an operation. The numbers are the ordinals of `Native.Operation`, and `id` names a task, a call or a pool.
+/// The ordinals of `Native.Operation`.
+mod operation {
+    pub(super) const VERSION: i32 = 0;
+    pub(super) const SETTING_NAMES: i32 = 1;
+    pub(super) const START: i32 = 2;
+    pub(super) const TAKE: i32 = 3;
+    pub(super) const STOP: i32 = 4;
+    pub(super) const RELEASE: i32 = 5;
+    pub(super) const STATUS: i32 = 6;
+    pub(super) const RESPOND: i32 = 7;
+    pub(super) const ABANDON: i32 = 8;
+    pub(super) const IS_IMPOSED: i32 = 9;
+    pub(super) const NOTE_CALLBACK: i32 = 10;
+    pub(super) const CLASSIFY: i32 = 11;
+    pub(super) const METRICS: i32 = 12;
+    pub(super) const PUBLISH_SQL: i32 = 13;
+    pub(super) const JSON_PARTS: i32 = 14;
+    pub(super) const NOTE_PENDING_CALLBACKS: i32 = 15;
+    pub(super) const NOTE_FAILED_CALLBACK: i32 = 16;
+    pub(super) const IS_OUTAGE: i32 = 17;
+}
+
+/// Performs an operation on the task, call or pool `id`.
 fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Writer) -> Result<()> {
     match operation {
-        0 => response.text(env!("CARGO_PKG_VERSION")),
-        1 => response.list(&settings::names(), |response, name| response.text(name)),
-        2 => response.long(task::add(plan::start(id.cast_unsigned(), request)?)),
-        3 => task::take(id, response)?,
-        4 => task::stop(id),
-        5 => task::release(id),
-        6 => task::write_status(id, response),
-        7 => call::respond(id, request),
-        8 => call::abandon(id),
-        9 => response.flag(call::is_imposed(id, request)),
-        10 => call::note_callback(id),
-        11 => call::classify(request, response),
-        12 => response.text(&render_metrics()),
-        13 => {
+        operation::VERSION => response.text(env!("CARGO_PKG_VERSION")),
+        operation::SETTING_NAMES => {
+            response.list(&settings::names(), |response, name| response.text(name))
+        }
+        operation::START => response.long(task::add(plan::start(id.cast_unsigned(), request)?)),
+        operation::TAKE => task::take(id, response)?,
+        operation::STOP => task::stop(id),
+        operation::RELEASE => task::release(id),
+        operation::STATUS => task::write_status(id, response),
+        operation::RESPOND => call::respond(id, request, response),
+        operation::ABANDON => call::abandon(id),
+        operation::IS_IMPOSED => response.flag(call::is_imposed(id, request)),
+        operation::NOTE_CALLBACK => call::note_callback(id),
+        operation::CLASSIFY => call::classify(request, response),
+        operation::METRICS => response.text(&render_metrics()),
+        operation::PUBLISH_SQL => {
             let group = request.text();
             response.text(&record::read_output(request).to_sql(&group));
         }
-        14 => write_json_parts(request.bytes().unwrap_or_default(), response),
-        15 => call::note_pending_callbacks(id, request),
-        16 => call::note_failed_callback(id),
-        17 => response.flag(call::is_outage(request)),
+        operation::JSON_PARTS => write_json_parts(request.bytes().unwrap_or_default(), response),
+        operation::NOTE_PENDING_CALLBACKS => call::note_pending_callbacks(id, request),
+        operation::NOTE_FAILED_CALLBACK => call::note_failed_callback(id),
+        operation::IS_OUTAGE => response.flag(call::is_outage(request)),
         _ => bail!("unknown operation {operation}"),
     }
     Ok(())

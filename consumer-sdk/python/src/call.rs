@@ -38,6 +38,8 @@ pub(crate) struct Call {
     flush_after: f64,
     /// `None` after the response.
     pub(crate) pending: Option<tenure_host::Call>,
+    /// The call that the response has caused.
+    following: Option<tenure_host::Call>,
 }
 
 impl Call {
@@ -47,6 +49,7 @@ impl Call {
             Command::Begin(sql) => ("begin", sql.as_str()),
             Command::Execute(sql) => ("execute", sql.as_str()),
             Command::Commit(sql, _) => ("commit", sql.as_str()),
+            Command::Chain(sql) => ("chain", sql.as_str()),
             Command::Decode(_, records) => ("decode", records[0].topic.as_str()),
             Command::Handle(_, entries) => ("handle", entries[0].record.topic.as_str()),
             Command::Before(_, entry) => ("before", entry.record.topic.as_str()),
@@ -63,12 +66,14 @@ impl Call {
             | Command::Begin(_)
             | Command::Execute(_)
             | Command::Commit(..)
+            | Command::Chain(_)
             | Command::Flush
             | Command::RollBack
             | Command::Close
             | Command::IsWaiting => 0,
         };
-        let (is_shared, flush_after) = (call.is_shared(), call.flush_after().as_secs_f64());
+        let is_shared = call.is_shared();
+        let flush_after = call.flush_after().as_secs_f64();
         Self {
             lane: call.lane,
             kind,
@@ -77,12 +82,20 @@ impl Call {
             is_shared,
             flush_after,
             pending: Some(call),
+            following: None,
         }
     }
 
     fn respond(&mut self, response: Result<Reply, Failure>) {
         if let Some(call) = self.pending.take() {
             call.respond(response);
+        }
+    }
+
+    /// With the GIL, a dropped value could run Python code while the runtime's thread waits for its partition.
+    fn respond_and_continue(&mut self, py: Python<'_>, reply: Reply) {
+        if let Some(call) = self.pending.take() {
+            self.following = py.detach(|| call.respond_and_continue(reply));
         }
     }
 
@@ -197,16 +210,22 @@ impl Call {
         self.pending.iter().for_each(tenure_host::Call::note_failed_callback);
     }
 
-    fn return_rows(&mut self, rows: Vec<Vec<Option<String>>>) {
+    fn return_rows(&mut self, py: Python<'_>, rows: Vec<Vec<Option<String>>>) {
         let mut reply = Reply::default();
         reply.rows = rows;
-        self.respond(Ok(reply));
+        self.respond_and_continue(py, reply);
     }
 
-    fn return_handled(&mut self, has_queued: bool) {
+    fn return_handled(&mut self, py: Python<'_>, has_queued: bool, can_chain: bool) {
         let mut reply = Reply::default();
         reply.has_queued = has_queued;
-        self.respond(Ok(reply));
+        reply.can_chain = can_chain;
+        self.respond_and_continue(py, reply);
+    }
+
+    /// The lane's next call, if the response has caused one.
+    fn take_following(&mut self) -> Option<Self> {
+        self.following.take().map(Self::new)
     }
 
     fn return_value(&mut self, value: Py<PyAny>) {

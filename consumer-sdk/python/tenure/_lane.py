@@ -30,6 +30,7 @@ Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | N
 
 # The SQLSTATE of a statement that must precede or begin a transaction.
 ACTIVE_TRANSACTION = "25001"
+SERIALIZATION_FAILURE = "40001"
 
 STEP_NAMES = {"handle": "handler", "flush": "handler", "before": "before step", "decode": "decoder"}
 
@@ -100,8 +101,10 @@ class Lane:
             _fork.hooks.add(self._connection.after_fork)
 
         try:
-            while (call := await self._next()) and call.kind != "close":
+            call = await self._next()
+            while call and call.kind != "close":
                 await self._respond(call)
+                call = call.take_following() or await self._next()
         finally:
             # Also if the application has cancelled all tasks.
             await self._disconnect()
@@ -124,7 +127,8 @@ class Lane:
     async def _respond(self, call: Call) -> None:
         self._is_busy = True
         if call.kind != "flush":
-            self._topic, self._position = call.text, {}
+            self._topic = call.text
+            self._position = {}
         try:
             await self._perform(call)
         except BaseException as error:
@@ -148,7 +152,9 @@ class Lane:
             call.return_value(await self._before(call))
         elif call.kind == "handle":
             await (self._handle_in_transaction if self._connection else self._handle_alone)(call)
-            call.return_handled(bool(self._queue and self._queue.needs_flush))
+            writes = self._queue
+            can_chain = bool(self._connection and self._connection.can_chain)
+            call.return_handled(bool(writes and writes.needs_flush), can_chain)
         elif call.kind == "flush":
             await self._flush()
             call.return_rows([])
@@ -169,6 +175,9 @@ class Lane:
     async def _run_sql(self, call: Call) -> Rows:
         connection = self._connection
         assert connection, "Rust sends SQL only to a service with a database"
+        if call.kind == "chain":
+            await connection.chain(call.text)
+            return []
         if call.kind == "run":
             return await connection.run(call.text)
         if call.kind == "roll_back":
@@ -415,7 +424,10 @@ class Lane:
             if call.kind == "flush" and self._position:
                 text += " (partition {partition}, offset {offset})".format_map(self._position)
             fields = {"group": self._program.group, "topic": self._topic, **self._position}
-            if is_transient(described):
+            if diagnosis.code == SERIALIZATION_FAILURE and not call.is_shared and self._connection:
+                # Under a strict isolation level these are routine, so Rust logs only the first.
+                log(logging.DEBUG, f"{text}; retrying", fields, error)
+            elif is_transient(described):
                 details = error if logger.isEnabledFor(logging.DEBUG) else None
                 log(logging.WARNING, f"{text}; retrying", fields, details)
             else:

@@ -15,6 +15,7 @@ use tenure_sdk::sink::{
     Activity, BoxError, CallLimits, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter,
     Reconnect, SinkError, Verified,
 };
+use tenure_sink_postgres::Runs;
 
 use crate::calls::Calls;
 use crate::dialect::Dialect;
@@ -46,6 +47,17 @@ pub struct Work<X> {
     pub(crate) limits: CallLimits,
     pub(crate) calls: Arc<Calls>,
     pub(crate) outbox: Arc<Outbox>,
+    /// Set if the partition writes a series of items.
+    pub(crate) runs: Option<Arc<Runs>>,
+    /// The offset after the next write, if that can continue the run.
+    pub(crate) following: Option<NextOffset>,
+}
+
+impl<X> Work<X> {
+    /// Whether the last call of the handler has left callbacks for the commit.
+    pub(crate) fn has_callbacks(&self) -> bool {
+        self.entries.iter().any(|entry| entry.record.has_callbacks())
+    }
 }
 
 /// The second argument of a handler. Its type selects the database.

@@ -10,6 +10,7 @@ mod homes;
 mod json;
 mod outbox;
 mod relay;
+mod resume;
 mod route;
 mod settings;
 #[cfg(test)]
@@ -66,6 +67,7 @@ pub mod backend {
     pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::json::json_parts;
+    pub use crate::resume::resume_here;
     pub use crate::route::callbacks::{CALLBACK_MAX, ForeignCallbacks};
     pub use crate::route::condition::Condition;
     pub use crate::route::delivery::Delivery;

@@ -12,6 +12,7 @@ mod monitor;
 pub(crate) mod orphans;
 mod permits;
 mod replays;
+mod series;
 mod skips;
 pub(crate) mod unserved;
 mod watchdog;
@@ -37,6 +38,7 @@ use self::before::Ending;
 use self::monitor::Monitor;
 use self::permits::Permits;
 use self::replays::LastLetters;
+pub(crate) use self::series::Series;
 use crate::dialect::Dialect;
 use crate::gauge::Gauge;
 use crate::home::Work;
@@ -57,9 +59,6 @@ const DECODER_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long after a batch, and how often from then on, an idle partition checks whether it has passed a marker.
 const GAP_CHECKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
-
-/// Held by the running transaction of all services with [`Settings::one_at_a_time`]. Waiters take turns.
-static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// What the partitions of a service share.
 pub(crate) struct Worker<X: Transaction> {
@@ -149,7 +148,8 @@ impl<X: Transaction> Worker<X> {
         statements: Vec<String>,
         is_urgent: bool,
     ) -> Work<X> {
-        let (route, outbox) = (Arc::clone(route), Arc::clone(&self.outbox));
+        let route = Arc::clone(route);
+        let outbox = Arc::clone(&self.outbox);
         let is_own = entries.first().is_some_and(|entry| self.needs_own(&*route, entry));
         // With one transaction at a time, no other partition could join.
         let is_urgent = is_urgent || self.is_one_at_a_time;
@@ -166,7 +166,19 @@ impl<X: Transaction> Worker<X> {
         };
 
         let calls = Arc::default();
-        Work { route, entries, statements, is_urgent, is_own, deadline, limits, calls, outbox }
+        Work {
+            route,
+            entries,
+            statements,
+            is_urgent,
+            is_own,
+            deadline,
+            limits,
+            calls,
+            outbox,
+            runs: None,
+            following: None,
+        }
     }
 
     /// Whether `entry` gets its own transaction.
@@ -183,13 +195,17 @@ impl<X: Transaction> Worker<X> {
         writer: &mut Writer<X>,
         work: Work<X>,
         next: NextOffset,
+        series: &mut Series,
     ) -> Result<(), SinkError> {
         let takes_turn = self.is_one_at_a_time && !work.entries.is_empty();
-        let _turn = OptionFuture::from(takes_turn.then(|| TURN.lock())).await;
+        let turn = OptionFuture::from(takes_turn.then_some(series.take_turn())).await;
         let admission = self.admission.as_ref().map(|admission| admission.enter(&grant.topic));
         let _admitted = OptionFuture::from(admission).await;
 
-        watchdog::write(&self.home, grant, writer, work, next).await
+        let work = Work { runs: Some(Arc::clone(&series.runs)), ..work };
+        let written = watchdog::write(&self.home, grant, writer, work, next).await;
+        series.end_write(turn);
+        written
     }
 
     /// Runs the callbacks of a record that has committed.
@@ -214,7 +230,8 @@ impl<X: Transaction> Worker<X> {
         self: Arc<Self>,
         owned: Owned<<X::Home as Home>::Sink>,
     ) -> Result<(), BoxError> {
-        let (grant, committed) = (owned.grant().clone(), owned.resume());
+        let grant = owned.grant().clone();
+        let committed = owned.resume();
         let (mut input, mut writer) = owned.split();
         let topic = self.topic(&grant.topic)?;
         let mut owner = Owner {
@@ -228,7 +245,8 @@ impl<X: Transaction> Worker<X> {
         };
 
         let _counted = self.count_partition(&topic);
-        let (mut limits, mut idle_max) = (self.limits(false), GAP_CHECKS[0]);
+        let mut limits = self.limits(false);
+        let mut idle_max = GAP_CHECKS[0];
         let due = self.deferred.as_ref().map(|deferred| deferred.watch(&grant));
         let mut turn_records = due::FIRST_TURN_RECORDS;
         let mut suspect_count = if input.follows_lost_owners() { self.limits.records } else { 0 };
@@ -267,7 +285,8 @@ impl<X: Transaction> Worker<X> {
 
             let _busy = self.busy.enter();
             owner.is_urgent |= input.lag().is_some_and(|lag| lag > 0);
-            let (next, ending) = (batch.next(), input.ended().map(drop).boxed().shared());
+            let next = batch.next();
+            let ending = input.ended().map(drop).boxed().shared();
             owner.process(batch.into_iter().collect(), next, &ending).await?;
             if ending.peek().is_some() {
                 return Ok(());
@@ -275,7 +294,8 @@ impl<X: Transaction> Worker<X> {
 
             limits = self.limits(input.lag().is_some_and(|lag| lag > 0));
             suspect_count = suspect_count.saturating_sub(1);
-            (owner.is_urgent, idle_max) = (false, GAP_CHECKS[0]);
+            owner.is_urgent = false;
+            idle_max = GAP_CHECKS[0];
         }
     }
 
@@ -310,7 +330,8 @@ impl<X: Transaction> Owner<'_, X> {
         next: NextOffset,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
-        let (grant, attempts_max) = (Arc::new(self.grant.clone()), self.worker.attempts_max);
+        let grant = Arc::new(self.grant.clone());
+        let attempts_max = self.worker.attempts_max;
         let deliver = |record| Delivery::new(record, &grant, Origin::Topic, attempts_max);
         self.deliver(records.into_iter().map(deliver).collect(), next, ending).await
     }
@@ -381,7 +402,8 @@ impl<X: Transaction> Owner<'_, X> {
 }
 
 fn decoder_pause(record: &Record, error: &BoxError) -> BoxError {
-    let (offset, error) = (record.offset, rejection::describe(&**error));
+    let offset = record.offset;
+    let error = rejection::describe(&**error);
     let advice = "if the record is invalid, reject it in the decoder";
     let cause = format!("the decoder failed at offset {offset}: {error}; {advice}");
     tracing::warn!(topic = %record.topic, partition = %record.partition.index, "{cause}");

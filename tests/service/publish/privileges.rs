@@ -76,6 +76,7 @@ fn call_all_functions(db: &Database, schema: &str, fence: &str) {
             SELECT {f}_begin('a', {epoch}); INSERT INTO tenant.guarded VALUES (1); SELECT {f}_end({epoch});
             SELECT {f}_write('a', {epoch}, {epoch});
             SELECT {f}_begin_many('{{b}}', '{{{epoch}}}', ARRAY[{epoch} - 1], '{{7}}', '{{0}}');
+            SELECT {f}_take('c', 'ann'), {f}_next('c', {epoch}, {epoch} - 1, 7, 1000, 60000, true, true, 0);
             SELECT {publish}('billing', 'invoices', 'key', '1'), {publish}_json('billing', 'invoices', 'key', '2'),
                 {publish}_json_text('billing', 'invoices', 'key', '3')"
         ));
@@ -123,7 +124,7 @@ fn service_upgrades_the_functions_of_0_1_3_and_keeps_the_version_of_the_fence() 
         running.stop();
     }
 
-    assert_eq!(pipeline.db.sql("SELECT tenure_fence_version()"), "3");
+    assert_eq!(pipeline.db.sql("SELECT tenure_fence_version()"), sql::VERSION.to_string());
     call_all_functions(&pipeline.db, "public", "tenure_fence");
 }
 

@@ -26,6 +26,11 @@ class Asyncpg(Layered):
         self._acquire = acquire
         self._pool = pool
 
+    @property
+    def can_chain(self) -> bool:
+        """A pool resets the session of each connection that it gets back."""
+        return self._pool is None
+
     async def execute(self, sql: str) -> Rows:
         return await self._wire.execute(sql if self._wire.in_transaction else f"BEGIN; {sql}")
 

@@ -36,6 +36,11 @@ class Connection(Protocol):
         """Whether a statement has no response yet. Read from the event loop's thread."""
         return False
 
+    @property
+    def can_chain(self) -> bool:
+        """Whether a commit, and a return to the pool, would do nothing but send `COMMIT`."""
+        return False
+
     async def run(self, sql: str) -> Rows:
         """Runs statements and commits."""
 
@@ -72,6 +77,9 @@ class Connection(Protocol):
         """Commits, and calls `call_back` where the library runs its own commit callbacks."""
         await self.commit(sql)
         await call_back()
+
+    async def chain(self, sql: str) -> None:
+        """Runs statements that commit and open the next transaction. Requires `can_chain`."""
 
     async def roll_back(self) -> None: ...
 

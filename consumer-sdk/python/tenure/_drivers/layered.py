@@ -171,6 +171,11 @@ class Layered(Connection):
         if self._is_borrowed:
             await self._release_after_commit()
 
+    async def chain(self, sql: str) -> None:
+        self._end_attempt()
+        await self.execute(sql)
+        self._attempt = Attempt(self._wire, self._new_queue())
+
     async def roll_back(self) -> None:
         if self._connected is None:
             return await self._release()

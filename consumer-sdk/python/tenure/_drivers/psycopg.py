@@ -29,6 +29,10 @@ class Psycopg(Layered):
         self._acquire = acquire
         self._pool = pool
 
+    @property
+    def can_chain(self) -> bool:
+        return not self._wire.raw._num_transactions and not getattr(self._pool, "_reset", None)
+
     async def commit(self, sql: str) -> None:
         if self._wire.raw._num_transactions:
             raise Error("the handler has left a task or a thread inside `tx.transaction()`")

@@ -15,7 +15,7 @@ use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::{Fate, describe};
 use crate::route::{Entry, Route};
 use crate::stored::letter_table::{DeadLetter, LetterTable, decode};
-use crate::worker::Worker;
+use crate::worker::{Series, Worker};
 
 /// The dead letters of a service. Needs only the database, and works while the service runs elsewhere.
 pub struct DeadLetters<X: Transaction> {
@@ -87,7 +87,8 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
         };
         let record = work.entries.first().map(|entry| Arc::clone(&entry.record));
 
-        match self.worker.write(&claim.grant, &mut claim.writer, work, claim.resume).await {
+        let series = &mut Series::default();
+        match self.worker.write(&claim.grant, &mut claim.writer, work, claim.resume, series).await {
             Err(SinkError::Rejected(error) | SinkError::Transient { source: error, .. }) => {
                 Ok(Err(error))
             }

@@ -72,8 +72,15 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         next: NextOffset,
     ) -> Pending<'a, ()> {
         let record_count = work.entries.len() + work.statements.len();
-        let Work { is_urgent, is_own, limits, .. } = work;
-        let part = Part::new(work, record_count).urgent(is_urgent).own(is_own).limited(limits);
+        let Work { is_urgent, is_own, limits, following, .. } = work;
+        let runs = work.runs.clone();
+
+        let part = Part::new(work, record_count)
+            .urgent(is_urgent)
+            .own(is_own)
+            .limited(limits)
+            .with_callbacks(Work::has_callbacks)
+            .in_runs(runs, following);
         writer.write(part, next)
     }
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{Activity, BoxError, ErrorClass, SinkError};
-use tenure_sink_postgres::Driver;
 use tenure_sink_postgres::queued::{FailedWrite, Pipeline};
 use tenure_sink_postgres::statements::{Rows, Statements, Watch};
 pub use tenure_sink_postgres::{
     Combiner, CombinerSettings, Part, PostgresSettings, PostgresSink, PostgresUrl, tokio_postgres,
 };
+use tenure_sink_postgres::{Driver, PgTransaction};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
@@ -106,6 +106,17 @@ impl Tx {
         self.buffer.note_statement(None);
         self.pipeline.transaction().client()
     }
+
+    fn new(transaction: PgTransaction) -> Self {
+        Self { pipeline: Pipeline::new(transaction), buffer: Buffer::default(), has_queued: false }
+    }
+
+    /// Sends the queued writes and the buffered records.
+    async fn into_flushed(mut self) -> Result<PgTransaction, SinkError> {
+        let transaction = self.pipeline.finish().await?;
+        self.buffer.flush(&transaction).await?;
+        Ok(transaction)
+    }
 }
 
 impl Publish for Tx {
@@ -187,12 +198,7 @@ impl Driver for TxDriver {
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
-        let transaction = self.0.begin_with(grant, text).await?;
-        Ok(Tx {
-            pipeline: Pipeline::new(transaction),
-            buffer: Buffer::default(),
-            has_queued: false,
-        })
+        self.0.begin_with(grant, text).await.map(Tx::new)
     }
 
     fn watch(tx: &Tx) -> Option<&Watch> {
@@ -203,10 +209,16 @@ impl Driver for TxDriver {
         tx.pipeline.call(text).await
     }
 
-    async fn commit_with(&self, grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
-        let transaction = tx.pipeline.finish().await?;
-        tx.buffer.flush(&transaction).await?;
-        self.0.commit_with(grant, transaction, text).await
+    async fn commit_with(&self, grant: &Grant, tx: Tx, text: &str) -> Result<(), SinkError> {
+        self.0.commit_with(grant, tx.into_flushed().await?, text).await
+    }
+
+    fn can_chain(_tx: &Tx) -> bool {
+        true
+    }
+
+    async fn chain(&self, grant: &Grant, tx: Tx, text: &str) -> Result<Tx, SinkError> {
+        self.0.chain(grant, tx.into_flushed().await?, text).await.map(Tx::new)
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {

@@ -6,7 +6,7 @@ use anyhow::Result;
 use tenure_sdk::grant::Resource;
 use tenure_sdk::model::{Epoch, GroupId, NextOffset, TopicName};
 use tenure_sdk::sink::rows::{Columns, Rows};
-use tenure_sink_postgres::sql::Fence;
+use tenure_sink_postgres::sql::{Fence, MAKE_DURABLE};
 
 use super::machine::{Batch, Claim, Selection};
 use super::pace::BATCH_RECORDS;
@@ -33,10 +33,6 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// The statistics of a queue are always out of date, so these fix the plan to the index.
 const PLAN: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
     SET LOCAL enable_sort = off; SET LOCAL jit = off";
-
-/// A failover must not undo a claim, or an earlier commit, after its rows have been sent.
-const DURABLE: &str = "SELECT set_config('synchronous_commit', 'on', true) \
-    WHERE current_setting('synchronous_commit') IN ('off', 'local')";
 
 /// The bound on claimed IDs rises in steps of this size, so that it is rarely written.
 const HEADROOM: u32 = 100_000;
@@ -127,7 +123,8 @@ impl OutboxTable {
             (claim, &self.ours);
         let mut statements = vec![
             PLAN.to_owned(),
-            DURABLE.to_owned(),
+            // A failover must not undo a claim, or an earlier commit, after its rows have been sent.
+            MAKE_DURABLE.to_owned(),
             self.fence.begin(self.resource.as_str(), Some(Epoch::new(*epoch)?)),
             format!("DELETE FROM tenure_outbox WHERE {}", self.rows_of(*sent)),
         ];

@@ -41,6 +41,12 @@ impl ForeignCallbacks {
 }
 
 impl Callbacks {
+    /// Whether any waits for the commit.
+    pub(crate) fn are_pending(&self) -> bool {
+        let foreign = self.foreign.as_ref().map(|foreign| foreign.pending.load(Ordering::Relaxed));
+        !self.own.is_empty() || foreign.is_some_and(|count| count > 0)
+    }
+
     /// Runs them after the commit of `record`. Logs those that are lost, and returns their number.
     pub(crate) async fn run(self, record: &Record) -> usize {
         let topic = &record.topic;

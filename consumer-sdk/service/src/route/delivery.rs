@@ -88,6 +88,10 @@ impl Delivery {
         }
     }
 
+    pub(crate) fn has_callbacks(&self) -> bool {
+        self.callbacks.lock().as_ref().is_some_and(Callbacks::are_pending)
+    }
+
     /// Returns the callbacks of the transaction that has ended.
     pub(crate) fn take_callbacks(&self) -> Callbacks {
         self.callbacks.lock().take().unwrap_or_default()

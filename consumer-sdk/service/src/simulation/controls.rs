@@ -58,6 +58,7 @@ impl Protection {
 #[test]
 fn safety_needs_each_protection() {
     Protection::Fence.is_missed_by(scenarios::each_record_has_one_effect_in_order_under_all_faults);
+    Protection::Fence.is_missed_by(scenarios::each_record_of_a_run_has_one_effect_under_all_faults);
     Protection::Classifier.is_missed_by(scenarios::outage_that_a_handler_rejects_is_no_dead_letter);
     Protection::OwnTransaction.is_missed_by(scenarios::failure_of_one_record_repeats_no_other);
     Protection::Streak.is_missed_by(scenarios::partition_stops_after_ten_dead_letters_in_a_row);

@@ -146,6 +146,12 @@ impl Transaction {
         self.check_open()
     }
 
+    /// Commits, and begins another transaction.
+    pub(super) fn commit_and_chain(&mut self) -> Result<(), SqlError> {
+        let next = self.database.begin();
+        std::mem::replace(self, next).commit()
+    }
+
     pub(super) fn commit(mut self) -> Result<(), SqlError> {
         self.check_open()?;
         if !self.effects.is_empty() {
@@ -231,6 +237,8 @@ impl Transaction {
         } else {
             let ignored = [
                 "SELECT 'x'",
+                "SELECT WHERE CASE",
+                "RESET",
                 "SET LOCAL ROLE",
                 "SET CONSTRAINTS",
                 "DECLARE",

@@ -104,6 +104,30 @@ impl Driver for Pool {
         self.lose("lost response")
     }
 
+    fn can_chain(_tx: &Tx) -> bool {
+        true
+    }
+
+    async fn chain(&self, grant: &Grant, mut tx: Tx, text: &str) -> Result<Tx, SinkError> {
+        let (end, begin) = text.split_once("COMMIT AND CHAIN; ").unwrap();
+        self.database.count("link");
+
+        self.lose("lost link")?;
+        Self::execute_in(&mut tx, end).await?;
+        tx.open.commit_and_chain().map_err(SinkError::transient)?;
+
+        // Under repeatable read, the next fence can meet a conflict after the commit.
+        self.lose("conflict after a commit")
+            .map_err(|_| SinkError::transient(SqlError::from("40001")))?;
+        let begun = tx.open.run(begin).await;
+        begun
+            .inspect_err(|_| self.database.count("refused link"))
+            .map_err(|error| sink_error(error, grant))?;
+
+        self.lose("lost response to a link")?;
+        Ok(tx)
+    }
+
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         Some(Meaning::of(Self::sqlstate(error)?).into())
             .filter(|_| !Protection::Classifier.is_removed())

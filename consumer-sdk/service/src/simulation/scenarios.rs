@@ -162,6 +162,47 @@ pub(super) fn each_record_has_one_effect_in_order_under_all_faults() {
 }
 
 #[test]
+pub(super) fn each_record_of_a_run_has_one_effect_under_all_faults() {
+    simulate(async |seed| {
+        let kinds = move |index, offset| match draw((seed, index, offset), 50) {
+            0 => Kind::Undecodable,
+            1 => Kind::RejectedByHandler,
+            _ => Kind::Plain,
+        };
+        let world = start(seed, false, 2, 0.01, vec![with(backlog("a", 4, 600), kinds)]);
+        for round in 0..40 {
+            sleep(Duration::from_millis(53)).await;
+            world.grant("a", draw((seed, round), 4), draw((round, seed), 2) as usize);
+        }
+        pass(60).await;
+
+        assert_committed(&world.audit("a"), 600);
+        for fault in
+            ["lost link", "lost response to a link", "conflict after a commit", "refused link"]
+        {
+            assert_occurred(fault, world.count(fault));
+        }
+        // A conflict that was taken for a rollback would repeat a write that has committed.
+        assert_eq!(world.count("TN003"), 0);
+    });
+}
+
+#[test]
+fn runs_take_turns_and_never_wait_for_records() {
+    simulate(async |seed| {
+        let world = start(seed, false, 1, 0.0, vec![backlog("a", 48, 500)]);
+        sleep(Duration::from_millis(400)).await;
+        assert!(world.audit("a").iter().all(|partition| partition.committed > 0));
+        assert!(world.count("link") > world.count("commit") / 2);
+
+        let world = start(seed, false, 1, 0.0, vec![stream("a", 1, 30, 3)]);
+        pass(4).await;
+        assert_within(&world.audit("a"), Duration::from_millis(25));
+        assert_eq!(world.count("link"), 0);
+    });
+}
+
+#[test]
 pub(super) fn outage_that_a_handler_rejects_is_no_dead_letter() {
     in_both_modes(async |seed, shares| {
         // Shutdown, read-only standby, full disk.

@@ -12,7 +12,8 @@ const BATCHES_IN_FLIGHT: usize = 16;
 /// The limits of a batch that shares transactions with those of `competitor_count` partitions, its own included.
 pub(crate) fn shared_limits(limits: Limits, competitor_count: usize) -> Limits {
     let divisor = competitor_count.div_ceil(BATCHES_IN_FLIGHT).clamp(1, BATCHES_IN_FLIGHT);
-    let (records, bytes) = (limits.records / divisor, limits.bytes.div_ceil(divisor));
+    let records = limits.records / divisor;
+    let bytes = limits.bytes.div_ceil(divisor);
     // The combiner does the waiting.
     Limits { records, bytes, wait: Duration::ZERO }
 }
@@ -82,7 +83,8 @@ impl Cutter {
         streak_max: u32,
     ) -> Cut {
         let count_max = if self.has_suspects() { 1 } else { self.count_max.unwrap_or(usize::MAX) };
-        let (mut count, mut streak) = (0, self.streak);
+        let mut count = 0;
+        let mut streak = self.streak;
 
         for is_rejected in are_rejected.take(count_max) {
             match (is_rejected, streak < streak_max, count) {
@@ -98,7 +100,8 @@ impl Cutter {
     }
 
     pub(crate) const fn committed(&mut self, next: NextOffset, streak: u32) {
-        (self.committed, self.streak) = (next, streak);
+        self.committed = next;
+        self.streak = streak;
     }
 
     /// The offset has moved without a record.
@@ -117,6 +120,11 @@ impl Cutter {
         let is_repeated = self.has_suspects();
         self.suspects_end = self.suspects_end.max(end);
         is_repeated && count == 1
+    }
+
+    /// Whether no failure limits the size of transactions.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.count_max.is_none() && !self.has_suspects()
     }
 
     fn has_suspects(&self) -> bool {

@@ -8,8 +8,8 @@ use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
 
 use super::blame::{Blame, Facts, Progress, blame};
-use super::{Monitor, Owner, watchdog};
-use crate::home::Transaction;
+use super::{Monitor, Owner, Series, watchdog};
+use crate::home::{Transaction, Work};
 use crate::route::Item;
 use crate::route::rejection::{Fate, Verdict, describe};
 use crate::worker::batch::{Cut, Cutter, Need, joinable};
@@ -39,6 +39,7 @@ impl<X: Transaction> Owner<'_, X> {
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
         let mut cutter = self.cutter();
+        let mut series = Series::default();
 
         while let Some(first) = items.first() {
             let candidates = &items[..joinable(items.iter().map(|item| self.need(item)))];
@@ -50,13 +51,14 @@ impl<X: Transaction> Owner<'_, X> {
                 }
             };
             let count = self.prepare_deferrals(&items[..count]).await?;
+            let next = self.offset_after(items, count, batch_end);
 
-            let next = batch_end.filter(|_| count == items.len());
-            let next = next.or(first.is_stored().then_some(self.committed));
-            let next = next.unwrap_or_else(|| items[count - 1].record().next());
+            let mut work = self.work(&items[..count], self.is_urgent || count < items.len());
+            if cutter.is_unrestricted() {
+                work.following = self.following(first, &items[count..], batch_end);
+            }
 
-            let is_urgent = self.is_urgent || count < items.len();
-            match self.write(&items[..count], next, is_urgent, ending).await {
+            match self.write(&items[..count], work, next, &mut series, ending).await {
                 Ok(()) => {
                     cutter.committed(next, streak);
                     self.keep(cutter);
@@ -88,6 +90,39 @@ impl<X: Transaction> Owner<'_, X> {
             self.grant.lease.check().map_err(SinkError::from)?;
         }
         Ok(())
+    }
+
+    /// The offset after the first transaction of `rest`, if that can be in one run with the transaction of `first`.
+    fn following(
+        &self,
+        first: &Item,
+        rest: &[Item],
+        batch_end: Option<NextOffset>,
+    ) -> Option<NextOffset> {
+        let deadline_if_own = |item: &Item| match item {
+            Item::Accepted(entry) if self.need(item) == Need::Own && !item.is_stored() => {
+                Some(self.topic.route.deadline(entry))
+            }
+            Item::Accepted(_) | Item::Settled { .. } => None,
+        };
+        if deadline_if_own(first)? != deadline_if_own(rest.first()?)? {
+            return None;
+        }
+
+        let count = joinable(rest.iter().map(|item| self.need(item)));
+        Some(self.offset_after(rest, count, batch_end))
+    }
+
+    /// The offset that commits with the first `count` of `items`.
+    fn offset_after(
+        &self,
+        items: &[Item],
+        count: usize,
+        batch_end: Option<NextOffset>,
+    ) -> NextOffset {
+        let next = batch_end.filter(|_| count == items.len());
+        let next = next.or(items[0].is_stored().then_some(self.committed));
+        next.unwrap_or_else(|| items[count - 1].record().next())
     }
 
     fn need(&self, item: &Item) -> Need {
@@ -129,7 +164,7 @@ impl<X: Transaction> Owner<'_, X> {
     pub(super) async fn commit_gap(&mut self, next: NextOffset) -> Result<(), BoxError> {
         let mut cutter = self.cutter();
         let work = self.work(&[], self.is_urgent);
-        self.worker.write(self.grant, self.writer, work, next).await?;
+        self.worker.write(self.grant, self.writer, work, next, &mut Series::default()).await?;
 
         self.committed = next;
         cutter.passed(next);
@@ -140,20 +175,27 @@ impl<X: Transaction> Owner<'_, X> {
     async fn write(
         &mut self,
         items: &[Item],
+        work: Work<X>,
         next: NextOffset,
-        is_urgent: bool,
+        series: &mut Series,
         ending: &Ending<'_>,
     ) -> Result<(), Failure> {
-        let work = self.work(items, is_urgent);
         let calls = Arc::clone(&work.calls);
         let could_share =
             work.entries.first().is_some_and(|entry| work.route.sharing(entry).is_undecided());
 
+        let runs = Arc::clone(&series.runs);
+        let left_waiting = async {
+            ending.clone().await;
+            runs.close();
+            watchdog::left_waiting(&calls).await;
+        };
+
         let _step = self.worker.monitor.write(self.grant, items, &calls);
         let written = tokio::select! {
             biased;
-            written = self.worker.write(self.grant, self.writer, work, next).boxed() => written,
-            () = watchdog::left_waiting(ending, &calls) => return Err(Failure::Ended),
+            written = self.worker.write(self.grant, self.writer, work, next, series).boxed() => written,
+            () = left_waiting => return Err(Failure::Ended),
         };
 
         let recorder = Recorder::new(self.grant, Role::Also);
@@ -185,7 +227,8 @@ impl<X: Transaction> Owner<'_, X> {
         recorder: &Recorder,
     ) -> Failure {
         if error.class() == ErrorClass::Fenced {
-            let (topic, partition) = (&self.grant.topic, self.grant.partition.index);
+            let topic = &self.grant.topic;
+            let partition = self.grant.partition.index;
             tracing::warn!(%topic, %partition, %error, "late write refused");
         }
 

@@ -17,7 +17,6 @@ use tokio::time::sleep;
 use crate::calls::Calls;
 use crate::home::{Home, Work};
 use crate::route::delivery::{Delivery, Origin};
-use crate::worker::before::Ending;
 
 /// How long a write may wait for a connection once its partition is ending.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -55,10 +54,8 @@ pub(super) async fn write<H: Home>(
     Err(error)
 }
 
-/// Completes if the partition is ending and none of `calls` has run for a while, so that a queue for connections does not
-/// delay a handoff or a shutdown.
-pub(super) async fn left_waiting(ending: &Ending<'_>, calls: &Calls) {
-    ending.clone().await;
+/// Completes if none of `calls` has run for a while, so that a queue for connections does not delay a handoff or a shutdown.
+pub(super) async fn left_waiting(calls: &Calls) {
     loop {
         let count = calls.count();
         let has_transaction = calls.running_since().is_some() || calls.succeeded().is_some();

@@ -257,8 +257,7 @@ impl Driver for SqlxSink {
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<SqlxTransaction, SinkError> {
-        let text = format!("{}; {text}", self.statements.honor_read_only());
-        let (mut transaction, _) = self.open(grant, "BEGIN", text).await?;
+        let (mut transaction, _) = self.open(grant, "BEGIN", text.to_owned()).await?;
         if self.statements.is_pooled() {
             transaction.forget_statements().await?;
         }
@@ -286,6 +285,25 @@ impl Driver for SqlxSink {
 
         transaction.call(text.to_owned(), grant.epoch).await?;
         transaction.commit().await.map_err(SinkError::in_doubt)
+    }
+
+    fn can_chain(_transaction: &SqlxTransaction) -> bool {
+        true
+    }
+
+    async fn chain(
+        &self,
+        grant: &Grant,
+        mut transaction: SqlxTransaction,
+        text: &str,
+    ) -> Result<SqlxTransaction, SinkError> {
+        if self.statements.is_pooled() {
+            transaction.forget_statements().await?;
+        }
+
+        transaction.call(text.to_owned(), grant.epoch).await?;
+        transaction.restart();
+        Ok(transaction)
     }
 
     fn class_of(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {

@@ -117,6 +117,12 @@ impl SqlxTransaction {
         self.reconnect.observe(cleared)
     }
 
+    /// Forgets what concerns the transaction that has committed, once the next one has begun.
+    pub(crate) fn restart(&mut self) {
+        self.watch = Watch::default();
+        self.pending = Arc::default();
+    }
+
     pub(crate) async fn commit(mut self) -> Result<(), SinkError> {
         let transaction = self.transaction.take().expect("taken only by commit and drop");
         // The connection returns to the pool when this is dropped, which must be after a silence is noted.

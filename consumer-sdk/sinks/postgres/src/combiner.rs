@@ -6,6 +6,8 @@
 mod calls;
 mod queue;
 mod rivals;
+mod runner;
+mod runs;
 mod schedule;
 mod writes;
 
@@ -24,6 +26,7 @@ use tenure_sdk::sink::{
 };
 
 use self::calls::Calls;
+pub use self::runs::Runs;
 use self::writes::Writes;
 pub use self::writes::handler_connections;
 use crate::driver::Driver;
@@ -65,12 +68,25 @@ pub struct Part<T> {
     is_urgent: bool,
     is_own: bool,
     call: Option<CallLimits>,
+    has_callbacks: fn(&T) -> bool,
+    runs: Option<Arc<Runs>>,
+    /// The offset after the next write, if that can continue the run.
+    following: Option<NextOffset>,
 }
 
 impl<T> Part<T> {
     /// Wraps the `data` that the handler receives for `record_count` records.
     pub const fn new(data: T, record_count: usize) -> Self {
-        Self { data, record_count, is_urgent: false, is_own: false, call: None }
+        Self {
+            data,
+            record_count,
+            is_urgent: false,
+            is_own: false,
+            call: None,
+            has_callbacks: |_| false,
+            runs: None,
+            following: None,
+        }
     }
 
     /// Sets whether the write skips [`CombinerSettings::wait`], for example because more records are waiting.
@@ -90,6 +106,25 @@ impl<T> Part<T> {
     #[must_use]
     pub fn limited(self, call: CallLimits) -> Self {
         Self { call: Some(call), ..self }
+    }
+
+    /// Sets the check for whether the handler has left callbacks. They make the commit durable, and end a run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_callbacks(self, has_callbacks: fn(&T) -> bool) -> Self {
+        Self { has_callbacks, ..self }
+    }
+
+    /// Lets an own write continue one of `runs`. With `following`, an own write up to that offset comes next, at once and
+    /// with the same limits.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_runs(self, runs: Option<Arc<Runs>>, following: Option<NextOffset>) -> Self {
+        Self { runs, following, ..self }
+    }
+
+    fn has_callbacks(&self) -> bool {
+        (self.has_callbacks)(&self.data)
     }
 
     fn deadline(&self) -> Option<Duration> {

@@ -89,6 +89,23 @@ pub trait Driver: Send + Sync + 'static {
         text: &str,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
 
+    /// Whether the library's own commit would do nothing but send `COMMIT`, so that [`Driver::chain`] can replace it.
+    #[doc(hidden)]
+    fn can_chain(_transaction: &Self::Transaction) -> bool {
+        false
+    }
+
+    /// Runs `text`, which commits and begins another transaction, and returns that. Any error may follow the commit.
+    #[doc(hidden)]
+    fn chain(
+        &self,
+        _grant: &Grant,
+        _transaction: Self::Transaction,
+        _text: &str,
+    ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send {
+        async { Err(SinkError::Misconfigured("this driver cannot chain transactions".into())) }
+    }
+
     /// Classifies one link of a handler's error chain, if it comes from this library.
     #[doc(hidden)]
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass>;

@@ -1,5 +1,8 @@
 -- The fence in PostgreSQL: a table and its functions, for every language. May be run any number of times.
 -- Refusals: TN001 no epoch was named, TN002 fenced (DETAIL is the current epoch), TN003 the offset does not fit.
+--
+-- An old snapshot, such as pg_dump's, keeps every version of a row, and a search with = reads them from the oldest on. So writes
+-- search with BETWEEN and ORDER BY DESC, which begins at the newest page, and their settings fix the plan to that index scan.
 
 CREATE TABLE IF NOT EXISTS tenure_fence (
     resource    text   NOT NULL PRIMARY KEY,
@@ -11,7 +14,7 @@ CREATE TABLE IF NOT EXISTS tenure_fence (
 ) WITH (fillfactor = 50);
 
 -- Kafka's leader epoch at the stored offset, by which a consumer detects a truncated log. A row whose offset differs from
--- the fence's means unknown.
+-- the fence's means unknown. The negated epoch of the fence stands for the fence's offset, until a registration replaces it.
 CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
     resource     text   NOT NULL PRIMARY KEY,
     next_offset  bigint NOT NULL,
@@ -31,7 +34,7 @@ BEGIN
 END $$;
 
 -- Version of these functions. A newer one takes every call that an older one takes.
-CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 3';
+CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 4';
 
 -- Shuts out earlier owners, under the epoch that a coordinator gave; without one, under the next epoch. Answers the row:
 -- next_offset is where to go on. May be repeated. An earlier owner loses its connection once it has spent
@@ -47,6 +50,7 @@ DECLARE
     awake_for interval;
     current_role_setting text := current_setting('role');
     acting_role text;
+    leader_epochs regclass := to_regclass('tenure_fence_leader_epoch');
 BEGIN
     -- A power cut or a failover must not take the registration back and let the earlier owner in again.
     IF current_setting('synchronous_commit') IN ('off', 'local') THEN
@@ -90,6 +94,11 @@ BEGIN
             END IF;
         END;
     END LOOP;
+    -- The earlier owner may have stored the leader epoch only when it changed. The next one expects it with its offset.
+    IF has_table_privilege(leader_epochs, 'SELECT') AND has_table_privilege(leader_epochs, 'UPDATE') THEN
+        UPDATE tenure_fence_leader_epoch l SET next_offset = f.next_offset FROM tenure_fence f
+        WHERE l.resource = resource_name AND f.resource = resource_name AND l.next_offset = -f.epoch AND f.next_offset >= 0;
+    END IF;
     INSERT INTO tenure_fence AS f (resource, epoch, holder)
     VALUES (resource_name, coalesce(new_epoch, 1), new_holder)
     ON CONFLICT (resource) DO UPDATE
@@ -113,7 +122,8 @@ CREATE OR REPLACE FUNCTION tenure_fence_take(
 
 -- First in each write: locks the fence until the transaction ends and compares the epoch. Answers the row.
 CREATE OR REPLACE FUNCTION tenure_fence_begin(resource_name text, given_epoch bigint)
-RETURNS tenure_fence LANGUAGE plpgsql AS $$
+RETURNS tenure_fence LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off AS $$
 DECLARE
     fence tenure_fence;
 BEGIN
@@ -122,7 +132,8 @@ BEGIN
     END IF;
     PERFORM pg_advisory_xact_lock(hashtextextended('tenure_fence/' || resource_name, 0));
     -- FOR KEY SHARE would not exclude another writer, FOR SHARE would starve a registration.
-    SELECT * INTO fence FROM tenure_fence WHERE resource = resource_name FOR NO KEY UPDATE;
+    SELECT * INTO fence FROM tenure_fence WHERE resource BETWEEN resource_name AND resource_name
+    ORDER BY resource DESC LIMIT 1 FOR NO KEY UPDATE;
     IF fence.epoch IS DISTINCT FROM given_epoch THEN
         RAISE EXCEPTION 'fenced: given epoch %, current is %', given_epoch, coalesce(fence.epoch::text, 'none')
             USING ERRCODE = 'TN002', DETAIL = coalesce(fence.epoch::text, '');
@@ -135,14 +146,17 @@ END $$;
 -- data it is a whole write by itself. That must be an INSERT, UPDATE or DELETE: PostgreSQL skips an unreferenced SELECT.
 CREATE OR REPLACE FUNCTION tenure_fence_write(
     resource_name text, given_epoch bigint, next bigint, expected_sequence bigint DEFAULT NULL
-) RETURNS tenure_fence LANGUAGE plpgsql AS $$
+) RETURNS tenure_fence LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off AS $$
 DECLARE
     fence tenure_fence;
 BEGIN
     -- By this lock the next owner finds a write that is blocked.
     PERFORM pg_advisory_xact_lock(hashtextextended('tenure_fence/' || resource_name, 0));
     UPDATE tenure_fence f SET next_offset = next, sequence = f.sequence + 1
-    WHERE resource = resource_name AND epoch = given_epoch
+    WHERE ctid = (
+        SELECT ctid FROM tenure_fence WHERE resource BETWEEN resource_name AND resource_name ORDER BY resource DESC LIMIT 1
+    ) AND epoch = given_epoch
       AND (next_offset IS NULL OR next_offset <= next) AND sequence = coalesce(expected_sequence, sequence)
     RETURNING * INTO fence;
     IF NOT FOUND THEN
@@ -169,12 +183,12 @@ END $$;
 
 -- First in a write for several resources, sorted by name: locks their fences in that order, compares each epoch and sequence,
 -- and sets the offsets, so the transaction must commit with all of its data or not at all. Stores the leader epochs unless
--- that array is NULL. The settings fix the plan to an index scan: planning would cost more than the update.
+-- that array is NULL.
 CREATE OR REPLACE FUNCTION tenure_fence_begin_many(
     resource_names text[], given_epochs bigint[], expected_sequences bigint[], next_offsets bigint[],
     leader_epochs int[] DEFAULT NULL
 ) RETURNS void LANGUAGE plpgsql
-SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off AS $$
 DECLARE
     updated int;
     ignored text; -- An assignment is cheaper than PERFORM.
@@ -187,8 +201,10 @@ BEGIN
     END LOOP;
 
     UPDATE tenure_fence f SET next_offset = next_offsets[array_position(resource_names, resource)], sequence = f.sequence + 1
-    WHERE resource = ANY (resource_names)
-      AND epoch = given_epochs[array_position(resource_names, resource)]
+    WHERE ctid = ANY (ARRAY(
+        SELECT (SELECT ctid FROM tenure_fence WHERE resource BETWEEN name AND name ORDER BY resource DESC LIMIT 1)
+        FROM unnest(resource_names) AS name
+    )) AND epoch = given_epochs[array_position(resource_names, resource)]
       AND sequence = expected_sequences[array_position(resource_names, resource)];
     GET DIAGNOSTICS updated = ROW_COUNT;
     IF updated IS DISTINCT FROM cardinality(resource_names) THEN
@@ -206,10 +222,68 @@ BEGIN
     UPDATE tenure_fence_leader_epoch
     SET next_offset = next_offsets[array_position(resource_names, resource)],
         leader_epoch = leader_epochs[array_position(resource_names, resource)]
-    WHERE resource = ANY (resource_names);
+    WHERE ctid = ANY (ARRAY(
+        SELECT (SELECT ctid FROM tenure_fence_leader_epoch WHERE resource BETWEEN name AND name ORDER BY resource DESC LIMIT 1)
+        FROM unnest(resource_names) AS name
+    ));
     GET DIAGNOSTICS updated = ROW_COUNT;
     IF updated < cardinality(resource_names) THEN
         INSERT INTO tenure_fence_leader_epoch SELECT * FROM unnest(resource_names, next_offsets, leader_epochs)
         ON CONFLICT DO NOTHING;
+    END IF;
+END $$;
+
+-- Stores a row of the leader epochs, unless it is unchanged. The transaction must have locked the fence.
+CREATE OR REPLACE FUNCTION tenure_fence_set_leader(resource_name text, next bigint, new_leader_epoch int)
+RETURNS void LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off AS $$
+DECLARE
+    place tid;
+    is_changed boolean;
+BEGIN
+    SELECT ctid, (next_offset, leader_epoch) IS DISTINCT FROM (next, new_leader_epoch) INTO place, is_changed
+    FROM tenure_fence_leader_epoch WHERE resource BETWEEN resource_name AND resource_name ORDER BY resource DESC LIMIT 1;
+
+    IF NOT FOUND THEN
+        INSERT INTO tenure_fence_leader_epoch VALUES (resource_name, next, new_leader_epoch) ON CONFLICT DO NOTHING;
+    ELSIF is_changed THEN
+        UPDATE tenure_fence_leader_epoch SET next_offset = next, leader_epoch = new_leader_epoch WHERE ctid = place;
+    END IF;
+END $$;
+
+-- First in the transaction of one message: as begin_many for one resource. It waits at most lock_ms for a lock, and limits the
+-- transaction's pauses to idle_ms. A leader epoch that it stores holds for all offsets that this owner stores with it later.
+CREATE OR REPLACE FUNCTION tenure_fence_next(
+    resource_name text, given_epoch bigint, expected_sequence bigint, next bigint,
+    lock_ms int, idle_ms int, honors_read_only boolean, stores_leader_epoch boolean, leader_epoch int
+) RETURNS void LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off SET lock_timeout = 0 AS $$
+DECLARE
+    idle_of_session interval := current_setting('idle_in_transaction_session_timeout');
+    ignored text; -- An assignment is cheaper than PERFORM.
+BEGIN
+    IF honors_read_only AND current_setting('default_transaction_read_only')::boolean THEN
+        ignored := set_config('transaction_read_only', 'on', true);
+    END IF;
+    IF idle_of_session = '0' OR idle_of_session > idle_ms * interval '1 ms' THEN
+        ignored := set_config('idle_in_transaction_session_timeout', idle_ms::text, true);
+    END IF;
+
+    ignored := set_config('lock_timeout', lock_ms::text, true);
+    ignored := pg_advisory_xact_lock(hashtextextended('tenure_fence/' || resource_name, 0));
+    UPDATE tenure_fence f SET next_offset = next, sequence = f.sequence + 1
+    WHERE ctid = (
+        SELECT ctid FROM tenure_fence WHERE resource BETWEEN resource_name AND resource_name ORDER BY resource DESC LIMIT 1
+    ) AND epoch = given_epoch AND sequence = expected_sequence;
+    IF NOT FOUND OR next IS NULL THEN
+        PERFORM tenure_fence_begin(resource_name, given_epoch);
+        RAISE EXCEPTION 'the offset of % cannot move to %: expected sequence %', resource_name, next, expected_sequence
+            USING ERRCODE = 'TN003';
+    END IF;
+
+    -- For the guard.
+    ignored := set_config('tenure.resource', resource_name, true) || set_config('tenure.epoch', given_epoch::text, true);
+    IF stores_leader_epoch THEN
+        ignored := tenure_fence_set_leader(resource_name, -given_epoch, leader_epoch);
     END IF;
 END $$;

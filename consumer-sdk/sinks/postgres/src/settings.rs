@@ -176,13 +176,15 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
+    /// Whether only the deadline limits pauses, so that a shorter limit of the role stays.
+    pub(crate) fn keeps_shorter_idle(self) -> bool {
+        self.response == Some(self.idle)
+    }
+
     pub(crate) fn to_sql(self) -> String {
-        // The server counts in an `int`.
-        let millis = |timeout: Duration| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let idle_ms = millis(self.idle);
 
-        // Only the deadline limits pauses, so a shorter limit of the role stays.
-        let idle = if self.response == Some(self.idle) {
+        let idle = if self.keeps_shorter_idle() {
             format!(
                 "SELECT WHERE set_config('{IDLE}', least({idle_ms}, {IDLE_OF_SESSION_MS})::int::text, true) IS NULL"
             )
@@ -196,6 +198,11 @@ impl Timeouts {
             None => idle,
         }
     }
+}
+
+/// The server counts in an `int`.
+pub(crate) fn millis(timeout: Duration) -> i32 {
+    i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }
 
 /// Meaning of a server's refusal of a call over the fence, by a writer of the epoch `ours`; nothing for what any statement

@@ -170,15 +170,19 @@ impl PostgresSink {
 
         // The line break ends a trailing comment.
         let mut with = format!("data AS ({}\n)", sql.trim_end().trim_end_matches(';'));
+        let mut selected = "";
         if leader_epoch.is_some() {
             let store =
                 self.statements.store_leader_epoch(&format!("${first}, ${third}, ${fifth}"));
+            if !always_runs_in_with(&store) {
+                selected = "(SELECT count(*) FROM leader)";
+            }
             with = format!("{with}, leader AS ({store})");
             parameters.push(&leader_epoch);
         }
         let table = &self.settings().table;
         let statement = format!(
-            "WITH {with} SELECT FROM {table}_write(${first}, ${second}, ${third}, ${fourth})"
+            "WITH {with} SELECT {selected} FROM {table}_write(${first}, ${second}, ${third}, ${fourth})"
         );
 
         let connection = self.connection(grant).await?;
@@ -290,8 +294,7 @@ impl Driver for PostgresSink {
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<PgTransaction, SinkError> {
         let transaction = self.connection(grant).await?;
-        let honor_read_only = self.statements.honor_read_only();
-        transaction.call(&format!("BEGIN READ WRITE; {honor_read_only}; {text}")).await?;
+        transaction.call(&format!("BEGIN READ WRITE; {text}")).await?;
 
         if self.statements.is_pooled() {
             transaction.forget_statements();
@@ -318,6 +321,25 @@ impl Driver for PostgresSink {
         }
 
         transaction.commit_after(text).await.map(drop).map_err(SinkError::in_doubt)
+    }
+
+    fn can_chain(_transaction: &PgTransaction) -> bool {
+        true
+    }
+
+    async fn chain(
+        &self,
+        _grant: &Grant,
+        mut transaction: PgTransaction,
+        text: &str,
+    ) -> Result<PgTransaction, SinkError> {
+        if self.statements.is_pooled() {
+            transaction.forget_statements();
+        }
+
+        transaction.call(text).await?;
+        transaction.restart();
+        Ok(transaction)
     }
 
     fn class_of(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {

@@ -19,10 +19,15 @@ pub const MIGRATE: &str = concat!(include_str!("fence.sql"), "\n", include_str!(
 const BIND_TO_SCHEMA: &str = include_str!("fence_path.sql");
 
 /// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` answers.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 
 /// Opens a transaction; names the isolation, because a database may have another default.
 pub const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";
+
+/// Makes the commit of this transaction survive a crash or a failover, whatever the session's `synchronous_commit` is.
+#[doc(hidden)]
+pub const MAKE_DURABLE: &str = "SELECT set_config('synchronous_commit', 'on', true) \
+    WHERE current_setting('synchronous_commit') IN ('off', 'local')";
 
 /// Ends the session at the server, so that neither a client's pool nor a pooler reuses it. Always returns an error.
 ///
@@ -177,14 +182,22 @@ impl Fence {
     pub fn migrate_if_writable(&self) -> String {
         let table = &self.table;
         let (text, bind) = (schema(table), for_table(BIND_TO_SCHEMA, table));
+        let name = quoted(&identifier(table));
+
+        // An upgrade must not create an empty fence: neither in place of a dropped one, nor earlier in the path.
         format!(
-            "DO $migrate$ BEGIN
+            "DO $migrate$ DECLARE
+    path text := current_setting('search_path');
+BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended('{table}_version', 0));
     IF to_regprocedure('{table}_version()') IS NOT NULL THEN
         IF {table}_version() = {VERSION} THEN EXECUTE $text${bind}$text$; END IF;
         IF {table}_version() >= {VERSION} THEN RETURN; END IF;
+        IF to_regclass({name}) IS NULL THEN RETURN; END IF;
+        PERFORM set_config('search_path', relnamespace::regnamespace::text, true) FROM pg_class WHERE oid = to_regclass({name});
     END IF;
     EXECUTE $text${text}$text$;
+    PERFORM set_config('search_path', path, true);
 EXCEPTION WHEN insufficient_privilege THEN
     IF to_regprocedure('{table}_version()') IS NULL THEN RAISE; END IF;
 END $migrate$"

@@ -2,6 +2,7 @@
 
 mod holder;
 mod many;
+mod own;
 mod session;
 mod terms;
 
@@ -17,7 +18,8 @@ use tenure_sdk::sink::{
 };
 
 pub(crate) use self::holder::describe_protected_holder;
-pub(crate) use self::many::{CHECK_FAILED, Lock, Move};
+pub(crate) use self::many::{CHECK_FAILED, Frame, Lock, Move};
+pub(crate) use self::session::Scoping;
 pub use self::session::Session;
 pub(crate) use self::terms::Imposed;
 pub use self::terms::{Terms, Watch};
@@ -57,7 +59,11 @@ pub struct Statements {
     settings: PostgresSettings,
     is_pooled: AtomicBool,
     owns_sessions: AtomicBool,
+    /// Whether a connection has had another role or `search_path` than its defaults.
+    has_custom_sessions: AtomicBool,
     stores_leader_epochs: AtomicBool,
+    /// Whether the role could call the functions of version 4 at the last acquire.
+    has_version_4: AtomicBool,
     /// False once an acquire has found that no session is read-only by default.
     has_read_only_default: AtomicBool,
     session: Session,
@@ -73,7 +79,9 @@ impl Statements {
             settings,
             is_pooled: AtomicBool::new(url.get("pgbouncer") == Some("true")),
             owns_sessions: AtomicBool::new(false),
+            has_custom_sessions: AtomicBool::new(false),
             stores_leader_epochs: AtomicBool::new(false),
+            has_version_4: AtomicBool::new(false),
             has_read_only_default: AtomicBool::new(true),
             session: Session::default(),
             reconnect: Arc::default(),
@@ -165,8 +173,16 @@ impl Statements {
         self.stores_leader_epochs.load(Ordering::Relaxed)
     }
 
+    fn has_version_4(&self) -> bool {
+        self.has_version_4.load(Ordering::Relaxed)
+    }
+
     /// Stores a row of the leader epoch table; `values` are the expressions of its three columns.
     pub fn store_leader_epoch(&self, values: &str) -> String {
+        if self.has_version_4() {
+            return format!("SELECT {}_set_leader({values})", self.settings.table);
+        }
+
         format!(
             "INSERT INTO {}_leader_epoch VALUES ({values}) ON CONFLICT (resource) \
              DO UPDATE SET next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch",
@@ -174,8 +190,8 @@ impl Statements {
         )
     }
 
-    /// Reads the stored leader epoch through `query`, and records whether the table is usable and whether sessions
-    /// are read-only by default.
+    /// Reads the stored leader epoch through `query`, and records whether the table and the newest functions are usable,
+    /// and whether sessions are read-only by default.
     pub async fn stored_leader_epoch<F: Future<Output = Result<Columns, SinkError>>>(
         &self,
         grant: &Grant,
@@ -183,8 +199,9 @@ impl Statements {
     ) -> Result<StoredLeaderEpoch, SinkError> {
         let (table, resource) = (&self.settings.table, quoted(grant.resource.as_str()));
         let check = self.settings.fence().has_leader_epochs();
+        let facts = format!("({check}), {HAS_READ_ONLY_DEFAULT}, {}", self.check_version_4());
         let read = format!(
-            "SELECT next_offset, leader_epoch, ({check}), {HAS_READ_ONLY_DEFAULT} FROM (SELECT) AS one \
+            "SELECT next_offset, leader_epoch, {facts} FROM (SELECT) AS one \
              LEFT JOIN {table}_leader_epoch ON resource = {resource}"
         );
 
@@ -194,12 +211,14 @@ impl Statements {
             && is_true(&row, 2)
         {
             self.has_read_only_default.store(is_true(&row, 3), Ordering::Relaxed);
+            self.has_version_4.store(is_true(&row, 4), Ordering::Relaxed);
             return Ok(leader_epoch(&row));
         }
 
-        let checked = query(format!("SELECT ({check}), {HAS_READ_ONLY_DEFAULT}")).await?;
+        let checked = query(format!("SELECT {facts}")).await?;
         let is_usable = is_true(&checked, 0);
         self.has_read_only_default.store(is_true(&checked, 1), Ordering::Relaxed);
+        self.has_version_4.store(is_true(&checked, 2), Ordering::Relaxed);
         self.stores_leader_epochs.store(is_usable, Ordering::Relaxed);
         if !is_usable {
             self.warning.call_once(|| {
@@ -212,6 +231,15 @@ impl Statements {
         }
 
         Ok(leader_epoch(&query(read).await?))
+    }
+
+    /// An expression for [`Statements::has_version_4`]. A role may have been granted only the earlier functions.
+    fn check_version_4(&self) -> String {
+        let table = &self.settings.table;
+        let may_call = |function: &str| {
+            format!("has_function_privilege(to_regproc('{table}_{function}'), 'EXECUTE')")
+        };
+        format!("{table}_version() >= 4 AND {} AND {}", may_call("next"), may_call("set_leader"))
     }
 }
 

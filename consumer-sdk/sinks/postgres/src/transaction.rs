@@ -146,6 +146,14 @@ impl PgTransaction {
         Ok(row)
     }
 
+    /// Forgets what concerns the transaction that has committed, once the next one has begun.
+    pub(crate) fn restart(&mut self) {
+        self.opened_at = Instant::now();
+        self.was_rejected = AtomicBool::new(false);
+        self.watch = Watch::default();
+        self.pending = Arc::default();
+    }
+
     /// Gives the connection back: no transaction is open on it.
     pub(crate) fn keep(mut self) {
         drop(self.client.take());

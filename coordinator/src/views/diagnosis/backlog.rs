@@ -42,7 +42,7 @@ impl Known<'_> {
 
         if status.work.as_ref().is_some_and(|work| work.waits_for_commits) {
             cause += "; it commits each message separately, and mostly waits for those commits";
-            advice += "; the handler option share_transactions saves commits";
+            advice += "; a batch handler or queued writes save commits";
         }
 
         let partitions = self.query("partitions", None);

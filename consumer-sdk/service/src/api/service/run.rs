@@ -22,6 +22,7 @@ use super::background::Background;
 use super::{Builder, Plan};
 use crate::api::probes;
 use crate::home::{Home, Transaction};
+use crate::resume::resumable;
 use crate::settings::Settings;
 use crate::startup;
 use crate::worker::Worker;
@@ -56,7 +57,8 @@ impl<X: Transaction> Plan<X> {
             };
 
             let stopper = consumer.stopper();
-            let mut running = pin!(consumer.run(move |owned| Arc::clone(&worker).serve(owned)));
+            let serve = move |owned| resumable(Box::pin(Arc::clone(&worker).serve(owned)));
+            let mut running = pin!(consumer.run(serve));
             tokio::select! {
                 ended = &mut running => return Ok(ended.map(drop)?),
                 () = shutdown => stopper.stop(shutdown_timeout),

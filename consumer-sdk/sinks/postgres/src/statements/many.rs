@@ -6,8 +6,8 @@ use std::time::Duration;
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 
-use super::session::Ending;
-use super::{ALLOW_COMMIT, FORBID_COMMIT, Session, Statements, Terms};
+use super::session::Scoping;
+use super::{ALLOW_COMMIT, FORBID_COMMIT, Statements, Terms};
 use crate::settings::Timeouts;
 use crate::sql::{self, identifier, quoted};
 
@@ -19,7 +19,7 @@ pub(crate) struct Move<'a> {
     pub(crate) next: NextOffset,
 }
 
-/// The SQLSTATE of the checks in [`Statements::begin_and_end`]. They cast their message to an integer, which raises an
+/// The SQLSTATE of the checks in a [`Frame`]. They cast their message to an integer, which raises an
 /// error without the cost of a procedure.
 pub(crate) const CHECK_FAILED: &str = "22P02";
 
@@ -64,31 +64,55 @@ impl Lock {
     }
 }
 
+/// The statements before and after a handler.
+///
+/// Checking and moving a fence is one update. [`FORBID_COMMIT`] keeps the offsets from committing before the handler has
+/// finished.
+pub(crate) struct Frame {
+    pub(crate) begin: String,
+    /// Everything up to the `COMMIT`.
+    pub(crate) end: String,
+    pub(crate) terms: Terms,
+    pub(crate) scoping: Scoping,
+}
+
 impl Statements {
-    /// The statements before and after a handler.
-    ///
-    /// Checking and moving a fence is one update. [`FORBID_COMMIT`] keeps the offsets from committing before the handler
-    /// has finished.
-    pub(crate) fn begin_and_end(
+    /// The frame of a transaction that messages may share.
+    pub(crate) fn shared_frame(
         &self,
         grant: &Grant,
         moves: &[Move<'_>],
         lock: Lock,
         timeouts: Timeouts,
-        is_shared: bool,
-    ) -> (String, Terms, Ending) {
-        let (session, mut end) = if is_shared {
-            self.session.frame()
-        } else {
-            Session::own_frame(self.has_default_sessions())
-        };
-        let first = match (lock.select(grant, timeouts), session.is_empty()) {
-            (None, true) => String::new(),
-            (None, false) => format!("SELECT {session}; "),
-            (Some(lock), true) => format!("{lock}; "),
-            (Some(lock), false) => format!("{lock}, {session}; "),
+    ) -> Frame {
+        let scoping = self.session.scoping();
+        let first = match lock.select(grant, timeouts) {
+            None => format!("SELECT {}", scoping.start()),
+            Some(lock) => format!("{lock}, {}", scoping.start()),
         };
 
+        let update = self.move_within(grant, moves, timeouts);
+        let begin = format!("{}; {first}; {update}", self.honor_read_only());
+        self.frame(&begin, scoping.end(), Terms::new(true, lock, timeouts), scoping)
+    }
+
+    pub(super) fn frame(&self, begin: &str, end: &str, terms: Terms, scoping: Scoping) -> Frame {
+        let deallocate = self.deallocate();
+        Frame {
+            begin: format!("{begin}; {FORBID_COMMIT}; {deallocate}"),
+            end: format!("{ALLOW_COMMIT}; {end}; {deallocate}"),
+            terms,
+            scoping,
+        }
+    }
+
+    /// Sets the timeouts and moves the offsets.
+    pub(super) fn move_within(
+        &self,
+        grant: &Grant,
+        moves: &[Move<'_>],
+        timeouts: Timeouts,
+    ) -> String {
         let update = match timeouts.statement {
             Some(_) => self.move_only(moves),
             None => {
@@ -96,12 +120,7 @@ impl Statements {
                 select_with_lock_timeout(&self.begin_many(moves), limit)
             }
         };
-        let bounds = timeouts.to_sql();
-        let deallocate = self.deallocate();
-        let begin = format!("{first}{bounds}; {update}; {FORBID_COMMIT}; {deallocate}");
-
-        end.text = format!("{ALLOW_COMMIT}; {}; {deallocate}", end.text);
-        (begin, Terms::new(is_shared, lock, timeouts), end)
+        format!("{}; {update}", timeouts.to_sql())
     }
 
     /// Returns a row if the [`Lock`] of `grant` has holders, and each has recently begun or ended a statement.
@@ -186,7 +205,7 @@ fn fences(moves: &[Move<'_>]) -> String {
     format!("{resources}, {}", array(moves, |to| to.grant.epoch.get()))
 }
 
-fn leader_epoch(to: &Move<'_>) -> String {
+pub(super) fn leader_epoch(to: &Move<'_>) -> String {
     to.grant.leader_epoch(to.next).map_or("NULL".into(), |epoch| epoch.to_string())
 }
 

@@ -29,17 +29,49 @@ const RESTORE: &str = "SELECT set_config(name, current_setting('tenure.' || name
 /// Does the same for a session that has its defaults, in a tenth of the time.
 const RESET: &str = "RESET SESSION AUTHORIZATION; RESET ROLE; RESET search_path";
 
-/// Deferred triggers must see the role and the `search_path` of their message, as they would at a plain commit.
-const RUN_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
+/// Fails unless the session has its defaults. Setting `NULL` returns the default.
+const CHECK_DEFAULTS: &str = "(CASE concat(session_user, current_setting('role'), current_setting('search_path')) \
+    WHEN concat(set_config('session_authorization', NULL, true), set_config('role', NULL, true), \
+    set_config('search_path', NULL, true)) \
+    THEN '0' ELSE 'the pool sets a role or search_path, which Tenure restores from now on' END)::int";
 
 /// Whether a handler of this process has changed its session. Clones share the answer.
 #[derive(Clone, Debug, Default)]
 pub struct Session(Arc<AtomicBool>);
 
-/// What ends a handler's transaction, up to the `COMMIT`.
-pub(crate) struct Ending {
-    pub(crate) text: String,
-    pub(crate) checks_session: bool,
+/// How a transaction keeps its role and its `search_path` from later ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scoping {
+    /// Resets them, because the session is known to have its defaults.
+    Reset,
+    /// The same, but its start fails unless the session has them.
+    CheckAndReset,
+    /// Saves and restores them.
+    Restore,
+    /// Its end fails if they have changed.
+    DetectChange,
+}
+
+impl Scoping {
+    /// Expressions for the start of the transaction; empty if it needs none.
+    pub(super) fn start(self) -> String {
+        match self {
+            Self::Reset => String::new(),
+            Self::CheckAndReset => CHECK_DEFAULTS.into(),
+            Self::Restore => SAVE.into(),
+            // Another transaction may note a change meanwhile.
+            Self::DetectChange => format!("{SAVE}, {MARK}"),
+        }
+    }
+
+    /// Statements for its end.
+    pub(super) const fn end(self) -> &'static str {
+        match self {
+            Self::Reset | Self::CheckAndReset => RESET,
+            Self::Restore => RESTORE,
+            Self::DetectChange => CHECK,
+        }
+    }
 }
 
 impl Session {
@@ -57,20 +89,8 @@ impl Session {
         }
     }
 
-    /// As [`Session::frame`], for the transaction of one message.
-    pub(super) fn own_frame(has_defaults: bool) -> (String, Ending) {
-        let (save, restore) = if has_defaults { ("", RESET) } else { (SAVE, RESTORE) };
-        (save.into(), Ending { text: format!("{RUN_DEFERRED}; {restore}"), checks_session: false })
-    }
-
-    /// Expressions for the start of a shared transaction, and the statement for its end.
-    pub(super) fn frame(&self) -> (String, Ending) {
-        match self.restore() {
-            Some(restore) => (SAVE.into(), Ending { text: restore.into(), checks_session: false }),
-            // Another transaction may note a change meanwhile.
-            None => {
-                (format!("{SAVE}, {MARK}"), Ending { text: CHECK.into(), checks_session: true })
-            }
-        }
+    /// The scoping of a shared transaction.
+    pub(super) fn scoping(&self) -> Scoping {
+        if self.restore().is_some() { Scoping::Restore } else { Scoping::DetectChange }
     }
 }

@@ -6,6 +6,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import org.postgresql.core.TransactionState;
 
 /** One transaction of handlers, from its start to its callbacks. */
 final class Attempt {
@@ -15,6 +16,10 @@ final class Attempt {
   private final Connection connection;
   private final Guard guard;
   private final List<Runnable> callbacks = new ArrayList<>();
+
+  /** Whether the pool or the manager has run statements in the transaction, such as a SET LOCAL. */
+  private boolean hasPreamble;
+
   private boolean isPrepared;
   private boolean isCommitted;
 
@@ -68,6 +73,8 @@ final class Attempt {
 
   /** Runs the first script of the transaction. */
   void start(String sql) throws SQLException {
+    hasPreamble = Sql.physical(connection).getTransactionState() != TransactionState.IDLE;
+
     // A statement keeps its own threshold: in a pool's cache, in the driver's type lookups, or
     // because the handler sets one. Its name must not outlive the transaction.
     boolean sharesNames = Pooler.adapt(Sql.physical(connection));
@@ -85,6 +92,7 @@ final class Attempt {
     try {
       transaction.beforeHandler(guard.connection());
       handler.handle(messages, guard.connection());
+      // A handler may restore an interrupt that it has caught, which would fail the commit.
       Thread.interrupted();
 
       guard.throwImposed(call);
@@ -142,6 +150,22 @@ final class Attempt {
       throw new TenureException("the transaction manager has not committed the offset");
     }
     callbacks.forEach(callback -> runCallback(call, callback));
+  }
+
+  /** Whether {@link #chain} can replace {@link #commit}. */
+  boolean canChain() {
+    // The next transaction would lack the preamble, and keep a change that the pool undoes.
+    return !hasPreamble && !guard.hasChangedConnection() && transaction.canChain();
+  }
+
+  /** Commits, and returns the attempt that the same script has begun. */
+  Attempt chain(Call call) throws SQLException {
+    guard.end();
+    guard.throwImposed(call);
+    Sql.begin(connection, call.sql());
+
+    transaction.chained();
+    return new Attempt(transaction);
   }
 
   void rollBack() throws Exception {

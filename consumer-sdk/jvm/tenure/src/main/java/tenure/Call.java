@@ -18,7 +18,8 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
     DECODE,
     BEFORE,
     HANDLE,
-    IS_WAITING
+    IS_WAITING,
+    CHAIN
   }
 
   private static final List<Kind> KINDS = List.of(Kind.values());
@@ -52,15 +53,23 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
   }
 
   void returnRows(List<List<@Nullable String>> rows) {
-    respond(success(rows).flag(false).integer(0));
+    respond(success(false, rows).flag(false).integer(0));
+  }
+
+  /** Responds to a step of a transaction, and returns the lane's next call if that follows at once. */
+  @Nullable Call returnAndContinue(
+      boolean canChain, List<List<@Nullable String>> rows, Values values) {
+    WireReader next =
+        Native.call(Native.Operation.RESPOND, id, success(canChain, rows).flag(false).integer(0));
+    return next.hasMore() ? read(next, values) : null;
   }
 
   void returnValue(long value) {
-    respond(success(List.of()).flag(true).wide(value).integer(0));
+    respond(success(false, List.of()).flag(true).wide(value).integer(0));
   }
 
   void returnDecoded(List<Decoded> results) {
-    respond(success(List.of()).flag(false).list(results, Call::writeDecoded));
+    respond(success(false, List.of()).flag(false).list(results, Call::writeDecoded));
   }
 
   void fail(Failure failure) {
@@ -112,8 +121,8 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
         values.find(in.wide()));
   }
 
-  private static WireWriter success(List<List<@Nullable String>> rows) {
-    return new WireWriter().flag(false).list(rows, (out, row) -> out.list(row, WireWriter::text));
+  private static WireWriter success(boolean canChain, List<List<@Nullable String>> rows) {
+    return new WireWriter().flag(false).flag(canChain).list(rows, (out, row) -> out.list(row, WireWriter::text));
   }
 
   private static void writeDecoded(WireWriter out, Decoded decoded) {

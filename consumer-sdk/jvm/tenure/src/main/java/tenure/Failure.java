@@ -34,6 +34,8 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
   /** It only repeats that an earlier statement of the transaction has failed. */
   static final String IN_FAILED_TRANSACTION = "25P02";
 
+  private static final String SERIALIZATION_FAILURE = "40001";
+
   /** Bounds the search, because a batch has an exception for each of its statements. */
   private static final int CAUSES_MAX = 100;
 
@@ -80,6 +82,10 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
 
   boolean isDecision() {
     return !decision.isEmpty();
+  }
+
+  boolean isSerializationFailure() {
+    return diagnosis != null && diagnosis.code().equals(SERIALIZATION_FAILURE);
   }
 
   boolean isTransient() {

@@ -48,6 +48,7 @@ final class Guard {
 
   private volatile @Nullable SQLException lastError;
   private volatile boolean hasEnded;
+  private volatile boolean hasChangedConnection;
 
   private record StatementError(SQLException error, long tookNanos) {}
 
@@ -68,6 +69,11 @@ final class Guard {
   /** Returns the error of the last statement that failed for a reason of its own. */
   @Nullable SQLException lastError() {
     return lastError;
+  }
+
+  /** Whether a handler has set a property of the connection, such as its network timeout. */
+  boolean hasChangedConnection() {
+    return hasChangedConnection;
   }
 
   void end() {
@@ -133,6 +139,9 @@ final class Guard {
     }
     if (!HARMLESS.contains(name)) {
       checkOpen();
+    }
+    if (proxy == guarded && name.startsWith("set") && !name.equals("setSavepoint")) {
+      hasChangedConnection = true;
     }
 
     Object result = watch(target, method, arguments);

@@ -40,6 +40,11 @@ final class JdbcTransaction implements Transaction {
   }
 
   @Override
+  public boolean canChain() {
+    return true;
+  }
+
+  @Override
   public void commit(Commit commit) throws SQLException {
     commit.prepare();
     connection.commit();

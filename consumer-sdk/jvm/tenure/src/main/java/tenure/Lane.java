@@ -34,6 +34,9 @@ final class Lane {
   /** The running call. Only the lane's thread uses it. */
   private @Nullable Call running;
 
+  /** The call that the last response has caused. Only the lane's thread uses it. */
+  private @Nullable Call following;
+
   /** Whether it has run one of Tenure's own transactions. Only the lane's thread uses it. */
   private boolean usesReserved;
 
@@ -135,6 +138,12 @@ final class Lane {
   }
 
   private Call next() {
+    Call caused = following;
+    if (caused != null) {
+      following = null;
+      return caused;
+    }
+
     while (true) {
       try {
         return calls.take();
@@ -160,13 +169,14 @@ final class Lane {
 
   private void perform(Call call) throws Exception {
     switch (call.kind()) {
-      case RUN -> call.returnRows(run(call.sql()));
+      case RUN -> following = call.returnAndContinue(false, run(call.sql()), values);
       case DECODE -> call.returnDecoded(decode(call));
       case BEFORE ->
           call.returnValue(values.add(route(call).before(select(call.entries().get(0)))));
-      case BEGIN, EXECUTE, HANDLE, COMMIT, ROLL_BACK, CLOSE, IS_WAITING -> {
+      case BEGIN, EXECUTE, HANDLE, COMMIT, CHAIN, ROLL_BACK, CLOSE, IS_WAITING -> {
         transact(call);
-        call.returnRows(List.of());
+        boolean canChain = call.kind() == Call.Kind.HANDLE && open().canChain();
+        following = call.returnAndContinue(canChain, List.of(), values);
       }
     }
   }
@@ -177,6 +187,7 @@ final class Lane {
       case EXECUTE -> open().execute(call.sql());
       case HANDLE -> handle(call);
       case COMMIT -> commit(call);
+      case CHAIN -> attempt = open().chain(call);
       case ROLL_BACK -> rollBack();
       case RUN, DECODE, BEFORE, CLOSE, IS_WAITING ->
           throw new IllegalStateException(call.kind() + " is not part of a transaction");
@@ -324,7 +335,12 @@ final class Lane {
             ? "decoder"
             : call.kind() == Call.Kind.BEFORE ? "before step" : "handler";
     String text = Log.escape("the " + code + " failed at " + subject + ": " + failure.message());
-    if (failure.isTransient()) {
+    if (call.kind() == Call.Kind.HANDLE
+        && call.entries().size() == 1
+        && failure.isSerializationFailure()) {
+      // Under a strict isolation level these are routine, so Rust logs only the first.
+      Log.LOGGER.debug("{}; retrying", text);
+    } else if (failure.isTransient()) {
       Log.LOGGER.warn("{}; retrying", text);
     } else {
       Log.LOGGER.error("{}", text, error);

@@ -35,6 +35,17 @@ public interface Transaction {
     return 0;
   }
 
+  /**
+   * Returns whether {@link #commit} would now do nothing but commit and release the connection.
+   * Tenure may then commit and begin the next transaction in one round trip instead.
+   */
+  default boolean canChain() {
+    return false;
+  }
+
+  /** Reports that Tenure has done so. This object stands for the next transaction from now on. */
+  default void chained() {}
+
   /** Commits and releases the connection, calling both methods of {@code commit}. */
   void commit(Commit commit) throws Exception;
 

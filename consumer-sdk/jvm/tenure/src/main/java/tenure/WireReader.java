@@ -18,6 +18,10 @@ final class WireReader {
     buffer = ByteBuffer.wrap(bytes);
   }
 
+  boolean hasMore() {
+    return buffer.hasRemaining();
+  }
+
   int integer() {
     return buffer.getInt();
   }

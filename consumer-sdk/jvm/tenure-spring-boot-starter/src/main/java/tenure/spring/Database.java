@@ -1,6 +1,7 @@
 package tenure.spring;
 
 import java.util.Optional;
+import java.util.Set;
 import javax.sql.DataSource;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -8,6 +9,8 @@ import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.BeanWrapperImpl;
 import org.springframework.beans.factory.annotation.BeanFactoryAnnotationUtils;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.annotation.TransactionManagementConfigurer;
@@ -22,6 +25,9 @@ final class Database {
       isPresent("org.springframework.orm.jpa.JpaTransactionManager");
   private static final boolean HAS_HIBERNATE = isPresent("org.hibernate.Session");
 
+  private static final Set<Class<?>> JDBC_MANAGERS =
+      Set.of(JdbcTransactionManager.class, DataSourceTransactionManager.class);
+
   final PlatformTransactionManager manager;
 
   /** The manager without its proxies. */
@@ -31,6 +37,9 @@ final class Database {
   final Routing routing;
 
   private final PersistenceContexts.Factory contexts;
+
+  /** Whether the manager is Spring's own for JDBC, without the application's aspects. */
+  private final boolean isUnmodified;
 
   /** Throws {@link IllegalArgumentException} if Tenure cannot use the manager. */
   Database(PlatformTransactionManager manager) {
@@ -48,6 +57,9 @@ final class Database {
     routing = new Routing(dataSource);
     contexts = contexts(target, FenceChecks.intercepts(manager));
     checkOverrides(target.getClass());
+    isUnmodified =
+        JDBC_MANAGERS.contains(target.getClass())
+            && !FenceChecks.hasOtherAdvice(manager);
   }
 
   /** Selects the same manager as {@code @Transactional}. */
@@ -85,6 +97,14 @@ final class Database {
             && properties.getPropertyValue("dataSource") instanceof DataSource found
         ? Optional.of(found)
         : Optional.empty();
+  }
+
+  /** Whether no code of the application or of an ORM runs when the manager begins or commits. */
+  boolean hasPlainCommit() {
+    return isUnmodified
+        && ((DataSourceTransactionManager) target)
+            .getTransactionExecutionListeners().stream()
+                .allMatch(TransactionEnds.Marker.class::isInstance);
   }
 
   PersistenceContexts persistenceContexts(FencedTransaction transaction) {

@@ -40,6 +40,10 @@ final class DeferredCallbacks implements TransactionSynchronization {
     transactions.replaceAll(ended -> new Ended(ended.callbacks(), ended.resources(), false));
   }
 
+  boolean isEmpty() {
+    return transactions.isEmpty();
+  }
+
   /** Returns the number of callbacks that wait for a commit. */
   int count() {
     return transactions.stream()

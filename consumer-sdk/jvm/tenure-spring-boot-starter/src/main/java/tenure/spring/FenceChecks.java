@@ -63,6 +63,13 @@ final class FenceChecks implements BeanPostProcessor {
             || intercepts(AopProxyUtils.getSingletonTarget(proxy)));
   }
 
+  /** Whether a proxy other than Tenure's sees the calls of a manager. */
+  static boolean hasOtherAdvice(@Nullable Object manager) {
+    return manager instanceof Advised proxy
+        && (!Arrays.stream(proxy.getAdvisors()).allMatch(each -> each.getAdvice() instanceof Joining)
+            || hasOtherAdvice(AopProxyUtils.getSingletonTarget(proxy)));
+  }
+
   /** Spring has no callback for a transaction that joins another. */
   private record Joining(PlatformTransactionManager manager) implements MethodInterceptor {
     @Override

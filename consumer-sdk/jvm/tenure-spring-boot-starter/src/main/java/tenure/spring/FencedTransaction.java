@@ -70,6 +70,10 @@ final class FencedTransaction implements Transaction {
   private @Nullable RuntimeException failure;
   private Separation separation = Separation.NONE;
   private int markCount;
+
+  /** How many synchronizations were registered before the listener ran. */
+  private int initialSynchronizationCount;
+
   private @Nullable Commit commit;
   private @Nullable SQLException prepareFailure;
   private boolean isCommitted;
@@ -102,6 +106,7 @@ final class FencedTransaction implements Transaction {
       TransactionSynchronizationManager.registerSynchronization(transaction.new SuspensionGuard());
       TransactionSynchronizationManager.registerSynchronization(transaction.new FirstCallback());
       TransactionSynchronizationManager.registerSynchronization(transaction.deferred);
+      transaction.initialSynchronizationCount = synchronizationCount();
       CURRENT.set(transaction);
       return transaction;
     } catch (RuntimeException error) {
@@ -155,7 +160,28 @@ final class FencedTransaction implements Transaction {
 
   @Override
   public int callbackCount() {
-    return deferred.count();
+    return deferred.count() + synchronizationCount() - initialSynchronizationCount;
+  }
+
+  @Override
+  public boolean canChain() {
+    return database.hasPlainCommit()
+        && deferred.isEmpty()
+        && synchronizationCount() == initialSynchronizationCount
+        && failure == null
+        && application == null
+        && !isRollbackOnly()
+        && database.routing.refusal().isEmpty();
+  }
+
+  @Override
+  public void chained() {
+    restoreResources();
+    OtherConnections.leave();
+
+    guarded = null;
+    separation = Separation.NONE;
+    markCount = 0;
   }
 
   void separate(Separation separation) {
@@ -378,6 +404,10 @@ final class FencedTransaction implements Transaction {
   private void restoreResources() {
     rebind(database.dataSource, managed);
     contexts.unbind();
+  }
+
+  private static int synchronizationCount() {
+    return TransactionSynchronizationManager.getSynchronizations().size();
   }
 
   private static void leave() {

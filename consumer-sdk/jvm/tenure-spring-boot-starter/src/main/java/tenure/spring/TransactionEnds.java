@@ -38,7 +38,7 @@ final class TransactionEnds implements BeanPostProcessor {
   }
 
   /** Spring calls an execution listener's {@code afterCommit} only after all synchronizations. */
-  private record Marker(DataSource dataSource)
+  record Marker(DataSource dataSource)
       implements TransactionExecutionListener, TransactionSynchronization {
     @Override
     public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {

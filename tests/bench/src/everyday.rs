@@ -1,6 +1,7 @@
 //! How long a partition of a default service pauses in a deployment, after a kill or a suspension, and without coordinators.
 
 mod group;
+mod tuned;
 mod workers;
 
 use std::thread::sleep;
@@ -56,7 +57,7 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     measured.setup("rounds", rounds);
 
     let mut services = Figures::new();
-    for program in [Program::Rust, Program::Python, Program::Kafka] {
+    for program in Program::ALL {
         let mut samples = Vec::new();
         for _ in 0..rounds {
             let figures = measure(&mut servers, program, outage)?;
@@ -67,7 +68,7 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
         for (at, (figure, _)) in samples[0].iter().enumerate() {
             let value = median(&Vec::from_iter(samples.iter().map(|figures| figures[at].1)));
             measured.metric(&format!("{}_{figure}", program.name()), value);
-            if program != Program::Kafka {
+            if program.is_service() {
                 services.push((figure, value));
             }
         }
@@ -114,7 +115,7 @@ fn measure(
         ("deploy_extra_ms", deploy - undisturbed),
     ];
 
-    if program != Program::Kafka {
+    if program.is_service() {
         let gap = group.gap_ms(|_| servers.interrupt_cluster(outage))?;
         figures.extend([("outage_gap_ms", gap), ("outage_extra_ms", gap - undisturbed)]);
     }

@@ -10,6 +10,7 @@ use tenure::{Message, Service};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_postgres::NoTls;
 
+use super::tuned;
 use crate::BenchError;
 
 /// The environment variable that makes this program a worker, with the name of a [`Program`].
@@ -20,7 +21,7 @@ pub(super) const SCHEMA: &str = "
     CREATE INDEX ON handled (sent_at);
     CREATE INDEX ON handled (pid)";
 
-const INSERT: &str = "INSERT INTO handled VALUES ($1, $2, $3, $4)";
+pub(super) const INSERT: &str = "INSERT INTO handled VALUES ($1, $2, $3, $4)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Program {
@@ -28,14 +29,27 @@ pub(super) enum Program {
     Python,
     /// An unfenced member of a Kafka group, with the protocol of KIP-848.
     Kafka,
+    /// A [tuned] member, whose rebalances stop all partitions.
+    TunedEager,
+    /// The same with incremental rebalances.
+    TunedCooperative,
 }
 
 impl Program {
+    pub(super) const ALL: [Self; 5] =
+        [Self::Rust, Self::Python, Self::Kafka, Self::TunedEager, Self::TunedCooperative];
+
+    pub(super) const fn is_service(self) -> bool {
+        matches!(self, Self::Rust | Self::Python)
+    }
+
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Rust => "rust",
             Self::Python => "python",
             Self::Kafka => "kafka",
+            Self::TunedEager => "tuned_eager",
+            Self::TunedCooperative => "tuned_cooperative",
         }
     }
 }
@@ -44,10 +58,26 @@ impl Program {
 #[tokio::main]
 pub(super) async fn run(program: &str) -> Result<(), BenchError> {
     let topic = env::var("TOPIC")?;
-    if program == Program::Kafka.name() {
-        return kafka_member(&topic).await;
+    match Program::ALL.into_iter().find(|known| known.name() == program) {
+        Some(Program::Rust) => Ok(Service::from_env(&topic)?.on(topic, store).run().await?),
+        Some(Program::Kafka) => kafka_member(&topic).await,
+        Some(Program::TunedEager) => tuned::run(&topic, "range").await,
+        Some(Program::TunedCooperative) => tuned::run(&topic, "cooperative-sticky").await,
+        Some(Program::Python) | None => {
+            Err(format!("{program} is no worker of this program").into())
+        }
     }
-    Ok(Service::from_env(&topic)?.on(topic, store).run().await?)
+}
+
+/// The settings of a Kafka group's member that stores an offset after its record.
+pub(super) fn member_config(group: &str) -> Result<ClientConfig, BenchError> {
+    let mut config = ClientConfig::new();
+    config
+        .set("bootstrap.servers", env::var("KAFKA_BOOTSTRAP")?)
+        .set("group.id", group)
+        .set("auto.offset.reset", "earliest")
+        .set("enable.auto.offset.store", "false");
+    Ok(config)
 }
 
 async fn store(sent_at: Message<f64>, tx: &mut Tx) -> tenure::Result<()> {
@@ -65,13 +95,8 @@ async fn kafka_member(topic: &str) -> Result<(), BenchError> {
     tokio::spawn(connection);
     let (insert, pid) = (client.prepare(INSERT).await?, i64::from(std::process::id()));
 
-    let consumer: StreamConsumer = ClientConfig::new()
-        .set("bootstrap.servers", env::var("KAFKA_BOOTSTRAP")?)
-        .set("group.id", topic)
-        .set("group.protocol", "consumer")
-        .set("auto.offset.reset", "earliest")
-        .set("enable.auto.offset.store", "false")
-        .create()?;
+    let consumer: StreamConsumer =
+        member_config(topic)?.set("group.protocol", "consumer").create()?;
     consumer.subscribe(&[topic])?;
 
     loop {

@@ -5,10 +5,16 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use tenure::Settings;
+use tenure::backend::Spelling;
 use tenure::kafka::KafkaSettings;
 use tenure_host::share_of_pool;
 
 use crate::wire::Reader;
+
+const SPELLING: Spelling = Spelling {
+    coordinators: "the setting coordinators (Spring: tenure.service.coordinators) or TENURE_COORDINATORS",
+    local: "set(\"local\", \"on\") (Spring: tenure.service.local=true)",
+};
 
 /// The names of all settings. Those of the database are omitted, because the `DataSource` connects.
 pub(crate) fn names() -> Vec<String> {
@@ -33,6 +39,7 @@ pub(crate) fn read(input: &mut Reader<'_>) -> Result<Settings> {
         value.filter(|text| !text.trim().is_empty())
     };
     let mut settings = Settings::from_variables(&group, lookup)?;
+    settings.spelling = SPELLING;
 
     if !properties.is_empty() {
         ensure!(

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use pyo3::exceptions::PyConnectionError;
 use pyo3::prelude::*;
+use tenure::backend::Spelling;
 use tenure::kafka::KafkaSettings;
 use tenure::sdk::sink::SinkError;
 use tenure_host::PostgresUrl;
@@ -24,6 +25,10 @@ impl Settings {
     ) -> PyResult<Self> {
         let lookup = |name: &str| variables.get(name).cloned();
         let mut settings = tenure::Settings::from_variables(group, lookup).map_err(error)?;
+        settings.spelling = Spelling {
+            coordinators: "coordinators= or TENURE_COORDINATORS",
+            local: "local=True or TENURE_LOCAL=on",
+        };
 
         if let Some(properties) = kafka {
             let given = KafkaSettings::from_pairs(properties).map_err(error)?;

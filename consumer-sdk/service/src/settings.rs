@@ -20,7 +20,22 @@ use tenure_sdk::source::ResetPolicy;
 use self::consumer::ConsumerSettings;
 
 /// Kafka's default of `max.poll.interval.ms`.
-const CALL_DEADLINE: Duration = Duration::from_secs(5 * 60);
+pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(5 * 60);
+
+/// How long a service whose effects are all fenced works without a coordinator, unless `TENURE_CONTINUE_FOR` is set.
+pub(crate) const CONTINUE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// After how long without a heartbeat such a service is replaced, unless its lease is set.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// How the language of a service writes the settings that an error names.
+#[derive(Clone, Copy, Debug)]
+pub struct Spelling {
+    /// The setting for the coordinators' addresses.
+    pub coordinators: &'static str,
+    /// What turns on the local mode.
+    pub local: &'static str,
+}
 
 /// Settings of a [`Service`](crate::Service). Each field names its environment variable.
 #[derive(Clone)]
@@ -36,6 +51,8 @@ pub struct Settings {
     pub kafka: KafkaSettings,
     /// `TENURE_COORDINATORS`. Default `127.0.0.1:7400`.
     pub coordinators: Vec<String>,
+    /// `TENURE_LOCAL`: whether the process owns all partitions without a coordinator, for tests and development. Default `off`.
+    pub local: bool,
     /// `TENURE_AUTHORITY`, with `TENURE_CERTIFICATE` and `TENURE_KEY` or with `TENURE_TOKEN_FILE`. Default: no TLS.
     pub credentials: Option<Credentials>,
     /// `TENURE_INSTANCE_ID`: makes the member static.
@@ -88,6 +105,8 @@ pub struct Settings {
     /// Whether another process may hold `http_listen`, as a worker of the same web server does.
     #[doc(hidden)]
     pub shares_http_listen: bool,
+    #[doc(hidden)]
+    pub spelling: Spelling,
     pub(crate) consumer: ConsumerSettings,
     /// The file that `kafka` was read from.
     pub(crate) kafka_file: Option<String>,
@@ -106,6 +125,7 @@ impl Settings {
             database_login: Login::default(),
             kafka: KafkaSettings::new(""),
             coordinators: vec!["127.0.0.1:7400".into()],
+            local: false,
             credentials: None,
             instance_id: None,
             labels: Vec::new(),
@@ -131,6 +151,7 @@ impl Settings {
             startup_timeout: Duration::from_secs(30),
             shutdown_timeout: Duration::from_secs(20),
             shares_http_listen: false,
+            spelling: Spelling { coordinators: "TENURE_COORDINATORS", local: "TENURE_LOCAL=on" },
             consumer: ConsumerSettings::default(),
             kafka_file: None,
         })

@@ -1,8 +1,10 @@
 //! Checks the source, the database and the coordinator before a service joins its group.
 
 pub(crate) mod exposure;
+pub(crate) mod local;
 mod missing;
 pub(crate) mod outbox;
+pub(crate) mod policy;
 pub(crate) mod renamed;
 mod stored;
 
@@ -21,7 +23,7 @@ use crate::dialect::Dialect;
 use crate::home::{Home, Transaction, placeholder};
 use crate::outbox::Outbox;
 use crate::route::rejection::describe;
-use crate::settings::Settings;
+use crate::settings::{Settings, Spelling};
 use crate::stored::letter_table::{self, LetterTable};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -138,16 +140,18 @@ fn source_problem(error: &SourceError) -> Problem {
 
 /// Waits until a coordinator responds, and fails if it refuses the credentials.
 pub async fn check_coordinator(settings: &Settings) -> Result<()> {
-    let (addresses, credentials) = (settings.coordinators.clone(), settings.credentials.clone());
-    let client = CoordinatorClient::identified(addresses, credentials);
+    let client =
+        CoordinatorClient::identified(settings.coordinators.clone(), settings.credentials.clone());
     retry("the coordinator", settings, || call_coordinator(&client, settings)).await
 }
 
 async fn call_coordinator(client: &CoordinatorClient, settings: &Settings) -> Result<(), Problem> {
+    let Spelling { coordinators, local } = settings.spelling;
     let unreachable = |cause: &str| {
         Problem::Transient(format!(
-            "{cause}; check TENURE_COORDINATORS, and TENURE_AUTHORITY for TLS; \
-             for development, start a coordinator with `tenure serve --dev`"
+            "{cause}; check {coordinators}, and TENURE_AUTHORITY for TLS; \
+             for development, start a coordinator with `tenure serve --dev`, \
+             or run a service in the local mode with {local}"
         ))
     };
     // Without a partition, the call would return the whole group.
@@ -185,7 +189,12 @@ pub(crate) async fn open_home<X: Transaction>(
         anyhow::ensure!(schema.is_empty(), "a schema is set, but the handlers use no database");
         return Ok(home);
     };
-    let (database, letters) = (&home, LetterTable::new(dialect, &settings.group));
+    let database = &home;
+    if settings.local {
+        local::check_database(database, settings).await?;
+    }
+
+    let letters = LetterTable::new(dialect, &settings.group);
     retry("the database", settings, || install(database, &letters, outbox, settings)).await?;
     let install_stored =
         || async { Ok(stored::install(database, dialect, &settings.group).await?) };

@@ -14,6 +14,8 @@ mod hook;
 mod input;
 mod inspect;
 mod lifecycle;
+#[doc(hidden)]
+pub mod local;
 mod log_state;
 mod owned;
 mod parts;
@@ -42,7 +44,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_model::{Clock, GroupId, TopicName};
+use tenure_model::{Clock, GroupId, Takeover, TopicName};
 use tokio::sync::{mpsc, watch};
 
 pub use self::builder::{BuildError, ConsumerBuilder};
@@ -149,6 +151,19 @@ impl<S: FencedSink> Consumer<S> {
             readiness: self.readiness(),
             grants: Arc::clone(&self.member.parts.grants),
             counters: self.counters(),
+        }
+    }
+
+    /// What its settings and defaults amount to.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failure_policy(&self) -> FailurePolicy {
+        let Member { session, extensions, .. } = &self.member;
+        FailurePolicy {
+            lease_ttl: Duration::from_millis(session.lease.ttl_ms),
+            takeover: session.settings.takeover,
+            continue_for: extensions.continue_for,
+            silence_max: extensions.silence_max,
         }
     }
 
@@ -304,6 +319,16 @@ impl Member {
             .run(handler, session.group, events, stop.subscribe())
             .await
     }
+}
+
+/// When a member is replaced, and how long it works without a coordinator. A duration of zero turns its feature off.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct FailurePolicy {
+    pub lease_ttl: Duration,
+    pub takeover: Takeover,
+    pub continue_for: Duration,
+    pub silence_max: Duration,
 }
 
 /// Shuts a consumer down gracefully. Cheap to clone.

@@ -14,8 +14,8 @@ type Builder = ConsumerBuilder<CoordinatorOffsets>;
 #[derive(Clone, Default)]
 pub(crate) struct ConsumerSettings {
     pub(super) client: Option<String>,
-    pub(super) takeover: Option<Takeover>,
-    pub(super) continue_for: Option<Duration>,
+    pub(crate) takeover: Option<Takeover>,
+    pub(crate) continue_for: Option<Duration>,
     pub(super) returning_within: Option<Duration>,
     pub(super) weight: Option<u32>,
     pub(super) partitions_max: Option<u32>,

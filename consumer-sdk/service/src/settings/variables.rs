@@ -37,6 +37,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "KAFKA_CONFIG" => kafka = KafkaSettings::from_file(file_name(text)?)?,
     "KAFKA_BOOTSTRAP" => kafka.bootstrap = text.into(),
     "TENURE_COORDINATORS" => coordinators = text.split(',').map(coordinator).collect::<Result<_>>()?,
+    "TENURE_LOCAL" => local = switch(text)?,
     "TENURE_INSTANCE_ID" => instance_id = Some(text.parse()?),
     "TENURE_LABELS" => labels = text.split(',').map(label).collect::<Result<_>>()?,
     "TENURE_HTTP_LISTEN" => http_listen = Some(listen_address(text)?),

@@ -23,7 +23,8 @@ const COORDINATOR_CALL_MAX: Duration = Duration::from_secs(3);
 /// Knows which partitions exist, and which topics the other members read.
 pub(crate) struct Orphans {
     source: Arc<dyn RecordSource>,
-    coordinator: CoordinatorClient,
+    /// `None` in the local mode, which has no other members.
+    coordinator: Option<CoordinatorClient>,
 }
 
 /// A partition with due records.
@@ -36,9 +37,13 @@ struct Due {
 
 impl Orphans {
     pub(crate) fn new(source: Arc<dyn RecordSource>, settings: &Settings) -> Self {
-        let (addresses, credentials) =
-            (settings.coordinators.clone(), settings.credentials.clone());
-        Self { source, coordinator: CoordinatorClient::identified(addresses, credentials) }
+        let connect = || {
+            CoordinatorClient::identified(
+                settings.coordinators.clone(),
+                settings.credentials.clone(),
+            )
+        };
+        Self { source, coordinator: (!settings.local).then(connect) }
     }
 
     /// Never returns. Every process of a group does the same.
@@ -72,12 +77,16 @@ impl Orphans {
         }
 
         // During a deployment, another member may read a topic that this one does not know.
-        let Subscriptions { topics, is_fenced, .. } =
-            self.coordinator.subscriptions(&worker.group, COORDINATOR_CALL_MAX).await?;
+        if let Some(coordinator) = &self.coordinator {
+            let Subscriptions { topics, is_fenced, .. } =
+                coordinator.subscriptions(&worker.group, COORDINATOR_CALL_MAX).await?;
+            orphans.retain(|(due, reason)| {
+                !is_fenced && (*reason == PARTITION_GONE || !topics.contains(due.topic.as_str()))
+            });
+        }
+
         for (due, reason) in orphans {
-            if !is_fenced && (reason == PARTITION_GONE || !topics.contains(due.topic.as_str())) {
-                make_letters(worker, &deferred.table, due, reason).await?;
-            }
+            make_letters(worker, &deferred.table, due, reason).await?;
         }
         Ok(())
     }

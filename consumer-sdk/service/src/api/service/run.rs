@@ -2,7 +2,6 @@
 
 use std::io::{self, ErrorKind, IsTerminal, stderr};
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use axum::Router;
 use futures::future::BoxFuture;
 use tenure_kafka::{KafkaGroup, KafkaMirror, KafkaPredecessor, KafkaSource};
+use tenure_sdk::consumer::local::ReadFences;
 use tenure_sdk::model::TopicName;
 use tenure_sdk::source::RecordSource;
 use tenure_sdk::{Backoff, Consumer, ErrorPolicy};
@@ -23,8 +23,9 @@ use super::{Builder, Plan};
 use crate::api::probes;
 use crate::home::{Home, Transaction};
 use crate::resume::resumable;
-use crate::settings::Settings;
+use crate::settings::{CONTINUE_FOR, SILENCE_MAX, Settings};
 use crate::startup;
+use crate::startup::policy::PolicyInputs;
 use crate::worker::Worker;
 use crate::worker::orphans::Orphans;
 
@@ -35,11 +36,8 @@ const RETRIES: Backoff =
 /// Memory for the fetched records of all partitions.
 const READ_AHEAD_BYTES: usize = 32 * 1024 * 1024;
 
-/// How long a service whose effects are all fenced works without a coordinator, unless `TENURE_CONTINUE_FOR` is set.
-const CONTINUE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// After how long without a heartbeat such a service is replaced, unless its lease is set.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A test that creates a topic should not wait long for it.
+const LOCAL_TOPICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a shared address for the probes is tried again.
 const LISTEN_PAUSE: Duration = Duration::from_secs(1);
@@ -49,6 +47,7 @@ impl<X: Transaction> Plan<X> {
         Box::pin(async move {
             self.settings.warn_of_unknown_variables();
             let shutdown_timeout = self.settings.shutdown_timeout;
+            let is_local = self.settings.local;
             let _server = serve_probes(&self.settings, &self.readiness).await?;
 
             let (consumer, worker, background) = tokio::select! {
@@ -57,8 +56,13 @@ impl<X: Transaction> Plan<X> {
             };
 
             let stopper = consumer.stopper();
+            let read_fences = is_local.then(|| fence_reader(Arc::clone(&worker)));
             let serve = move |owned| resumable(Box::pin(Arc::clone(&worker).serve(owned)));
-            let mut running = pin!(consumer.run(serve));
+            let mut running = match read_fences {
+                Some(read_fences) => consumer.run_local(read_fences, serve),
+                None => Box::pin(consumer.run(serve)),
+            };
+
             tokio::select! {
                 ended = &mut running => return Ok(ended.map(drop)?),
                 () = shutdown => stopper.stop(shutdown_timeout),
@@ -81,21 +85,39 @@ impl<X: Transaction> Plan<X> {
     ) -> Result<(Consumer<<X::Home as Home>::Sink>, Arc<Worker<X>>, Background)> {
         let (routes, outbox) = self.validate()?;
         let Self { settings, schema, sink, source, configure, readiness, .. } = self;
-        let (topics, pattern) = (routes.named(), routes.pattern());
+        let topics = routes.named();
+        let pattern = routes.pattern();
         let has_database = sink.is_some() || settings.database_url.is_some();
         let source = source.map_or_else(|| kafka_source(&settings, has_database), Ok)?;
         ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
 
-        let (home, (), matched, (), outputs) = tokio::try_join!(
-            Box::pin(startup::open_home::<X>(sink, &schema, &outbox, &settings)),
-            Box::pin(startup::check_source(&*source, &topics, &settings)),
-            Box::pin(startup::list_matches(&*source, pattern.as_ref(), &settings)),
-            Box::pin(startup::check_coordinator(&settings)),
-            Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
-        )?;
+        let open_home = Box::pin(startup::open_home::<X>(sink, &schema, &outbox, &settings));
+        let check_kafka = async {
+            tokio::try_join!(
+                Box::pin(startup::check_source(&*source, &topics, &settings)),
+                Box::pin(startup::list_matches(&*source, pattern.as_ref(), &settings)),
+                Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
+            )
+        };
+        let (home, ((), matched, outputs)) = if settings.local {
+            // The database comes first, because a service that it refuses must create no topic.
+            startup::local::announce::<X::Home>(&settings)?;
+            let home = open_home.await?;
+            let all_topics = topics.iter().chain(outbox.topics()).cloned().collect();
+            startup::local::request_topics(all_topics, &settings).await;
+            (home, check_kafka.await?)
+        } else {
+            let check_coordinator = Box::pin(startup::check_coordinator(&settings));
+            let (home, kafka, ()) = tokio::try_join!(open_home, check_kafka, check_coordinator)?;
+            (home, kafka)
+        };
+
         let limits = outputs.iter().map(|output| (output.topic.to_string(), output.limits));
         let outbox = outbox.with_limits(limits);
         startup::outbox::install(&home, &outbox, &settings).await?;
+        if settings.local {
+            startup::local::name_outbox(&home, &outbox, &settings).await?;
+        }
         startup::exposure::warn(&home).await;
         let read = matched.as_ref().unwrap_or(&topics);
         startup::renamed::warn(&home, &*source, read, &settings.group).await;
@@ -111,6 +133,14 @@ impl<X: Transaction> Plan<X> {
         }
         let builder = configure.into_iter().fold(builder, |builder, change| change(builder));
         let consumer = home.attach(builder).build()?;
+
+        let policy = PolicyInputs {
+            settings: &settings,
+            policy: consumer.failure_policy(),
+            dialect: X::Home::DIALECT,
+            has_before_step: routes.has_before_step(),
+        };
+        tracing::info!(group = %settings.group, "{}", policy.describe());
         readiness.get_or_init(|| consumer.readiness());
 
         let mut worker = Worker::new(home, routes, &settings).publishing(outbox);
@@ -119,6 +149,13 @@ impl<X: Transaction> Plan<X> {
         let background = Background::start(&worker, outputs, consumer.inspector(), orphans)?;
         Ok((consumer, worker, background))
     }
+}
+
+fn fence_reader<X: Transaction>(worker: Arc<Worker<X>>) -> ReadFences {
+    Box::new(move || {
+        let worker = Arc::clone(&worker);
+        Box::pin(async move { startup::local::read_fences(&worker.home, &worker.group).await })
+    })
 }
 
 fn kafka_source(settings: &Settings, has_database: bool) -> Result<Arc<dyn RecordSource>> {
@@ -152,6 +189,9 @@ fn builder(
 
     if !settings.has_lease_ttl && settings.lease == tenure_sdk::model::LeaseSettings::default() {
         builder = builder.silence_max_by_default(SILENCE_MAX);
+    }
+    if settings.local {
+        builder = builder.topics_interval(LOCAL_TOPICS_INTERVAL);
     }
     builder = settings.consumer.clone().apply(builder);
     for (name, value) in &settings.labels {

@@ -56,7 +56,9 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
     respond(success(false, rows).flag(false).integer(0));
   }
 
-  /** Responds to a step of a transaction, and returns the lane's next call if that follows at once. */
+  /**
+   * Responds to a step of a transaction, and returns the lane's next call if that follows at once.
+   */
   @Nullable Call returnAndContinue(
       boolean canChain, List<List<@Nullable String>> rows, Values values) {
     WireReader next =
@@ -122,7 +124,10 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
   }
 
   private static WireWriter success(boolean canChain, List<List<@Nullable String>> rows) {
-    return new WireWriter().flag(false).flag(canChain).list(rows, (out, row) -> out.list(row, WireWriter::text));
+    return new WireWriter()
+        .flag(false)
+        .flag(canChain)
+        .list(rows, (out, row) -> out.list(row, WireWriter::text));
   }
 
   private static void writeDecoded(WireWriter out, Decoded decoded) {

@@ -16,6 +16,9 @@ final class NativeLibrary {
 
   private static volatile boolean isLoaded;
 
+  /** An image with glibc. */
+  private static final String IMAGE = "eclipse-temurin:21-jre";
+
   private NativeLibrary() {}
 
   /** Not a static initializer, whose error would hide the message from later callers. */
@@ -30,7 +33,10 @@ final class NativeLibrary {
     String name = system.toLowerCase(Locale.ROOT);
     if (!name.equals("linux") && !name.startsWith("mac")) {
       throw new TenureException(
-          "Tenure runs on Linux and macOS, not on " + system + ": use a Linux container");
+          "Tenure runs on Linux and macOS, not on "
+              + system
+              + ": use a Linux container such as "
+              + IMAGE);
     }
 
     String platform = processor.equals("amd64") ? "x86_64" : processor;
@@ -50,7 +56,9 @@ final class NativeLibrary {
         throw new TenureException(
             "the jar tenure-native has no library for this platform ("
                 + resource
-                + "): build it on this platform, or name a library with -D"
+                + "): use the image "
+                + IMAGE
+                + " for the jar's processor, build it on this platform, or name a library with -D"
                 + PROPERTY
                 + "=FILE");
       }
@@ -83,8 +91,9 @@ final class NativeLibrary {
       throw new TenureException(
           "cannot load the native library: "
               + error.getMessage()
-              + "; on Linux it needs glibc and a directory without noexec; name another file with"
-              + " -D"
+              + "; on Linux it needs glibc and a directory without noexec; instead of Alpine, use "
+              + IMAGE
+              + ", or name another file with -D"
               + PROPERTY
               + "=FILE",
           error);

@@ -58,8 +58,7 @@ final class Database {
     contexts = contexts(target, FenceChecks.intercepts(manager));
     checkOverrides(target.getClass());
     isUnmodified =
-        JDBC_MANAGERS.contains(target.getClass())
-            && !FenceChecks.hasOtherAdvice(manager);
+        JDBC_MANAGERS.contains(target.getClass()) && !FenceChecks.hasOtherAdvice(manager);
   }
 
   /** Selects the same manager as {@code @Transactional}. */

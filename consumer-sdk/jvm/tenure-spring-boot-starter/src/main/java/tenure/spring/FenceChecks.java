@@ -66,7 +66,8 @@ final class FenceChecks implements BeanPostProcessor {
   /** Whether a proxy other than Tenure's sees the calls of a manager. */
   static boolean hasOtherAdvice(@Nullable Object manager) {
     return manager instanceof Advised proxy
-        && (!Arrays.stream(proxy.getAdvisors()).allMatch(each -> each.getAdvice() instanceof Joining)
+        && (!Arrays.stream(proxy.getAdvisors())
+                .allMatch(each -> each.getAdvice() instanceof Joining)
             || hasOtherAdvice(AopProxyUtils.getSingletonTarget(proxy)));
   }
 

@@ -143,6 +143,13 @@ final class Group {
     return new Service(name, database.dataSource).publishes(publishes.toArray(String[]::new));
   }
 
+  /**
+   * Whether the service runs without a coordinator. The service itself refuses an invalid value.
+   */
+  boolean isLocal() {
+    return setting("local").filter(value -> value.strip().matches("(?i)on|true|yes|1")).isPresent();
+  }
+
   /** Returns the Kafka group to succeed, if one exists and the settings name no other. */
   Optional<String> predecessor() {
     if (setting("succeeds").isPresent()) {
@@ -166,7 +173,7 @@ final class Group {
         "SELECT DISTINCT topic FROM tenure_outbox WHERE group_name = ?", String.class, name);
   }
 
-  private Duration startupTimeout() {
+  Duration startupTimeout() {
     return setting("startup-timeout")
         .map(DurationStyle::detectAndParse)
         .orElse(Duration.ofSeconds(30));

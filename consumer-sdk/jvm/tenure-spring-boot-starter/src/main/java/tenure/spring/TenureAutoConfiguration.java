@@ -1,6 +1,7 @@
 package tenure.spring;
 
 import io.micrometer.core.instrument.binder.MeterBinder;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
@@ -50,6 +51,11 @@ public final class TenureAutoConfiguration {
   TenureServices tenureServices(
       ConfigurableApplicationContext context, Groups groups, TenureProperties properties) {
     return new TenureServices(context, groups, properties);
+  }
+
+  @Bean
+  LocalMode tenureLocalMode(ObjectProvider<TenureServices> services) {
+    return new LocalMode(services);
   }
 
   @Bean

@@ -1,5 +1,6 @@
 package tenure.spring;
 
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -35,7 +36,7 @@ public final class TenureServices implements SmartLifecycle {
     NOT_READY,
     /** It runs and is ready. */
     READY,
-    /** It has ended with an error, and the application's liveness is broken. */
+    /** It has ended with an error. Outside the local mode, the application's liveness is broken. */
     FAILED
   }
 
@@ -174,6 +175,22 @@ public final class TenureServices implements SmartLifecycle {
     refresh();
   }
 
+  /** Restarts the local services that another context has displaced, or that have failed. */
+  synchronized void restartLocal() {
+    var displaced = new ArrayList<String>();
+    for (var group : groups.all()) {
+      var running = started.get(group.name);
+      if (running != null && group.isLocal() && !LocalMode.isCurrent(group, running.service())) {
+        displaced.add(group.name);
+      }
+    }
+
+    if (!displaced.isEmpty()) {
+      close(displaced);
+      reconcile();
+    }
+  }
+
   /** Makes each group's service consist of its enabled listeners. */
   private synchronized void reconcile() {
     var all = groups.all();
@@ -197,6 +214,13 @@ public final class TenureServices implements SmartLifecycle {
   }
 
   private void launch(Group group, Content content) {
+    if (group.isLocal()) {
+      var service = group.service(content.endpoints(), group.existingRecoveryTopics(), true);
+      LocalMode.start(group, service);
+      started.put(group.name, new Started(service, content));
+      return;
+    }
+
     if (properties.succession()) {
       groups.checkWhole(group.name);
     }

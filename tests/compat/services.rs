@@ -12,6 +12,7 @@ use tenure_harness::process::Process;
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::require;
 use tenure_harness::wait::eventually;
+use tenure_sink_postgres::sql;
 
 use crate::deployment::{Deployment, broker, shut_down};
 use crate::feed::{Feed, PARTITIONS};
@@ -26,6 +27,13 @@ const DEFAULT_LEASE: &str = "";
 const FIXED_LEASE: &str = "10s";
 /// Longer than both leases.
 const OUTAGE: Duration = Duration::from_secs(15);
+
+/// Keeps the functions of the release, as if the service's role did not own them.
+const REFUSE_FUNCTIONS: &str = "
+    CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN RAISE insufficient_privilege; END';
+    CREATE EVENT TRIGGER refuse ON ddl_command_start WHEN TAG IN ('CREATE FUNCTION') EXECUTE FUNCTION refuse()";
+
+const VERSION: &str = "SELECT tenure_fence_version()";
 
 #[test]
 fn services_of_the_last_release_survive_the_upgrade_and_share_their_group_with_current_ones() {
@@ -53,8 +61,11 @@ fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str) {
 
     let old = [released_rust(&shop, release), python(&shop, "old-python", &released)];
     runs_on(&shop, &feed, 2);
+    shop.store.column(REFUSE_FUNCTIONS);
     let new_python = python(&shop, "new-python", package);
     runs_on(&shop, &feed, 3);
+    assert_ne!(shop.store.column(VERSION), [sql::VERSION.to_string()]);
+    shop.store.column("DROP EVENT TRIGGER refuse");
 
     for node in 1..=3 {
         shop.nodes.stop(node);
@@ -64,6 +75,7 @@ fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str) {
     shop.nodes.wait_for("the new level", || shop.nodes.cluster().feature_level == NEWEST.0);
     let new_rust = current_rust(&shop, "new-rust");
     runs_on(&shop, &feed, 4);
+    assert_eq!(shop.store.column(VERSION), [sql::VERSION.to_string()]);
 
     // Members work through an outage, except those of the third release, which stop.
     let working = if release == THIRD { 2..=PARTITIONS / 2 } else { PARTITIONS..=PARTITIONS };

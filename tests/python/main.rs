@@ -58,6 +58,7 @@ files! {
     frameworks,
     handlers,
     inputs,
+    local,
     lock,
     package,
     plain_loop,
@@ -65,6 +66,7 @@ files! {
     processes,
     protobuf,
     queue,
+    runs,
 }
 
 #[test]

@@ -7,8 +7,10 @@
 mod deadline;
 mod faults;
 mod isolation;
+mod local;
 mod queued;
 mod records;
+mod runs;
 mod scenario;
 mod settings;
 mod stale;
@@ -20,6 +22,9 @@ use tenure_harness::pipeline::driver::Language::{Java, Python, Rust};
 
 groups! { $
     faults: scenario::each_record_has_one_effect_through_errors_and_faults;
+    runs: runs::run_survives_a_fault_at_each_point;
+    runs_behind_a_pooler: runs::run_survives_a_fault_at_each_point_behind_a_pooler;
+    local: local::local_service_survives_a_lost_response_a_kill_and_a_stale_owner;
     slow: deadline::slow_handler_and_slow_statement_commit_after_one_call;
     deadlines:
         deadline::call_is_cancelled_at_its_deadline_and_retried,
@@ -62,22 +67,22 @@ groups! { $
 // share. `latin1` runs there once for each client library of Rust and Python.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, settings, read_only, slow, deadlines, reports, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
+        [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
         full [bounds];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts], full [abandoned, latin1, partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler], full [abandoned, latin1, partitions, counters, bounds];
-    sqlx_postgres(Rust, Postgres): [faults, read_only, deadlines, latin1], full [slow, interruptions, batches, timeouts, partitions, counters];
+    sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1], full [runs, local, slow, interruptions, batches, timeouts, partitions, counters];
     sqlx_postgres_shared(Rust, Postgres): [faults], full [latin1, partitions];
-    sqlx_mysql(Rust, Mysql): [faults, slow, deadlines], full [interruptions, batches];
+    sqlx_mysql(Rust, Mysql): [faults, local, slow, deadlines], full [interruptions, batches];
     sqlx_mysql_shared(Rust, Mysql): [faults];
-    rusqlite(Rust, Sqlite): [faults];
+    rusqlite(Rust, Sqlite): [faults, local];
     rusqlite_shared(Rust, Sqlite): [faults];
 
     psycopg(Python, Postgres):
-        [faults, settings, read_only, slow, deadlines, interruptions, timeouts, latin1, partitions],
+        [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, timeouts, latin1, partitions],
         full [takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
     psycopg_shared(Python, Postgres): [faults], full [shared_timeouts, abandoned, latin1, partitions, bounds];
-    psycopg_async(Python, Postgres): [faults, deadlines], full [slow, interruptions, timeouts, latin1, partitions, counters, bounds];
+    psycopg_async(Python, Postgres): [faults, runs, deadlines], full [runs_behind_a_pooler, slow, interruptions, timeouts, latin1, partitions, counters, bounds];
     psycopg_queued(Python, Postgres): [faults, pooler], full [abandoned, latin1, partitions, counters, bounds];
     psycopg_async_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters];
     asyncpg_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters];
@@ -89,15 +94,15 @@ drivers! {
     scoped_session(Python, Postgres): [faults], full [latin1];
     async_scoped_session(Python, Postgres): [faults], full [latin1];
     flask_sqlalchemy(Python, Postgres): [faults], full [latin1];
-    asyncpg(Python, Postgres): [faults, latin1], full [read_only, slow, deadlines, interruptions, timeouts, partitions, counters];
+    asyncpg(Python, Postgres): [faults, runs, latin1], full [runs_behind_a_pooler, local, read_only, slow, deadlines, interruptions, timeouts, partitions, counters];
     django(Python, Postgres): [faults], full [read_only, slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
     django_shared(Python, Postgres): [faults], full [latin1, partitions];
     django_sqlite(Python, Sqlite): [faults];
-    sqlite3(Python, Sqlite): [faults];
+    sqlite3(Python, Sqlite): [faults, local];
 
-    jdbc(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [interruptions, batches, blocked_batches, settings, latin1, partitions, counters];
+    jdbc(Java, Postgres): [faults, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts], full [interruptions, batches, blocked_batches, settings, latin1, partitions, counters];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];
 
-    spring_jdbc(Java, Postgres): [faults], full [timeouts, latin1, partitions, counters];
+    spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters];
     spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters];
 }

@@ -21,7 +21,7 @@ use tenure_sink_postgres::tables;
 
 use crate::embedded::{BILLS, Embed, RUNTIME, SCHEMA, bill, bills_database, bills_pipeline, start};
 
-const EPOCH: &str = "SELECT epoch FROM tenure_fence WHERE resource LIKE 'outbox/%'";
+pub(crate) const EPOCH: &str = "SELECT epoch FROM tenure_fence WHERE resource LIKE 'outbox/%'";
 
 /// The tables and functions of release 0.1.3.
 const OUTBOX_0_1_3: &str = include_str!("publish/outbox-0.1.3.sql");
@@ -47,7 +47,7 @@ async fn forward(cents: Message<i64>, tx: &mut Tx, topic: Arc<str>) -> Result<()
     bill(cents, tx).await
 }
 
-fn forwarding(
+pub(crate) fn forwarding(
     pipeline: &Pipeline,
     output: &Output,
     variables: &[(&str, &str)],

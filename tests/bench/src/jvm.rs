@@ -51,7 +51,7 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
         let share = if options.is_small { share / 20 } else { share };
         lowest = lowest.min(compare_rates(&bench, mode, share, rounds, &mut measured)?);
     }
-    measured.bounded("rate_ratio", lowest, Bound::AtLeast(0.5));
+    measured.bounded("rate_ratio", lowest, Bound::AtLeast(0.55));
 
     let gaps = (0..rounds).map(|_| bench.kill_gap_ms("tenure-single"));
     let gaps = gaps.collect::<Result<Vec<_>, _>>()?;

@@ -28,6 +28,12 @@ python3() { mkdir -p "$3/bin" && touch "$3/bin/activate"; }
 pip() { test -f "$2/pyproject.toml"; }
 """
 
+TESTS_OF_THE_FIXTURE = """
+@pytest.mark.parametrize("round", [1, 2])
+def test_service_is_ready(running, round):
+    assert service.ready
+"""
+
 
 def blocks(page):
     return re.findall(r"^```(?:python|py)\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL)
@@ -183,6 +189,14 @@ def test_block_runs_as_printed(page, block, db, spawn, request):
     for each in blocks(page):
         Path(file_name(each) or "example.py").write_text(each)
     Path("example.py").write_text(block)
+    if "def running(" in block:
+        Path("example.py").write_text(block + TESTS_OF_THE_FIXTURE)
+        brokers = request.getfixturevalue("playground")["KAFKA_BOOTSTRAP"]
+        variables = {"DATABASE_URL": db.url, "KAFKA_BOOTSTRAP": brokers, "TENURE_LOCAL": "on"}
+        assert spawn(sys.executable, "-m", "pytest", "example.py", **variables).wait(TIMEOUT) == 0
+        assert db.column("SELECT DISTINCT epoch FROM tenure_fence") == [2]
+        return
+
     if "def test_" in block:
         tests = spawn(sys.executable, "-m", "pytest", "example.py", TEST_DATABASE_URL=db.url)
         assert tests.wait(TIMEOUT) == 0

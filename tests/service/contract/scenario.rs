@@ -69,7 +69,7 @@ fn with_a_step(driver: Driver, pipeline: &Pipeline) -> Worker {
 }
 
 /// Returns the URL that leads through the proxy. SQLite has no connection that could lose a response.
-fn database_proxy(pipeline: &Pipeline) -> (Option<Proxy>, String) {
+pub(super) fn database_proxy(pipeline: &Pipeline) -> (Option<Proxy>, String) {
     if pipeline.db.dialect == Dialect::Sqlite {
         return (None, pipeline.db.url.clone());
     }

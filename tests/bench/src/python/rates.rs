@@ -35,7 +35,7 @@ impl<'a> Rates<'a> {
     /// Handlers with a transaction for each message.
     pub(super) fn own(&self, measured: &mut Measured) -> Result<(), BenchError> {
         let (sizes, bound) = if self.options.round_trip.is_zero() {
-            (&SIZES[..2], 0.7)
+            (&SIZES[..2], 0.75)
         } else {
             (&SIZES[1..2], 4.0)
         };

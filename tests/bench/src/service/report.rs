@@ -48,7 +48,7 @@ fn metrics(has_network: bool) -> [Metric; 13] {
             ..rate(
                 "own_rate_ratio",
                 "own_per_s",
-                Some(AtLeast(if has_network { 6.0 } else { 0.8 })),
+                Some(AtLeast(if has_network { 6.0 } else { 0.85 })),
             )
         },
         cost("db_cpu_ratio", "db_core_share", Some(AtMost(2.0))),

@@ -75,7 +75,7 @@ class Namespace:
 
     def uninstall(self):
         """Removes the nodes with their data. A claim is deleted only after its pod has ended."""
-        self.run("helm uninstall tenure")
+        self.run("helm uninstall tenure --ignore-not-found")
         self.run("kubectl delete pvc -l app=tenure")
 
     def pods(self, app):

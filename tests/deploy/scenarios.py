@@ -41,6 +41,15 @@ def scale_service(shop, replicas):
     eventually(shares, lambda found: found == [6 // replicas] * replicas)
 
 
+def assert_lost_volumes_form_no_cluster(shop):
+    shop.run("kubectl delete pvc -l app=tenure --wait=false")
+    shop.run("kubectl delete pods -l app=tenure")
+    for pod in range(3):
+        shop.repeat(f"kubectl logs tenure-{pod} | grep 'waiting for the other.*missing.:.{{}}'")
+    done = shop.attempt("kubectl exec tenure-0 -- tenure groups")
+    assert done.returncode != 0 and "waits for the start of its cluster" in done.stderr, done
+
+
 def commands_of_the_manual_install_a_cluster_and_a_service(shop):
     (shop.directory / "client.properties").write_text(f"bootstrap.servers={setting('KAFKA')}\n")
     (shop.directory / "database-url").write_text(setting("DATABASE_URL"))
@@ -169,10 +178,10 @@ def node_that_lost_its_volume_is_replaced_while_the_others_run(shop):
     shop.helm("upgrade")
 
     shop.run("kubectl exec tenure-0 -- tenure cluster remove 2 --reason 'volume lost'")
-    secrets = f"deploy/kubernetes/make-secrets --namespace {shop.name} --nodes 1,4,3"
-    shop.run(f"{secrets} | kubectl apply --server-side -f -")
     shop.set_values(nodes=[1, 4, 3])
     shop.helm("upgrade")
+    secrets = f"deploy/kubernetes/make-secrets --namespace {shop.name} --nodes 1,4,3"
+    shop.run(f"{secrets} | kubectl apply --server-side -f -")
     lose_volume()
     shop.repeat("kubectl exec tenure-1 -- sh /etc/tenure/join")
 
@@ -309,13 +318,23 @@ def failed_installation_is_repeated_and_lost_volumes_form_no_cluster(shop):
 
     shop.helm("install")
     assert voters(shop.healthy()) == [1, 3, 4]
+    assert_lost_volumes_form_no_cluster(shop)
 
-    shop.run("kubectl delete pvc -l app=tenure --wait=false")
-    shop.run("kubectl delete pods -l app=tenure")
-    for pod in range(3):
-        shop.repeat(f"kubectl logs tenure-{pod} | grep 'waiting for the other.*missing.:.{{}}'")
-    done = shop.attempt("kubectl exec tenure-0 -- tenure groups")
-    assert done.returncode != 0 and "waits for the start of its cluster" in done.stderr, done
+
+def rendered_chart_forms_a_cluster_only_while_bootstrap_is_set(shop):
+    template = "helm template tenure deploy/helm -f values.yaml"
+    shop.uninstall()
+    shop.run(f"{template} | kubectl apply -f -")
+    assert voters(shop.healthy()) == [1, 3, 4]
+
+    # GitOps tools apply hooks, but compare only the other objects.
+    template += " --set bootstrap=false"
+    done = shop.attempt(f"{template} --no-hooks | kubectl diff -f -")
+    assert done.returncode == 1 and "checksum/configuration" in done.stdout, done
+
+    shop.run(f"{template} | kubectl apply -f -")
+    assert_lost_volumes_form_no_cluster(shop)
+    shop.run(f"{template} | kubectl delete -f -")
 
 
 def plain_manifest_upgrades_that_of_the_last_release(shop):
@@ -360,5 +379,6 @@ ALL = [
     *UNDER_LOAD,
     pods_fit_a_quota_and_an_assigned_user,
     failed_installation_is_repeated_and_lost_volumes_form_no_cluster,
+    rendered_chart_forms_a_cluster_only_while_bootstrap_is_set,
     plain_manifest_upgrades_that_of_the_last_release,
 ]

@@ -1,22 +1,25 @@
 package tenure.spring;
 
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ExecutionException;
+import java.util.function.Predicate;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AdminClientConfig;
 import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.GroupIdNotFoundException;
 import org.apache.kafka.common.errors.InvalidTopicException;
 import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.springframework.boot.ssl.SslBundle;
 
-/** Looks up what a service needs to know from Kafka before it starts. */
+/** Looks up groups and topics in Kafka. */
 final class KafkaGroups {
   private KafkaGroups() {}
 
@@ -62,6 +65,23 @@ final class KafkaGroups {
       }
     }
     return missing;
+  }
+
+  /** Returns all partitions of the topics that {@code isIncluded} accepts. */
+  static List<TopicPartition> partitions(
+      Predicate<String> isIncluded, Map<String, Object> properties, Duration timeout) {
+    var partitions = new ArrayList<TopicPartition>();
+    try (var admin = connect(properties, timeout)) {
+      var names = admin.listTopics().names().toCompletionStage().toCompletableFuture().join();
+      var topics = admin.describeTopics(names.stream().filter(isIncluded).toList()).allTopicNames();
+
+      for (var topic : topics.toCompletionStage().toCompletableFuture().join().values()) {
+        for (var partition : topic.partitions()) {
+          partitions.add(new TopicPartition(topic.name(), partition.partition()));
+        }
+      }
+    }
+    return partitions;
   }
 
   private static Admin connect(Map<String, Object> consumerProperties, Duration timeout) {

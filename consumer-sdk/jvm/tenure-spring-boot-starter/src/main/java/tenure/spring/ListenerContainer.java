@@ -43,7 +43,7 @@ import tenure.Topic;
  * <p>The handlers of a service are fixed, so starting or stopping a container replaces the service.
  * Pausing does not, and keeps the partitions.
  */
-final class ListenerContainer extends ConcurrentMessageListenerContainer<Object, Object>
+abstract class ListenerContainer extends ConcurrentMessageListenerContainer<Object, Object>
     implements Endpoint {
   private static final Logger LOG = LoggerFactory.getLogger(ListenerContainer.class);
 
@@ -77,6 +77,20 @@ final class ListenerContainer extends ConcurrentMessageListenerContainer<Object,
   private record Setup(
       Description description, Deserializers deserializers, Retries retries, Tracing tracing) {}
 
+  /**
+   * Spring's {@code ContainerTestUtils.waitForAssignment} queries a container only if its class has
+   * such a name. Otherwise it waits for child containers, and there are none.
+   */
+  private static final class TenureKafkaMessageListenerContainer extends ListenerContainer {
+    TenureKafkaMessageListenerContainer(
+        ConfigurableApplicationContext context,
+        ListenerRegistry registry,
+        MethodKafkaListenerEndpoint<?, ?> endpoint,
+        MessageListenerContainer built) {
+      super(context, registry, endpoint, built);
+    }
+  }
+
   private ListenerContainer(
       ConfigurableApplicationContext context,
       ListenerRegistry registry,
@@ -108,7 +122,7 @@ final class ListenerContainer extends ConcurrentMessageListenerContainer<Object,
         PrivateField.of(AbstractKafkaListenerEndpoint.class, "replyTemplate", KafkaTemplate.class);
     Producers.install(replies.get(method));
 
-    var container = new ListenerContainer(context, registry, method, built);
+    var container = new TenureKafkaMessageListenerContainer(context, registry, method, built);
     ReflectionUtils.shallowCopyFieldState(built, container);
     return container;
   }
@@ -304,7 +318,21 @@ final class ListenerContainer extends ConcurrentMessageListenerContainer<Object,
 
   @Override
   public Collection<TopicPartition> getAssignedPartitions() {
-    throw assignedByTenure();
+    var services = registry.services();
+    var group = services.find(description().group());
+
+    // A service does not report its partitions, but a local one owns them all once it is ready.
+    if (!group.isLocal()) {
+      throw new UnsupportedOperationException(
+          "the partitions of this container are known only in the local mode; set"
+              + " tenure.service.local=true in a test, or call TenureServices.states to learn"
+              + " whether it is ready");
+    }
+    if (!isRunning() || services.state(group) != TenureServices.State.READY) {
+      return List.of();
+    }
+    return KafkaGroups.partitions(
+        this::reads, description().consumerProperties(), group.startupTimeout());
   }
 
   @Override
@@ -382,6 +410,11 @@ final class ListenerContainer extends ConcurrentMessageListenerContainer<Object,
         : List.of(
             Endpoint.topicsOf(
                 Objects.requireNonNull(getContainerProperties().getTopicPattern()).pattern()));
+  }
+
+  private boolean reads(String topic) {
+    var pattern = getContainerProperties().getTopicPattern();
+    return pattern == null ? topics().contains(topic) : pattern.matcher(topic).matches();
   }
 
   private static UnsupportedOperationException assignedByTenure() {

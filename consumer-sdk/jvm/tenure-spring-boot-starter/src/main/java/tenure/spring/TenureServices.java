@@ -250,7 +250,7 @@ public final class TenureServices implements SmartLifecycle {
     return groups.all().stream().flatMap(group -> group.endpoints.stream());
   }
 
-  private Group find(String name) {
+  Group find(String name) {
     return groups.all().stream()
         .filter(group -> group.name.equals(name))
         .findFirst()
@@ -263,7 +263,7 @@ public final class TenureServices implements SmartLifecycle {
                         + states().keySet()));
   }
 
-  private State state(Group group) {
+  State state(Group group) {
     var running = started.get(group.name);
     if (running == null) {
       var isRestarting = group.endpoints.stream().anyMatch(Endpoint::isEnabled);

@@ -1,6 +1,7 @@
 package tenure.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.time.Duration;
 import java.util.ArrayList;
@@ -11,6 +12,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Value;
@@ -25,6 +27,7 @@ import org.springframework.kafka.listener.DeadLetterPublishingRecoverer;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.KafkaListenerErrorHandler;
 import org.springframework.kafka.support.Acknowledgment;
+import org.springframework.kafka.test.utils.ContainerTestUtils;
 import org.springframework.messaging.handler.annotation.SendTo;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.util.backoff.FixedBackOff;
@@ -117,6 +120,56 @@ class ContainerTest extends World {
             "failure 3 of a");
     assertThat(notes()).isEmpty();
     await(() -> published(name + "-dlt"), List.of("a"));
+  }
+
+  static class BackingOff {
+    /** With Tenure's own back-off, which doubles, these would outlast the test's timeout. */
+    static final int ATTEMPT_COUNT = 30;
+
+    static final Duration DELAY = Duration.ofMillis(100);
+    static final List<Long> CALL_NANOS = new CopyOnWriteArrayList<>();
+
+    @Bean
+    static ConcurrentKafkaListenerContainerFactory<Object, Object> backingOff() {
+      var backOff = new FixedBackOff(DELAY.toMillis(), ATTEMPT_COUNT - 1);
+      var factory = KafkaBeans.factory();
+      factory.setCommonErrorHandler(
+          new DefaultErrorHandler(
+              (record, error) -> insert("recovered " + record.offset()), backOff));
+      return factory;
+    }
+
+    @KafkaListener(
+        topics = NAME,
+        groupId = NAME,
+        containerFactory = "backingOff",
+        properties = {
+          "value.deserializer=org.springframework.kafka.support.serializer.ErrorHandlingDeserializer",
+          "spring.deserializer.value.delegate.class=org.springframework.kafka.support.serializer.JsonDeserializer",
+          "spring.json.value.default.type=java.lang.Integer"
+        })
+    @Transactional
+    public void handle(Integer value) {
+      CALL_NANOS.add(System.nanoTime());
+      throw new IllegalStateException();
+    }
+  }
+
+  @Test
+  void errorHandlerGetsInvalidJsonAndKeepsItsOwnBackOff() throws Exception {
+    startOnTenure(BackingOff.class);
+    send("not JSON", "1");
+    awaitCommitted(2);
+
+    assertThat(notes()).containsExactly("recovered 0", "recovered 1");
+    assertThat(letters()).isEmpty();
+
+    var calls = BackingOff.CALL_NANOS;
+    assertThat(calls).hasSize(BackingOff.ATTEMPT_COUNT);
+    for (int index = 1; index < calls.size(); index++) {
+      var gap = Duration.ofNanos(calls.get(index) - calls.get(index - 1));
+      assertThat(gap).isGreaterThanOrEqualTo(BackingOff.DELAY);
+    }
   }
 
   static class Sending extends Counting {
@@ -214,12 +267,15 @@ class ContainerTest extends World {
   }
 
   static class Acknowledging extends Counting {
+    static final CompletableFuture<Acknowledgment> OMITTED = new CompletableFuture<>();
+
     @KafkaListener(topics = NAME, groupId = NAME, containerFactory = "manual")
     @Transactional
     public void handle(String value, Acknowledgment acknowledgment) {
       int call = call();
       insert("call " + call);
       if (call == 1) {
+        OMITTED.complete(acknowledgment);
         return;
       }
       if (call <= 11) {
@@ -244,6 +300,8 @@ class ContainerTest extends World {
     assertThat(notes()).containsExactly("call 13");
     assertThat(letters()).containsExactly("on purpose");
     awaitLog("returned without acknowledge or nack");
+    assertThatThrownBy(Acknowledging.OMITTED.join()::acknowledge)
+        .hasMessageContaining("the listener has returned");
   }
 
   static class Pair {
@@ -297,6 +355,39 @@ class ContainerTest extends World {
     context.start();
     send("restarted");
     await(() -> assertThat(notes()).contains("restarted"));
+  }
+
+  @Transactional
+  static class Assigned {
+    @KafkaListener(id = "named", topics = NAME, groupId = NAME)
+    public void named(String value) {}
+
+    @KafkaListener(id = "pattern", topicPattern = NAME + "_out.*", groupId = NAME)
+    public void pattern(String value) {}
+  }
+
+  @Test
+  void waitForAssignmentReturnsInTheLocalMode() throws Exception {
+    createAllTopics();
+    var context = refreshOnTenure(Assigned.class, "tenure.service.local=true");
+    var registry = context.getBean(KafkaListenerEndpointRegistry.class);
+    var pattern = registry.getListenerContainer("pattern");
+
+    ContainerTestUtils.waitForAssignment(registry.getListenerContainer("named"), PARTITION_COUNT);
+    assertThat(pattern.getAssignedPartitions())
+        .containsExactly(new TopicPartition(name + "_output", 0));
+
+    pattern.stop();
+    assertThat(pattern.getAssignedPartitions()).isEmpty();
+  }
+
+  @Test
+  void waitForAssignmentNamesTheLocalModeElsewhere() {
+    var context = refreshOnTenure(Assigned.class, "tenure.auto-startup=false");
+    var named = context.getBean(KafkaListenerEndpointRegistry.class).getListenerContainer("named");
+
+    assertThatThrownBy(() -> ContainerTestUtils.waitForAssignment(named, PARTITION_COUNT))
+        .hasStackTraceContaining("set tenure.service.local=true");
   }
 
   static class Threads {

@@ -4,6 +4,7 @@ import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -137,7 +138,7 @@ record ListenerTransaction(
           "every exception rolls back its transaction; remove noRollbackFor, and catch the"
               + " exception to keep the writes");
     }
-    if (method.getExceptionTypes().length > 0 && !attribute.rollbackOn(new Exception())) {
+    if (declaresCheckedException(method) && !attribute.rollbackOn(new Exception())) {
       LOG.warn(
           "a checked exception of {} rolls back its transaction, although @Transactional would"
               + " commit; set rollbackFor = Exception.class to confirm that",
@@ -148,6 +149,14 @@ record ListenerTransaction(
     var timeout =
         attribute.getTimeout() > 0 ? attribute.getTimeout() : defaultTimeout(context, manager);
     return new ListenerTransaction(name, true, manager, attribute.getIsolationLevel(), timeout);
+  }
+
+  private static boolean declaresCheckedException(Method method) {
+    return Stream.of(method.getExceptionTypes())
+        .anyMatch(
+            type ->
+                !RuntimeException.class.isAssignableFrom(type)
+                    && !Error.class.isAssignableFrom(type));
   }
 
   private static int defaultTimeout(ConfigurableApplicationContext context, String qualifier) {

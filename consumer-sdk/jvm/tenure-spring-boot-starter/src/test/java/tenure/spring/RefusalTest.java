@@ -244,6 +244,25 @@ class RefusalTest extends World {
             "a checked exception of Ignored.handle rolls back");
   }
 
+  static class Throwing {
+    @TenureListener(topics = NAME, groupId = NAME)
+    @Transactional
+    void checked(String value) throws IllegalStateException, IOException {}
+
+    @TenureListener(topics = OUTPUT, groupId = NAME)
+    @Transactional
+    void unchecked(String value) throws IllegalStateException, AssertionError {}
+  }
+
+  @Test
+  void declaredExceptionIsWarnedOfOnlyIfItIsChecked() {
+    refresh(child(Throwing.class), "tenure.auto-startup=false");
+
+    assertThat(String.join("\n", log()))
+        .contains("a checked exception of Throwing.checked")
+        .doesNotContain("a checked exception of Throwing.unchecked");
+  }
+
   private static ConcurrentKafkaListenerContainerFactory<String, String> factory() {
     var factory = new ConcurrentKafkaListenerContainerFactory<String, String>();
     factory.setConsumerFactory(

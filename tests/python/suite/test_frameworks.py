@@ -20,10 +20,11 @@ from tenure.testing import Drill
 import stacks
 import test_django as on_django
 from stacks import BILLS, SCHEMA, Bill, consuming, resolve
+from test_deadline import lost_callbacks
 from test_django import close_connections  # noqa: F401
 from test_drivers import drill
 from test_ports import Site, alchemy_url, service_of
-from world import TIMEOUT, Topic, eventually
+from world import TIMEOUT, Topic, eventually, running
 
 SYNC, ASYNC = stacks.SESSIONS[0], stacks.SESSIONS[3]
 IN_TENANT = {"schema_translate_map": {None: "acme"}}
@@ -33,7 +34,30 @@ REMEDY = "the fence begins the transaction before the handler"
 # Django
 
 
-def test_callbacks_of_a_commit_with_an_unknown_outcome_never_run(db, monkeypatch):
+def consume_and_lose_one_callback(db, body, count):
+    topic = Topic()
+    topic.produce(range(count))
+    service = on_django.service_of(body, topic.name, **topic.settings())
+
+    with running(service):
+        db.has_committed(count)
+        eventually(lambda: lost_callbacks(service, topic.name), ["1"].__eq__)
+
+
+def test_robust_callback_that_fails_is_counted_and_the_next_one_runs(db, caplog):
+    on_django.configure(default=on_django.postgres(db.url))
+    calls = []
+
+    def body(order):
+        transaction.on_commit(lambda: 1 / order.value, robust=True)
+        transaction.on_commit(lambda: calls.append(order.value))
+
+    consume_and_lose_one_callback(db, body, 2)
+    assert calls == [0, 1]
+    assert "commit callbacks of this record have failed" in caplog.text
+
+
+def test_callbacks_of_a_commit_with_an_unknown_outcome_never_run(db, monkeypatch, caplog):
     on_django.configure(default=on_django.postgres(db.url))
     commit, calls = BaseDatabaseWrapper._commit, []
 
@@ -48,8 +72,9 @@ def test_callbacks_of_a_commit_with_an_unknown_outcome_never_run(db, monkeypatch
         transaction.get_connection().loses_response = order.value == 1
 
     monkeypatch.setattr(BaseDatabaseWrapper, "_commit", lose_response)
-    on_django.consume(db, body, 3)
+    consume_and_lose_one_callback(db, body, 3)
     assert (db.column(BILLS), calls) == ([0, 1, 2], [0, 2])
+    assert "the response to their commit was lost" in caplog.text
 
 
 def test_error_at_the_end_of_atomic_is_logged_and_repeats_nothing(db, monkeypatch, caplog):

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Callable, Iterable
-from functools import partial
+from functools import partial, wraps
 from typing import Any, NoReturn
 
 from asgiref.sync import sync_to_async
@@ -87,7 +87,7 @@ class Django(Layered):
         self._check_block()
         if self._database.run_on_commit:
             self._hooks = []
-            callbacks = [partial(self._run_hooks, self._hooks), *callbacks]
+            callbacks = [partial(self._run_hooks_of_call, self._hooks), *callbacks]
         return list(map(self._tenancy.bind, callbacks)) if self._tenancy else callbacks
 
     async def commit_and_call_back(self, sql: str, call_back: Callback) -> None:
@@ -171,6 +171,18 @@ class Django(Layered):
                 "put that code in a nested atomic() block"
             )
 
+    async def _run_hooks_of_call(self, hooks: list[Any]) -> None:
+        """Also raises the first error of a robust hook, which Django only logs."""
+        errors: list[Exception] = []
+        await self._run_hooks(
+            [
+                (savepoints, _noting_errors(hook, errors) if is_robust else hook, is_robust)
+                for savepoints, hook, is_robust in hooks
+            ]
+        )
+        if errors:
+            raise errors[0]
+
     async def _run_hooks(self, hooks: list[object]) -> None:
         self._database.run_on_commit = hooks
         self._database.run_and_clear_commit_hooks()
@@ -243,6 +255,18 @@ def _has_own_commit(database: Any) -> bool:
     steps = transaction.Atomic.__exit__, database.commit, database._commit
     modules = (getattr(each, "__globals__", {}).get("__name__", "") for each in steps)
     return all(name.startswith("django.") for name in modules)
+
+
+def _noting_errors(hook: Callable[[], object], errors: list[Exception]) -> Callable[[], object]:
+    @wraps(hook)
+    def run() -> object:
+        try:
+            return hook()
+        except Exception as error:
+            errors.append(error)
+            raise
+
+    return run
 
 
 def _note_write(

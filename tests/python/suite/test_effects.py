@@ -254,3 +254,27 @@ def test_letter_that_no_handler_selects_survives_its_retry(tmp_path):
     [error] = service.retry_dead_letters().failed.values()
     assert 'header "type" is "order"' in error
     assert len(service.dead_letters()) == 1
+
+
+def test_role_that_cannot_create_the_deferred_tables_starts_with_a_warning(db, caplog):
+    topic = Topic()
+
+    def consume(count):
+        service = Service(topic.name, **topic.settings(database_url=db.url))
+
+        @service.on(topic.name)
+        def handle(_, tx: psycopg.Connection):
+            pass
+
+        topic.produce([count])
+        with running(service):
+            db.has_committed(count)
+
+    consume(1)
+    with psycopg.connect(db.admin_url) as admin:
+        admin.execute("DROP TABLE tenure_deferred, tenure_retried")
+        admin.execute(f"REVOKE CREATE ON SCHEMA public FROM PUBLIC, {db.connection.info.user}")
+
+    consume(2)
+    for table in "tenure_deferred", "tenure_retried":
+        assert f"can neither use nor create the table {table}" in caplog.text

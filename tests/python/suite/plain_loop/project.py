@@ -33,6 +33,7 @@ def on_django(
     aliases=("default",),
     django_settings=None,
     patches=nullcontext,
+    around_event=transaction.atomic,
     **fields,
 ):
     """`prepare` creates the tables, and `patches` surrounds a run. Aliases name one database."""
@@ -43,7 +44,7 @@ def on_django(
 
         def loop(events):
             for event in events:
-                with suppress(Reject), transaction.atomic():
+                with suppress(Reject), around_event():
                     handle(event)
 
         @contextmanager

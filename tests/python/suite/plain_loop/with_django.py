@@ -1,7 +1,8 @@
 """Django, and libraries that keep state in its connection or transaction."""
 
 import logging
-from contextlib import contextmanager
+import multiprocessing
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from unittest.mock import patch
 
@@ -16,7 +17,7 @@ import reversion
 from cacheops.transaction import AtomicMixIn, queue_when_in_transaction
 from cacheops.utils import monkey_mix
 from django.contrib.contenttypes.models import ContentType
-from django.db import DatabaseError, connection, transaction
+from django.db import DatabaseError, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import F
 from django_tenants.utils import schema_context
@@ -163,6 +164,27 @@ cacheops_keeps_commit_callbacks = on_cacheops()(call_back_in_steps)
 cacheops_keeps_commit_callbacks_of_shared_transactions = on_cacheops(shares=True)(
     call_back_in_steps
 )
+
+
+def doubled_by_the_database(number):
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT 2 * %s", [number])
+        return cursor.fetchone()[0]
+
+
+@on_django(
+    lambda: None,
+    around_event=nullcontext,
+    schema=STEPS,
+    volatile=("id",),
+    counts={"public.steps": 1},
+)
+def forked_children_read_on_their_own_connections(event):
+    """The plain loop is in autocommit, because closing a connection would break its `atomic`."""
+    if event["id"] == COUNT - 1:
+        connections.close_all()
+        with multiprocessing.get_context("fork").Pool(2) as pool:
+            note_step(event, str(pool.map(doubled_by_the_database, range(20))))
 
 
 def with_step_before_commit():

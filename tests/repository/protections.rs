@@ -10,8 +10,8 @@ use std::path::Path;
 const LANGUAGES: [(&str, &str, &str); 4] = [
     ("Rust", "service", "(Rust,"),
     ("Python", "python", "(Python,"),
-    ("Java", "jvm", "jdbc(Java,"),
-    ("Spring", "jvm", "spring_jpa(Java,"),
+    ("Java", "jvm", " jdbc(Java,"),
+    ("Spring", "jvm", " spring_"),
 ];
 
 const LOSSES: &str = "### Lost, repeated or changed records";
@@ -51,7 +51,7 @@ fn collect_functions(directory: &Path, names: &mut BTreeSet<String>) {
 /// Whether a driver whose row of `contract` contains `marker` runs `group` in CI.
 fn runs_group(contract: &str, marker: &str, group: &str) -> bool {
     let drivers = contract.split_once("\ndrivers! {").unwrap().1.split(';');
-    drivers.filter(|row| row.contains(marker) && !row.contains("spring_jdbc")).any(|row| {
+    drivers.filter(|row| row.contains(marker)).any(|row| {
         let groups = row.split(['[', ']']).nth(1).unwrap();
         groups.split(',').any(|name| name.trim() == group)
     })

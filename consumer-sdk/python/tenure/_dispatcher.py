@@ -19,6 +19,8 @@ class Dispatcher:
         self._host = host
         self._program = program
         self._lanes: dict[int, Lane] = {}
+        # Those that Rust no longer waits for, such as one whose callback hangs.
+        self._closing: list[Lane] = []
         self._ended = asyncio.Event()
 
     async def run(self) -> Any:
@@ -54,6 +56,7 @@ class Dispatcher:
             lane = self._lanes.pop(call.lane, None) or self._new_lane(call)
             if call.kind == "close":
                 lane.close(call)
+                self._closing = [each for each in [*self._closing, lane] if not each.has_ended]
             else:
                 lane.submit(call)
                 self._lanes[call.lane] = lane
@@ -83,3 +86,6 @@ class Dispatcher:
         deadline = time.monotonic() + CLOSE_SECONDS
         while time.monotonic() < deadline and not all(lane.has_ended for lane in lanes):
             await asyncio.sleep(0.005)
+
+        for lane in [*lanes, *self._closing]:
+            lane.log_unfinished_callbacks()

@@ -56,6 +56,9 @@ class Lane:
         # Each call of the user's code runs in a copy.
         self._context = contextvars.copy_context()
         self._after_commit: list[tuple[contextvars.Context, Callback]] = []
+        # The log fields of the last handler call, and the callbacks that have yet to end.
+        self._handled: dict[str, object] = {}
+        self._unfinished_count = 0
         # The log fields of the running call.
         self._topic = ""
         self._position: dict[str, object] = {}
@@ -90,6 +93,13 @@ class Lane:
             self._task.cancel()
 
         self.submit(call)
+
+    def log_unfinished_callbacks(self) -> None:
+        """The service has ended without waiting for this lane."""
+        if count := self._unfinished_count:
+            where = " ".join(f"{name}={value}" for name, value in self._handled.items())
+            text = f"{count} commit callbacks have not finished, and are lost if the process exits"
+            log(logging.ERROR, f"{text} ({where})", {"group": self._program.group, **self._handled})
 
     def _serve_blocking(self) -> None:
         # Nothing on a synchronous lane suspends, so one step runs the whole coroutine.
@@ -186,7 +196,9 @@ class Lane:
             return []
         if call.kind == "commit":
             call_back = partial(self._run_commit_callbacks, call)
-            await connection.commit_and_call_back(call.text, call_back)
+            if error := await connection.commit_and_call_back(call.text, call_back):
+                call.note_failed_callback()
+                log_failed_callback(error, {"group": self._program.group})
             return []
 
         if call.kind == "begin":
@@ -202,6 +214,7 @@ class Lane:
 
         # The records will not be handled again, so closing the lane must not cancel the callbacks.
         self._is_busy = False
+        self._unfinished_count = len(callbacks)
         for context, callback in callbacks:
             call.note_callback()
             try:
@@ -211,6 +224,7 @@ class Lane:
                 self._exit_if_forked(error)
                 call.note_failed_callback()
                 log_failed_callback(error, {"group": self._program.group})
+            self._unfinished_count -= 1
         await self._program.driver.after_user_code()
 
     async def _decode(self, call: Call) -> None:
@@ -332,6 +346,7 @@ class Lane:
         for callback in connection.end_call(callbacks) if connection else callbacks:
             self._after_commit.append((context, callback))
         if self._after_commit:
+            self._handled = {"topic": self._topic, **self._position}
             call.note_pending_callbacks(len(self._after_commit))
 
     def _raise_imposed(self, call: Call, raised: Exception | None) -> None:

@@ -210,8 +210,7 @@ impl<X: Transaction> Worker<X> {
 
     /// Runs the callbacks of a record that has committed.
     pub(crate) async fn run_callbacks(&self, record: &Delivery) {
-        let lost_count = record.take_callbacks().run(record).await;
-        self.monitor.lost_callbacks(lost_count);
+        record.take_callbacks().run(record, |count| self.monitor.lost_callbacks(count)).await;
     }
 
     pub(crate) fn topic(&self, name: &TopicName) -> anyhow::Result<Arc<Subscription<X>>> {

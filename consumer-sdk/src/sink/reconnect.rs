@@ -17,7 +17,7 @@ use super::{SinkError, timeout_while};
 /// The longest wait for the response to a ping.
 const PING_MAX: Duration = Duration::from_secs(2);
 
-const SILENT: &str = "the open connections to the database have stopped responding";
+const SILENT: &str = "the open connections to the database have stopped responding, or a pooler has no free server connection";
 
 /// What a sink knows about its connections.
 #[derive(Debug, Default)]

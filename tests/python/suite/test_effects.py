@@ -201,6 +201,18 @@ def test_partition_continues_past_a_callback_that_hangs(db, caplog):
     assert "a commit callback has run for 10s" in caplog.text
 
 
+def test_callbacks_that_outlast_their_service_are_logged(db, caplog):
+    topic = Topic()
+    topic.produce([2])
+    released = threading.Event()
+
+    with calling_back(db, topic, lambda _: released.wait(2 * TIMEOUT)):
+        db.has_committed(1)
+    released.set()
+
+    assert re.search("2 commit callbacks have not finished.*offset=0", caplog.text)
+
+
 def test_async_callback_runs_without_a_database_and_its_message_has_the_grant():
     topic, seen = Topic(), []
     topic.produce([1])

@@ -73,10 +73,14 @@ class Connection(Protocol):
     async def commit(self, sql: str) -> None:
         """Runs statements in the open transaction and commits."""
 
-    async def commit_and_call_back(self, sql: str, call_back: Callback) -> None:
-        """Commits, and calls `call_back` where the library runs its own commit callbacks."""
+    async def commit_and_call_back(self, sql: str, call_back: Callback) -> Exception | None:
+        """Commits, and calls `call_back` where the library runs its own commit callbacks.
+
+        Returns the error of one of the library's steps after the commit.
+        """
         await self.commit(sql)
         await call_back()
+        return None
 
     async def chain(self, sql: str) -> None:
         """Runs statements that commit and open the next transaction. Requires `can_chain`."""

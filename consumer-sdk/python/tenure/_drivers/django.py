@@ -11,7 +11,7 @@ from asgiref.sync import sync_to_async
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 
 from .. import _fork
-from .._log import log, log_failed_callback
+from .._log import log
 from .._native import Error
 from .._unfenced import UnfencedWrites
 from .._wires import Rows, Wire, wire_of
@@ -90,7 +90,7 @@ class Django(Layered):
             callbacks = [partial(self._run_hooks_of_call, self._hooks), *callbacks]
         return list(map(self._tenancy.bind, callbacks)) if self._tenancy else callbacks
 
-    async def commit_and_call_back(self, sql: str, call_back: Callback) -> None:
+    async def commit_and_call_back(self, sql: str, call_back: Callback) -> Exception | None:
         """The callbacks run inside the exit of `atomic`, which libraries such as cacheops wrap."""
         database = self._database
         self._has_committed = False
@@ -104,12 +104,13 @@ class Django(Layered):
         except Exception as error:
             if not self._has_committed:
                 raise
-            log_failed_callback(error, {})
+            return error
         finally:
             vars(database).pop("run_and_clear_commit_hooks", None)
 
         if not self._has_committed:
             raise Error("atomic() has rolled back instead of committing: check what wraps it")
+        return None
 
     def after_fork(self) -> None:
         """The child's ORM opens a connection of its own, as after `close_all()` in a plain loop."""

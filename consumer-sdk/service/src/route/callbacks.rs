@@ -47,12 +47,11 @@ impl Callbacks {
         !self.own.is_empty() || foreign.is_some_and(|count| count > 0)
     }
 
-    /// Runs them after the commit of `record`. Logs those that are lost, and returns their number.
-    pub(crate) async fn run(self, record: &Record) -> usize {
+    /// Runs them after the commit of `record`. Logs those that are lost, and passes their number to `note_lost`.
+    pub(crate) async fn run(self, record: &Record, note_lost: impl Fn(usize) + Sync) {
         let topic = &record.topic;
         let partition = record.partition.index;
         let offset = record.offset;
-        let mut lost_count = 0;
 
         // The commit's response was lost, and Rust has looked up the outcome.
         if let Some(foreign) = self.foreign {
@@ -65,21 +64,24 @@ impl Callbacks {
             if failed_count > 0 {
                 tracing::error!(%topic, %partition, %offset, count = failed_count, "commit callbacks of this record have failed");
             }
-            lost_count = count + failed_count;
+            note_lost(count + failed_count);
         }
 
+        let mut unfinished =
+            UnfinishedCallbacks { record, count: self.own.len(), note_lost: &note_lost };
         for callback in self.own {
-            let error = match timeout(CALLBACK_MAX, AssertUnwindSafe(callback).catch_unwind()).await
-            {
+            let ended = timeout(CALLBACK_MAX, AssertUnwindSafe(callback).catch_unwind()).await;
+            unfinished.count -= 1;
+
+            let error = match ended {
                 Ok(Ok(Ok(()))) => continue,
                 Ok(Ok(Err(error))) => format!("{error:#}"),
                 Ok(Err(_)) => "it panicked".to_owned(),
                 Err(_) => format!("it was cancelled after {CALLBACK_MAX:?}"),
             };
             tracing::error!(%topic, %partition, %offset, error, "a commit callback failed, and is not retried");
-            lost_count += 1;
+            note_lost(1);
         }
-        lost_count
     }
 
     /// Drops them after a commit of `record` whose outcome is unknown. Logs that, and returns their number.
@@ -93,5 +95,57 @@ impl Callbacks {
             );
         }
         count
+    }
+}
+
+/// Reports the callbacks that are dropped with their partition, as at the end of a shutdown.
+struct UnfinishedCallbacks<'a> {
+    record: &'a Record,
+    count: usize,
+    note_lost: &'a (dyn Fn(usize) + Sync),
+}
+
+impl Drop for UnfinishedCallbacks<'_> {
+    fn drop(&mut self) {
+        let Self { record, count, note_lost } = *self;
+        if count > 0 {
+            tracing::error!(
+                topic = %record.topic, partition = %record.partition.index, offset = %record.offset, count,
+                "commit callbacks are lost, because their partition has ended before they finished"
+            );
+            note_lost(count);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tenure_sdk::model::NextOffset;
+
+    use super::*;
+    use crate::home::placeholder;
+
+    #[tokio::test(start_paused = true)]
+    async fn callbacks_that_are_dropped_with_their_partition_are_counted() {
+        let grant = placeholder();
+        let record = Record {
+            partition: grant.partition,
+            topic: grant.topic,
+            offset: NextOffset::ZERO,
+            timestamp_ms: None,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+        };
+        let own = vec![ready(Ok(())).boxed(), pending().boxed(), ready(Ok(())).boxed()];
+        let lost_count = AtomicUsize::new(0);
+        let note_lost = |count| _ = lost_count.fetch_add(count, Ordering::Relaxed);
+
+        let run = Callbacks { own, foreign: None }.run(&record, note_lost);
+
+        assert!(run.now_or_never().is_none());
+        assert_eq!(lost_count.into_inner(), 2);
     }
 }

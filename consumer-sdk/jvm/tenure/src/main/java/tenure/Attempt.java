@@ -21,7 +21,7 @@ final class Attempt {
   private boolean hasPreamble;
 
   private boolean isPrepared;
-  private boolean isCommitted;
+  private volatile boolean isCommitted;
 
   private Attempt(Transaction transaction) throws SQLException {
     this.transaction = transaction;
@@ -51,6 +51,10 @@ final class Attempt {
 
   Connection connection() {
     return connection;
+  }
+
+  boolean isCommitted() {
+    return isCommitted;
   }
 
   void afterCommit(Runnable callback) {

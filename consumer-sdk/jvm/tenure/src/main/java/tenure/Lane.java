@@ -41,7 +41,7 @@ final class Lane {
   private boolean usesReserved;
 
   /** The record of the running call, for the log. */
-  private String subject = "";
+  private volatile String subject = "";
 
   private Lane(Plan plan, Values values, Reserved reserved) {
     this.plan = plan;
@@ -105,6 +105,20 @@ final class Lane {
       aborting.start();
     }
     thread.interrupt();
+  }
+
+  boolean hasEnded() {
+    return !thread.isAlive();
+  }
+
+  /** The service has ended without waiting for this lane. */
+  void logUnfinishedCallbacks() {
+    Attempt open = attempt;
+    if (open != null && open.isCommitted() && !hasEnded()) {
+      Log.LOGGER.error(
+          "the commit callbacks of {} have not finished, and are lost if the process exits",
+          Log.escape(subject));
+    }
   }
 
   void join(long nanos) throws InterruptedException {

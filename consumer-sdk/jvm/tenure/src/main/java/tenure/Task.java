@@ -1,6 +1,7 @@
 package tenure;
 
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -16,6 +17,9 @@ final class Task {
   private final Reserved reserved;
   private final Values values = new Values();
   private final Map<Long, Lane> lanes = new HashMap<>();
+
+  /** Those that Rust no longer waits for, such as one whose callback hangs. */
+  private final List<Lane> closing = new ArrayList<>();
 
   record Status(boolean hasStarted, boolean isReady) {}
 
@@ -106,6 +110,8 @@ final class Task {
       call.returnRows(List.of());
     } else {
       lane.close(call);
+      closing.removeIf(Lane::hasEnded);
+      closing.add(lane);
     }
   }
 
@@ -121,5 +127,8 @@ final class Task {
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
     }
+
+    lanes.values().forEach(Lane::logUnfinishedCallbacks);
+    closing.forEach(Lane::logUnfinishedCallbacks);
   }
 }

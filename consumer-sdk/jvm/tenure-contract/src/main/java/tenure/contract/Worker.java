@@ -136,8 +136,13 @@ public final class Worker {
 
   private static DataSource database(URI url) {
     PGSimpleDataSource database = new PGSimpleDataSource();
-    database.setUrl("jdbc:postgresql://" + url.getHost() + ":" + url.getPort() + url.getPath());
-    database.setUser(url.getUserInfo());
+    database.setUrl("jdbc:postgresql://" + url.toString().split("@", 2)[1]);
+
+    String[] login = url.getUserInfo().split(":", 2);
+    database.setUser(login[0]);
+    if (login.length > 1) {
+      database.setPassword(login[1]);
+    }
     return database;
   }
 

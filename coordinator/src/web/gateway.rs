@@ -200,7 +200,10 @@ fn lines(kind: MessageDescriptor, body: Body) -> Response<Body> {
             }
         }
     });
-    ([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
+
+    // By default, nginx holds the lines back until its buffer is full.
+    let headers = [("content-type", "application/x-ndjson"), ("x-accel-buffering", "no")];
+    (headers, Body::from_stream(lines)).into_response()
 }
 
 /// The first message of what has arrived, if it is whole.
@@ -240,4 +243,17 @@ pub(super) fn refuse_as(status: &Status) -> Response<Body> {
 fn refuse(http: StatusCode, code: ErrorCode, message: &str) -> Response<Body> {
     let error = json!({ "error": { "code": code.as_str(), "message": message } });
     (http, axum::Json(error)).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stream_disables_the_buffering_of_a_proxy() {
+        let kind = DESCRIPTORS.get_message_by_name("tenure.v1.WatchResponse").unwrap();
+        let response = lines(kind, Body::empty());
+
+        assert_eq!(response.headers()["x-accel-buffering"], "no");
+    }
 }

@@ -140,6 +140,7 @@ pub(crate) enum Refusal {
 fn of_group(role: Role, group: Option<&str>) -> String {
     match group {
         _ if role == Role::Admin => "of the whole cluster (groups = [\"*\"])".to_owned(),
+        Some("") => "of all groups (the request names none)".to_owned(),
         Some(group) => format!("of the group {group}"),
         None => "of any group".to_owned(),
     }
@@ -343,6 +344,12 @@ mod tests {
         assert!(!may(Role::Member, Some("billing-2")) && !may(Role::Member, Some("other")));
         assert!(may(Role::Observer, Some("other")) && may(Role::Member, None));
         assert!(!may(Role::Operator, Some("billing")) && !may(Role::Admin, None));
+    }
+
+    #[test]
+    fn refusal_explains_an_omitted_group() {
+        let refusal = parse(FILE).of_token(b"secret").unwrap().authorise(Role::Member, Some(""));
+        assert!(refusal.unwrap_err().to_string().contains("the request names none"));
     }
 
     #[test]

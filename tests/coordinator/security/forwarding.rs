@@ -202,6 +202,11 @@ fn only_a_current_node_may_forward(secured: &Secured) {
     assert_eq!(forward(&node, follower, method), "OK");
     assert_eq!(forward(&node, follower, "Offsets.Commit"), "UNSUPPORTED");
 
+    let mut anonymous = Request::new(Vec::new());
+    anonymous.metadata_mut().insert("tenure-via", follower.into());
+    let result = block_on(send(&node, "/tenure.node.v1.Forwarding/Cluster.Status", anonymous));
+    assert_eq!(code(result), "UNAUTHENTICATED", "an anonymous caller has no rights of the node");
+
     let plain = block_on(connect(secured.cluster.client_address(leader), None)).unwrap();
     for (channel, via) in [
         (secured.with_certificate(leader, "operator"), follower),

@@ -84,6 +84,7 @@ class Connection(Protocol):
 
     async def chain(self, sql: str) -> None:
         """Runs statements that commit and open the next transaction. Requires `can_chain`."""
+        raise Error("this driver cannot commit and begin in one call")
 
     async def roll_back(self) -> None: ...
 

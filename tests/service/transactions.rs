@@ -160,7 +160,7 @@ fn serialization_failures_on_one_row_are_repeated_until_all_records_commit() {
 }
 
 #[test]
-fn why_names_the_option_when_a_lagging_service_waits_for_commits() {
+fn why_suggests_batches_when_a_lagging_service_waits_for_commits() {
     let Some(pipeline) = bills_pipeline(1) else { return };
     pipeline.db.sql(
         "CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.2); RETURN NULL; END $$;
@@ -171,7 +171,7 @@ fn why_names_the_option_when_a_lagging_service_waits_for_commits() {
 
     let _service = start(pipeline.service(&[]).on(&*pipeline.name, bill));
 
-    pipeline.why_shows("share_transactions");
+    pipeline.why_shows("a batch handler or queued writes save commits");
 }
 
 #[test]

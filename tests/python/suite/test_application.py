@@ -379,7 +379,7 @@ def test_log_records_have_fields_and_escape_record_text(caplog):
 @pytest.mark.parametrize("level", [logging.INFO, logging.DEBUG])
 def test_transient_error_is_a_warning_with_a_traceback_only_for_debugging(db, caplog, level):
     caplog.set_level(level, "tenure")
-    statements = ["DO $$ BEGIN RAISE serialization_failure; END $$"]
+    statements = ["DO $$ BEGIN RAISE lock_not_available; END $$"]
 
     async def body(_, tx):
         await stacks.PSYCOPG.sql(tx, statements.pop() if statements else "SELECT 1")
@@ -389,7 +389,7 @@ def test_transient_error_is_a_warning_with_a_traceback_only_for_debugging(db, ca
     with running(stacks.PSYCOPG.service(body, db.url, topic.name, **topic.settings())):
         db.has_committed(1)
 
-    [record] = [each for each in caplog.records if "(40001); retrying" in each.getMessage()]
+    [record] = [each for each in caplog.records if "(55P03); retrying" in each.getMessage()]
     assert record.levelno == logging.WARNING
     assert bool(record.exc_info) == (level == logging.DEBUG)
 

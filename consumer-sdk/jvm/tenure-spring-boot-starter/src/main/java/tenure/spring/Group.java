@@ -19,6 +19,7 @@ import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.Environment;
 import org.springframework.core.task.VirtualThreadTaskExecutor;
+import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
 import tenure.Service;
 import tenure.spring.Endpoint.Description;
@@ -148,6 +149,11 @@ final class Group {
    */
   boolean isLocal() {
     return setting("local").filter(value -> value.strip().matches("(?i)on|true|yes|1")).isPresent();
+  }
+
+  String databaseUrl() {
+    ConnectionCallback<String> url = connection -> connection.getMetaData().getURL();
+    return String.valueOf(new JdbcTemplate(database.dataSource).execute(url));
   }
 
   /** Returns the Kafka group to succeed, if one exists and the settings name no other. */

@@ -22,8 +22,10 @@ final class LocalMode implements SmartApplicationListener {
 
   private static final long READY_POLL_MS = 20;
 
+  private record Started(Service service, String databaseUrl) {}
+
   /** By group. A displaced service notices that only later, possibly after its test has begun. */
-  private static final Map<String, Service> LAST_STARTED = new ConcurrentHashMap<>();
+  private static final Map<String, Started> LAST_STARTED = new ConcurrentHashMap<>();
 
   private final ObjectProvider<TenureServices> services;
 
@@ -35,10 +37,18 @@ final class LocalMode implements SmartApplicationListener {
    * Waits until the service owns its partitions, so that no other context takes a test's record.
    */
   static void start(Group group, Service service) {
+    var started = new Started(service, group.databaseUrl());
+    var previous = LAST_STARTED.get(group.name);
+    // Each context has its own embedded broker, and the last test has left rows in the outbox.
+    // Closing sends them to their broker. After a takeover, they would go to this one.
+    if (previous != null && previous.databaseUrl().equals(started.databaseUrl())) {
+      previous.service().close();
+    }
+
     service.start();
-    LAST_STARTED.put(group.name, service);
+    LAST_STARTED.put(group.name, started);
     var unused =
-        service.ended().handle((result, error) -> LAST_STARTED.remove(group.name, service));
+        service.ended().handle((result, error) -> LAST_STARTED.remove(group.name, started));
 
     var deadline = System.nanoTime() + group.startupTimeout().toNanos();
     try {
@@ -54,7 +64,8 @@ final class LocalMode implements SmartApplicationListener {
 
   /** Whether the service still runs, and no later one of its group has started in this JVM. */
   static boolean isCurrent(Group group, Service service) {
-    return service.equals(LAST_STARTED.get(group.name));
+    var last = LAST_STARTED.get(group.name);
+    return last != null && last.service().equals(service);
   }
 
   @Override

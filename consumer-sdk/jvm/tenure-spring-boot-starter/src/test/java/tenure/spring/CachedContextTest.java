@@ -64,6 +64,8 @@ class CachedContextTest extends World {
 
     assertThat(reused).isSameAs(first);
     assertThat(notes()).containsExactly("1 in first", "2 in second", "3 in first", "4 in second");
+    // A service that is fenced instead of closed leaves its outbox to the next context.
+    assertThat(log()).noneMatch(line -> line.contains("has taken over group " + name));
   }
 
   private static void useGroup(String name) {

@@ -145,7 +145,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure-host",
         ours: &["tenure", "tenure-sink-postgres", "tenure-sink-sqlite"],
-        others: &["anyhow", "futures", "parking_lot", "thiserror", "tokio", "tracing", "tracing-subscriber"],
+        others: &["anyhow", "futures", "parking_lot", "regex", "thiserror", "tokio", "tracing", "tracing-subscriber"],
     },
     Layer { package: "tenure-python", ours: &["tenure", "tenure-host", "tenure-version"], others: &["pyo3"] },
     Layer { package: "tenure-jvm", ours: &["tenure", "tenure-host"], others: &["anyhow", "jni-sys", "parking_lot"] },

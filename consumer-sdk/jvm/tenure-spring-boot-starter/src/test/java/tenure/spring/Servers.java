@@ -19,6 +19,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
+import org.awaitility.Awaitility;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 
@@ -45,6 +46,14 @@ final class Servers {
   static void createTopic(String name, int partitionCount)
       throws ExecutionException, InterruptedException {
     ADMIN.createTopics(List.of(new NewTopic(name, partitionCount, (short) 1))).all().get();
+
+    // The controller answers before the broker knows the topic.
+    Awaitility.await()
+        .atMost(Duration.ofMinutes(2))
+        .pollInSameThread()
+        .dontCatchUncaughtExceptions()
+        .pollDelay(Duration.ZERO)
+        .until(() -> ADMIN.listTopics().names().get().contains(name));
   }
 
   /** Reads the committed records of a topic that has one partition. */

@@ -82,6 +82,21 @@ fn retry_of_earlier_releases_leaves_the_letters_that_an_operator_has_made_due() 
     WITH_SERVICE.into_iter().filter(|release| *release != LAST).for_each(retry_leaves_due_letters);
 }
 
+#[test]
+fn retry_creates_no_table_that_a_logical_replica_would_lack() {
+    let Some(store) = recorded_letters(LAST) else { return };
+    store.load("CREATE PUBLICATION moving FOR ALL TABLES;");
+
+    let mut retry = CURRENT.tenure();
+    retry.args(["letters", "retry", "shop", "--all", "-r", "test"]);
+    let refused = retry.env("DATABASE_URL", store.url()).output().unwrap();
+
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("has a publication"), "{refused:?}");
+    assert_eq!(store.column("SELECT count(to_regclass('tenure_deferred'))"), ["0"]);
+    assert_eq!(store.column("SELECT count(*) FROM tenure_dead_letter"), ["4"]);
+}
+
 fn retry_leaves_due_letters(release: Release) {
     let Some(store) = recorded_letters(release) else { return };
     let mut retry = CURRENT.tenure();

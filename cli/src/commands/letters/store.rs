@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_model::GroupId;
 use tenure_sdk::sink::describe;
 use tenure_sink_postgres::read_only::HONOR_READ_ONLY;
-use tenure_sink_postgres::{PostgresUrl, sql};
+use tenure_sink_postgres::{PostgresUrl, sql, tables};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
@@ -123,13 +123,9 @@ impl Store {
         change: Change,
         reason: &str,
     ) -> Result<u64, Failure> {
-        // A table that this command created would be missing from a logical replica.
+        // Only services of 0.1.4 or earlier have used this database, and none has deferred a record.
         if change == Change::Retry && !self.has_deferred {
-            return Err(Failure::failed(format_args!("the database has no table {DEFERRED}"))
-                .next(
-                    "start the service with the current release, or have an administrator run what \
-                 `tenure sink sql postgres` prints",
-                ));
+            self.create_deferred().await?;
         }
 
         // This fences a retry in a service's process that has already read one of the letters.
@@ -157,6 +153,20 @@ impl Store {
                 .next("run `tenure letters list` to see the outcome")
         })?;
         Ok(changed)
+    }
+
+    /// Fails in a database with a publication, because a logical replica would lack the new table.
+    async fn create_deferred(&self) -> Result<(), Failure> {
+        let next = "start the service with the current release, or have an administrator run what \
+                    `tenure sink sql postgres` prints";
+
+        let publications = self.client.query_typed("SELECT FROM pg_publication", &[]).await;
+        if !publications.map_err(|error| failed(&error))?.is_empty() {
+            let cause = format!("the database has a publication, and no table {DEFERRED}");
+            return Err(Failure::failed(cause).next(next));
+        }
+
+        self.client.batch_execute(tables::DEFERRED).await.map_err(|error| failed(&error).next(next))
     }
 
     fn statement(&self, selection: &Selection, change: Change) -> String {

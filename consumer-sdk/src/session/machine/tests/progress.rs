@@ -142,9 +142,9 @@ fn end_offset_is_not_repeated_while_the_source_and_the_sink_both_fail() {
     let ends = (1..=6).map(|second| {
         rig.0.handle(
             Input::Act(Act::Progress { partition, epoch, progress }),
-            at_ms(second * 1_010),
+            at_ms(second * 1_000 - 500),
         );
-        rig.held(second * 1_010).end_offset
+        rig.held(second * 1_000 + 10).end_offset
     });
 
     assert_eq!(Vec::from_iter(ends)[3..], [Some(20), Some(20), None]);

@@ -64,16 +64,16 @@ groups! { $
 }
 
 // Every driver passes `faults` in CI. `partitions`, `counters` and `timeouts` are slow, and test the code that all drivers
-// share. `latin1` runs there once for each client library of Rust and Python.
+// share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
         [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
         full [bounds];
-    tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts], full [abandoned, latin1, partitions, bounds];
-    tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler], full [abandoned, latin1, partitions, counters, bounds];
-    sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1], full [runs, local, slow, interruptions, batches, timeouts, partitions, counters];
+    tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, latin1], full [abandoned, partitions, bounds];
+    tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds];
+    sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1, interruptions], full [runs, local, slow, batches, timeouts, partitions, counters];
     sqlx_postgres_shared(Rust, Postgres): [faults], full [latin1, partitions];
-    sqlx_mysql(Rust, Mysql): [faults, local, slow, deadlines], full [interruptions, batches];
+    sqlx_mysql(Rust, Mysql): [faults, local, slow, deadlines, interruptions], full [batches];
     sqlx_mysql_shared(Rust, Mysql): [faults];
     rusqlite(Rust, Sqlite): [faults, local];
     rusqlite_shared(Rust, Sqlite): [faults];
@@ -82,25 +82,25 @@ drivers! {
         [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, timeouts, latin1, partitions],
         full [takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
     psycopg_shared(Python, Postgres): [faults], full [shared_timeouts, abandoned, latin1, partitions, bounds];
-    psycopg_async(Python, Postgres): [faults, runs, deadlines], full [runs_behind_a_pooler, slow, interruptions, timeouts, latin1, partitions, counters, bounds];
-    psycopg_queued(Python, Postgres): [faults, pooler], full [abandoned, latin1, partitions, counters, bounds];
+    psycopg_async(Python, Postgres): [faults, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds];
+    psycopg_queued(Python, Postgres): [faults, pooler, latin1], full [abandoned, partitions, counters, bounds];
     psycopg_async_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters];
     asyncpg_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters];
-    sqlalchemy(Python, Postgres): [faults], full [read_only, slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
+    sqlalchemy(Python, Postgres): [faults, deadlines], full [read_only, slow, interruptions, timeouts, latin1, partitions, counters];
     sqlalchemy_shared(Python, Postgres): [faults], full [latin1, partitions];
-    sqlalchemy_async(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
-    sqlalchemy_psycopg2(Python, Postgres): [faults, latin1], full [slow, deadlines, interruptions, timeouts, partitions, counters];
-    sqlalchemy_asyncpg(Python, Postgres): [faults], full [slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
+    sqlalchemy_async(Python, Postgres): [faults, deadlines], full [slow, interruptions, timeouts, latin1, partitions, counters];
+    sqlalchemy_psycopg2(Python, Postgres): [faults, latin1, deadlines], full [slow, interruptions, timeouts, partitions, counters];
+    sqlalchemy_asyncpg(Python, Postgres): [faults, deadlines], full [slow, interruptions, timeouts, latin1, partitions, counters];
     scoped_session(Python, Postgres): [faults], full [latin1];
     async_scoped_session(Python, Postgres): [faults], full [latin1];
     flask_sqlalchemy(Python, Postgres): [faults], full [latin1];
-    asyncpg(Python, Postgres): [faults, runs, latin1], full [runs_behind_a_pooler, local, read_only, slow, deadlines, interruptions, timeouts, partitions, counters];
-    django(Python, Postgres): [faults], full [read_only, slow, deadlines, interruptions, timeouts, latin1, partitions, counters];
+    asyncpg(Python, Postgres): [faults, latin1, deadlines, runs_behind_a_pooler, interruptions], full [runs, local, read_only, slow, timeouts, partitions, counters];
+    django(Python, Postgres): [faults, latin1, deadlines], full [read_only, slow, interruptions, timeouts, partitions, counters];
     django_shared(Python, Postgres): [faults], full [latin1, partitions];
     django_sqlite(Python, Sqlite): [faults];
     sqlite3(Python, Sqlite): [faults, local];
 
-    jdbc(Java, Postgres): [faults, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts], full [interruptions, batches, blocked_batches, settings, latin1, partitions, counters];
+    jdbc(Java, Postgres): [faults, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions], full [batches, blocked_batches, settings, latin1, partitions, counters];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters];

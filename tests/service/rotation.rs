@@ -51,19 +51,19 @@ groups! { $
     node: coordinator::token_is_revoked_before_its_file_is_replaced;
 }
 
-// CI has one case of each fault in Rust. Every driver renews a password there, and every client library follows a failover.
+// CI has one case of each fault in Rust. Every driver renews a password there, and on PostgreSQL follows a failover.
 drivers! {
     tokio_postgres(Rust, Postgres): [password, tokens, restart, files, demoted, lost_host, silence, roles, route, node], full [failovers, firewall, outage, brokers];
     sqlx_postgres(Rust, Postgres): [password, demoted], full [tokens, restart, files, lost_host, failovers, silence, firewall];
     sqlx_mysql(Rust, Mysql): [password], full [tokens, restart, silence, firewall];
 
     psycopg(Python, Postgres): [password, files, demoted, lost_host, silence, roles], full [tokens, restart, failovers, firewall, route, outage, brokers, node];
-    psycopg_async(Python, Postgres): [password], full [tokens, demoted, lost_host, failovers, silence, firewall];
+    psycopg_async(Python, Postgres): [password, demoted], full [tokens, lost_host, failovers, silence, firewall];
     asyncpg(Python, Postgres): [password, demoted], full [tokens, restart, files, lost_host, failovers, silence, firewall];
-    sqlalchemy_from_url(Python, Postgres): [password], full [demoted, lost_host, failovers, silence, firewall];
-    sqlalchemy_async_from_url(Python, Postgres): [password], full [demoted, silence, firewall];
+    sqlalchemy_from_url(Python, Postgres): [password, demoted], full [lost_host, failovers, silence, firewall];
+    sqlalchemy_async_from_url(Python, Postgres): [password, demoted], full [silence, firewall];
     sqlalchemy_psycopg2_from_url(Python, Postgres): [password, demoted], full [silence, firewall];
-    sqlalchemy_asyncpg_from_url(Python, Postgres): [password], full [demoted, silence, firewall];
+    sqlalchemy_asyncpg_from_url(Python, Postgres): [password, demoted], full [silence, firewall];
 }
 
 /// Sends a record to each partition, and waits until `database` has them all.

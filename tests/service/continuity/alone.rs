@@ -36,6 +36,13 @@ fn suspended_python_member_is_replaced_before_its_lease_expires() {
     suspended_member_is_replaced_before_its_lease_expires(PYTHON);
 }
 
+#[test]
+fn services_outlast_handler_errors_and_a_database_outage_after_their_leases_have_ended() {
+    for driver in [RUST, PYTHON] {
+        outage::outage_changes_no_epoch(driver, SHORT_LEASE);
+    }
+}
+
 /// The two groups wait for one expiry.
 #[test]
 fn owner_continues_after_its_lease_until_it_is_replaced() {

@@ -17,7 +17,7 @@ impl WorkerGroup {
     }
 }
 
-fn outage_changes_no_epoch(driver: Driver, lease: (&str, &str)) {
+pub(super) fn outage_changes_no_epoch(driver: Driver, lease: (&str, &str)) {
     let Some(mut group) = WorkerGroup::with_own_node(driver, 2) else { return };
     let workers = [(); 2].map(|()| group.start(&[lease, ("TENURE_ACQUIRE_DEADLINE", "3s")]));
     group.settle(2);
@@ -60,14 +60,6 @@ fn rust_service_outlasts_handler_errors_and_a_database_outage_under_the_same_epo
 #[test]
 fn python_service_outlasts_handler_errors_and_a_database_outage_under_the_same_epochs() {
     outage_changes_no_epoch(PYTHON, LONG_LEASE);
-}
-
-#[test]
-#[ignore = "full tier"]
-fn services_outlast_the_same_faults_after_their_leases_have_ended() {
-    for driver in [RUST, PYTHON] {
-        outage_changes_no_epoch(driver, SHORT_LEASE);
-    }
 }
 
 #[test]

@@ -299,9 +299,8 @@ fn driver_publishes_defers_filters_and_calls_back(driver: &str) {
 }
 
 macro_rules! drivers {
-    ($($(#[$attribute:meta])* $driver:ident,)*) => {$(
+    ($($driver:ident,)*) => {$(
         #[test]
-        $(#[$attribute])*
         fn $driver() {
             driver_publishes_defers_filters_and_calls_back(stringify!($driver));
         }
@@ -313,8 +312,8 @@ drivers! {
     asyncpg,
     sqlalchemy_async,
     django,
-    #[ignore = "full tier"] psycopg_async,
-    #[ignore = "full tier"] sqlalchemy,
-    #[ignore = "full tier"] sqlalchemy_psycopg2,
-    #[ignore = "full tier"] sqlalchemy_asyncpg,
+    psycopg_async,
+    sqlalchemy,
+    sqlalchemy_psycopg2,
+    sqlalchemy_asyncpg,
 }

@@ -12,10 +12,30 @@ pub(super) fn lost_commit_response_neither_repeats_nor_loses_a_record(
     pipeline: &Pipeline,
     proxy: &Proxy,
 ) {
+    lose_commit_response(pipeline, proxy, &Script::default());
+}
+
+/// A worker that took the commit for a failure would restart at the stored offset. Its rows would be exact, but the
+/// callback would never run.
+pub(super) fn lost_commit_response_is_not_taken_for_a_failure(
+    pipeline: &Pipeline,
+    proxy: &Proxy,
+    worker: &Worker,
+) {
+    lose_commit_response(pipeline, proxy, &Script::default().callback("first callback"));
+    pipeline.submit(0, &Script::default().callback("last callback"));
+    pipeline.audit();
+    worker.prints("last callback");
+
+    let log = worker.process.lines();
+    assert_eq!(log.iter().filter(|line| *line == "first callback").count(), 1, "{log:#?}");
+}
+
+fn lose_commit_response(pipeline: &Pipeline, proxy: &Proxy, script: &Script) {
     let row_count = || pipeline.db.sql("SELECT count(*) FROM handled");
     let rows_before = row_count();
 
-    proxy.lose_response(|| pipeline.submit(0, &Script::default()), || row_count() != rows_before);
+    proxy.lose_response(|| pipeline.submit(0, script), || row_count() != rows_before);
 
     pipeline.submit(0, &Script::default());
     pipeline.audit();

@@ -41,6 +41,13 @@ fn without_a_step(driver: Driver, pipeline: &Pipeline) {
             driver,
             faults::lost_commit_response_neither_repeats_nor_loses_a_record(pipeline, proxy)
         );
+        // All drivers share the code that looks up the outcome.
+        if driver.name.starts_with("tokio_postgres") {
+            check!(
+                driver,
+                faults::lost_commit_response_is_not_taken_for_a_failure(pipeline, proxy, &worker)
+            );
+        }
     }
     // A queued write fails after its handler has returned.
     if is_postgres && !driver.queues_writes() {

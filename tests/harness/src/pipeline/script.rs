@@ -43,6 +43,8 @@ pub struct Script {
     error: Option<String>,
     is_outage: bool,
     on_error: OnError,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    callback: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -90,6 +92,11 @@ impl Script {
     pub fn sql(mut self, statement: &str) -> Self {
         self.sql.push(statement.to_owned());
         self
+    }
+
+    /// Prints `text` from a commit callback. Rust only.
+    pub fn callback(self, text: &str) -> Self {
+        Self { callback: Some(text.to_owned()), ..self }
     }
 
     /// Raises an ordinary error.

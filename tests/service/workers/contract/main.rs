@@ -34,6 +34,13 @@ async fn handle<X: Driver>(script: Message<Script>, tx: &mut X) -> Result<()> {
         record.timestamp_ms.unwrap_or_default()
     );
     write(tx, &insert, false).await?;
+
+    if let Some(text) = script.callback.clone() {
+        script.after_commit(async move {
+            report(&text);
+            Ok(())
+        });
+    }
     script.run(Stage::Handler, Some(tx)).await
 }
 

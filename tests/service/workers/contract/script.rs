@@ -25,6 +25,7 @@ pub(crate) struct Script {
     error: Option<String>,
     is_outage: bool,
     on_error: OnError,
+    pub(crate) callback: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]

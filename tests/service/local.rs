@@ -98,7 +98,8 @@ fn later_service_stops_an_idle_one_and_continues_its_work() {
 
 #[test]
 fn real_group_is_undisturbed_by_a_local_service_of_its_name() {
-    let (Some(pipeline), Some(laptop)) = (bills_pipeline(1), bills_database()) else { return };
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let Some(laptop) = bills_database() else { return };
     let output = Output::new(pipeline.kafka, 1, &[]);
     let _real = start(forwarding(&pipeline, &output, &[]));
     pipeline.produce(0, &["1"]);

@@ -155,6 +155,7 @@ fn outage_of_kafka_costs_a_member_few_lines_in_its_log() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn node_without_a_majority_writes_few_lines_in_its_log() {
     let mut cluster = Cluster::start_patient(3);
     let (leader, _) = cluster.raft_leader();

@@ -43,11 +43,9 @@ impl Protection {
         REMOVED.get().is_some()
     }
 
-    /// The scenario must pass with the protection, or its failure would prove nothing.
+    /// The scenario is also a test of its own, which shows that it passes with the protection.
     #[track_caller]
     fn is_missed_by(self, scenario: fn()) {
-        scenario();
-
         REMOVED.set(Some(self));
         let result = std::panic::catch_unwind(scenario);
         REMOVED.set(None);

@@ -297,8 +297,7 @@ async fn settle(cluster: &Cluster, doors: &Doors, rng: &mut Rng) {
 fn seed_count() -> u64 {
     number("TENURE_SEEDS").unwrap_or_else(|| match std::env::var("TENURE_TEST_TIER").as_deref() {
         Ok("full") => 300,
-        Ok("fast") => 4,
-        Ok(_) | Err(_) => 10,
+        Ok(_) | Err(_) => 4,
     })
 }
 

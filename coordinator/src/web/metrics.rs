@@ -257,7 +257,7 @@ fn of_rows(facts: &Registry, groups: &[v1::GroupSummary]) -> Result<(), promethe
             };
             for (state, count) in [("pending", pending), ("refused", refused), ("overdue", overdue)]
             {
-                gauges.with_label_values(&[&group.group, state]).set(number(count));
+                gauges.with_label_values(&[group.group.as_str(), state]).set(number(count));
             }
         }
         facts.register(Box::new(gauges))?;

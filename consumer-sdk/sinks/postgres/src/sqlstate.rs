@@ -57,6 +57,10 @@ pub fn is_stale_session(code: &str, routine: Option<&str>) -> bool {
 #[cfg(feature = "sdk")]
 pub(crate) const QUERY_CANCELED: &str = "57014";
 
+/// The server has ended this transaction to resolve a deadlock.
+#[cfg(feature = "sdk")]
+pub(crate) const DEADLOCK_DETECTED: &str = "40P01";
+
 /// The transaction must be repeated because of its isolation level.
 #[cfg(feature = "sdk")]
 pub(crate) const SERIALIZATION_FAILURE: &str = "40001";
@@ -68,7 +72,7 @@ pub(crate) const LOCK_NOT_AVAILABLE: &str = "55P03";
 /// Whether the transaction has met a deadlock or a serialization failure.
 #[cfg(feature = "sdk")]
 pub(crate) fn is_conflict(code: &str) -> bool {
-    matches!(code, SERIALIZATION_FAILURE | "40P01")
+    matches!(code, SERIALIZATION_FAILURE | DEADLOCK_DETECTED)
 }
 
 #[cfg(test)]

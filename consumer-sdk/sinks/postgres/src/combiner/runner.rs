@@ -10,7 +10,7 @@ use futures::future::OptionFuture;
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::lease::Lease;
-use tenure_sdk::sink::{BoxError, SinkError, causes};
+use tenure_sdk::sink::{BoxError, SinkError, causes, describe};
 use tokio::time::{Instant, sleep};
 
 use super::queue::{Job, Outcome, Ticket, shared_grant};
@@ -18,7 +18,7 @@ use super::schedule::{Attempt, End, SHARED_MAX};
 use super::{Handler, Part, rivals};
 use crate::driver::Driver;
 use crate::sql::MAKE_DURABLE;
-use crate::sqlstate::{self, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
+use crate::sqlstate::{self, DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
 use crate::statements::{CHECK_FAILED, Frame, Imposed, Lock, Move, Scoping, Statements, Watch};
 
 /// How often a transaction of several partitions checks that all of them still wait for it.
@@ -228,6 +228,13 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             }
             Err(error) => (End::Failed(took), Err(error)),
         };
+
+        // A deferred trigger has met a deadlock. The transaction is repeated, and no handler sees the error.
+        if let Err(error) = &result
+            && Self::sqlstate(error) == Some(DEADLOCK_DETECTED)
+        {
+            tracing::warn!(error = describe(error), "a commit met a deadlock and is retried");
+        }
 
         ticket.end = end;
         result

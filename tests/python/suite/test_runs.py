@@ -59,6 +59,50 @@ def test_reset_of_the_pool_follows_each_message(db):
     assert not any(tenants)
 
 
+def test_read_only_mode_of_a_handler_does_not_reach_the_next_transaction(db):
+    backends = []
+
+    def handler(_, tx: psycopg.Connection):
+        backends.append(tx.info.backend_pid)
+        tx.execute("SET TRANSACTION READ ONLY")
+
+    with ConnectionPool(db.url, min_size=4) as pool:
+        handle_backlog(db, pool, handler)
+        assert not pool.get_stats().get("returns_bad")
+
+    assert len(backends) == COUNT
+    assert len(set(backends)) <= 4
+
+
+def test_each_transaction_has_the_current_isolation_level_of_its_session(db):
+    levels = []
+    names = ["transaction_isolation", "default_transaction_isolation"]
+
+    def handler(_, tx: psycopg.Connection):
+        levels.append([tx.execute(f"SHOW {name}").fetchone() for name in names])
+        level = ["read committed", "repeatable read"][len(levels) % 2]
+        tx.execute(f"SET default_transaction_isolation = '{level}'")
+
+    handle_backlog(db, db.url, handler)
+
+    assert [actual == default for actual, default in levels] == [True] * COUNT
+
+
+def test_each_transaction_has_the_isolation_level_of_its_connection(db):
+    levels = []
+
+    def configure(connection):
+        connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
+
+    def handler(_, tx: psycopg.Connection):
+        levels.extend(tx.execute("SHOW transaction_isolation").fetchone())
+
+    with ConnectionPool(db.url, min_size=4, configure=configure) as pool:
+        handle_backlog(db, pool, handler)
+
+    assert levels == ["repeatable read"] * COUNT
+
+
 def test_connection_of_an_earlier_message_cannot_write_in_the_next(db):
     kept = []
 

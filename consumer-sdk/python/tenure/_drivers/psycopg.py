@@ -31,7 +31,12 @@ class Psycopg(Layered):
 
     @property
     def can_chain(self) -> bool:
-        return not self._wire.raw._num_transactions and not getattr(self._pool, "_reset", None)
+        raw = self._wire.raw
+
+        # The pool's `configure` has set a level, which each `BEGIN` must name.
+        if raw.isolation_level:
+            return False
+        return not raw._num_transactions and not getattr(self._pool, "_reset", None)
 
     async def commit(self, sql: str) -> None:
         if self._wire.raw._num_transactions:

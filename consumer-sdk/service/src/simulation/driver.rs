@@ -109,7 +109,7 @@ impl Driver for Pool {
     }
 
     async fn chain(&self, grant: &Grant, mut tx: Tx, text: &str) -> Result<Tx, SinkError> {
-        let (end, begin) = text.split_once("COMMIT AND CHAIN; ").unwrap();
+        let (end, begin) = text.split_once("COMMIT; BEGIN READ WRITE; ").unwrap();
         self.database.count("link");
 
         self.lose("lost link")?;

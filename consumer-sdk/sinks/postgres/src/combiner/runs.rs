@@ -143,7 +143,8 @@ impl<D: Driver, T: Send + Sync + 'static> Run<D, T> {
         let to = Move { sequence, next, ..from };
         let frame = driver.statements().chained_frame(&begun.frame, from, to, timeouts);
 
-        let text = format!("{}; COMMIT AND CHAIN; {}", begun.frame.end, frame.begin);
+        // After a handler's `SET TRANSACTION READ ONLY`, `COMMIT AND CHAIN` would make the next transaction read-only too.
+        let text = format!("{}; COMMIT; BEGIN READ WRITE; {}", begun.frame.end, frame.begin);
         let chain = driver.chain(from.grant, begun.transaction, &text);
         let error = match driver.statements().reconnect().commit_unless_silent(chain).await {
             Ok(transaction) => {

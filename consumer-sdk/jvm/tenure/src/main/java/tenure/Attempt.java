@@ -166,7 +166,7 @@ final class Attempt {
   Attempt chain(Call call) throws SQLException {
     guard.end();
     guard.throwImposed(call);
-    Sql.begin(connection, call.sql());
+    Link.send(connection, call.sql());
 
     transaction.chained();
     return new Attempt(transaction);

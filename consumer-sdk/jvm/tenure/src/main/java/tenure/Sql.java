@@ -15,7 +15,7 @@ import org.postgresql.jdbc.AutoSave;
 
 /** Runs Tenure's own scripts, which may have several statements, question marks and braces. */
 final class Sql {
-  private interface Work<T> {
+  interface Work<T> {
     T run() throws SQLException;
   }
 
@@ -95,7 +95,7 @@ final class Sql {
     }
   }
 
-  private static <T> T withoutAutosave(BaseConnection physical, Work<T> work) throws SQLException {
+  static <T> T withoutAutosave(BaseConnection physical, Work<T> work) throws SQLException {
     AutoSave autosave = physical.getAutosave();
     physical.setAutosave(AutoSave.NEVER);
     try {

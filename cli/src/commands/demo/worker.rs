@@ -74,6 +74,9 @@ const LIMITS: Limits = Limits { records: 50, bytes: 1 << 20, wait: Duration::fro
 /// How long a shutdown may take.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
+/// The demo waits for the refusal of this commit, which is not repeated.
+const LATE_COMMIT_MAX: Duration = Duration::from_secs(60);
+
 /// How long a worker that is to be frozen waits for records in hand. It may own nothing.
 const HAND_WAIT: Duration = Duration::from_secs(1);
 
@@ -299,10 +302,8 @@ impl Worker {
             next_offset: batch.next(),
             metadata: Vec::new(),
         };
-        let answer = self
-            .client
-            .commit(&grant.group, &grant.member, vec![commit], Duration::from_secs(5))
-            .await;
+        let answer =
+            self.client.commit(&grant.group, &grant.member, vec![commit], LATE_COMMIT_MAX).await;
         let refused = match answer {
             Ok(verdicts) => verdicts.into_iter().find_map(Result::err),
             Err(CallError::Refused(refused)) => Some(refused),

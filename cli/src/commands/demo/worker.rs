@@ -134,7 +134,11 @@ pub(crate) async fn run(args: &WorkerArgs) -> Result<(), Failure> {
     let stopped = consumer
         .run(move |owned| {
             let worker = Arc::clone(&worker);
-            async move { worker.own(owned).await }
+
+            // The consumer cancels a handler a second after its lease has ended. On a slow machine, the late write and
+            // the late commit take longer, so they need their own task.
+            let handler = tokio::spawn(async move { worker.own(owned).await });
+            async move { handler.await? }
         })
         .await
         .map_err(|error| failed(&error))?;

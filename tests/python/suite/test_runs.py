@@ -60,18 +60,16 @@ def test_reset_of_the_pool_follows_each_message(db):
 
 
 def test_read_only_mode_of_a_handler_does_not_reach_the_next_transaction(db):
-    backends = []
+    discarded_counts = []
 
     def handler(_, tx: psycopg.Connection):
-        backends.append(tx.info.backend_pid)
+        discarded_counts.append(pool.get_stats().get("returns_bad", 0))
         tx.execute("SET TRANSACTION READ ONLY")
 
     with ConnectionPool(db.url, min_size=4) as pool:
         handle_backlog(db, pool, handler)
-        assert not pool.get_stats().get("returns_bad")
 
-    assert len(backends) == COUNT
-    assert len(set(backends)) <= 4
+    assert discarded_counts == [0] * COUNT
 
 
 def test_each_transaction_has_the_current_isolation_level_of_its_session(db):

@@ -256,6 +256,11 @@ impl Reporter {
         self.0.lock().report.pool_exhausted = is_exhausted;
     }
 
+    /// Sets whether a handler waits for a database that does not respond on any connection.
+    pub fn set_database_silent(&self, is_silent: bool) {
+        self.0.lock().report.database_silent = is_silent;
+    }
+
     /// Sets whether handlers that could share transactions spend less time than their commits do.
     pub fn set_waits_for_commits(&self, waits: bool) {
         self.0.lock().report.waits_for_commits = waits;

@@ -36,6 +36,7 @@ groups! { $
         deadline::shutdown_lets_a_call_finish,
         deadline::statement_is_cancelled_when_the_lease_ends,
         deadline::call_on_a_silent_connection_is_repeated_on_a_new_one;
+    silence: deadline::silent_database_is_named_instead_of_the_handler;
     takeover_behind_a_pooler: deadline::suspended_owner_with_row_locks_is_replaced_behind_a_pooler;
     batches: deadline::slow_batches_after_a_step_commit_after_one_call;
     blocked_batches: isolation::batches_that_wait_for_a_table_do_not_stop_another_topic;
@@ -67,7 +68,7 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
+        [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
         full [bounds];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, latin1], full [abandoned, partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds];
@@ -79,7 +80,7 @@ drivers! {
     rusqlite_shared(Rust, Sqlite): [faults];
 
     psycopg(Python, Postgres):
-        [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, timeouts, latin1, partitions],
+        [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions],
         full [takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
     psycopg_shared(Python, Postgres): [faults], full [shared_timeouts, abandoned, latin1, partitions, bounds];
     psycopg_async(Python, Postgres): [faults, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds];
@@ -100,7 +101,7 @@ drivers! {
     django_sqlite(Python, Sqlite): [faults];
     sqlite3(Python, Sqlite): [faults, local];
 
-    jdbc(Java, Postgres): [faults, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions], full [batches, blocked_batches, settings, latin1, partitions, counters];
+    jdbc(Java, Postgres): [faults, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence], full [batches, blocked_batches, settings, latin1, partitions, counters];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters];

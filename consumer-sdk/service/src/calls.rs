@@ -15,6 +15,7 @@ pub(crate) struct Calls(Mutex<State>);
 struct State {
     count: usize,
     last: LastCall,
+    is_database_silent: bool,
 }
 
 #[derive(Default)]
@@ -38,6 +39,7 @@ impl Calls {
     pub(crate) fn start(&self, activity: Option<Arc<dyn Activity>>) -> RunningCall<'_> {
         let mut state = self.0.lock();
         state.count += 1;
+        state.is_database_silent = false;
         state.last = LastCall::Running { since: Instant::now(), activity };
         RunningCall(self)
     }
@@ -71,6 +73,15 @@ impl Calls {
             Some(activity) => activity.is_waiting().await.then_some(since),
             None => Some(since),
         }
+    }
+
+    /// Whether the running call waits for a database that did not respond to the last probe either.
+    pub(crate) fn is_database_silent(&self) -> bool {
+        self.0.lock().is_database_silent
+    }
+
+    pub(crate) fn set_database_silent(&self, is_silent: bool) {
+        self.0.lock().is_database_silent = is_silent;
     }
 
     fn running(&self) -> Option<(Instant, Option<Arc<dyn Activity>>)> {

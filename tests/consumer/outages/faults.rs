@@ -17,13 +17,13 @@ fn servers() -> Option<(&'static Kafka, &'static Postgres)> {
 
 /// Checks that `tenure why` names the cause of a fault without advising a skip. In the full tier, the fault first outlasts
 /// the acquire deadline.
-fn endure(pipeline: &Pipeline, cause: &str) {
+fn endure(pipeline: &Pipeline, causes: &[&str]) {
     if Tier::current() == Tier::Full {
         std::thread::sleep(Duration::from_secs(75));
     }
 
     for policy in Policy::ALL {
-        let why = pipeline.why_shows(policy, cause);
+        let why = pipeline.why_shows(policy, causes);
         assert!(!why.contains("offsets skip"), "{why}");
     }
 }
@@ -44,7 +44,8 @@ fn table_lock_loses_nothing() {
         client
     });
     pipeline.is_hit();
-    endure(&pipeline, "timeout");
+    // The statement of a `Service` has no timeout.
+    endure(&pipeline, &["timeout", "holds a database lock on copies"]);
     block_on(locker.batch_execute("COMMIT")).unwrap();
 
     pipeline.recovers(postgres);
@@ -59,7 +60,7 @@ fn renamed_column_loses_nothing() {
 
     postgres.sql(&pipeline.database, "ALTER TABLE copies RENAME value TO renamed");
     pipeline.is_hit();
-    endure(&pipeline, "42703");
+    endure(&pipeline, &["42703"]);
     postgres.sql(&pipeline.database, "ALTER TABLE copies RENAME renamed TO value");
 
     pipeline.recovers(postgres);
@@ -91,7 +92,8 @@ fn black_hole_loses_nothing() {
     proxy.hold(Direction::ToClient);
     proxy.hold(Direction::ToServer);
     pipeline.is_hit();
-    endure(&pipeline, "postgres");
+    // The second is reported if the fault begins during a statement of the `Service`'s handler.
+    endure(&pipeline, &["postgres", "the database does not respond"]);
     // The held writes arrive late.
     proxy.release();
 
@@ -166,7 +168,7 @@ fn broker_outage_loses_nothing() {
 
     let pid = Pid::from_raw(kafka.pid().unwrap().cast_signed()).unwrap();
     kill_process(pid, Signal::KILL).unwrap();
-    endure(&pipeline, "Kafka");
+    endure(&pipeline, &["Kafka"]);
     kafka.restart();
 
     pipeline.recovers(postgres);
@@ -186,7 +188,7 @@ fn bad_record_costs_none_of_its_neighbours() {
             let group = policy.group(&pipeline.workers.topic);
             let skip =
                 format!("offsets skip {group} {}/{partition} --at 5", pipeline.workers.topic);
-            pipeline.why_shows(policy, &skip);
+            pipeline.why_shows(policy, &[&skip]);
 
             let arguments = Vec::from_iter(skip.split(' ').chain(["--reason", "test"]));
             let output = pipeline.cluster.tenure(&arguments);

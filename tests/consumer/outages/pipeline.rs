@@ -150,12 +150,12 @@ impl Pipeline {
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
-    /// Waits until `tenure why` reports a problem with `text`, and returns its output.
-    pub(crate) fn why_shows(&self, policy: Policy, text: &str) -> String {
+    /// Waits until `tenure why` reports a problem with one of `texts`, and returns its output.
+    pub(crate) fn why_shows(&self, policy: Policy, texts: &[&str]) -> String {
         let mut why = String::new();
-        self.wait(text, || {
+        self.wait(&texts.join(" or "), || {
             why = self.why(policy);
-            why.contains(text) && !why.contains("nothing is wrong")
+            texts.iter().any(|text| why.contains(text)) && !why.contains("nothing is wrong")
         });
         why
     }

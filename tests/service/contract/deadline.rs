@@ -174,6 +174,24 @@ pub(super) fn call_on_a_silent_connection_is_repeated_on_a_new_one(driver: Drive
     assert_elapsed("the recovery", started.elapsed(), RECOVERY_MAX);
 }
 
+/// New connections are silent too, so the service cannot tell whether the statement runs.
+pub(super) fn silent_database_is_named_instead_of_the_handler(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let (proxy, url) = pipeline.db.proxy();
+    let worker = driver.start(&pipeline, &[LONG_LEASE, ("DATABASE_URL", &url)]);
+    worker.close_gate("inserted");
+    pipeline.submit(0, &Script::at(Handler).gate("inserted").sql("SELECT 1"));
+    worker.reaches("inserted");
+
+    proxy.hold(Direction::ToServer);
+    proxy.hold(Direction::ToClient);
+    worker.open_gate("inserted");
+
+    pipeline.why_of_shows("@ @/0", "the database does not respond to");
+    proxy.release();
+    pipeline.audit();
+}
+
 /// A script whose calls [`call_count`] counts.
 fn counted() -> Script {
     Script::at(Handler).sleep(Duration::from_millis(1))

@@ -142,11 +142,18 @@ impl Monitor {
             let pool =
                 home.reconnect().filter(|pool| pool.was_exhausted_within(EXHAUSTION_REMEMBERED));
             self.reporter.set_pool_exhausted(pool.is_some());
+            self.reporter.set_database_silent(self.is_database_silent());
 
             // Beginning a transaction costs about as much as committing it.
             let [handling, committing] = std::mem::take(&mut *self.own_times.lock());
             self.reporter.set_waits_for_commits(2 * committing > handling);
         }
+    }
+
+    fn is_database_silent(&self) -> bool {
+        let batches = self.batches.lock();
+        let mut writes = batches.values().filter_map(|batch| batch.write.as_ref());
+        writes.any(|write| write.calls.is_database_silent())
     }
 
     fn slow_batches(&self) -> Option<SlowBatches> {

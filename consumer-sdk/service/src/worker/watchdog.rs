@@ -42,7 +42,7 @@ pub(super) async fn write<H: Home>(
             return written;
         }
         error = silence::cuts_off(home, grant, &calls).boxed() => error,
-        deadline = overdue(&calls, deadline) => overdue_error(first.as_deref().filter(|_| has_one_record), deadline),
+        deadline = overdue(&calls, deadline) => overdue_error(&calls, first.as_deref().filter(|_| has_one_record), deadline),
     };
 
     session.first = None;
@@ -79,8 +79,12 @@ async fn overdue(calls: &Calls, deadline: Option<Duration>) -> Duration {
     deadline
 }
 
-/// It counts as a failure of the handler, because the database works.
-fn overdue_error(record: Option<&Delivery>, deadline: Duration) -> SinkError {
+/// It counts as a failure of the handler if the database works.
+fn overdue_error(calls: &Calls, record: Option<&Delivery>, deadline: Duration) -> SinkError {
+    if calls.is_database_silent() {
+        return SinkError::transient("the database did not respond before the handler's deadline");
+    }
+
     let cause = format!(
         "the handler was cancelled at its deadline of {}; give its calls a timeout, or raise TENURE_CALL_DEADLINE",
         humantime::format_duration(deadline)

@@ -46,6 +46,7 @@ impl Known<'_> {
 
         let stuck = format!("{name} has made no progress for {}", seconds(waited_ms));
         let named = self.of_lock(&stuck).or_else(|| of_transaction(&stuck, held?));
+        let named = named.or_else(|| self.of_silence(&stuck, found));
         let named = named.or_else(|| self.of_slow_handler(name, &stuck, found, false));
         if let Some(named) = named.or_else(|| self.of_pool(&stuck, found)) {
             return Some(named);
@@ -217,6 +218,19 @@ impl Known<'_> {
                 Problem::PoolExhausted,
                 format!("{stuck}: all connections of the application's pool are in use"),
                 "enlarge the pool, or find the code that holds its connections; the partition resumes automatically",
+            )
+        })
+    }
+
+    fn of_silence(&self, stuck: &str, found: &PartitionState) -> Option<Diagnosis> {
+        let owner = found.ownership.owner()?;
+        let work = self.heard.status(self.id, owner)?.work.as_ref()?;
+
+        work.database_silent.then(|| {
+            Diagnosis::new(
+                Problem::SinkUnreachable,
+                format!("{stuck}: the database does not respond to {}", self.who(owner)),
+                "check the database, the network, and that a pooler has free server connections; the partition resumes automatically",
             )
         })
     }

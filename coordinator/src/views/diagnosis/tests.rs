@@ -303,6 +303,15 @@ const CASES: &[Case] = &[
         "all connections of the application's pool are in use",
     ),
     (
+        |scene| {
+            scene.wait(0);
+            scene.slow_down(0);
+            scene.work().database_silent = true;
+        },
+        Problem::SinkUnreachable,
+        "no progress for 25 s: the database does not respond to ann",
+    ),
+    (
         |scene| scene.work().lost_callbacks_last_minute = 2,
         Problem::CallbacksLost,
         "commit callbacks have failed or were dropped, 2 in the last minute",

@@ -38,15 +38,26 @@ pub(super) async fn cuts_off(home: &impl Home, grant: &Grant, calls: &Calls) -> 
             && let Some(call) = calls.waiting_since().await
         {
             sleep(HEAD_START).await;
-            let is_idle = probe(home, reconnect, at_work).await.is_some_and(|rows| rows.is_empty());
+            let response = probe(home, reconnect, at_work).await;
+
+            // Slow statements that occupy all server connections of a pooler look like a lost database, so the call continues.
+            let is_exhausted =
+                home.is_exhausted() || reconnect.was_exhausted_within(started.elapsed());
+            calls.set_database_silent(response.is_none() && !is_exhausted);
+
+            let is_idle = response.is_some_and(|rows| rows.is_empty());
             if is_idle && calls.waiting_since().await == Some(call) {
                 return SinkError::transient(
                     "the connections to the database stopped responding, and the handler's statement has no response",
                 );
             }
-        } else if !home.is_exhausted() && reconnect.may_probe(PROBE_INTERVAL) {
+        } else {
+            calls.set_database_silent(false);
+
             // The handler may be waiting on a connection that has just been found silent.
-            if probe(home, reconnect, "SELECT 'x'").await.is_none()
+            if !home.is_exhausted()
+                && reconnect.may_probe(PROBE_INTERVAL)
+                && probe(home, reconnect, "SELECT 'x'").await.is_none()
                 && reconnect.was_silent_within(HEAD_START)
             {
                 continue;

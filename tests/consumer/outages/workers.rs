@@ -132,7 +132,8 @@ pub(crate) fn sink_settings() -> PostgresSettings {
     // The statement timeout remains, because it detects a black hole.
     let patience = Duration::from_secs(30);
     PostgresSettings {
-        connect_timeout: patience,
+        // A write in doubt waits for it three times.
+        connect_timeout: patience / 2,
         idle_in_transaction_timeout: patience,
         ..PostgresSettings::default()
     }

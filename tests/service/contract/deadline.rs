@@ -159,12 +159,16 @@ pub(super) fn statement_is_cancelled_when_the_lease_ends(driver: Driver) {
 
 /// The session at the server still holds the fence and the row of the first call.
 pub(super) fn call_on_a_silent_connection_is_repeated_on_a_new_one(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(1) else { return };
+    let Some(pipeline) = driver.pipeline(2) else { return };
     let (proxy, url) = pipeline.db.proxy();
     let worker = driver.start(&pipeline, &[("DATABASE_URL", &url)]);
     worker.close_gate("inserted");
     pipeline.submit(0, &Script::at(Handler).gate("inserted").sql("SELECT 1"));
     worker.reaches("inserted");
+
+    // Only another open connection can reveal the silence.
+    pipeline.submit(1, &Script::default());
+    pipeline.db.reaches("SELECT count(*) FROM handled", "1");
 
     proxy.hold_open_connections();
     worker.open_gate("inserted");
@@ -178,7 +182,7 @@ pub(super) fn call_on_a_silent_connection_is_repeated_on_a_new_one(driver: Drive
 pub(super) fn silent_database_is_named_instead_of_the_handler(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
     let (proxy, url) = pipeline.db.proxy();
-    let worker = driver.start(&pipeline, &[LONG_LEASE, ("DATABASE_URL", &url)]);
+    let worker = driver.start(&pipeline, &[("DATABASE_URL", &url)]);
     worker.close_gate("inserted");
     pipeline.submit(0, &Script::at(Handler).gate("inserted").sql("SELECT 1"));
     worker.reaches("inserted");

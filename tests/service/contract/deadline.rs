@@ -18,11 +18,12 @@ const HOUR: Duration = Duration::from_secs(3600);
 const TAKEOVER_MAX: Duration = Duration::from_secs(5);
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
 
-/// A row for each of two partitions, and a sequence that counts calls in all processes.
+/// A row for each of two partitions, and the duration of a slow statement.
 const LOCKED_ROWS: &str = "
     CREATE TABLE counters (id int PRIMARY KEY, count int);
     INSERT INTO counters VALUES (0, 0), (1, 0);
-    CREATE SEQUENCE calls";
+    CREATE TABLE pauses (seconds int);
+    INSERT INTO pauses VALUES (3600)";
 
 pub(super) fn slow_handler_and_slow_statement_commit_after_one_call(driver: Driver) {
     slow_calls_commit(driver, &[]);
@@ -108,8 +109,8 @@ pub(super) fn suspended_owner_with_row_locks_is_replaced_behind_a_pooler(driver:
     let db = Database::connect(&server.url_of(&name, server.port()));
     let Some(pipeline) = driver.pipeline_on(db, 2) else { return };
     pipeline.db.sql(&format!(
-        "{LOCKED_ROWS}; GRANT CREATE ON SCHEMA public TO {SERVICE}; GRANT ALL ON handled, counters TO {SERVICE}; \
-         GRANT ALL ON handled_id_seq, calls TO {SERVICE}"
+        "{LOCKED_ROWS}; GRANT CREATE ON SCHEMA public TO {SERVICE}; GRANT ALL ON handled, counters, pauses TO {SERVICE}; \
+         GRANT ALL ON handled_id_seq TO {SERVICE}"
     ));
 
     replace_suspended_owner(driver, &pipeline, &server.secured_url(&name, pooler.port()));
@@ -120,11 +121,13 @@ fn replace_suspended_owner(driver: Driver, pipeline: &Pipeline, url: &str) {
     let variables = [LONG_LEASE, ("DATABASE_URL", url)];
     let owner = driver.start(pipeline, &variables);
     let increment = |id: i32| format!("UPDATE counters SET count = count + 1 WHERE id = {id}");
+    let pause = sleep_sql(driver, "(SELECT seconds FROM pauses)");
     owner.close_gate("idle");
     pipeline.submit(0, &Script::at(Handler).gate("idle").sql(&increment(0)));
-    pipeline.submit(1, &Script::at(Handler).sql(&increment(1)).sql(&sleep_once_sql(driver)));
+    pipeline.submit(1, &Script::at(Handler).sql(&increment(1)).sql(&pause));
     owner.reaches("idle");
     pipeline.db.reaches(sleepers(driver), "1");
+    pipeline.db.sql("UPDATE pauses SET seconds = 0");
 
     let member = pipeline.owner(0);
     owner.process.pause();
@@ -208,12 +211,6 @@ fn call_count(worker: &Worker) -> usize {
 fn sleep_sql(driver: Driver, seconds: &str) -> String {
     let function = if driver.dialect == Dialect::Mysql { "SLEEP" } else { "pg_sleep" };
     format!("SELECT {function}({seconds})")
-}
-
-/// Hangs only in its first call, in whichever process.
-fn sleep_once_sql(driver: Driver) -> String {
-    let sequence = if driver.dialect == Dialect::Mysql { "calls" } else { "'calls'" };
-    sleep_sql(driver, &format!("CASE nextval({sequence}) WHEN 1 THEN 3600 ELSE 0 END"))
 }
 
 /// A query for the number of sleeping statements.

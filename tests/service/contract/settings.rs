@@ -34,9 +34,12 @@ pub(super) fn read_only_default_of_the_database_is_honored_and_that_of_the_role_
     pipeline.audit();
 
     pipeline.db.sql(&format!("ALTER DATABASE {database} SET default_transaction_read_only = on"));
-    pipeline.db.sql(&format!(
-        "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = '{role}'"
-    ));
+    let pids =
+        pipeline.db.rows(&format!("SELECT pid FROM pg_stat_activity WHERE usename = '{role}'"));
+    let sessions = format!("pg_stat_activity WHERE pid = ANY ('{{{}}}')", pids.join(","));
+    pipeline.db.sql(&format!("SELECT pg_terminate_backend(pid) FROM {sessions}"));
+    pipeline.db.reaches(&format!("SELECT count(*) FROM {sessions}"), "0");
+
     pipeline.submit(0, &Script::default());
     pipeline.why_shows("read-only");
     assert_eq!(pipeline.db.sql("SELECT count(*) FROM handled"), "1");

@@ -64,7 +64,7 @@ pub(super) fn handler_that_outlives_its_transaction_is_abandoned(driver: Driver)
     pipeline.submit(0, &Script::at(Handler).sleep(Duration::from_secs(3600)).times(2));
     pipeline.submit(0, &Script::default());
 
-    let _worker = driver.start(&pipeline, &[]);
+    let _worker = driver.start(&pipeline, &[("TENURE_CALL_DEADLINE", "5s")]);
 
     pipeline.audit();
 }

@@ -280,7 +280,10 @@ fn dead_letter_flood(incident: &Incident) {
         "{why}"
     );
     assert!(!incident.prometheus.alerts(&pipeline.name).contains(NO_PROGRESS));
-    pipeline.why_of_shows("@ @/0", "the problem dead-letters of its group");
+    eventually(
+        || pipeline.why("@ @/0"),
+        |why| why.contains("the problem dead-letters of its group"),
+    );
 
     worker.stop();
     let _discreet = incident.start(&[("TENURE_REPORT_REASONS", "off")]);

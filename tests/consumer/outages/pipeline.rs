@@ -152,10 +152,15 @@ impl Pipeline {
 
     /// Waits until `tenure why` reports a problem with one of `texts`, and returns its output.
     pub(crate) fn why_shows(&self, policy: Policy, texts: &[&str]) -> String {
+        let has_text = |found: &str| texts.iter().any(|text| found.contains(text));
+        let group = policy.group(&self.workers.topic);
+        let wanted = texts.join(" or ");
+        self.wait(&wanted, || has_text(&self.cluster.diagnoses(&group)));
+
         let mut why = String::new();
-        self.wait(&texts.join(" or "), || {
+        self.wait(&wanted, || {
             why = self.why(policy);
-            texts.iter().any(|text| why.contains(text)) && !why.contains("nothing is wrong")
+            has_text(&why) && !why.contains("nothing is wrong")
         });
         why
     }

@@ -394,6 +394,21 @@ impl Cluster {
         }))
     }
 
+    /// The causes and next steps from which `tenure why` chooses for a group, or the error of the query.
+    #[must_use]
+    pub fn diagnoses(&self, group: &str) -> String {
+        let group = match self.describe(group) {
+            Ok(group) => group,
+            Err(error) => return error.to_string(),
+        };
+
+        let mut all = Vec::from_iter(group.diagnosis);
+        all.extend(group.partitions.into_iter().filter_map(|info| info.diagnosis));
+        all.extend(group.members.into_iter().filter_map(|info| info.diagnosis));
+
+        Vec::from_iter(all.into_iter().flat_map(|found| [found.cause, found.next])).join("\n")
+    }
+
     /// All grants of a partition that are remembered, oldest first.
     ///
     /// # Errors

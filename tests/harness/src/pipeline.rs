@@ -189,7 +189,7 @@ impl Pipeline {
         assert!(output.status.success(), "{command}: {output:?}");
     }
 
-    /// Waits until `tenure why` prints `text` for the group, and returns its output.
+    /// Waits until `tenure why` prints a diagnosis with `text` for the group, and returns its output.
     #[track_caller]
     pub fn why_shows(&self, text: &str) -> String {
         self.why_of_shows("@", text)
@@ -198,10 +198,17 @@ impl Pipeline {
     /// As [`Pipeline::why_shows`], with other arguments of the command, such as `@ @/0`.
     #[track_caller]
     pub fn why_of_shows(&self, arguments: &str, text: &str) -> String {
-        let why = || {
-            String::from_utf8_lossy(&self.tenure(&format!("why {arguments}")).stdout).into_owned()
-        };
-        eventually(why, |why| why.contains(text))
+        let group = arguments.split(' ').next().unwrap_or_default().replace('@', &self.name);
+        eventually(|| self.cluster.diagnoses(&group), |all| all.contains(text));
+
+        // A more severe problem can still hide it.
+        eventually(|| self.why(arguments), |why| why.contains(text))
+    }
+
+    /// The output of `tenure why` with these arguments.
+    #[must_use]
+    pub fn why(&self, arguments: &str) -> String {
+        String::from_utf8_lossy(&self.tenure(&format!("why {arguments}")).stdout).into_owned()
     }
 
     fn submit_with(&self, producer: &BaseProducer, topic: &str, partition: i32, script: &Script) {

@@ -5,7 +5,8 @@ import org.postgresql.ds.PGSimpleDataSource;
 
 /** A program whose handler harms its JVM. The argument is {@code heap} or {@code exit}. */
 final class FaultyService {
-  private static volatile Object[] leak;
+  private static Object[] leak;
+  private static boolean isReleased;
 
   private FaultyService() {}
 
@@ -13,11 +14,16 @@ final class FaultyService {
     PGSimpleDataSource database = new PGSimpleDataSource();
     database.setUrl(Fixture.variable("JDBC_URL"));
 
-    new Service(Fixture.variable("GROUP"), database)
-        .on(
-            Topic.of(Fixture.variable("TOPICS"), Decoder.bytes()),
-            (message, tx) -> harm(arguments[0], message.record(), tx))
-        .run();
+    try {
+      new Service(Fixture.variable("GROUP"), database)
+          .on(
+              Topic.of(Fixture.variable("TOPICS"), Decoder.bytes()),
+              (message, tx) -> harm(arguments[0], message.record(), tx))
+          .run();
+    } finally {
+      // If main ends with a full heap, HotSpot exits without stopping its threads, and can abort.
+      releaseHeap();
+    }
   }
 
   private static void harm(String fault, RawRecord record, Connection tx) throws Exception {
@@ -36,9 +42,7 @@ final class FaultyService {
   private static void fillHeap() throws InterruptedException {
     for (int size = 1 << 16; ; ) {
       try {
-        Object[] next = new Object[size];
-        next[0] = leak;
-        leak = next;
+        allocate(size);
       } catch (OutOfMemoryError full) {
         if (size == 1) {
           Thread.sleep(20);
@@ -46,5 +50,18 @@ final class FaultyService {
         size = Math.max(1, size / 16);
       }
     }
+  }
+
+  private static synchronized void allocate(int size) {
+    if (!isReleased) {
+      Object[] next = new Object[size];
+      next[0] = leak;
+      leak = next;
+    }
+  }
+
+  private static synchronized void releaseHeap() {
+    isReleased = true;
+    leak = null;
   }
 }

@@ -79,12 +79,16 @@ impl Module {
     }
 
     /// As [`Module::junit`], with arguments of JUnit's console launcher, such as `--select-class=NAME`.
+    /// `TENURE_TEST_CLASS` limits the run to one class.
     #[track_caller]
     #[allow(clippy::print_stdout, reason = "shown with --nocapture")]
     pub fn junit_with(&self, arguments: &[&str], variables: &[(&str, &str)]) {
         let mut java = self.java("org.junit.platform.console.ConsoleLauncher");
         java.args(["execute", "--fail-if-no-tests", "--disable-banner", "--disable-ansi-colors"]);
         java.args(arguments).envs(variables.iter().copied());
+        if let Ok(class) = std::env::var("TENURE_TEST_CLASS") {
+            java.arg(format!(r"--include-classname=.*\.{class}"));
+        }
 
         let mut process = Process::spawn("JUnit", &mut java);
         let status = process.wait(JUNIT_TIMEOUT);

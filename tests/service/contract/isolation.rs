@@ -223,10 +223,16 @@ pub(super) fn shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_
     let conflict = "DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '40P01'; END $$";
     let counting = Script::at(Handler).sql(&upsert(0));
     workers.iter().for_each(|worker| worker.close_gate("holder"));
-    pipeline.submit_together(&[
-        (0, Script::at(Handler).sql(conflict).times(1)),
-        (0, counting.clone().gate("holder")),
-    ]);
+    let conflicting = Script::at(Handler).sql(conflict).times(1);
+    let holding = counting.clone().gate("holder");
+    if driver.queues_writes() {
+        // The conflict would stay in the queue while the next message waits at its gate.
+        pipeline.submit(0, &conflicting);
+        pipeline.db.reaches("SELECT count(*) FROM handled", "1");
+        pipeline.submit(0, &holding);
+    } else {
+        pipeline.submit_together(&[(0, conflicting), (0, holding)]);
+    }
 
     // A shared transaction is cancelled after 2 s, and its repetition keeps the lock.
     pipeline.db.reaches(&serial_lock_is_held(&pipeline, "3 s"), "t");

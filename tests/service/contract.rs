@@ -36,6 +36,7 @@ groups! { $
         deadline::shutdown_lets_a_call_finish,
         deadline::statement_is_cancelled_when_the_lease_ends,
         deadline::call_on_a_silent_connection_is_repeated_on_a_new_one;
+    silent_pool: deadline::call_on_a_silent_connection_is_repeated_on_a_new_one;
     silence: deadline::silent_database_is_named_instead_of_the_handler;
     takeover_behind_a_pooler: deadline::suspended_owner_with_row_locks_is_replaced_behind_a_pooler;
     batches: deadline::slow_batches_after_a_step_commit_after_one_call;
@@ -100,6 +101,11 @@ drivers! {
     django_shared(Python, Postgres): [faults], full [latin1, partitions];
     django_sqlite(Python, Sqlite): [faults];
     sqlite3(Python, Sqlite): [faults, local];
+
+    // Drivers from above, with ten idle connections in a pool of the application.
+    psycopg_pool(Python, Postgres): [silent_pool];
+    asyncpg_pool(Python, Postgres): [], full [silent_pool];
+    django_pool(Python, Postgres): [], full [silent_pool];
 
     jdbc(Java, Postgres): [faults, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence], full [batches, blocked_batches, settings, latin1, partitions, counters];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];

@@ -34,6 +34,8 @@ pub enum Command {
     Chain(String),
     /// Rolls back the open transaction, if any.
     RollBack,
+    /// Makes the application's pool replace its connections, each as soon as it is idle.
+    RenewPool,
     /// Interrupts the running command, closes the connection and ends the lane. Only this and the next command reach a busy lane.
     Close,
     /// Returns a row if the lane waits for a response of the database. The lane's own thread is not involved.

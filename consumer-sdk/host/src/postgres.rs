@@ -96,6 +96,11 @@ impl Postgres {
         let mut lane = lanes.acquire_within(settings.connect_timeout).await?;
         lane.keep(admission);
 
+        // After a silence, each idle connection of the application's pool would cost another timeout.
+        if self.is_pool {
+            self.statements.reconnect().renew_if_due(self.renew_pool(&mut lane)).await?;
+        }
+
         let mut tx = Tx {
             lane,
             reconnect: Arc::clone(self.statements.reconnect()),
@@ -129,6 +134,16 @@ impl Postgres {
             }
             None => Err(tx.note_silence(limit)),
         }
+    }
+
+    async fn renew_pool(&self, lane: &mut Lane) -> Result<(), SinkError> {
+        let call = Box::pin(lane.call(Command::RenewPool));
+        let response = self.statements.reconnect().timeout(self.connect_timeout, call).await;
+        let response = response.unwrap_or_else(|_| Err(Failure::new("no response")));
+
+        response.map(drop).map_err(|failure| {
+            SinkError::transient(format!("cannot replace the connections of the pool: {failure}"))
+        })
     }
 
     /// Whether a lane that has not begun its transaction has no connection, although the database responds.

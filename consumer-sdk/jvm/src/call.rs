@@ -42,6 +42,7 @@ enum Kind {
     Handle,
     IsWaiting,
     Chain,
+    RenewPool,
 }
 
 /// Writes a call, and keeps it for its response.
@@ -57,6 +58,7 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
         Command::Commit(sql, _) => (Kind::Commit, sql.as_str(), 0),
         Command::Chain(sql) => (Kind::Chain, sql.as_str(), 0),
         Command::RollBack => (Kind::RollBack, "", 0),
+        Command::RenewPool => (Kind::RenewPool, "", 0),
         Command::Close => (Kind::Close, "", 0),
         Command::Decode(route, _) => (Kind::Decode, "", *route),
         Command::Before(route, _) => (Kind::Before, "", *route),
@@ -85,6 +87,7 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
         | Command::Chain(_)
         | Command::Flush
         | Command::RollBack
+        | Command::RenewPool
         | Command::Close
         | Command::IsWaiting) => {
             call.command = other;

@@ -55,6 +55,7 @@ impl Call {
             Command::Before(_, entry) => ("before", entry.record.topic.as_str()),
             Command::Flush => ("flush", ""),
             Command::RollBack => ("roll_back", ""),
+            Command::RenewPool => ("renew_pool", ""),
             Command::Close => ("close", ""),
             Command::IsWaiting => ("is_waiting", ""),
         };
@@ -69,6 +70,7 @@ impl Call {
             | Command::Chain(_)
             | Command::Flush
             | Command::RollBack
+            | Command::RenewPool
             | Command::Close
             | Command::IsWaiting => 0,
         };

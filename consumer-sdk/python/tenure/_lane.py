@@ -168,6 +168,9 @@ class Lane:
         elif call.kind == "flush":
             await self._flush()
             call.return_rows([])
+        elif call.kind == "renew_pool":
+            await self._program.driver.renew_pool()
+            call.return_rows([])
         else:
             call.return_rows(await self._run_sql(call))
 

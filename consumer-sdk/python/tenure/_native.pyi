@@ -72,6 +72,7 @@ class Call:
         "commit",
         "chain",
         "roll_back",
+        "renew_pool",
         "close",
         "is_waiting",
     ]

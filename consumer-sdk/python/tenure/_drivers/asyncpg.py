@@ -81,4 +81,6 @@ def driver(pool: Any, settings: Settings) -> Driver:
 
     if not isinstance(pool, asyncpg.Pool):
         raise TypeError(f"database= must be an asyncpg.Pool, not {type(pool).__name__}")
-    return Driver("postgres-pool", partial(Asyncpg, pool.acquire, pool), pool.get_max_size())
+
+    borrow = partial(Asyncpg, pool.acquire, pool)
+    return Driver("postgres-pool", borrow, pool.get_max_size(), pool.expire_connections)

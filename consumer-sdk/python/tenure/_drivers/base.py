@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, Protocol
 from .._errors import Diagnosis, StatementError
 from .._native import Error
 from .._queue import Queue
-from .._wires import Rows
+from .._wires import Rows, resolve
 
 Callback = Callable[[], Coroutine[Any, Any, None]]
 Work = Coroutine[Any, Any, Any]
@@ -110,6 +110,12 @@ async def nothing() -> None:
     pass
 
 
+async def drain(pool: Any) -> None:
+    """Replaces the connections of a pool of psycopg. Versions before 3.3 cannot do that."""
+    if hasattr(pool, "drain"):
+        await resolve(pool.drain())
+
+
 def unchanged(call: Work, _connection: Connection | None) -> Work:
     return call
 
@@ -119,6 +125,8 @@ class Driver(NamedTuple):
     connect: Callable[[], Connection] | None
     pool_size: int | None = None
     """The limit of the user's pool, if it has one."""
+    renew_pool: Callback = nothing
+    """Makes the user's pool replace its connections, without disturbing those in use."""
     after_user_code: Callback = nothing
     """Runs on a lane after decoders, a `before` step or commit callbacks."""
     after_lane: Callback = nothing

@@ -15,7 +15,7 @@ from .._log import log
 from .._native import Error
 from .._unfenced import UnfencedWrites
 from .._wires import Rows, Wire, wire_of
-from .base import Callback, Driver, run_blocking
+from .base import Callback, Driver, drain, run_blocking
 from .django_tenancy import Tenancy
 from .layered import Attempt, Layered
 
@@ -356,6 +356,7 @@ def driver(alias: object) -> Driver:
         "sqlite" if library == "sqlite" else "postgres-pool" if pool else "postgres",
         partial(Django, alias, wire_of(library), set()),
         pool.max_size if pool else None,
+        renew_pool=lambda: drain(database.pool),
         after_user_code=partial(_where_the_orm_runs, _release_connections),
         after_lane=partial(_where_the_orm_runs, connections.close_all),
     )

@@ -13,7 +13,7 @@ from .._queue import Queue
 from .._wires import resolve
 from .._wires.libpq import disconnect
 from .._wires.psycopg import PsycopgWire
-from .base import Driver
+from .base import Driver, drain
 from .hosts import Hosts
 from .layered import Attempt, Guarded, Layered
 from .psycopg_queue import PsycopgQueue
@@ -136,4 +136,5 @@ def driver(is_async: bool, pool: Any, settings: Settings) -> Driver:
         raise TypeError(f"database= must be a psycopg_pool.{expected}, not {type(pool).__name__}")
 
     # A null pool has the size 0 if it is unlimited.
-    return Driver("postgres-pool", partial(adapter, pool.getconn, pool), pool.max_size or None)
+    size = pool.max_size or None
+    return Driver("postgres-pool", partial(adapter, pool.getconn, pool), size, partial(drain, pool))

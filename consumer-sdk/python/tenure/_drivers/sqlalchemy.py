@@ -274,7 +274,8 @@ def driver(
     elif database is None:
         selected = Driver("postgres", connect, close=close)
     else:
-        selected = Driver("postgres-pool", connect, _pool_size(engine.pool))
+        renew = partial(_renew_pool, engine)
+        selected = Driver("postgres-pool", connect, _pool_size(engine.pool), renew)
     return selected._replace(around=partial(_around, scoped)) if scoped else selected
 
 
@@ -425,6 +426,13 @@ def _pool_size(pool: object) -> int | None:
         # SQLAlchemy sets no limit for a pool of size 0.
         return pool.size() + overflow if pool.size() else None
     return None
+
+
+async def _renew_pool(engine: Any) -> None:
+    """Does what SQLAlchemy does after a disconnect. `dispose()` would forget borrowed connections,
+    and so exceed the pool's limit.
+    """
+    engine.pool._invalidate(None)
 
 
 def _statement_name(adapter: Any) -> str | None:

@@ -17,6 +17,8 @@ class Driver(NamedTuple):
     outside: Callable
     """Runs a statement on a new connection. Async if the handler must be."""
     database: object = None
+    open_database: Callable | None = None
+    """Creates a pool that needs the service's event loop."""
 
 
 def sqlite3():
@@ -37,6 +39,12 @@ def psycopg():
             connection.execute(sql)
 
     return Driver(psycopg.Connection, lambda tx, sql: tx.execute(sql), outside)
+
+
+def psycopg_pool():
+    from psycopg_pool import ConnectionPool
+
+    return psycopg()._replace(database=ConnectionPool(URL, min_size=10, open=True))
 
 
 def psycopg_async():
@@ -159,10 +167,20 @@ def asyncpg():
     return Driver(asyncpg.Connection, lambda tx, sql: tx.execute(sql), outside)
 
 
-def django():
+def asyncpg_pool():
+    from asyncpg import create_pool
+
+    return asyncpg()._replace(open_database=lambda: create_pool(URL))
+
+
+def django(**entries):
     url = urlsplit(URL)
     server = {"HOST": url.hostname, "PORT": url.port, "USER": url.username, "NAME": url.path[1:]}
-    return _django({"ENGINE": "django.db.backends.postgresql", **server})
+    return _django({"ENGINE": "django.db.backends.postgresql", **server, **entries})
+
+
+def django_pool():
+    return django(OPTIONS={"pool": {"min_size": 10}})
 
 
 def django_sqlite():

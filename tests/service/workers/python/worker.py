@@ -89,8 +89,8 @@ def handle_batch(messages: list[tenure.Message], tx: driver.transaction):
     finish(handle_batch_async(messages, tx))
 
 
-def main():
-    service = tenure.Service.from_env(os.environ["GROUP"], database=driver.database)
+def create_service(database):
+    service = tenure.Service.from_env(os.environ["GROUP"], database=database)
     step = {}
     if concurrency := os.environ.get("STEPS"):
         step = {"before": before_async if is_async else before, "concurrency": int(concurrency)}
@@ -100,12 +100,21 @@ def main():
             register(handle_batch_async if is_async else handle_batch)
         else:
             service.on(topic, decoder=decode, **step)(handle_async if is_async else handle)
+    return service
 
-    if script.IS_RETRY:
-        retried = service.retry_dead_letters()
+
+async def serve():
+    await create_service(await driver.open_database()).run_async()
+
+
+def main():
+    if driver.open_database:
+        asyncio.run(serve())
+    elif script.IS_RETRY:
+        retried = create_service(driver.database).retry_dead_letters()
         script.report(f"retried {retried.handled}, failed {len(retried.failed)}")
     else:
-        service.run()
+        create_service(driver.database).run()
 
 
 main()

@@ -19,7 +19,8 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
     BEFORE,
     HANDLE,
     IS_WAITING,
-    CHAIN
+    CHAIN,
+    RENEW_POOL
   }
 
   private static final List<Kind> KINDS = List.of(Kind.values());

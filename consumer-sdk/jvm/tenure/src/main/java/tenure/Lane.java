@@ -187,6 +187,11 @@ final class Lane {
       case DECODE -> call.returnDecoded(decode(call));
       case BEFORE ->
           call.returnValue(values.add(route(call).before(select(call.entries().get(0)))));
+      case RENEW_POOL -> {
+        plan.renewPool();
+        reserved.discard();
+        call.returnRows(List.of());
+      }
       case BEGIN, EXECUTE, HANDLE, COMMIT, CHAIN, ROLL_BACK, CLOSE, IS_WAITING -> {
         transact(call);
         boolean canChain = call.kind() == Call.Kind.HANDLE && open().canChain();
@@ -203,7 +208,7 @@ final class Lane {
       case COMMIT -> commit(call);
       case CHAIN -> attempt = open().chain(call);
       case ROLL_BACK -> rollBack();
-      case RUN, DECODE, BEFORE, CLOSE, IS_WAITING ->
+      case RUN, DECODE, BEFORE, RENEW_POOL, CLOSE, IS_WAITING ->
           throw new IllegalStateException(call.kind() + " is not part of a transaction");
     }
   }

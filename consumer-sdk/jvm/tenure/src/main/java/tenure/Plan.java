@@ -96,13 +96,29 @@ final class Plan {
   /** Returns a setting of a HikariCP pool, or -1. JDBC has no methods for them. */
   long poolSetting(String getter) {
     try {
-      Class<?> type =
-          Class.forName(
-              "com.zaxxer.hikari.HikariDataSource", false, dataSource.getClass().getClassLoader());
-      Object pool = dataSource.unwrap(type);
-      return ((Number) type.getMethod(getter).invoke(pool)).longValue();
+      return ((Number) askHikari(getter)).longValue();
     } catch (ReflectiveOperationException | SQLException | RuntimeException otherPool) {
       return -1;
     }
+  }
+
+  /** Makes a HikariCP pool close its idle connections now, and the others when they return. */
+  void renewPool() {
+    try {
+      Object pool = askHikari("getHikariPoolMXBean");
+      hikariClass("HikariPoolMXBean").getMethod("softEvictConnections").invoke(pool);
+    } catch (ReflectiveOperationException | SQLException | RuntimeException otherPool) {
+      Log.LOGGER.debug("cannot replace the connections of the pool", otherPool);
+    }
+  }
+
+  private Object askHikari(String getter) throws ReflectiveOperationException, SQLException {
+    Class<?> type = hikariClass("HikariDataSource");
+    return type.getMethod(getter).invoke(dataSource.unwrap(type));
+  }
+
+  private Class<?> hikariClass(String name) throws ClassNotFoundException {
+    ClassLoader loader = dataSource.getClass().getClassLoader();
+    return Class.forName("com.zaxxer.hikari." + name, false, loader);
   }
 }

@@ -88,6 +88,9 @@ impl Link<'_> {
         let mut known = 0;
         while known < count {
             known = eventually(rows, |found| *found > known);
+
+            // Under a steady flow, each count is an advance, and counting without a pause would occupy a processor.
+            std::thread::sleep(std::time::Duration::from_millis(100));
         }
     }
 
@@ -266,12 +269,17 @@ fn chained_services_store_and_publish_each_order_once_under_faults() {
     run_chain(None, total, [[RUST_LINK; 2], ["psycopg"; 2]]);
 }
 
-/// The second group has a process in each language.
-#[test]
-#[ignore = "full tier"]
-fn long_chain_also_survives_a_broker_restart() {
-    let Some(broker) = require(Kafka::start_with("")) else { return };
-    run_chain(Some(broker), 200_000, [["psycopg"; 2], [RUST_LINK, "psycopg_async"]]);
+/// This keeps two processors busy for minutes, beside which other tests miss their bounds.
+mod alone {
+    use super::*;
+
+    /// The second group has a process in each language.
+    #[test]
+    #[ignore = "full tier"]
+    fn long_chain_also_survives_a_broker_restart() {
+        let Some(broker) = require(Kafka::start_with("")) else { return };
+        run_chain(Some(broker), 200_000, [["psycopg"; 2], [RUST_LINK, "psycopg_async"]]);
+    }
 }
 
 fn driver_publishes_defers_filters_and_calls_back(driver: &str) {

@@ -198,7 +198,12 @@ impl Driver for Postgres {
             }
             self.is_inspected.store(true, Ordering::Relaxed);
         }
-        Ok(run(text).await?.1)
+
+        // A query on the pool's one reserved lane would delay the recovery from a silence until its own timeout.
+        let call = Box::pin(run(text));
+        let reconnect = self.statements.reconnect();
+        let opened = if self.is_pool { reconnect.unless_silent(call).await } else { call.await };
+        Ok(opened?.1)
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {

@@ -13,13 +13,14 @@ use crate::servers::{Missing, repository};
 const PART: &str = "Python";
 
 /// Installed in the versions of `tests/python/requirements.txt`.
-const LIBRARIES: [&str; 9] = [
+const LIBRARIES: [&str; 10] = [
     "asyncpg",
     "Django",
     "Flask-SQLAlchemy",
     "greenlet",
     "psycopg",
     "psycopg-binary",
+    "psycopg-pool",
     "psycopg2-binary",
     "pydantic",
     "SQLAlchemy",

@@ -75,8 +75,9 @@ class Stack:
                 stack.push_async_callback(lambda: resolve(pool.close()))
                 yield pool
 
-    def engine(self, db, isolation=None, **connect_args):
+    def engine(self, db, isolation=None, pre_ping=False, **connect_args):
         options = {"isolation_level": isolation} if isolation else {}
+        options["pool_pre_ping"] = pre_ping
         arguments = {"dsn": db.url} if self.library == "asyncpg" else conninfo_to_dict(db.url)
         create = create_async_engine if self.is_async else sqlalchemy.create_engine
         return create(

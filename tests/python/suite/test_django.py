@@ -24,8 +24,9 @@ from psycopg.conninfo import conninfo_to_dict
 from tenure import Reject, Service
 from tenure.testing import Drill
 
+from proxy import Proxy
 from stacks import AUDIT, BILLS, DEADLOCK, SCHEMA
-from world import LONG_PAUSES, SUITE, Topic, running
+from world import DEFAULT_PAUSES, LONG_PAUSES, SUITE, Topic, running
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "file:a?mode=memory&cache=shared"}
 APPS = ["tenure.django", "django.contrib.contenttypes"]
@@ -112,6 +113,18 @@ def check_orm(database):
 @pytest.mark.parametrize("options", [{}, {"pool": True}], ids=["connections", "pool"])
 def test_rows_signals_savepoints_and_callbacks_apply_once(db, options):
     check_orm(postgres(db.url, **options))
+
+
+def test_health_check_of_a_silent_pooled_connection_is_interrupted(db):
+    def body(order):
+        Bill.objects.create(id=order.value)
+
+    topic = Topic()
+    with Proxy(db) as proxy:
+        configure(default=postgres(proxy.url, pool=True) | {"CONN_HEALTH_CHECKS": True})
+        with running(service_of(body, topic.name, **topic.settings(**DEFAULT_PAUSES))):
+            proxy.check_recovery(topic)
+    assert db.column(BILLS) == [1, 2]
 
 
 def test_handler_is_drilled_on_sqlite():

@@ -16,6 +16,7 @@ from .._native import Error
 from .._unfenced import UnfencedWrites
 from .._wires import Rows, Wire, wire_of
 from .base import Callback, Driver, drain, run_blocking
+from .checkout import watch_psycopg_pool
 from .django_tenancy import Tenancy
 from .layered import Attempt, Layered
 
@@ -195,6 +196,7 @@ class Django(Layered):
 
         database = self._database
         self._checkout.callback(_release, [database, *self._others])
+        watch_psycopg_pool(getattr(database, "pool", None))
         database.ensure_connection()
         if database.vendor == "sqlite":
             database.transaction_mode = "IMMEDIATE"

@@ -12,6 +12,7 @@ from .._native import Error
 from .._queue import Queue
 from .._wires import CONNECTION_FAILURE, Rows, Wire, diagnose
 from .base import Callback, Connection
+from .checkout import Checkout
 
 ENDED_BY_HANDLER = "a handler must not end its transaction: remove its COMMIT or ROLLBACK"
 
@@ -74,6 +75,7 @@ class Layered(Connection):
         self._is_borrowed = is_borrowed
         self._connected: Wire | None = None
         self._attempt: Attempt | None = None
+        self._requests = Checkout(wire_type)
         self._checkout = AsyncExitStack()
         self._transaction = AsyncExitStack()
 
@@ -203,6 +205,7 @@ class Layered(Connection):
             await self._release()
 
     def interrupt(self) -> None:
+        self._requests.interrupt()
         if wire := self._connected:
             wire.interrupt()
 
@@ -221,8 +224,13 @@ class Layered(Connection):
         if self._connected:
             return
 
-        self._connected = self._wire_type(await self._connect())
+        self._connected = self._wire_type(await self._requests.run(self._connect()))
         try:
+            # The lane was closed while it waited for the pool. If this connection were silent,
+            # nothing would interrupt its first statement.
+            if self._requests.is_interrupted:
+                raise Error("the call was interrupted")
+
             await self._wire.adapt_to_pooler()
             await self._configure()
             if not self._wire.is_closed:

@@ -14,6 +14,7 @@ from .._wires import resolve
 from .._wires.libpq import disconnect
 from .._wires.psycopg import PsycopgWire
 from .base import Driver, drain
+from .checkout import watch_psycopg_pool
 from .hosts import Hosts
 from .layered import Attempt, Guarded, Layered
 from .psycopg_queue import PsycopgQueue
@@ -134,6 +135,8 @@ def driver(is_async: bool, pool: Any, settings: Settings) -> Driver:
     if not hasattr(pool, "getconn") or inspect.iscoroutinefunction(pool.getconn) != is_async:
         expected = "AsyncConnectionPool" if is_async else "ConnectionPool"
         raise TypeError(f"database= must be a psycopg_pool.{expected}, not {type(pool).__name__}")
+
+    watch_psycopg_pool(pool)
 
     # A null pool has the size 0 if it is unlimited.
     size = pool.max_size or None

@@ -19,6 +19,7 @@ from .._unfenced import UnfencedWrites
 from .._wires import Library, resolve, wire_of
 from .._wires.sqlite import PRAGMAS
 from .base import Callback, Driver
+from .checkout import WatchedCheck, watch_connection
 from .hosts import Hosts
 from .layered import Attempt, Layered, enter
 from .sqlalchemy_global import GlobalSession, global_session, selects_flask_binds
@@ -274,6 +275,7 @@ def driver(
     elif database is None:
         selected = Driver("postgres", connect, close=close)
     else:
+        _watch_checkouts(getattr(engine, "sync_engine", engine))
         renew = partial(_renew_pool, engine)
         selected = Driver("postgres-pool", connect, _pool_size(engine.pool), renew)
     return selected._replace(around=partial(_around, scoped)) if scoped else selected
@@ -284,6 +286,19 @@ def engine_of(database: Any) -> Any:
     if scoped := global_session(database):
         return scoped.engine
     return database.kw.get("bind") if hasattr(database, "kw") else database
+
+
+def _watch_checkouts(engine: Any) -> None:
+    """Covers `pool_pre_ping`, and the application's listeners, which run after it."""
+    dialect = engine.dialect
+    if isinstance(dialect.do_ping, WatchedCheck):
+        return
+
+    def on_checkout(connection: object, *_: object) -> None:
+        watch_connection(dialect.get_driver_connection(connection))
+
+    dialect.do_ping = WatchedCheck(dialect.do_ping, dialect.get_driver_connection)
+    event.listen(engine, "checkout", on_checkout, insert=True)
 
 
 async def _around(scoped: GlobalSession, call: Coroutine[Any, Any, T], connection: object) -> T:

@@ -9,10 +9,12 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
+use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::{BoxError, FenceStore, FencedWriter, SinkError, timeout_while};
 use tenure_sdk::source::Record;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
 use super::Report;
 use crate::gauge::Gauge;
@@ -29,6 +31,9 @@ use crate::worker::{Owner, Worker};
 /// A record that takes longer is reported as stalled. The calls that have a deadline do not count.
 const RECORD_MAX: Duration = Duration::from_secs(30);
 
+/// A handler's pause is waited out if it ends within this time from the start of its record.
+const PAUSES_MAX: Duration = Duration::from_secs(25);
+
 /// Counts the calls of the user's code, and can stop an owner before its commit.
 #[derive(Default)]
 pub(super) struct Observer {
@@ -38,6 +43,8 @@ pub(super) struct Observer {
     entered: Notify,
     stops_before_commit: AtomicBool,
     stopped: Notify,
+    /// The pause that the last call of a handler has requested.
+    pause: Mutex<Option<Duration>>,
     /// The topics with a handler of single messages that shares transactions.
     sharing_topics: Mutex<BTreeSet<String>>,
 }
@@ -94,6 +101,7 @@ impl<X: Transaction> Route<X> for Observed<X> {
             let running = self.observer.running_handlers.enter();
             let handled = self.route.handle(tx, entries).await;
             drop(running);
+            *self.observer.pause.lock() = handled.as_ref().err().and_then(requested_pause);
 
             if tx.has_queued() {
                 sharing.note_queue(&topic);
@@ -109,6 +117,13 @@ impl<X: Transaction> Route<X> for Observed<X> {
             }
             Ok(())
         })
+    }
+}
+
+fn requested_pause(error: &BoxError) -> Option<Duration> {
+    match error.downcast_ref()? {
+        HandlerError::PauseFor { length, .. } => Some(*length),
+        HandlerError::FailedAt { .. } => None,
     }
 }
 
@@ -190,8 +205,18 @@ where
         self.forget_earlier_drill(record).await?;
         let mut stale = self.new_owner().await?;
 
-        if self.kill(record).await? {
-            self.revoke(record).await?;
+        let pauses_end = Instant::now() + PAUSES_MAX;
+        let is_killed = loop {
+            match self.kill(record).await {
+                Ok(is_killed) => break is_killed,
+                Err(error) => self.wait_out_pause(error, pauses_end).await?,
+            }
+        };
+
+        if is_killed {
+            while let Err(error) = self.revoke(record).await {
+                self.wait_out_pause(error, pauses_end).await?;
+            }
         } else {
             self.note_stored(record).await?;
         }
@@ -202,6 +227,22 @@ where
             Err(error) => return Err(error),
         }
         self.report.refused_writes += 1;
+        Ok(())
+    }
+
+    /// Returns `error` unless it is a pause that is over before `end`, such as the back-off of Spring's error handler.
+    async fn wait_out_pause(&self, error: BoxError, end: Instant) -> Result<(), BoxError> {
+        let Some(pause) = self.observer.pause.lock().take() else { return Err(error) };
+        if pause >= end.saturating_duration_since(Instant::now()) {
+            let advice = "shorten the back-off in this test";
+            let cause = describe(&*error);
+            return Err(format!(
+                "{cause}; a drill retries a record for {PAUSES_MAX:?}, so {advice}"
+            )
+            .into());
+        }
+
+        sleep(pause).await;
         Ok(())
     }
 

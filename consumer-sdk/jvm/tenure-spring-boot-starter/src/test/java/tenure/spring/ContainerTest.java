@@ -32,6 +32,7 @@ import org.springframework.messaging.handler.annotation.SendTo;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.util.backoff.FixedBackOff;
 import tenure.Drill;
+import tenure.Pause;
 import tenure.Reject;
 
 /** Where a {@code @KafkaListener} on Tenure differs from one on Spring Kafka, and its container. */
@@ -450,6 +451,34 @@ class ContainerTest extends World {
         .expectPublished(name + "_output", "key|valid")
         .expectPublished(name + "-dlt", "key|invalid")
         .run(services.create(name));
+  }
+
+  static class DrilledWithRetries {
+    @KafkaListener(topics = NAME, groupId = NAME, containerFactory = "deadLettering")
+    @Transactional
+    public void handle(String value) {
+      if (value.equals("later")) {
+        throw new Pause(Duration.ofHours(1), "the provider is closed");
+      }
+      insert(value);
+    }
+  }
+
+  @Test
+  void drillWaitsForAShortBackOffAndReportsALongOne() {
+    var context = refreshOnTenure(DrilledWithRetries.class, "tenure.auto-startup=false");
+    var services = context.getBean(TenureServices.class);
+
+    new Drill()
+        .send(name, "key", "invalid".getBytes())
+        .send(name, "key", "valid".getBytes())
+        .expect("SELECT text FROM note", "valid")
+        .expectPublished(name + "-dlt", "key|invalid")
+        .run(services.create(name));
+
+    var paused = new Drill().send(name, "key", "later".getBytes());
+    assertThatThrownBy(() -> paused.run(services.create(name)))
+        .hasMessageContainingAll("the provider is closed", "shorten the back-off");
   }
 
   private static void raise(String condition) {

@@ -205,9 +205,9 @@ impl Known<'_> {
             Ownership::Free => {
                 self.of_group().or_else(|| self.of_free(name, topic, partition, found))
             }
-            Ownership::Held { member, .. } | Ownership::Revoking { member } => {
-                self.of_owned(name, member, partition, found)
-            }
+            Ownership::Held { member, .. } | Ownership::Revoking { member } => self
+                .of_owned(name, member, partition, found)
+                .or_else(|| self.of_pausing(name, member, partition)),
         };
         let mut diagnosis = diagnosis.into_iter().chain(self.of_lost_owners(name, found)).min()?;
         if let Some(reset) = found.offset_reset.as_ref().filter(|reset| reset.is_pending()) {

@@ -110,6 +110,21 @@ impl Known<'_> {
         )
     }
 
+    /// An operator has just paused the partition, and the plan that revokes it is still due.
+    pub(super) fn of_pausing(
+        &self,
+        name: &str,
+        owner: &MemberId,
+        partition: Partition,
+    ) -> Option<Diagnosis> {
+        let pause = self.group.paused_by(partition)?;
+        Some(Diagnosis::new(
+            Problem::Releasing,
+            format!("{name} is being paused{}, but {owner} still owns it", self.by(&pause)),
+            "wait for the owner to finish its records",
+        ))
+    }
+
     fn of_releasing(
         &self,
         name: &str,

@@ -796,6 +796,11 @@ const CASES: &[Case] = &[
         "orders/0 has no owner: it is paused by eve (old host)",
     ),
     (
+        |scene| scene.intend(IntentId::Pause(Scope::Group)),
+        Problem::Releasing,
+        "orders/0 is being paused by eve (old host), but ann still owns it",
+    ),
+    (
         |scene| {
             scene.free();
             scene.found().former_owner = Some(FormerOwner::MayWrite);

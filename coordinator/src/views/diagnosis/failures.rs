@@ -102,7 +102,10 @@ impl Known<'_> {
 
     pub(super) fn fix_handler(&self, name: &str, record: Option<NextOffset>) -> String {
         let Some(record) = record else { return "fix the cause of the error".to_owned() };
-        format!("fix the handler, or skip that record with {}", self.skip(name, record))
+        format!(
+            "fix the handler or what it calls; if the record is at fault, skip it with {}",
+            self.skip(name, record)
+        )
     }
 
     pub(super) fn skip(&self, name: &str, record: NextOffset) -> String {

@@ -34,14 +34,14 @@ impl PolicyInputs<'_> {
             (true, Takeover::Lease) => format!("replaced {lease} ({})", self.continuation_cause()),
             (true, Takeover::Fence) => {
                 let cause = self.settings.consumer.takeover.map_or(IN_CODE, |_| "TENURE_TAKEOVER");
-                format!("replaced when its connection closes, or {lease} ({cause})")
+                format!("replaced when its coordinator connection closes, or {lease} ({cause})")
             }
             (false, _) if silence_max.is_zero() => {
                 let cause = if self.settings.has_lease_ttl { "TENURE_LEASE_TTL" } else { IN_CODE };
-                format!("replaced when its connection closes, or {lease} ({cause})")
+                format!("replaced when its coordinator connection closes, or {lease} ({cause})")
             }
             (false, _) => format!(
-                "replaced when its connection closes, or after {} without a heartbeat ({})",
+                "replaced when its coordinator connection closes, or after {} without a heartbeat ({})",
                 format_duration(silence_max),
                 if silence_max == SILENCE_MAX { "default" } else { IN_CODE }
             ),
@@ -66,7 +66,7 @@ impl PolicyInputs<'_> {
             _ if variables.continue_for == Some(continue_for) => "TENURE_CONTINUE_FOR",
             false if continue_for == CONTINUE_FOR && !self.has_before_step => "default",
             true if self.dialect.is_none() => "no database",
-            true if self.has_before_step => "a before step",
+            true if self.has_before_step => "a before step without TENURE_CONTINUE_FOR",
             true if variables.takeover.is_some() => "TENURE_TAKEOVER",
             true | false => IN_CODE,
         }
@@ -122,7 +122,7 @@ mod tests {
             ),
             (
                 describe("", pausing, true),
-                "replaced after its lease of 10s (a before step); pauses",
+                "replaced after its lease of 10s (a before step without TENURE_CONTINUE_FOR); pauses",
             ),
             (describe("", pausing, false), "pauses without a coordinator (set in code)"),
             (describe("TENURE_LEASE_TTL=10s", leased, false), "lease of 10s (TENURE_LEASE_TTL)"),

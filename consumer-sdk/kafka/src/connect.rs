@@ -220,6 +220,19 @@ impl Context {
     }
 }
 
+/// Whether librdkafka also logs this warning when nothing is wrong.
+fn is_expected(facility: &str, message: &str) -> bool {
+    match facility {
+        // Producers and consumers share one set of properties.
+        "CONFWARN" => message.contains("will be ignored by this"),
+        // A new broker is loading its transaction log, or is aborting a predecessor's transaction. The client retries.
+        "GETPID" => ["Not coordinator", "load in progress", "another concurrent operation"]
+            .iter()
+            .any(|cause| message.contains(cause)),
+        _ => false,
+    }
+}
+
 impl ClientContext for Context {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
@@ -231,8 +244,7 @@ impl ClientContext for Context {
         let repeats = || self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
         let is_repeat = is_failure && repeats().is_repeat(message, Instant::now());
 
-        // Producers and consumers share one set of properties.
-        let is_expected = facility == "CONFWARN" && message.contains("will be ignored by this");
+        let is_expected = is_expected(facility, message);
         let level = if is_expected || is_repeat { RDKafkaLogLevel::Debug } else { level };
         DefaultClientContext.log(level, facility, message);
     }

@@ -1,9 +1,11 @@
 """A proxy to the database whose open connections can go silent."""
 
+import os
 import select
 import socket
 import threading
 from contextlib import suppress
+from unittest.mock import patch
 
 from psycopg.conninfo import conninfo_to_dict
 
@@ -22,7 +24,11 @@ class Proxy:
         # The silent connections on which the client has sent a request.
         self.waiting = set()
 
+        # A login that the silence catches needs libpq's timeout, which the manual recommends.
+        self.login_timeout = patch.dict(os.environ, PGCONNECT_TIMEOUT="20")
+
     def __enter__(self):
+        self.login_timeout.start()
         threading.Thread(target=self.accept, daemon=True).start()
         return self
 
@@ -31,6 +37,7 @@ class Proxy:
             with suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
         self.listener.close()
+        self.login_timeout.stop()
 
     def accept(self):
         with suppress(OSError):

@@ -107,6 +107,10 @@ def kill_members(ledger):
         ledger.topic.evict(style)
         ledger.members[style] = ledger.start(style)
 
+    # From the second round on, successive members have died within one lease, as in a crash loop.
+    # Their replacements would be on probation for two hours.
+    ledger.topic.operate("rebalance @")
+
 
 def lose_commit_response(ledger):
     ledger.members["psycopg"].stop()

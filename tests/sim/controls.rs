@@ -8,20 +8,19 @@
 use std::panic::{catch_unwind, resume_unwind};
 
 use tenure_harness::figures::tell;
+use tenure_harness::tier;
 use tenure_sim::control::Protection;
 use tenure_sim::{self as sim, Plan};
 
 const SEEDS_MAX: u64 = 200;
 
-/// Fixed in every tier. Some protections matter in so few runs that 200 fresh seeds can miss them by chance.
-const FIRST_SEED: u64 = 20_261_217;
-
 /// Plays seeds without `gone` until a property breaks.
 fn is_found(gone: Protection) {
-    println!("seeds from {FIRST_SEED}, without {}", gone.as_str());
+    let first = tier::seed();
+    println!("seeds from {first} (TENURE_SEED), without {}", gone.as_str());
     for count in 0..SEEDS_MAX {
         let plan = Plan {
-            seed: FIRST_SEED + count,
+            seed: first.wrapping_add(count),
             without: Some(gone),
             is_crash_loop: gone == Protection::Probation,
             continues: matches!(gone, Protection::FormerOwnerMarked | Protection::RegisterOnRetry),
@@ -43,7 +42,7 @@ fn is_found(gone: Protection) {
             return;
         }
     }
-    panic!("nobody missed {} in {SEEDS_MAX} seeds from {FIRST_SEED}", gone.as_str());
+    panic!("nobody missed {} in {SEEDS_MAX} seeds from {first}", gone.as_str());
 }
 
 /// What a run breaks: a property of the simulator, or an invariant of the core, which panics.

@@ -155,8 +155,13 @@ fn conda_python(prefix: &Path, version: &str) -> Result<PathBuf, Missing> {
 #[allow(clippy::print_stdout, reason = "the test runner captures it")]
 fn succeed(command: &mut Command) {
     let output = command.output().unwrap();
-    println!("{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
-    assert!(output.status.success(), "{command:?} ended with {}", output.status);
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    println!("{text}");
+
+    // The summary of `tests/run` shows only the panic, so it names pytest's failures.
+    let is_failure = |line: &&str| line.starts_with("FAILED ") || line.starts_with("ERROR ");
+    let failures = Vec::from_iter(text.lines().filter(is_failure)).join("\n");
+    assert!(output.status.success(), "{command:?} ended with {}\n{failures}", output.status);
 }
 
 fn suite() -> PathBuf {

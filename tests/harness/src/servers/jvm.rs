@@ -94,10 +94,26 @@ impl Module {
         let status = process.wait(JUNIT_TIMEOUT);
         let lines = process.lines();
         println!("{}", lines.join("\n"));
-        assert!(status.is_some_and(|status| status.success()), "JUnit ended with {status:?}");
+        assert!(
+            status.is_some_and(|status| status.success()),
+            "JUnit ended with {status:?}\n{}",
+            failures(&lines)
+        );
 
         for outcome in [" 0 tests skipped", " 0 tests aborted"] {
             assert!(lines.iter().any(|line| line.contains(outcome)), "some tests did not run");
         }
     }
+}
+
+/// Returns JUnit's list of failures, with only Tenure's stack frames. The summary of `tests/run` shows its beginning.
+fn failures(output: &[String]) -> String {
+    let is_library_frame = |line: &str| line.contains(".java:") && !line.contains("tenure.");
+    let list = output.iter().skip_while(|line| !line.starts_with("Failures (")).skip(1);
+    let lines = list
+        .map(|line| line.trim())
+        .take_while(|line| !line.starts_with("Test run finished"))
+        .filter(|line| !line.starts_with("MethodSource") && !is_library_frame(line));
+
+    Vec::from_iter(lines).join("\n")
 }

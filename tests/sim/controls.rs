@@ -10,9 +10,20 @@ use std::panic::{catch_unwind, resume_unwind};
 use tenure_harness::figures::tell;
 use tenure_harness::tier;
 use tenure_sim::control::Protection;
+use tenure_sim::faults::Kind;
 use tenure_sim::{self as sim, Plan};
 
 const SEEDS_MAX: u64 = 200;
+
+/// The kind of fault that exposes a missing protection, where a mix of all kinds needs dozens of seeds.
+pub(super) const fn focus(gone: Protection) -> Option<Kind> {
+    match gone {
+        Protection::ProposalTerm => Some(Kind::Stall),
+        Protection::ProposalOrder => Some(Kind::Cut),
+        Protection::Verify => Some(Kind::MemberTrap),
+        _ => None,
+    }
+}
 
 /// Plays seeds without `gone` until a property breaks.
 fn is_found(gone: Protection) {
@@ -30,6 +41,7 @@ fn is_found(gone: Protection) {
                     | Protection::RetryWhileCutOff
                     | Protection::PauseRegisters
             ),
+            focus: focus(gone),
             ..Plan::default()
         };
         if let Some(violation) = violation_of(plan) {

@@ -180,6 +180,9 @@ const AT_WORK_MS: u64 = 6_000;
 /// Draws of a fault, while those drawn find nothing to strike.
 const DRAWS: usize = 8;
 
+/// The share of the faults that follow the focus of a plan.
+const FOCUS_PERCENT: u64 = 70;
+
 /// Pause between two attempts at a handoff, or at the end of a fence, in milliseconds.
 const INSIST_MS: u64 = 2_000;
 
@@ -205,6 +208,12 @@ impl World {
     }
 
     fn draw_kind(&mut self) -> Kind {
+        if let Some(kind) = self.plan.focus
+            && self.rng.chance(FOCUS_PERCENT)
+        {
+            return kind;
+        }
+
         let all: usize = Kind::ALL.iter().map(|kind| kind.weight()).sum();
         let mut left = self.rng.position(all);
         for kind in Kind::ALL {

@@ -31,6 +31,7 @@ pub mod sink;
 pub mod world;
 
 use control::Protection;
+use faults::Kind;
 use inputs::Inputs;
 use matrix::Matrix;
 
@@ -51,6 +52,8 @@ pub struct Plan {
     pub continues: bool,
     /// As `continues`, with the scripted outage of [`faults::outage`] in place of random faults.
     pub has_outage: bool,
+    /// The kind of most faults. It makes a race frequent that a mix of all kinds rarely reaches.
+    pub focus: Option<Kind>,
     /// Whether each step is printed.
     pub prints: bool,
 }
@@ -123,6 +126,7 @@ pub fn replay(plan: Plan) -> String {
     let record = if plan.has_crashing_record { " --crashing-record" } else { "" };
     let continues = if plan.continues { " --continues" } else { "" };
     let outage = if plan.has_outage { " --outage" } else { "" };
-    let options = format!("{without}{warm}{crash_loop}{record}{continues}{outage}");
+    let focus = plan.focus.map_or_else(String::new, |kind| format!(" --focus '{}'", kind.as_str()));
+    let options = format!("{without}{warm}{crash_loop}{record}{continues}{outage}{focus}");
     format!("cargo run -p tenure-sim --bin sim -- --seed {}{options}", plan.seed)
 }

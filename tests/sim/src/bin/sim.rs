@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use tenure_sim::control::Protection;
+use tenure_sim::faults::Kind;
 use tenure_sim::matrix::Matrix;
 use tenure_sim::{self as sim, Plan};
 
@@ -39,6 +40,15 @@ struct Options {
     /// The only faults are an outage of all nodes, and then a pause while a continuing member is cut off.
     #[arg(long)]
     outage: bool,
+    /// Most faults are of this kind.
+    #[arg(long, value_parser = kind)]
+    focus: Option<Kind>,
+}
+
+fn kind(name: &str) -> Result<Kind, String> {
+    let names = Vec::from_iter(Kind::ALL.iter().map(|kind| kind.as_str())).join(", ");
+    let found = Kind::ALL.iter().find(|kind| kind.as_str() == name);
+    found.copied().ok_or_else(|| format!("unknown fault {name}; use one of {names}"))
 }
 
 fn protection(name: &str) -> Result<Protection, String> {
@@ -58,6 +68,7 @@ fn main() -> ExitCode {
         crashing_record,
         continues,
         outage,
+        focus,
     } = Options::parse();
     let plan = Plan {
         without,
@@ -66,6 +77,7 @@ fn main() -> ExitCode {
         has_crashing_record: crashing_record,
         continues,
         has_outage: outage,
+        focus,
         ..Plan::default()
     };
     if let Some(seed) = seed {

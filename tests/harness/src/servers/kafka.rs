@@ -203,7 +203,7 @@ impl Kafka {
         config
     }
 
-    /// Creates a topic and waits until each partition has a leader.
+    /// Creates a topic and waits until the broker serves each partition.
     ///
     /// # Panics
     ///
@@ -233,6 +233,13 @@ impl Kafka {
             })
         };
         assert!(happens(is_led), "topic {topic} got no leaders");
+
+        // The broker names a partition's leader before it serves the partition. If it refuses a
+        // producer's first batch and accepts the second, the first is lost (KAFKA-15591).
+        for partition in 0..i32::from(partition_count) {
+            let is_served = || admin.inner().fetch_watermarks(topic, partition, TIMEOUT).is_ok();
+            assert!(happens(is_served), "{topic}/{partition} is not served");
+        }
     }
 
     /// Creates a topic under a name that no other test uses and returns the name.

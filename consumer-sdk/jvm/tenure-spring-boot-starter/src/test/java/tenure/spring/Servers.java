@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.net.URI;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -13,6 +14,7 @@ import java.util.UUID;
 import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -47,13 +49,28 @@ final class Servers {
       throws ExecutionException, InterruptedException {
     ADMIN.createTopics(List.of(new NewTopic(name, partitionCount, (short) 1))).all().get();
 
-    // The controller answers before the broker knows the topic.
+    // The broker lists a partition before it serves it. If it refuses a producer's first batch and
+    // accepts the second, the first is lost (KAFKA-15591).
     Awaitility.await()
         .atMost(Duration.ofMinutes(2))
         .pollInSameThread()
         .dontCatchUncaughtExceptions()
         .pollDelay(Duration.ZERO)
-        .until(() -> ADMIN.listTopics().names().get().contains(name));
+        .until(() -> isServed(name, partitionCount));
+  }
+
+  private static boolean isServed(String topic, int partitionCount) throws InterruptedException {
+    var ends = new HashMap<TopicPartition, OffsetSpec>();
+    for (int partition = 0; partition < partitionCount; partition++) {
+      ends.put(new TopicPartition(topic, partition), OffsetSpec.latest());
+    }
+
+    try {
+      ADMIN.listOffsets(ends).all().get();
+      return true;
+    } catch (ExecutionException unknown) {
+      return false;
+    }
   }
 
   /** Reads the committed records of a topic that has one partition. */

@@ -11,7 +11,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.stream.Stream;
-import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -48,10 +47,9 @@ class SpringKafkaTest extends World {
         "DROP TABLE IF EXISTS claim; CREATE TABLE claim (id text UNIQUE INITIALLY DEFERRED)");
     var topics =
         Stream.concat(KafkaCases.NOTES.keySet().stream(), KafkaCases.TOPICS.keySet().stream());
-    Servers.ADMIN
-        .createTopics(topics.map(each -> new NewTopic(name + "_" + each, 1, (short) 1)).toList())
-        .all()
-        .get();
+    for (var topic : topics.toList()) {
+      Servers.createTopic(name + "_" + topic, 1);
+    }
     for (var listener : KafkaCases.NOTES.keySet()) {
       for (int value = 0; value < 4; value++) {
         Servers.PRODUCER.send(new ProducerRecord<>(name + "_" + listener, "key", "" + value));

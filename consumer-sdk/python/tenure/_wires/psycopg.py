@@ -107,6 +107,14 @@ class PsycopgWire(LibpqWire):
             self._statement_started = monotonic()
         self.pending_count += 1
 
+    def interrupt(self) -> None:
+        super().interrupt()
+
+        # The lane's task is cancelled next, and psycopg then sends a cancel request. Before libpq
+        # 17, that call holds the GIL until the server responds, which a failed server never does.
+        if self.is_interrupted and not psycopg.capabilities.has_cancel_safe():
+            self.raw.cancel = lambda: None
+
     async def discard(self) -> None:
         if self._lock.locked():
             self.interrupt()

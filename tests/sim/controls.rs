@@ -16,14 +16,11 @@ use tenure_sim::{self as sim, Plan};
 const SEEDS_MAX: u64 = 200;
 
 /// The kind of fault that exposes a missing protection, where a mix of all kinds needs dozens of seeds.
-pub(super) const fn focus(gone: Protection) -> Option<Kind> {
-    match gone {
-        Protection::ProposalTerm => Some(Kind::Stall),
-        Protection::ProposalOrder => Some(Kind::Cut),
-        Protection::Verify => Some(Kind::MemberTrap),
-        _ => None,
-    }
-}
+pub(super) const FOCUSES: [(Protection, Kind); 3] = [
+    (Protection::ProposalTerm, Kind::Stall),
+    (Protection::ProposalOrder, Kind::Cut),
+    (Protection::Verify, Kind::MemberTrap),
+];
 
 /// Plays seeds without `gone` until a property breaks.
 fn is_found(gone: Protection) {
@@ -41,7 +38,7 @@ fn is_found(gone: Protection) {
                     | Protection::RetryWhileCutOff
                     | Protection::PauseRegisters
             ),
-            focus: focus(gone),
+            focus: FOCUSES.iter().find(|(each, _)| *each == gone).map(|(_, kind)| *kind),
             ..Plan::default()
         };
         if let Some(violation) = violation_of(plan) {

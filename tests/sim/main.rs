@@ -9,7 +9,6 @@ use std::sync::{Mutex, PoisonError};
 
 use tenure_harness::figures::tell;
 use tenure_harness::tier;
-use tenure_sim::control::Protection;
 use tenure_sim::inputs::Inputs;
 use tenure_sim::matrix::{Matrix, UNREACHABLE};
 use tenure_sim::{self as sim, Plan, Report};
@@ -125,7 +124,7 @@ fn no_seed_breaks_a_property_where_members_continue() {
 /// A control is evidence only for runs that are also played with all protections.
 #[test]
 fn no_seed_breaks_a_property_under_the_focus_of_a_control() {
-    for kind in Protection::ALL.iter().copied().filter_map(controls::focus) {
+    for (_, kind) in controls::FOCUSES {
         for position in 0..tier::seed_count(SEEDS_FULL / 10) as u64 {
             let seed = tier::seed().wrapping_add(position);
             let plan = Plan { seed, focus: Some(kind), ..Plan::default() };

@@ -42,7 +42,9 @@ groups! { $
     batches: deadline::slow_batches_after_a_step_commit_after_one_call;
     blocked_batches: isolation::batches_that_wait_for_a_table_do_not_stop_another_topic;
     timeouts: transactions::handler_has_the_isolation_level_and_the_timeouts_of_its_role;
-    shared_timeouts: transactions::handler_catches_its_own_timeout_but_not_that_of_tenure;
+    shared_timeouts:
+        transactions::handler_catches_its_own_timeout_but_not_that_of_tenure,
+        transactions::handler_catches_its_own_timeout_of_several_seconds;
     abandoned: faults::handler_that_outlives_its_transaction_is_abandoned;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;

@@ -121,6 +121,21 @@ pub(super) fn handler_catches_its_own_timeout_but_not_that_of_tenure(driver: Dri
     assert_eq!(pipeline.db.sql(EFFECTS), "timeout");
 }
 
+/// A rival's cancellation has the same SQLSTATE, so the handler can catch it only in a serial repetition.
+pub(super) fn handler_catches_its_own_timeout_of_several_seconds(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let statements = ["SET LOCAL statement_timeout = '3s'", "SELECT fail(NULL)"];
+    pipeline.db.sql(FAILURES);
+    pipeline.submit(0, &catching("own timeout", "", &statements));
+    pipeline.flush();
+
+    let _worker = driver.start(&pipeline, &[LONG_LEASE, LONG_PAUSES]);
+
+    pipeline.audit();
+    assert_eq!(pipeline.db.sql("SELECT count(*) FROM handled"), "1");
+    assert_eq!(pipeline.db.sql("SELECT count(*) FROM effects"), "0");
+}
+
 /// Writes an effect under a savepoint, and returns there if a statement fails. Only a call without an error keeps it.
 fn catching(name: &str, prefix: &str, statements: &[&str]) -> Script {
     let script = Script::at(Handler)

@@ -308,7 +308,7 @@ fn end_in_handler(
     let is_late = took >= SHARED_MAX;
     let is_cancelled = sqlstate == Some(QUERY_CANCELED);
     let has_timed_out = is_late || (is_cancelled && took >= statement_timeout);
-    let may_be_tenures = is_late && statement_timeout < Duration::MAX;
+    let may_be_tenures = is_late && took >= statement_timeout;
 
     if is_conflict(sqlstate) {
         End::Conflict

@@ -4,6 +4,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::{BenchError, Measured};
 use tenure_harness::cluster::Cluster;
+use tenure_harness::wait::happens;
 
 /// Nodes of every cluster here.
 pub(super) const COUNT: u64 = 3;
@@ -42,6 +43,12 @@ pub(super) fn note(measured: &mut Measured, cluster: &Cluster) {
 /// Where members reach the raft leader.
 pub(super) fn leader_address(cluster: &Cluster) -> String {
     let (leader, _term) = cluster.raft_leader();
+
+    // In a new cluster, a follower can name the leader before the leader accepts clients.
+    let is_serving =
+        || cluster.node(leader).lines().iter().any(|line| line.contains("serving clients"));
+    assert!(happens(is_serving), "node {leader} does not serve clients:\n{}", cluster.output());
+
     let position = usize::try_from(leader - 1).expect("a small number");
     cluster.addresses()[position].clone()
 }

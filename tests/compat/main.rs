@@ -14,6 +14,7 @@ mod forwarding;
 mod identity;
 mod inventory;
 mod java;
+mod local;
 mod metrics;
 mod migration;
 mod nodes;

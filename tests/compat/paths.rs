@@ -207,6 +207,10 @@ use tenure_sdk::report::{SkippedRecords as _, StoredRows as _};
 use tenure_sdk::session::Subscriptions as _;
 use tenure_sink_postgres::tables::RETRIED as _;
 
+// Since 0ab0012.
+use tenure_model::limits::PATTERNS_MAX as _;
+use tenure_sdk::report::SlowCall as _;
+
 // Only in 28246fe.
 use tenure_model::limits::WATCHES_MAX as _;
 use tenure_model::{SEEN_EPOCH_MARK as _, SINK_ERROR_PREFIX as _, seen_epoch as _};

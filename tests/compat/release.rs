@@ -21,23 +21,29 @@ pub(crate) const THIRD: Release = Release("c8639e2");
 pub(crate) const FOURTH: Release = Release("4209748");
 /// The release at feature level 4, and the first with Java, Spring, the chart, named outboxes and `tenure_retried`.
 pub(crate) const FIFTH: Release = Release("0b50924");
+/// The release at feature level 5, and the first with fence SQL 4, `tenure.listener-groups` and the local mode.
+pub(crate) const SIXTH: Release = Release("0ab0012");
 /// `tests/compat/build-release list` reads the same list from the lines above.
-pub(crate) const RELEASES: [Release; 5] = [FIRST, SECOND, THIRD, FOURTH, FIFTH];
+pub(crate) const RELEASES: [Release; 6] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH];
 /// The only release that is built outside the full tier. `tests/run` builds its programs in advance.
 pub(crate) const LAST: Release = RELEASES[RELEASES.len() - 1];
 /// The releases whose nodes can be upgraded in place, with their feature levels.
-pub(crate) const UPGRADABLE: [(Release, u32); 4] =
-    [(SECOND, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4)];
+pub(crate) const UPGRADABLE: [(Release, u32); 5] =
+    [(SECOND, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4), (SIXTH, 5)];
 /// The releases that have `Service` and the Python package.
-pub(crate) const WITH_SERVICE: [Release; 3] = [THIRD, FOURTH, FIFTH];
+pub(crate) const WITH_SERVICE: [Release; 4] = [THIRD, FOURTH, FIFTH, SIXTH];
 /// The releases that have deferred records, the outbox and `tenure letters`.
-pub(crate) const WITH_OUTBOX: [Release; 2] = [FOURTH, FIFTH];
+pub(crate) const WITH_OUTBOX: [Release; 3] = [FOURTH, FIFTH, SIXTH];
 /// The releases that have named outboxes, `tenure_retried` and `tenure_publish_json_text`.
-pub(crate) const WITH_NAMED_OUTBOX: [Release; 1] = [FIFTH];
+pub(crate) const WITH_NAMED_OUTBOX: [Release; 2] = [FIFTH, SIXTH];
 /// The releases that have the Java library and the Spring Boot starter.
-pub(crate) const WITH_JAVA: [Release; 1] = [FIFTH];
+pub(crate) const WITH_JAVA: [Release; 2] = [FIFTH, SIXTH];
 /// The releases that have the Helm chart.
-pub(crate) const WITH_CHART: [Release; 1] = [FIFTH];
+pub(crate) const WITH_CHART: [Release; 2] = [FIFTH, SIXTH];
+/// The releases that have the local mode.
+pub(crate) const WITH_LOCAL_MODE: [Release; 1] = [SIXTH];
+/// The releases whose Raft leader accepts a call that a follower forwards.
+pub(crate) const WITH_FORWARDED_CALLS: [Release; 1] = [SIXTH];
 /// The working tree.
 pub(crate) const CURRENT: Release = Release("current");
 

@@ -61,10 +61,11 @@ fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str) {
 
     let old = [released_rust(&shop, release), python(&shop, "old-python", &released)];
     runs_on(&shop, &feed, 2);
+    let released_version = shop.store.column(VERSION);
     shop.store.column(REFUSE_FUNCTIONS);
     let new_python = python(&shop, "new-python", package);
     runs_on(&shop, &feed, 3);
-    assert_ne!(shop.store.column(VERSION), [sql::VERSION.to_string()]);
+    assert_eq!(shop.store.column(VERSION), released_version);
     shop.store.column("DROP EVENT TRIGGER refuse");
 
     for node in 1..=3 {

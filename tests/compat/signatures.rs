@@ -1,4 +1,4 @@
-//! Uses every item that 0b50924 added to the crate `tenure` and to the SDK's builder, with its released type.
+//! Uses the items that releases since 0b50924 added to the crate `tenure` and to the SDK, with their released types.
 //!
 //! None of this runs. If it stops compiling, fix the crate and leave this file alone.
 
@@ -11,6 +11,7 @@ use tenure::prelude::*;
 use tenure::sdk::ConsumerBuilder;
 use tenure::sdk::model::TopicName;
 use tenure::sdk::offsets::CoordinatorOffsets;
+use tenure::sdk::report::{Reporter, SlowCall};
 use tenure::testing::Report;
 
 fn service() -> Result<Service<Tx>> {
@@ -32,4 +33,27 @@ fn configure(builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Co
 fn fields(all: Settings, report: Report) {
     let _: [bool; 2] = [all.transaction_per_message, all.one_at_a_time];
     let _: Vec<String> = report.sharing_topics;
+}
+
+// Since 0ab0012.
+
+fn named_pattern(
+    builder: ConsumerBuilder<CoordinatorOffsets>,
+) -> ConsumerBuilder<CoordinatorOffsets> {
+    builder.topics_where_named("orders", |topic: &TopicName| topic.as_str() == "orders")
+}
+
+fn local_mode_and_deadline(all: Settings) -> (bool, Option<Duration>) {
+    (all.local, all.call_deadline)
+}
+
+fn slow_call(call: SlowCall) -> (String, u32, u64, u32, Duration) {
+    (call.topic, call.partition, call.offset, call.record_count, call.age)
+}
+
+fn report(reporter: &Reporter) {
+    reporter.set_slow_calls(&[SlowCall::default()]);
+    reporter.lost_callbacks(1_u64);
+    reporter.set_pool_exhausted(true);
+    reporter.set_database_silent(true);
 }

@@ -10,7 +10,8 @@ use tenure_proto::{error_of_status, v1};
 
 use crate::nodes::Nodes;
 use crate::release::{
-    CURRENT, FIFTH, FIRST, FOURTH, LAST, Release, SECOND, THIRD, UPGRADABLE, succeed,
+    CURRENT, FIFTH, FIRST, FOURTH, LAST, Release, SECOND, SIXTH, THIRD, UPGRADABLE,
+    WITH_FORWARDED_CALLS, succeed,
 };
 use crate::workers::Workers;
 
@@ -53,7 +54,7 @@ fn upgrade_under_load((release, level): (Release, u32)) {
         for (leader, owner) in [(node, "current"), (node % 3 + 1, "released")] {
             transfer_leadership(&nodes, leader);
             if leader > node {
-                assert_redirects(&nodes, node);
+                assert_follows(&nodes, node, release);
             }
             move_partition(&nodes, owner);
             workers.wait_for_commits(&nodes, 10);
@@ -79,13 +80,16 @@ fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
         ("third", THIRD),
         ("fourth", FOURTH),
         ("fifth", FIFTH),
+        ("sixth", SIXTH),
         ("current", CURRENT),
     ] {
         workers.start(&nodes, name, release);
         workers.wait_for_commits(&nodes, 5);
     }
 
-    for (leader, release) in [(1, FIRST), (2, SECOND), (3, THIRD), (1, FOURTH), (2, FIFTH)] {
+    for (leader, release) in
+        [(1, FIRST), (2, SECOND), (3, THIRD), (1, FOURTH), (2, FIFTH), (3, SIXTH)]
+    {
         transfer_leadership(&nodes, leader);
         for command in ["describe rows", "cluster", "lock job -- true", "drain rows first -r test"]
         {
@@ -109,15 +113,17 @@ pub(crate) fn transfer_leadership(nodes: &Nodes, node: u64) {
     });
 }
 
-/// A leader of an earlier release rejects a forwarded call, and still answers the follower's own queries.
-fn assert_redirects(nodes: &Nodes, follower: u64) {
+/// A follower forwards a call if the leader's release accepts that, and redirects the caller otherwise. Every release
+/// responds to the follower's own queries.
+fn assert_follows(nodes: &Nodes, follower: u64, leader: Release) {
     let address = format!("http://{}", nodes.addresses_of(follower).0);
     let mut cluster = block_on(ClusterClient::connect(address.clone())).unwrap();
     let mut code = || {
         let status = block_on(cluster.status(v1::ClusterStatusRequest { local: false }));
-        status.map(drop).map_err(|status| error_of_status(&status).code)
+        status.err().map(|status| error_of_status(&status).code)
     };
-    eventually(&mut code, |code| *code == Err("NOT_LEADER".to_owned())).unwrap_err();
+    let expected = (!WITH_FORWARDED_CALLS.contains(&leader)).then_some("NOT_LEADER");
+    eventually(&mut code, |code| code.as_deref() == expected);
 
     let mut ownership = block_on(OwnershipClient::connect(address)).unwrap();
     nodes.wait_for("a lease, which only the leader knows", || {

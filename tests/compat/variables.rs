@@ -58,6 +58,7 @@ fn released_values_keep_their_meaning() {
         ("TENURE_TRANSACTION_PER_MESSAGE=off", |all| !all.transaction_per_message),
         ("TENURE_ONE_AT_A_TIME=on", |all| all.one_at_a_time),
         ("TENURE_CALL_DEADLINE=1h", |all| all.call_deadline == Some(Duration::from_secs(3600))),
+        ("TENURE_LOCAL=on", |all| all.local),
         ("TENURE_MIRROR= ", |all| all.mirror.is_none()),
     ];
 

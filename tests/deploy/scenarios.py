@@ -9,7 +9,7 @@ import urllib.request
 
 from namespace import ROOT, TIMEOUT_SECONDS, eventually
 
-LAST_RELEASE = "0b50924"
+LAST_RELEASE = "0ab0012"
 
 
 def setting(name):

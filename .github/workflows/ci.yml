@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  # The release workflow requires both jobs.
+  workflow_call:
 
 permissions:
   contents: read
@@ -14,6 +16,15 @@ concurrency:
 
 jobs:
   test:
+    name: ${{ matrix.job }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - job: ci
+            command: .ci/run
+          - job: extended
+            command: tests/run --extended
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # Debian 12 has the tested server versions, and .ci/run installs them only when it runs as root.
@@ -21,6 +32,8 @@ jobs:
       image: rust:1.95-bookworm
       # Tests kill process trees, so the container needs an init process that reaps orphans.
       options: --init --shm-size=1g
+    env:
+      XDG_CACHE_HOME: /cache
     steps:
       - uses: actions/checkout@v5
         with:
@@ -45,5 +58,24 @@ jobs:
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
+      - name: Install grpcurl
+        if: matrix.job == 'extended'
+        run: GOBIN=/usr/local/bin go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3
+
+      # Compiled dependencies, downloads and the programs of the last release.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /cache/tenure
+            /usr/local/cargo/registry
+          key: ${{ matrix.job }}-${{ hashFiles('Cargo.*', '**/pom.xml', 'tests/python/requirements.txt', 'tests/compat/release.rs', 'tests/scripts/get-part', '.github/workflows/ci.yml') }}
+
       - name: Run the checks and tests
-        run: .ci/run
+        run: ${{ matrix.command }}
+
+      # Cargo compares modification times, and would take a crate of another commit for this one's.
+      - name: Keep the workspace's own build out of the cache
+        working-directory: /cache/tenure/target
+        run: |
+          rm -rf jvm debug/examples debug/.fingerprint/tenure-* debug/deps/*tenure*
+          find debug -maxdepth 2 -type f -executable ! -name '*.so' -delete

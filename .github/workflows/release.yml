@@ -9,6 +9,9 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
   dependencies:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -109,7 +112,7 @@ jobs:
 
   attach:
     if: github.ref_type == 'tag'
-    needs: [dependencies, linux, macos, image]
+    needs: [tests, dependencies, linux, macos, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

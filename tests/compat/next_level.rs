@@ -4,7 +4,6 @@
 //! `next-level`, so both are what two releases would be. The nodes compare their states many times a second, and one
 //! that differs stops.
 
-#![cfg(feature = "next-level")]
 #![allow(
     clippy::unwrap_used,
     reason = "a test fails by panicking; clippy exempts only test functions"

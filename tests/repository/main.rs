@@ -1,5 +1,7 @@
 //! The structure and the scripts of the source tree.
 
+mod budget;
+mod features;
 mod layering;
 mod protections;
 mod try_script;

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// Prints the build's variables and command line instead of running it.
+/// Prints the build's variables and the command lines instead of running them.
 const EXEC: &str = r#"
-exec() { echo "$OPENSSL_NO_VENDOR|$CFLAGS"; printf '%s|' "$@"; }
+cargo() { echo "$OPENSSL_NO_VENDOR|$CFLAGS"; printf '%s|' cargo "$@"; }
+exec() { printf '%s|' "$@"; }
 "#;
 
 /// Returns the exit code and the output on a machine that has only `tools`.
@@ -45,7 +46,7 @@ fn missing_tools_are_named_before_anything_compiles() {
 
     assert_eq!(code, Some(2));
     assert!(output.starts_with("try: not found: c++ make perl\n"), "{output}");
-    assert!(output.contains("apt-get install") && !output.contains("cargo|run"), "{output}");
+    assert!(output.contains("apt-get install") && !output.contains("cargo|build"), "{output}");
 }
 
 #[test]
@@ -53,8 +54,9 @@ fn system_openssl_is_used_and_needs_no_perl() {
     let (code, output) = try_with(&["cargo", "cc", "c++", "make", "pkg-config"], &["demo", "a b"]);
 
     assert_eq!(code, Some(0));
-    assert!(output.starts_with("1|-O0 -g0\ncargo|run|"), "{output}");
-    assert!(output.contains("|--profile|try|--no-default-features|--|demo|a b|"), "{output}");
+    assert!(output.starts_with("1|-O0 -g0\ncargo|build|"), "{output}");
+    assert!(output.contains("|--profile|try|--no-default-features|--workspace|"), "{output}");
+    assert!(output.contains("/target/try/tenure|demo|a b|"), "{output}");
 }
 
 #[test]
@@ -63,5 +65,5 @@ fn openssl_is_compiled_if_the_system_has_none() {
 
     assert_eq!(code, Some(0));
     assert!(output.starts_with("0|"), "{output}");
-    assert!(output.contains("|tenure-kafka/vendored-openssl|--|playground|"), "{output}");
+    assert!(output.contains("/target/try/tenure|playground|"), "{output}");
 }

@@ -2,6 +2,7 @@
 //!
 //! `anyhow` and `#[error(transparent)]` hide the wrapped error from `downcast_ref`, and `Error::provide` is unstable.
 //! They do forward `Display`. So the SDK's errors declare their fields while [`Failure::of`] formats them.
+//! A driver's error is recognized by its source, which these wrappers forward too, or else by its fixed message.
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -13,6 +14,23 @@ thread_local! {
     /// Set only within [`Failure::of`].
     static INSPECTED: RefCell<Option<Failure>> = const { RefCell::new(None) };
 }
+
+/// How the messages of sqlx start, on any database, for the errors that neither a record nor the server causes.
+const SQLX_MESSAGES: [(&str, ErrorClass); 13] = [
+    ("error communicating with database: ", ErrorClass::Transient),
+    ("encountered unexpected or invalid data: ", ErrorClass::Transient),
+    ("pool timed out while waiting for an open connection", ErrorClass::Transient),
+    ("attempted to acquire a connection on a closed pool", ErrorClass::Transient),
+    ("attempted to communicate with a crashed background worker", ErrorClass::Transient),
+    ("got unexpected connection status after attempting to begin", ErrorClass::Transient),
+    ("error occurred while attempting to establish a TLS connection: ", ErrorClass::Misconfigured),
+    ("error with configuration: ", ErrorClass::Misconfigured),
+    ("attempted to call begin_with at non-zero transaction depth", ErrorClass::Misconfigured),
+    ("column index out of bounds: the len is ", ErrorClass::Misconfigured),
+    ("no column found for name: ", ErrorClass::Misconfigured),
+    ("mismatched types; Rust type ", ErrorClass::Misconfigured),
+    ("type named ", ErrorClass::Misconfigured),
+];
 
 /// Decides how a consumer reacts to an error. Of several classes in one error, the greatest applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +60,23 @@ impl ErrorClass {
         classify: impl Fn(&(dyn Error + 'static)) -> Option<Self>,
     ) -> Self {
         Failure::classified(error, classify).class
+    }
+
+    /// The class of a driver's error whose type a wrapper hides, by how the driver's `messages` start.
+    ///
+    /// Only the start counts, because the rest of a message may quote a record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_message(link: &dyn Error, messages: &[(&str, Self)]) -> Option<Self> {
+        let text = link.to_string();
+        messages.iter().find(|(start, _)| text.starts_with(start)).map(|(_, class)| *class)
+    }
+
+    /// [`ErrorClass::of_message`] for sqlx.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_sqlx_message(link: &dyn Error) -> Option<Self> {
+        Self::of_message(link, &SQLX_MESSAGES)
     }
 
     /// Whether the consumer waits and retries, without counting the error against a record.

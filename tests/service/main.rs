@@ -19,6 +19,7 @@ mod local;
 mod members;
 mod messages;
 mod operating;
+mod outages;
 mod publish;
 mod queued;
 mod read_ahead;

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_sdk::sink::Activity;
+use tenure_sdk::sink::{Activity, SinkError};
 use tokio::time::Instant;
 
 /// A write can need several transactions, each of which calls the handler once it has locked the fence.
@@ -16,6 +16,7 @@ struct State {
     count: usize,
     last: LastCall,
     is_database_silent: bool,
+    connection_loss: Option<SinkError>,
 }
 
 #[derive(Default)]
@@ -40,6 +41,7 @@ impl Calls {
         let mut state = self.0.lock();
         state.count += 1;
         state.is_database_silent = false;
+        state.connection_loss = None;
         state.last = LastCall::Running { since: Instant::now(), activity };
         RunningCall(self)
     }
@@ -82,6 +84,15 @@ impl Calls {
 
     pub(crate) fn set_database_silent(&self, is_silent: bool) {
         self.0.lock().is_database_silent = is_silent;
+    }
+
+    /// Why the connection of the last call did not respond after the handler's error.
+    pub(crate) fn take_connection_loss(&self) -> Option<SinkError> {
+        self.0.lock().connection_loss.take()
+    }
+
+    pub(crate) fn set_connection_loss(&self, loss: SinkError) {
+        self.0.lock().connection_loss = Some(loss);
     }
 
     fn running(&self) -> Option<(Instant, Option<Arc<dyn Activity>>)> {

@@ -80,6 +80,12 @@ pub trait Transaction: Send + Sized + 'static {
         None
     }
 
+    /// Fails if the connection is lost. Called after a handler's error, so the transaction may be aborted.
+    #[doc(hidden)]
+    fn check_connection(&mut self) -> Pending<'_, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Combines the result of the handlers with those of the writes that they have queued.
     #[doc(hidden)]
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
@@ -211,11 +217,31 @@ pub(crate) fn apply<'a, X: Transaction>(
         let calls = Vec::from_iter(works.iter().map(|work| work.calls.start(activity.clone())));
 
         let handled = call_handlers(transaction, works, restore).await;
+        if let Err(error) = &handled {
+            note_lost_connection(transaction, works, error).await;
+        }
+
         for call in calls {
             call.finish(handled.is_ok());
         }
         handled
     }))
+}
+
+/// Checks the connection of a call whose `error` could count against a record. It runs under the call's deadline.
+async fn note_lost_connection<X: Transaction>(
+    transaction: &mut X,
+    works: &[&Work<X>],
+    error: &BoxError,
+) {
+    // After a failure of several partitions, each of them retries before any record is blamed.
+    let [work] = works else { return };
+
+    if ErrorClass::of(&**error, |_| None) == ErrorClass::Data
+        && let Err(loss) = transaction.check_connection().await
+    {
+        work.calls.set_connection_loss(loss);
+    }
 }
 
 async fn call_handlers<X: Transaction>(

@@ -28,6 +28,10 @@ impl Transaction for Tx {
     fn activity(&self) -> Option<Arc<dyn Activity>> {
         Some(Self::activity(self))
     }
+
+    fn check_connection(&mut self) -> Pending<'_, ()> {
+        Box::pin(Self::check_connection(self))
+    }
 }
 
 impl Home for MysqlSink {

@@ -158,6 +158,10 @@ impl Transaction for Tx {
         Some(self.pipeline.transaction().activity())
     }
 
+    fn check_connection(&mut self) -> BoxFuture<'_, Result<(), SinkError>> {
+        self.pipeline.transaction().check_connection()
+    }
+
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
         Box::pin(async move {
             // The handler's error may be the consequence of a failure that was known to it.

@@ -19,6 +19,10 @@ impl Transaction for Tx {
     fn activity(&self) -> Option<Arc<dyn Activity>> {
         Some(Self::activity(self))
     }
+
+    fn check_connection(&mut self) -> BoxFuture<'_, Result<(), SinkError>> {
+        Box::pin(Self::check_connection(self))
+    }
 }
 
 impl Publish for Tx {

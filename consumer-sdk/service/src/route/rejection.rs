@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub(crate) use tenure_sdk::sink::describe;
-use tenure_sdk::sink::{BoxError, ErrorClass, causes};
+use tenure_sdk::sink::{BoxError, ErrorClass, SinkError, causes};
 
 use crate::route::condition::Unselected;
 use crate::route::delivery::{Delivery, Origin};
@@ -15,7 +15,8 @@ use crate::route::delivery::{Delivery, Origin};
 /// The record goes to the dead-letter table, and the handler's writes for it are rolled back. If a batch handler returns
 /// it, the batch is split until the record is found. Every other error is retried.
 ///
-/// Pass a database error itself, not its text: an outage is then recognized and retried.
+/// Pass a database error itself or in any wrapper, not its text: an outage is then recognized and retried. A handler whose
+/// transaction has lost its connection is retried too.
 pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
     decide(Decision::Reject, Some(reason.into()))
 }
@@ -96,6 +97,20 @@ impl Error for Decided {
 /// Recognizes the errors of a database driver.
 pub(crate) trait Classify {
     fn classify_link(&self, link: &(dyn Error + 'static)) -> Option<ErrorClass>;
+}
+
+/// Chooses between the `error` of a write and the loss of its connection, which a handler can turn into any error.
+pub(crate) fn root_cause(
+    error: SinkError,
+    connection_loss: Option<SinkError>,
+    home: &impl Classify,
+) -> SinkError {
+    let (SinkError::Rejected(cause), Some(loss)) = (&error, connection_loss) else { return error };
+
+    // MySQL refuses a statement that is too large, and then closes the connection. Each retry would end in the same way.
+    let is_refused_data =
+        causes(&**cause).any(|link| home.classify_link(link) == Some(ErrorClass::Data));
+    if is_refused_data { error } else { loss }
 }
 
 /// What an error of a decoder, a `before` step or a handler is.

@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use crate::calls::Calls;
 use crate::home::{Home, Work};
 use crate::route::delivery::{Delivery, Origin};
+use crate::route::rejection::root_cause;
 
 /// How long a write may wait for a connection once its partition is ending.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -39,7 +40,7 @@ pub(super) async fn write<H: Home>(
         biased;
         written = home.write(writer, work, next) => {
             session.first = None;
-            return written;
+            return written.map_err(|error| root_cause(error, calls.take_connection_loss(), home));
         }
         error = silence::cuts_off(home, grant, &calls).boxed() => error,
         deadline = overdue(&calls, deadline) => overdue_error(&calls, first.as_deref().filter(|_| has_one_record), deadline),

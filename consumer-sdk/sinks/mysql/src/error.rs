@@ -44,8 +44,12 @@ pub(crate) fn class_of(error: &(dyn StdError + 'static)) -> Option<ErrorClass> {
         meaning_of(error)
     } else if let Some(boxed) = error.downcast_ref::<Box<dyn DatabaseError>>() {
         of_server(boxed.try_downcast_ref()?)
+    } else if let Some(cause) = error.downcast_ref() {
+        of_server(cause)
+    } else if let Some(meaning) = of_server_message(&error.to_string()) {
+        meaning
     } else {
-        of_server(error.downcast_ref()?)
+        return ErrorClass::of_sqlx_message(error);
     };
 
     Some(match meaning {
@@ -104,6 +108,13 @@ fn meaning_of(error: &Error) -> Meaning {
 
 fn of_server(error: &MySqlDatabaseError) -> Meaning {
     meaning(error.number(), error.code().unwrap_or_default())
+}
+
+/// Reads the number and the SQLSTATE from the message that sqlx gives an error of the server.
+fn of_server_message(text: &str) -> Option<Meaning> {
+    let (number, rest) = text.strip_prefix("error returned from database: ")?.split_once(" (")?;
+    let (state, _) = rest.split_once("): ")?;
+    Some(meaning(number.parse().ok()?, state))
 }
 
 /// sqlx reports a refused certificate as invalid data.

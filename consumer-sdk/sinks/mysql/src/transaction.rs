@@ -6,7 +6,7 @@ use std::time::Duration;
 use sqlx::mysql::{MySqlArguments, MySqlRow};
 use sqlx::pool::PoolConnection;
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Executor, MySql, MySqlConnection, Row};
+use sqlx::{AssertSqlSafe, Connection, Executor, MySql, MySqlConnection, Row};
 use tenure_sdk::sink::{
     Activity, FenceRow, PendingStatements, Reconnect, Recorder, SinkError, answer_within,
 };
@@ -116,6 +116,23 @@ impl MysqlTransaction {
     pub fn connection(&mut self) -> Result<&mut MySqlConnection, SinkError> {
         self.pending.note_raw_access();
         self.open_connection()
+    }
+
+    /// Fails if the connection is lost, and the handler may have met that without the sink's knowledge.
+    #[doc(hidden)]
+    pub async fn check_connection(&mut self) -> Result<(), SinkError> {
+        // The error that has ended the transaction is recorded.
+        let Some(connection) = &mut self.connection else { return Ok(()) };
+
+        let _pending = self.pending.enter();
+        let ping = async {
+            match connection.ping().await {
+                // The handler has not read this response, so the connection worked for as long as the handler used it.
+                Err(sqlx::Error::Database(_)) => Ok(()),
+                result => result,
+            }
+        };
+        self.reconnect.observe(answer_within(self.handler_limit, ping, SinkError::transient).await)
     }
 
     /// Reports whether a statement is waiting for its response.

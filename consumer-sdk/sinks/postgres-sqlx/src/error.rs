@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 
 use sqlx::Error;
 use sqlx::error::DatabaseError;
-use sqlx::postgres::PgDatabaseError;
+use sqlx::postgres::{PgDatabaseError, PgSeverity};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{ErrorClass, LOGIN_FAILED, Recorder, SinkError};
 use tenure_sink_postgres::statements::{TLS_FIX, refused_login};
@@ -31,7 +31,7 @@ pub(crate) fn class_of(error: &(dyn StdError + 'static)) -> Option<ErrorClass> {
         return Some(meaning(error).into());
     }
 
-    let cause = server_link(error)?;
+    let Some(cause) = server_link(error) else { return ErrorClass::of_sqlx_message(error) };
     Some(Meaning::of_routine(cause.code(), cause.routine()).into())
 }
 
@@ -96,6 +96,14 @@ pub(crate) fn is_stale(error: &SinkError) -> bool {
     let SinkError::Transient { source, .. } = error else { return false };
     let cause = source.downcast_ref().and_then(server_error);
     cause.is_some_and(|cause| is_stale_session(cause.code(), cause.routine()))
+}
+
+/// Whether the error of a ping shows that the connection worked for as long as the handler used it.
+///
+/// It is the response to a statement that the handler has abandoned, or the idle timeout after its last statement.
+pub(crate) fn is_unread_response(error: &Error) -> bool {
+    server_error(error)
+        .is_some_and(|cause| cause.severity() == PgSeverity::Error || cause.code() == "25P03")
 }
 
 pub(crate) fn server_error(error: &Error) -> Option<&PgDatabaseError> {

@@ -13,7 +13,7 @@ use tenure_sdk::sink::{
 };
 use tenure_sink_postgres::statements::{Columns, Rows, Watch, check_statement};
 
-use crate::error::{classify, of_call, server_error};
+use crate::error::{classify, is_unread_response, of_call, server_error};
 
 /// Open transaction of sqlx's own, so that a `begin` of the caller's inside it is a savepoint. Dropped, it is rolled back
 /// before the connection goes back to the pool.
@@ -91,6 +91,20 @@ impl SqlxTransaction {
     pub fn connection(&mut self) -> &mut PgConnection {
         self.pending.note_raw_access();
         open(&mut self.transaction)
+    }
+
+    /// Fails if the connection is lost, and the handler may have met that without the sink's knowledge.
+    #[doc(hidden)]
+    pub async fn check_connection(&mut self) -> Result<(), SinkError> {
+        let _pending = self.pending.enter();
+        let limit = self.watch.response_max(self.limit);
+        let ping = async {
+            match open(&mut self.transaction).ping().await {
+                Err(error) if is_unread_response(&error) => Ok(()),
+                result => result,
+            }
+        };
+        self.reconnect.observe(answer_within(limit, ping, SinkError::transient).await)
     }
 
     /// Reports whether a statement is waiting for its response.

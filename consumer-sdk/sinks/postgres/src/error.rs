@@ -22,6 +22,32 @@ const OF_DATA: [&str; 4] = [
     "query returned an unexpected number of rows",
 ];
 
+/// How the messages of the driver and its pool start, for the errors that neither a record nor the server causes.
+const MESSAGES: [(&str, ErrorClass); 13] = [
+    ("error communicating with the server", ErrorClass::Transient),
+    ("error connecting to server", ErrorClass::Transient),
+    ("timeout waiting for server", ErrorClass::Transient),
+    ("unexpected message from server", ErrorClass::Transient),
+    ("error parsing response from server", ErrorClass::Transient),
+    ("error performing TLS handshake", ErrorClass::Transient),
+    ("Timeout occurred while waiting for a slot", ErrorClass::Transient),
+    ("Timeout occurred while creating a new object", ErrorClass::Transient),
+    ("Timeout occurred while recycling an object", ErrorClass::Transient),
+    ("Error occurred while creating a new object", ErrorClass::Transient),
+    ("`post_create` hook failed", ErrorClass::Transient),
+    ("Pool has been closed", ErrorClass::Transient),
+    ("query returned an unexpected number of columns", ErrorClass::Misconfigured),
+];
+
+/// As [`MESSAGES`], for words that an application may also give as the reason of a rejection.
+const AMBIGUOUS_MESSAGES: [(&str, ErrorClass); 5] = [
+    ("connection closed", ErrorClass::Transient),
+    ("authentication error", ErrorClass::Misconfigured),
+    ("invalid configuration", ErrorClass::Misconfigured),
+    ("invalid connection string", ErrorClass::Misconfigured),
+    ("invalid column `", ErrorClass::Misconfigured),
+];
+
 /// Meaning of an error before COMMIT was sent: nothing was written. By [`Meaning`]; without a SQLSTATE, a connection that
 /// broke is `Transient`, and a Rust type that does not match its column is `Misconfigured`.
 #[must_use]
@@ -41,9 +67,18 @@ pub(crate) fn class_of(error: &(dyn StdError + 'static)) -> Option<ErrorClass> {
         Some(ErrorClass::Misconfigured)
     } else if error.is::<PoolError>() {
         Some(ErrorClass::Transient)
+    } else if let Some(error) = error.downcast_ref() {
+        Some(meaning(error).into())
     } else {
-        Some(meaning(error.downcast_ref()?).into())
+        ErrorClass::of_message(error, &MESSAGES).or_else(|| of_ambiguous_message(error))
     }
+}
+
+/// Requires the fields of the driver's error in the alternate `Debug` form, which wrappers include.
+fn of_ambiguous_message(error: &dyn StdError) -> Option<ErrorClass> {
+    let class = ErrorClass::of_message(error, &AMBIGUOUS_MESSAGES)?;
+    let debug = format!("{error:#?}");
+    ["Error {\n", " kind: ", " cause: "].iter().all(|part| debug.contains(part)).then_some(class)
 }
 
 fn meaning(error: &Error) -> Meaning {

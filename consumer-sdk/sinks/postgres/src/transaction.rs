@@ -212,6 +212,21 @@ impl PgTransaction {
         self.pooled()
     }
 
+    /// Fails if the connection is lost, and the handler may have met that without the sink's knowledge.
+    #[doc(hidden)]
+    pub fn check_connection(&self) -> Boxed<'_, Result<(), SinkError>> {
+        Box::pin(async move {
+            // The idle timeout may have closed it after the handler's last statement. Without raw access, a statement that
+            // found it closed has been recorded.
+            if self.pooled().is_closed() && !self.pending.is_waiting().await {
+                return Ok(());
+            }
+
+            // An aborted transaction accepts the empty query.
+            self.call("").await.map(drop)
+        })
+    }
+
     /// Reports whether a statement is waiting for its response.
     #[doc(hidden)]
     #[must_use]

@@ -21,10 +21,31 @@ pub(crate) fn classify(error: Error) -> SinkError {
 
 /// The class of one link of a handler's error chain, if it comes from the driver.
 pub(crate) fn class_of(error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
-    // `anyhow` hides the driver's error, but not its source.
-    let of_source = |source: &ffi::Error| class_of_code(source.extended_code, None);
-    error.downcast_ref().map(class).or_else(|| error.downcast_ref().map(of_source))
+    if let Some(error) = error.downcast_ref() {
+        return Some(class(error));
+    }
+
+    // The generic code needs its message, which the previous link has.
+    if let Some(ffi::Error { extended_code: code, .. }) = error.downcast_ref() {
+        return (*code != ffi::SQLITE_ERROR).then(|| class_of_code(*code, None));
+    }
+
+    // A wrapper hides the driver's error, but forwards its message and its source.
+    match error.source().and_then(|source| source.downcast_ref::<ffi::Error>()) {
+        Some(source) => Some(class_of_code(source.extended_code, Some(&error.to_string()))),
+        None => ErrorClass::of_message(error, &MESSAGES),
+    }
 }
+
+/// How the driver's messages start, for the mistakes in a program that have no result code.
+const MESSAGES: [(&str, ErrorClass); 6] = [
+    ("Invalid parameter name: ", ErrorClass::Misconfigured),
+    ("Wrong number of parameters passed to query", ErrorClass::Misconfigured),
+    ("Invalid column index: ", ErrorClass::Misconfigured),
+    ("Invalid column name: ", ErrorClass::Misconfigured),
+    ("Execute returned results", ErrorClass::Misconfigured),
+    ("Multiple statements provided", ErrorClass::Misconfigured),
+];
 
 /// The primary result codes that are not [`ErrorClass::Misconfigured`].
 const CODES: [(i32, &str, ErrorClass); 12] = [

@@ -6,10 +6,12 @@ use std::sync::{Arc, Mutex};
 use tenure::mysql::sqlx;
 use tenure::prelude::*;
 use tenure::testing::{Drill, Report};
-use tenure::{Transaction, mysql, postgres_sqlx, sqlite};
+use tenure::{Transaction, mysql, postgres, postgres_sqlx, sqlite};
+use tenure_harness::pipeline::{Database, Dialect};
 use tenure_harness::servers::{MariaDb, require};
 
 use crate::embedded::{BILLS, RUNTIME, SCHEMA, bill, bills_database};
+use crate::pool::sink_over_pool;
 
 const HOSTILE: &[u8] = b"'); DROP TABLE bills; --\\\0\xff";
 
@@ -93,4 +95,58 @@ async fn handler_error_names_the_record() {
     let service = Service::new(Settings::new("billing").unwrap()).on("orders", bill_in_sqlite);
     let report = drill("sqlite::memory:").run(service).await.unwrap_err().to_string();
     assert!(report.contains("record 0 of orders") && report.contains("no such table"), "{report}");
+}
+
+/// `run` runs a drill with a sink that is connected to the given database.
+fn check_with_sink(dialect: Dialect, run: impl Fn(Drill, &Database) -> Result<Report>) {
+    let Some((own, other)) = Database::new(dialect).zip(Database::new(dialect)) else { return };
+    let tables = match dialect {
+        Dialect::Postgres => "SELECT tablename FROM pg_tables WHERE schemaname = 'public'",
+        Dialect::Mysql => "SHOW TABLES",
+        Dialect::Sqlite => "SELECT name FROM sqlite_master",
+    };
+
+    for url in [&other.url, "sqlite::memory:"] {
+        let refusal = run(drill(url), &own).unwrap_err().to_string();
+        assert!(refusal.contains("connect the sink and its pool to the drill's URL"), "{refusal}");
+        assert_eq!(own.sql(tables), "");
+    }
+
+    for url in [&own.url, ""] {
+        check(run(drill(url), &own));
+        own.sql("DELETE FROM bills");
+    }
+}
+
+#[test]
+fn drill_refuses_the_applications_pool_on_another_database() {
+    check_with_sink(Dialect::Postgres, |drill, db| {
+        let service = service().on("orders", bill_with_sqlx);
+        RUNTIME.block_on(drill.run(service.sink(sink_over_pool(&db.url, 4))))
+    });
+}
+
+#[test]
+fn drill_refuses_a_sink_on_another_postgres_database() {
+    check_with_sink(Dialect::Postgres, |drill, db| {
+        let sink =
+            RUNTIME.block_on(postgres::PostgresSink::connect_url(&db.url, Default::default()))?;
+        RUNTIME.block_on(drill.run(service().on("orders", bill).sink(sink)))
+    });
+}
+
+#[test]
+fn drill_refuses_a_sink_on_another_mariadb_database() {
+    check_with_sink(Dialect::Mysql, |drill, db| {
+        let sink = RUNTIME.block_on(mysql::MysqlSink::connect_url(&db.url, Default::default()))?;
+        RUNTIME.block_on(drill.run(service().on("orders", bill_in_mysql).sink(sink)))
+    });
+}
+
+#[test]
+fn drill_refuses_a_sink_on_another_sqlite_file() {
+    check_with_sink(Dialect::Sqlite, |drill, db| {
+        let sink = RUNTIME.block_on(sqlite::SqliteSink::open(&db.name, Default::default()))?;
+        RUNTIME.block_on(drill.run(service().on("orders", bill_in_sqlite).sink(sink)))
+    });
 }

@@ -20,6 +20,7 @@ mod members;
 mod messages;
 mod operating;
 mod outages;
+mod pool;
 mod publish;
 mod queued;
 mod read_ahead;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
+use tenure::backend::pool_share;
 use tenure::sdk::model::TopicName;
 use tokio::sync::{Notify, Semaphore};
 
@@ -21,7 +22,7 @@ pub fn share_of_pool(wanted: Option<u16>, size: u16, default_max: u16) -> Result
         size >= 2,
         "the pool must allow at least 2 connections, because Tenure keeps one: enlarge the pool"
     );
-    Ok(wanted.unwrap_or((size / 2).clamp(2, default_max)).min(size))
+    Ok(pool_share(wanted, size, default_max))
 }
 
 /// Each service has its own runtime, so nothing here may depend on one.

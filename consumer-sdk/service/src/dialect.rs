@@ -62,6 +62,18 @@ impl Dialect {
         }
     }
 
+    /// Returns the name of the database, and what distinguishes its server whichever address leads there.
+    pub(crate) const fn select_identity(self) -> &'static str {
+        match self {
+            // A server that was restored from a backup has the same system identifier.
+            Self::Postgres => {
+                "SELECT current_database(), extract(epoch FROM pg_postmaster_start_time())::numeric"
+            }
+            Self::Mysql => "SELECT DATABASE(), @@hostname, @@port, @@datadir, @@server_id",
+            Self::Sqlite => "SELECT file FROM pragma_database_list WHERE name = 'main'",
+        }
+    }
+
     /// What an administrator runs to create a table for deferred records, on one line.
     pub(crate) fn setup_advice(self, script: &str) -> String {
         match self {

@@ -74,6 +74,6 @@ pub mod backend {
     pub use crate::route::rejection::{Decision, decide};
     pub use crate::route::sharing::Sharing;
     pub use crate::route::{Entry, Route, Value};
-    pub use crate::settings::Spelling;
+    pub use crate::settings::{Spelling, pool_share};
     pub use crate::startup::check_coordinator;
 }

@@ -28,6 +28,9 @@ pub(crate) const CONTINUE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 /// After how long without a heartbeat such a service is replaced, unless its lease is set.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
+/// The default of `TENURE_CONNECTIONS_MAX`.
+const CONNECTIONS_MAX: u16 = 16;
+
 /// How the language of a service writes the settings that an error names.
 #[derive(Clone, Copy, Debug)]
 pub struct Spelling {
@@ -84,7 +87,10 @@ pub struct Settings {
     /// `TENURE_SHARED_TRANSACTIONS`: whether a shared PostgreSQL transaction may span partitions. Default `on`.
     pub shared_transactions: bool,
     /// `TENURE_CONNECTIONS_MAX`: size of the database pool, at least 2. Default 16.
+    ///
+    /// It also limits the service's share of the application's pool, where the default is half, between 2 and 16.
     pub connections_max: u16,
+    pub(crate) has_connections_max: bool,
     /// `TENURE_CALL_DEADLINE`: how long a call of a handler may take on PostgreSQL and MySQL. With `None`, it is 5 minutes,
     /// or Kafka's `max.poll.interval.ms` or `idle_in_transaction_timeout` if that is longer.
     pub call_deadline: Option<Duration>,
@@ -141,7 +147,8 @@ impl Settings {
             transaction_per_message: true,
             one_at_a_time: false,
             shared_transactions: true,
-            connections_max: 16,
+            connections_max: CONNECTIONS_MAX,
+            has_connections_max: false,
             call_deadline: None,
             idle_in_transaction_timeout: Duration::from_secs(3),
             has_idle_timeout: false,
@@ -188,6 +195,12 @@ impl Settings {
         self.call_deadline.unwrap_or(default)
     }
 
+    /// How many connections the service uses of the application's pool of `size`.
+    pub(crate) fn share_of_pool(&self, size: u16) -> u16 {
+        let is_set = self.has_connections_max || self.connections_max != CONNECTIONS_MAX;
+        pool_share(is_set.then_some(self.connections_max), size, CONNECTIONS_MAX)
+    }
+
     /// Logs the variables of the process that look like settings and are not read.
     pub(crate) fn warn_of_unknown_variables(&self) {
         let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty());
@@ -217,6 +230,12 @@ impl Settings {
         }
         Ok(path)
     }
+}
+
+/// How many connections Tenure uses of the application's pool of `size`: up to `wanted`, or else half.
+#[must_use]
+pub fn pool_share(wanted: Option<u16>, size: u16, default_max: u16) -> u16 {
+    wanted.unwrap_or((size / 2).clamp(2, default_max)).min(size)
 }
 
 /// Omits the database's URL, which may contain a password.

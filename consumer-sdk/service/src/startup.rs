@@ -178,14 +178,31 @@ pub(crate) async fn open_home<X: Transaction>(
     outbox: &Outbox,
     settings: &Settings,
 ) -> Result<X::Home> {
+    let home = connect_home::<X>(sink, settings).await?;
+    prepare_home(home, schema, outbox, settings).await
+}
+
+/// The first step of [`open_home`], which writes nothing.
+pub(crate) async fn connect_home<X: Transaction>(
+    sink: Option<X::Sink>,
+    settings: &Settings,
+) -> Result<X::Home> {
     let connect = || async { Ok(X::Home::connect(settings).await?) };
     let pool = match sink {
         Some(sink) => sink.into(),
         None => retry("the database", settings, connect).await?,
     };
-    let home = X::Home::open(pool, settings)?;
+    Ok(X::Home::open(pool, settings)?)
+}
 
-    let Some(dialect) = X::Home::DIALECT else {
+/// The second step of [`open_home`].
+pub(crate) async fn prepare_home<H: Home>(
+    home: H,
+    schema: &[String],
+    outbox: &Outbox,
+    settings: &Settings,
+) -> Result<H> {
+    let Some(dialect) = H::DIALECT else {
         anyhow::ensure!(schema.is_empty(), "a schema is set, but the handlers use no database");
         return Ok(home);
     };

@@ -1,5 +1,6 @@
 //! Tests a service's handlers on a database, without Kafka or a coordinator.
 
+pub(crate) mod database;
 mod faults;
 mod published;
 mod report;
@@ -41,8 +42,10 @@ struct Input {
 }
 
 impl Drill {
-    /// Creates a drill whose URL, such as `sqlite::memory:`, replaces `DATABASE_URL`. It does not replace a
-    /// [`Service::sink`].
+    /// Creates a drill whose URL, such as `sqlite::memory:`, replaces `DATABASE_URL`.
+    ///
+    /// A [`Service::sink`] must lead to the same database, or the drill refuses to run. The empty URL selects the
+    /// database of that sink.
     pub fn new(database_url: impl Into<String>) -> Self {
         Self {
             database_url: database_url.into(),
@@ -115,6 +118,7 @@ impl Drill {
     {
         anyhow::ensure!(!self.inputs.is_empty(), "the drill has no record: add one with `send`");
         let (mut plan, observer) = (service.plan, Arc::new(Observer::default()));
+        plan.is_bound_to_url = !self.database_url.is_empty();
         plan.settings.database_url = Some(self.database_url);
         for (_, route) in &mut plan.routes {
             *route =

@@ -25,6 +25,7 @@ use crate::route::sharing::Sharing;
 use crate::route::table::{Added, Routes};
 use crate::settings::Settings;
 use crate::startup;
+use crate::testing::database::check_sink;
 use crate::worker::Worker;
 
 type Builder = ConsumerBuilder<CoordinatorOffsets>;
@@ -45,6 +46,8 @@ pub(crate) struct Plan<X: Transaction> {
     outputs: Vec<String>,
     schema: Vec<String>,
     sink: Option<X::Sink>,
+    /// Whether `sink` must lead to the database of the settings' URL, as in a drill.
+    pub(crate) is_bound_to_url: bool,
     source: Option<Arc<dyn RecordSource>>,
     configure: Vec<Box<dyn FnOnce(Builder) -> Builder + Send>>,
     readiness: SharedReadiness,
@@ -69,6 +72,7 @@ impl<X: Transaction> Service<X> {
             outputs: Vec::new(),
             schema: Vec::new(),
             sink: None,
+            is_bound_to_url: false,
             source: None,
             configure: Vec::new(),
             readiness: Arc::default(),
@@ -216,8 +220,13 @@ impl<X: Transaction> Plan<X> {
     /// Connects to the database only.
     pub(crate) async fn into_worker(self) -> Result<Worker<X>> {
         let (routes, outbox) = self.validate()?;
-        let home =
-            startup::open_home::<X>(self.sink, &self.schema, &outbox, &self.settings).await?;
+        let needs_check = self.is_bound_to_url && self.sink.is_some();
+        let home = startup::connect_home::<X>(self.sink, &self.settings).await?;
+        if needs_check {
+            Box::pin(check_sink(&home, &self.settings)).await?;
+        }
+
+        let home = startup::prepare_home(home, &self.schema, &outbox, &self.settings).await?;
         startup::outbox::install(&home, &outbox, &self.settings).await?;
         Ok(Worker::new(home, routes, &self.settings).publishing(outbox))
     }

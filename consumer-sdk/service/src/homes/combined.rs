@@ -48,11 +48,17 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         })
     }
 
-    fn open(driver: D, settings: &Settings) -> Result<Self, SinkError> {
+    fn open(mut driver: D, settings: &Settings) -> Result<Self, SinkError> {
+        let mut connections_max = settings.connections_max;
+        if let Some(size) = driver.application_pool_size() {
+            connections_max = settings.share_of_pool(size);
+            driver.limit_connections(connections_max);
+        }
+
         let mut limits = CombinerSettings::default();
         limits.records_max = settings.batch.records;
         limits.wait = settings.batch.wait;
-        limits.parallel_max = settings.connections_max.div_ceil(2);
+        limits.parallel_max = connections_max.div_ceil(2);
         if !settings.shared_transactions {
             limits.partitions_max = 1;
         }

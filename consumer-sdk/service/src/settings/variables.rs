@@ -52,7 +52,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_TRANSACTION_PER_MESSAGE" => transaction_per_message = switch(text)?,
     "TENURE_ONE_AT_A_TIME" => one_at_a_time = switch(text)?,
     "TENURE_SHARED_TRANSACTIONS" => shared_transactions = switch(text)?,
-    "TENURE_CONNECTIONS_MAX" => connections_max = number(text, 2..=1000)?.try_into()?,
+    "TENURE_CONNECTIONS_MAX" => connections_max = number(text, 2..=1000)?.try_into()?; has_connections_max,
     "TENURE_CALL_DEADLINE" => call_deadline = Some(deadline(text)?),
     "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?; has_idle_timeout,
     "TENURE_DEAD_LETTERS_IN_A_ROW" => dead_letters_in_a_row = number(text, 0..=u32::MAX)?,

@@ -30,6 +30,7 @@
 
 mod error;
 mod pool;
+mod share;
 mod sink;
 mod transaction;
 mod url;

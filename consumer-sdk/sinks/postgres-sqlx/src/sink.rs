@@ -16,6 +16,7 @@ use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, sql};
 
 use crate::error::{class_of, is_stale, of_call, of_connect, server_link};
 use crate::pool::Origin;
+use crate::share::Share;
 use crate::transaction::{SqlxTransaction, decode};
 
 const READ_COMMITTED: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
@@ -33,6 +34,8 @@ pub struct SqlxSink {
     pool: PgPool,
     /// `None` for the user's own pool.
     origin: Option<Arc<Origin>>,
+    /// Set while a service uses the application's pool.
+    share: Option<Share>,
 }
 
 impl SqlxSink {
@@ -58,7 +61,7 @@ impl SqlxSink {
         statements.own_sessions();
         let origin = Origin::new(url, &statements)?;
         let pool = Box::pin(origin.pool(statements.settings())).await?;
-        Self { statements, pool, origin: Some(Arc::new(origin)) }.inspect().await
+        Self { statements, pool, origin: Some(Arc::new(origin)), share: None }.inspect().await
     }
 
     /// Takes a pool of the service's own. Call [`SqlxSink::migrate`] before the first grant.
@@ -66,13 +69,15 @@ impl SqlxSink {
     /// An open transaction holds one connection, and a look after a lost answer another: give the pool at least one more
     /// than there are partitions written at a time. `connections_max` of the settings is not used.
     ///
+    /// A `Service` uses half of the pool, between 2 and 16 connections, unless `TENURE_CONNECTIONS_MAX` is set.
+    ///
     /// # Errors
     ///
     /// [`SinkError::Misconfigured`] for a bad setting or a server that is a replica; [`SinkError::Transient`] when it is
     /// not reachable.
     pub async fn over(pool: PgPool, settings: PostgresSettings) -> Result<Self, SinkError> {
         let statements = Statements::new(settings, &PostgresUrl::default())?;
-        Self { statements, pool, origin: None }.inspect().await
+        Self { statements, pool, origin: None, share: None }.inspect().await
     }
 
     async fn inspect(self) -> Result<Self, SinkError> {
@@ -115,11 +120,17 @@ impl SqlxSink {
         begin: &'static str,
         text: String,
     ) -> Result<(SqlxTransaction, Rows), SinkError> {
+        let permit = match &self.share {
+            Some(share) => Some(share.acquire(&self.statements).await?),
+            None => None,
+        };
+
         // READ WRITE comes later: after a failed BEGIN, sqlx returns a connection to a standby to the pool.
         let transaction = self.begin_on_primary(begin).await?;
         let limit = self.settings().answer_timeout(&grant.lease);
         let (recorder, reconnect) = (Recorder::new(grant, Role::Also), self.statements.reconnect());
-        let mut open = SqlxTransaction::new(transaction, limit, recorder, Arc::clone(reconnect));
+        let mut open =
+            SqlxTransaction::new(transaction, permit, limit, recorder, Arc::clone(reconnect));
 
         let rows = open.call(format!("SET TRANSACTION READ WRITE; {text}"), grant.epoch).await;
         if rows.as_ref().is_err_and(is_stale) {
@@ -241,7 +252,17 @@ impl Driver for SqlxSink {
     }
 
     fn connections_max(&self) -> usize {
-        self.pool.options().get_max_connections() as usize
+        let pool_size = self.pool.options().get_max_connections() as usize;
+        self.share.as_ref().map_or(pool_size, |share| share.size)
+    }
+
+    fn application_pool_size(&self) -> Option<u16> {
+        let size = self.pool.options().get_max_connections();
+        self.origin.is_none().then(|| size.try_into().unwrap_or(u16::MAX))
+    }
+
+    fn limit_connections(&mut self, share: u16) {
+        self.share = Some(Share::new(share.into()));
     }
 
     fn is_exhausted(&self) -> bool {

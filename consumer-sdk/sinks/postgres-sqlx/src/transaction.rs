@@ -12,6 +12,7 @@ use tenure_sdk::sink::{
     Activity, PendingStatements, Reconnect, Recorder, SinkError, answer_within,
 };
 use tenure_sink_postgres::statements::{Columns, Rows, Watch, check_statement};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::{classify, is_unread_response, of_call, server_error};
 
@@ -20,6 +21,8 @@ use crate::error::{classify, is_unread_response, of_call, server_error};
 #[derive(Debug)]
 pub struct SqlxTransaction {
     transaction: Option<PgTransaction<'static>>,
+    /// Counts the connection toward a service's share of the pool.
+    permit: Option<OwnedSemaphorePermit>,
     limit: Duration,
     recorder: Recorder,
     reconnect: Arc<Reconnect>,
@@ -30,12 +33,14 @@ pub struct SqlxTransaction {
 impl SqlxTransaction {
     pub(crate) fn new(
         transaction: PgTransaction<'static>,
+        permit: Option<OwnedSemaphorePermit>,
         limit: Duration,
         recorder: Recorder,
         reconnect: Arc<Reconnect>,
     ) -> Self {
         Self {
             transaction: Some(transaction),
+            permit,
             limit,
             recorder,
             reconnect,
@@ -153,6 +158,7 @@ impl Drop for SqlxTransaction {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
 
         let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
+        let permit = self.permit.take();
         drop(runtime.spawn(async move {
             let clear = async {
                 transaction.clear_cached_statements().await?;
@@ -160,6 +166,8 @@ impl Drop for SqlxTransaction {
                 transaction.ping().await
             };
             drop(reconnect.observe(answer_within(limit, clear, classify).await));
+            drop(transaction);
+            drop(permit);
         }));
     }
 }

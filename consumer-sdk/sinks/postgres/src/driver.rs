@@ -39,6 +39,16 @@ pub trait Driver: Send + Sync + 'static {
         self.statements().settings().connections_max
     }
 
+    /// The size of the pool, if it is the application's and the driver does not limit its use yet.
+    #[doc(hidden)]
+    fn application_pool_size(&self) -> Option<u16> {
+        None
+    }
+
+    /// Limits the driver to `share` connections of the application's pool.
+    #[doc(hidden)]
+    fn limit_connections(&mut self, _share: u16) {}
+
     /// Whether other code has taken all connections of the user's pool.
     #[doc(hidden)]
     fn is_exhausted(&self) -> bool {

@@ -24,9 +24,13 @@ class Published:
     """A record that a handler has published."""
 
     topic: str
+    """The output topic."""
     key: bytes | None
+    """The key, as it would be sent."""
     value: bytes | None
+    """The value, as it would be sent; `None` for a tombstone."""
     headers: list[tuple[str, bytes | None]]
+    """The names and values of the headers."""
 
 
 class Capture:
@@ -35,6 +39,14 @@ class Capture:
     `tx` is the PostgreSQL connection or session of that code; omit it if nothing is published.
     At the end of a block that raised nothing, the callbacks of `after_commit` run, and
     `published` receives the block's records. The block is no transaction of its own.
+
+    An async test uses `async with`. The block first creates the outbox if it is missing, in the
+    open transaction of `tx` if there is one. It adds no transaction, decoder, `before` step or
+    middleware, and a handler that calls `tenure.queue` needs a drill. It passes on the exceptions
+    of callbacks.
+
+    In such a block, and under Django's test runner or pytest-django, `publish` declares its topic
+    in the database, with a limit of 1 MB. Elsewhere, the service must have started once.
     """
 
     def __init__(self, tx: object = None) -> None:

@@ -20,11 +20,13 @@ class Lease:
     """A lock that has been acquired."""
 
     name: str
+    """The name of the lock."""
     resource: str
     """The name of its fence."""
     epoch: int
     """The fencing token, which is higher than that of every earlier holder."""
     holder: str
+    """This process's member ID."""
     _lock: Lock = field(repr=False)
     _host: Host = field(repr=False)
 
@@ -51,6 +53,8 @@ def lock(
 
     Raises TimeoutError after waiting for `timeout` seconds, and `LockLost` at the end of a block
     during which the lease expired.
+
+    The command `tenure lock` uses the same locks.
     """
     if timeout is not None and not timeout > 0:
         raise ValueError("timeout must be positive, because it includes the time to connect")

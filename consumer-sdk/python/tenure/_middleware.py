@@ -15,9 +15,13 @@ class Invocation:
     """One call of a handler or a `before` step. Only a batch has several messages."""
 
     kind: Literal["handler", "before"]
+    """Which function is called."""
     group: str
+    """The service's group."""
     topic: str
+    """The topic of the messages."""
     messages: Sequence[Message[Any, Any]]
+    """One message, or those of a batch."""
 
 
 Middleware = Callable[

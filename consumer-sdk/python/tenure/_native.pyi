@@ -15,19 +15,31 @@ __version__: str
 @final
 @dataclass(frozen=True, eq=False, match_args=False)
 class Message(Generic[_T, _B]):
-    """A record with its decoded value and the result of its `before` step."""
+    """A record with its decoded value and the result of its `before` step.
+
+    It is read-only. A unit test can construct one, as in `Message(order, key=b"c3")`.
+    """
 
     value: _T
+    """The decoded value."""
     before: _B = ...
+    """The result of the `before` step."""
     payload: bytes | None = None
     """The undecoded value; `None` for a tombstone."""
     key: bytes | None = None
+    """The undecoded key."""
     headers: list[tuple[str, bytes | None]] = ...
+    """The names and values of the headers."""
     topic: str = ""
+    """The name of the record's topic."""
     topic_id: str = ""
+    """The ID of that topic, which changes if it is created again."""
     partition: int = 0
+    """The index of the record's partition."""
     offset: int = 0
+    """The record's position in its partition."""
     timestamp_ms: int | None = None
+    """The record's timestamp, in Unix milliseconds."""
     attempt: int = 1
     """1 at first, and one more after each `RetryAfter`. Rollbacks and errors do not count."""
     resource: str = ""
@@ -46,7 +58,8 @@ class Message(Generic[_T, _B]):
 
     def __getnewargs__(self) -> tuple[Any, ...]: ...
 
-class Error(Exception): ...
+class Error(Exception):
+    """A setting is invalid, or an operation of Tenure failed."""
 
 class Settings:
     database_url: str | None

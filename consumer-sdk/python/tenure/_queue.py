@@ -202,6 +202,13 @@ def queue(
     Writes run in order, before any later statement. If one fails, its record fails as if the
     handler had raised the error; the handler cannot catch it, even with a savepoint. With
     `reject`, a record whose data the database refuses becomes a dead letter.
+
+    - The list or dict of parameters is copied, but the values in it are not, so do not change them
+      afterwards.
+    - On psycopg, a value of the wrong Python type counts as an error of the program. Declare the
+      types in `Message[T]`, where a mismatch makes a dead letter.
+    - asyncpg pipelines only consecutive writes with the same SQL. Combine a handler's writes into
+      one statement with `WITH`, or use psycopg.
     """
     attempt = getattr(tx, "_tenure_attempt", None)
     if attempt is None or attempt.queue is None:

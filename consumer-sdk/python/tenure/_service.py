@@ -41,6 +41,25 @@ class Service:
     A setting is named like its environment variable, in lower case and without `TENURE_`.
     `database` replaces `database_url` with a psycopg or asyncpg pool, a SQLAlchemy engine or
     sessionmaker, or the alias of a Django database.
+
+    A setting's value is text, a number, a Boolean, a path, a `timedelta`, a list, or `None` for the
+    default. `labels` and `kafka_config` take a mapping; functions such as `oauth_cb` are refused.
+
+    A suffix such as `+asyncpg` in the scheme of `database_url` is dropped. SQLAlchemy then uses
+    psycopg if that is installed, and otherwise psycopg2 or asyncpg. psycopg also accepts libpq's
+    other parameters and `key=value` strings. asyncpg refuses `hostaddr` and
+    `channel_binding=require`.
+
+    `database` also takes a scoped session, or Flask-SQLAlchemy's `db`, `db.session` or application.
+    A service uses at most half of your pool, and between 2 and 16 connections, unless
+    `connections_max` is set. It keeps one of them for its own statements. The transaction has the
+    isolation level of your pool, engine or Django settings, and a serialization failure is retried.
+    `AUTOCOMMIT` on a pool or an engine is overridden. The fence begins the transaction before the
+    handler, so `SET TRANSACTION ISOLATION LEVEL` with another level fails the attempt.
+
+    `async with service` runs it in the background during the block, which begins after the startup
+    checks. A later error is logged, makes `ready` false, and is raised at the end of the block. Of
+    several processes, one at a time serves `http_listen`.
     """
 
     def __init__(self, group: str, *, database: object = None, **settings: Setting) -> None:
@@ -143,6 +162,49 @@ class Service:
 
         Each message has its own transaction until the handler first calls `queue`. With
         `share_transactions`, messages share one from the start, or never.
+
+        ## Decoders
+
+        A decoder gets `None` for a tombstone, and its `record` is a `Message` without a value. For
+        a decorated decoder, the wrapper's parameters decide. A decoder runs before the transaction,
+        in one of several threads, or in the event loop if it is async.
+
+        A deserializer of confluent-kafka, async or not, gets the topic and the headers as its
+        `SerializationContext`. The handler receives its result, so use `from_dict` to build your
+        own type. A record becomes a dead letter if its bytes do not fit the schema, the registry
+        does not know the schema's ID, a data quality rule fails, or `from_dict` raises
+        `ValueError`. Any other failure of the registry or of a rule pauses the partition.
+
+        confluent-kafka parses any record as the class of a `ProtobufDeserializer`, so Tenure
+        compares their types. With `schema_registry_client=`, the writer's schema names the record's
+        type, whatever the order of its messages. A type with another name makes a dead letter,
+        unless it seems renamed: it shares field numbers with the class, each has the same name in
+        both, and neither the writer's schema nor the class's imported modules define both types.
+
+        Without a registry, a record has only the index of its message in the writer's file, which
+        Tenure looks up in the file of the class. If that is another message, the record becomes a
+        dead letter, unless the class knows more of its fields than that message does. So pass the
+        client if the files can differ in order, or if a topic has messages of several files. With a
+        version of confluent-kafka that lacks the setting `schema.id.deserializer`, Tenure logs a
+        warning and compares nothing. To decode every record as the class, call the deserializer
+        from a function of your own.
+
+        ## Attempts
+
+        A step may be async, and `concurrency` is 1 to 10,000. The handler does not see a step's
+        changes to `message.value`.
+
+        Each attempt gets an unused `message.value` and `message.before`, which are copied with
+        `pickle`. If that fails, the decoder or the step runs again, inside the transaction. Each
+        call starts with the context variables that were set when the service started. On
+        PostgreSQL, `tx` raises an error in a task or thread that uses it after the call.
+
+        An async handler is cancelled at its deadline, and when its partition is lost. In a shared
+        transaction, an `on` handler is also cancelled after 2 s, or when another transaction of its
+        topic meets a deadlock. A thread only loses its connection and is replaced, up to twice the
+        usual number of threads. When all of them hang, the service raises an error. A call that
+        blocks the event loop or holds the GIL beyond the deadline cannot be cancelled, so `run`
+        then ends the process.
         """
         if not isinstance(share_transactions, bool | None):
             raise TypeError(f"share_transactions must be True or False, not {share_transactions!r}")
@@ -227,13 +289,35 @@ class Service:
         A value of bytes is sent unchanged, `None` as a tombstone, and the rest as JSON. One that
         JSON would change raises `ValueError`. A record that the topic cannot take raises the
         driver's error, and aborts the transaction.
+
+        `key` is text, bytes, `None`, or an integer or a UUID, whose text is sent. `headers` is a
+        mapping or a list of pairs. A SQLAlchemy session is flushed first.
+
+        These types are converted:
+
+        - `Decimal`, `UUID`, a path, an IP address, and UTF-8 bytes inside a value become strings.
+        - `datetime`, `date` and `time` follow RFC 3339, with any offset but no name of a zone.
+        - `timedelta` follows ISO 8601, in which a year has 365 days.
+        - An enum becomes its value, and a tuple, a set or a generator becomes an array.
+
+        These raise `ValueError` or `TypeError`:
+
+        - A row with columns that are not loaded, such as a SQLModel object after `commit()`.
+        - A type that pydantic 2 does not serialize, such as an attrs class; convert it to a `dict`.
+        - A `SecretStr` without a serializer, which would be sent as its mask.
+        - A subclass in a field that is declared as its base class, without `SerializeAsAny`.
+        - A lone surrogate, or a UTC offset with seconds.
+        - An iterator in a model or a dataclass, if an item contains `null` or a mask.
         """
         _publish.run(tx, self._publish_sql(topic, key, value, headers))
 
     def publish_async(
         self, tx: object, topic: str, key: Key, value: object, *, headers: Headers | None = None
     ) -> Coroutine[Any, Any, None]:
-        """Like `publish`, for an async transaction. Await the result."""
+        """Like `publish`, for an async transaction. Await the result.
+
+        A handler that returns without awaiting it fails.
+        """
         publication = _publish.run_async(tx, self._publish_sql(topic, key, value, headers))
         if effects := _effects.current.get():
             effects.publications.append(publication)
@@ -243,6 +327,9 @@ class Service:
         """Enters `wrap(invocation)` around each call of a handler or a `before` step.
 
         The first one that is registered is the outermost.
+
+        `wrap` returns a context manager, which can replace an exception but not suppress it. An
+        async one requires async handlers and steps.
         """
         self._require_stopped()
         if not callable(wrap):

@@ -13,6 +13,7 @@ TABLES = frozenset(
         "tenure_outbox_topic",
     }
 )
+"""The names that the filters exclude, for a filter of your own."""
 
 
 def include_name(name: str | None, type_: str, parent_names: object) -> bool:

@@ -24,18 +24,25 @@ class Deferred:
     """A record that waits for a retry. `message.attempt` is the attempt that deferred it."""
 
     reason: str
+    """Why the record was deferred."""
     message: Message[None]
+    """The record, with its value in `payload`."""
 
 
 @dataclass(frozen=True)
 class Report:
-    """The result of a drill that passed. `committed` counts the records of any outcome."""
+    """The result of a drill that passed."""
 
     summary: str
+    """The counts of faults and calls, as text."""
     committed: int
+    """The number of records, including rejected, deferred and skipped ones."""
     dead_letters: list[DeadLetter]
+    """The records that were rejected."""
     deferred: list[Deferred] = field(default_factory=list)
+    """The records that wait for a retry."""
     published: list[Published] = field(default_factory=list)
+    """The records that were published, in order."""
     unfenced_writes: list[str] = field(default_factory=list)
     """The SQLAlchemy writes of handlers on other connections, each with its place in the code."""
 
@@ -45,6 +52,9 @@ class Drill:
 
     `database` is a URL, or anything that `database=` takes, and replaces the service's own. The
     rows remain in it.
+
+    The service's sessionmaker and global session are kept. A drill's handlers get the copies of
+    values and `before` results that a repeated attempt would get.
     """
 
     def __init__(self, database: object = "sqlite::memory:") -> None:
@@ -75,7 +85,10 @@ class Drill:
         return self
 
     def replace_before(self, topic: str, step: Callable[[Message[Any]], object]) -> Self:
-        """Runs `step` instead of the topic's `before` step, in this drill only."""
+        """Runs `step` instead of the topic's `before` step, in this drill only.
+
+        For the handler of a pattern, `topic` is that pattern.
+        """
         self._steps[topic] = Step(step)
         return self
 

@@ -36,6 +36,17 @@ public final class Service implements AutoCloseable {
   /**
    * Creates a member of {@code group}, with the settings of the environment.
    *
+   * <p>The reserved connection is exchanged every 5 seconds, or at a third of the leak detection
+   * threshold, so the pool's {@code maxLifetime} applies to it. A refused login is reported as soon
+   * as the pool reports it, which takes HikariCP its {@code connectionTimeout}.
+   *
+   * <p>The service commits a {@code connectionInitSql} that a pool without autocommit has left
+   * open. With your own transaction manager, set {@code isolateInternalQueries} instead.
+   *
+   * <p>Behind a pooler that does not rename statements, a connection that would name them gets
+   * {@code prepareThreshold=0} and keeps it in your pool. Each handler's transaction then starts
+   * with {@code DEALLOCATE ALL}.
+   *
    * @param dataSource a pool of PostgreSQL connections, of which all its services together keep one
    * @throws TenureException if the native library cannot be loaded
    */
@@ -161,6 +172,8 @@ public final class Service implements AutoCloseable {
 
   /**
    * Runs until SIGTERM, SIGINT or {@link #close}. Handler errors and later outages are retried.
+   *
+   * <p>After a signal, the JVM exits with status 143 or 130.
    *
    * @throws TenureException if a startup check or the service fails
    */

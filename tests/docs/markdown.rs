@@ -24,6 +24,8 @@ pub(crate) struct Page {
 /// A fenced code block.
 pub(crate) struct Block {
     pub(crate) language: String,
+    /// The nearest heading above the block.
+    pub(crate) heading: String,
     /// Line of the opening fence, from 1.
     pub(crate) line: usize,
     pub(crate) text: String,
@@ -62,6 +64,7 @@ impl Page {
         // Text since the start of the last heading or code block.
         let mut text = String::new();
         let mut language = String::new();
+        let mut heading = String::new();
         for (event, range) in Parser::new_ext(&source, Options::ENABLE_TABLES).into_offset_iter() {
             #[allow(clippy::wildcard_enum_match_arm, reason = "other markup is not checked")]
             match event {
@@ -74,13 +77,17 @@ impl Page {
                     page.links.push(dest_url.into_string());
                 }
                 Event::Start(Tag::Heading { .. }) => text.clear(),
-                Event::End(TagEnd::Heading(_)) => page.anchors.push(anchor(&text)),
+                Event::End(TagEnd::Heading(_)) => {
+                    page.anchors.push(anchor(&text));
+                    heading.clone_from(&text);
+                }
                 Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) => {
                     language = info.chars().take_while(char::is_ascii_alphanumeric).collect();
                     text.clear();
                 }
                 Event::End(TagEnd::CodeBlock) => page.blocks.push(Block {
                     language: std::mem::take(&mut language),
+                    heading: heading.clone(),
                     line: source[..range.start].matches('\n').count() + 1,
                     text: std::mem::take(&mut text),
                 }),

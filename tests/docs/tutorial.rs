@@ -1,4 +1,4 @@
-//! Runs the blocks of docs/tutorial.md as one shell script, in an empty directory.
+//! Runs the Rust steps of docs/tutorial.md as one shell script, in an empty directory.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -87,7 +87,10 @@ fn follow(cargo: &str, arguments: &[PathBuf], timeout: Duration) {
     fs::create_dir(temporary.path().join("bin")).unwrap();
     symlink(tenure_bin().canonicalize().unwrap(), temporary.path().join("bin/tenure")).unwrap();
 
-    let steps: String = page("docs/tutorial.md").blocks.iter().map(commands).collect();
+    let mut blocks = page("docs/tutorial.md").blocks;
+    blocks.retain(|block| !matches!(block.heading.as_str(), "Python" | "Java"));
+    let steps: String = blocks.iter().map(commands).collect();
+
     let mut bash = Command::new("bash");
     bash.args(["-c", &format!("{PROLOGUE}{cargo}{steps}"), "tutorial"]).args(arguments);
     bash.current_dir(&work).env("CLONE", root()).env("TMPDIR", temporary.path());

@@ -1,4 +1,4 @@
-//! Saves the files of `docs/develop/java.md` in an empty directory, and runs the page's commands there.
+//! Follows the Java steps of `docs/tutorial.md` in an empty directory, and compiles the guides' classes with them.
 
 use std::fs;
 use std::path::Path;
@@ -11,6 +11,9 @@ use tenure_harness::servers::jvm::Module;
 use tenure_harness::servers::{Postgres, downloads, require};
 
 use super::jdbc_url;
+
+/// The pages in `docs/develop` whose Java blocks build on the tutorial.
+const GUIDES: [&str; 4] = ["services.md", "errors.md", "slow-work.md", "publishing.md"];
 
 /// Maven prints this to reset the colors, even in batch mode.
 const RESET: &str = "\x1b[0m";
@@ -68,8 +71,16 @@ fn follow(maven: &str) {
         return;
     };
     let (root, work) = (Path::new("..").canonicalize().unwrap(), tempfile::tempdir().unwrap());
-    let page = fs::read_to_string(root.join("docs/develop/java.md")).unwrap();
-    let steps = save_files(&page, work.path());
+    let page = fs::read_to_string(root.join("docs/tutorial.md")).unwrap();
+    let steps = save_files(&java_steps(&page), work.path());
+
+    for name in GUIDES {
+        let guide = fs::read_to_string(root.join("docs/develop").join(name)).unwrap();
+        assert!(guide.contains("```java\n"), "{name} has no Java block");
+        for text in guide.split("```").filter_map(|block| block.strip_prefix("java\n")) {
+            save_file(text, work.path());
+        }
+    }
 
     let mut bash = Command::new("bash");
     bash.args(["-c", &format!("{PROLOGUE}{maven}{steps}")]).current_dir(&work);
@@ -98,6 +109,13 @@ fn follow(maven: &str) {
     assert!(left.find(is_ours).is_none(), "a killed JVM has left its library behind");
 }
 
+/// Returns the tutorial without the sections of other languages.
+fn java_steps(page: &str) -> String {
+    page.split("\n##")
+        .filter(|section| !matches!(section.lines().next(), Some("# Rust" | "# Python")))
+        .collect()
+}
+
 /// Saves each block that names a file in its first line, and returns the commands of the others.
 fn save_files(page: &str, directory: &Path) -> String {
     let mut commands = String::new();
@@ -109,13 +127,15 @@ fn save_files(page: &str, directory: &Path) -> String {
                 commands
                     .extend(text.split_inclusive('\n').filter_map(|line| line.strip_prefix("$ ")));
             }
-            "java" | "xml" => {
-                let file = directory.join(text.split_whitespace().nth(1).unwrap());
-                fs::create_dir_all(file.parent().unwrap()).unwrap();
-                fs::write(file, text).unwrap();
-            }
+            "java" | "xml" => save_file(text, directory),
             other => panic!("cannot run a block in {other:?}"),
         }
     }
     commands
+}
+
+fn save_file(text: &str, directory: &Path) {
+    let file = directory.join(text.split_whitespace().nth(1).unwrap());
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(file, text).unwrap();
 }

@@ -1,5 +1,6 @@
 """Runs every Python block of the README and the manual, services against the playground."""
 
+import ast
 import importlib
 import inspect
 import os
@@ -9,6 +10,8 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import closing, suppress
+from functools import cache
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -19,7 +22,9 @@ from world import ROOT, TIMEOUT, Process, eventually
 
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 
-TUTORIAL = ROOT / "docs/tutorial-python.md"
+PACKAGE = ROOT / "consumer-sdk/python/tenure"
+
+TUTORIAL = ROOT / "docs/tutorial.md"
 
 # Stops at the first failure. The environment of the tests stands in for a new one.
 PROLOGUE = """
@@ -73,8 +78,18 @@ def file_name(block):
     return found and found[1]
 
 
+def named_blocks() -> dict[str, str]:
+    """The modules that the guides import from each other."""
+    named = [each.values[1] for each in BLOCKS if file_name(each.values[1])]
+    files = {file_name(block): block for block in named}
+    assert len(files) == len(named), "two blocks have the same name"
+    return files
+
+
 def tutorial_blocks():
-    return re.findall(r"^```(\w+)\n(.*?)^```", TUTORIAL.read_text(), re.MULTILINE | re.DOTALL)
+    sections = TUTORIAL.read_text().split("\n##")
+    steps = "".join(each for each in sections if not each.startswith(("# Rust\n", "# Java\n")))
+    return re.findall(r"^```(\w+)\n(.*?)^```", steps, re.MULTILINE | re.DOTALL)
 
 
 def commands(language, block):
@@ -125,10 +140,9 @@ def test_tutorial_passes_its_drill_on_postgresql(db, spawn):
 
 
 def test_guide_publishes_each_order_once_on_the_playground(db, spawn, playground):
-    guide = blocks(ROOT / "docs/develop/python.md")
-    [invoices] = [block for block in guide if file_name(block) == "invoices.py"]
-    Path("billing.py").write_text(guide[0])
-    Path("invoices.py").write_text(f"{invoices}\nservice.run()\n")
+    files = named_blocks()
+    Path("billing.py").write_text(files["billing.py"])
+    Path("invoices.py").write_text(files["invoices.py"] + "\nservice.run()\n")
 
     reader = Consumer({"bootstrap.servers": playground["KAFKA_BOOTSTRAP"], "group.id": "reader"})
     reader.assign([TopicPartition("invoices", index, 0) for index in range(12)])
@@ -166,28 +180,52 @@ def test_excerpt_is_in_its_example(page, block):
         assert definition in (ROOT / name).read_text()
 
 
-@pytest.mark.parametrize("module", ["tenure", "tenure.testing", "tenure.alembic", "tenure.django"])
-def test_reference_lists_every_public_name_and_member(module):
-    page, imported = (
-        (ROOT / "docs/reference/python.md").read_text(),
-        importlib.import_module(module),
-    )
-    for name in imported.__all__:
-        assert f"`{module}.{name}" in page
+def documented(scope: ast.Module | ast.ClassDef) -> dict[str, ast.stmt]:
+    """The definitions that have a docstring, including those imported from the package."""
+    found = {}
+    for node, following in pairwise([*scope.body, None]):
+        match node, following:
+            case ast.ImportFrom(level=1, module=str(module), names=names), _:
+                for source in PACKAGE.glob(f"{module}.py*"):
+                    known = documented_in(source)
+                    found |= {each.name: known[each.name] for each in names if each.name in known}
+            case ((ast.ClassDef() | ast.FunctionDef() | ast.AsyncFunctionDef()), _):
+                if ast.get_docstring(node):
+                    found[node.name] = node
+            # The docstring of a field or a constant follows its assignment.
+            case ((ast.AnnAssign(target) | ast.Assign([target])), ast.Expr(ast.Constant(str()))):
+                found[ast.unparse(target)] = node
+    return found
 
+
+@cache
+def documented_in(source: Path) -> dict[str, ast.stmt]:
+    return documented(ast.parse(source.read_text()))
+
+
+@pytest.mark.parametrize("module", ["tenure", "tenure.testing", "tenure.alembic", "tenure.django"])
+def test_every_public_name_and_member_is_documented(module):
+    imported = importlib.import_module(module)
+    definitions = documented_in(Path(imported.__file__))
+    for name in imported.__all__:
         item = getattr(imported, name)
-        if inspect.isclass(item) and item.__module__.startswith("tenure"):
+
+        # The alias of another library's class has no docstring of its own.
+        if inspect.isclass(item) and not item.__module__.startswith("tenure"):
+            assert f"`{name}`" in imported.__doc__
+            continue
+
+        assert name in definitions
+        if inspect.isclass(item):
             members = {*vars(item), *getattr(item, "__dataclass_fields__", ())}
-            table = page.partition(f"| Member of `{module}.{name}` |")[2].partition("\n\n")[0]
-            listed = set(re.findall(r"`(\w+)", table))
-            assert {each for each in members if not each.startswith("_")} <= listed
+            public = {each for each in members if not each.startswith("_")}
+            assert public <= set(documented(definitions[name])), name
 
 
 @pytest.mark.parametrize(("page", "block"), BLOCKS)
 def test_block_runs_as_printed(page, block, db, spawn, request):
-    Path("billing.py").write_text(blocks(page)[0])
-    for each in blocks(page):
-        Path(file_name(each) or "example.py").write_text(each)
+    for name, each in named_blocks().items():
+        Path(name).write_text(each)
     Path("example.py").write_text(block)
     if "def running(" in block:
         Path("example.py").write_text(block + TESTS_OF_THE_FIXTURE)

@@ -1,4 +1,4 @@
-//! `docs/reference/sinks/postgres.md` runs as written.
+//! The SQL and Python of `docs/develop/other-languages.md` run as written.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::conformance::postgres::Database;
 
 /// The block of a language in the page.
 fn block(language: &str) -> String {
-    let page = std::fs::read_to_string("../docs/reference/sinks/postgres.md").unwrap();
+    let page = std::fs::read_to_string("../docs/develop/other-languages.md").unwrap();
     let (_, after) = page.split_once(&format!("```{language}\n")).unwrap();
     after.split("```").next().unwrap().to_owned()
 }

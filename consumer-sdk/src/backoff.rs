@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Lengths of the pauses between attempts: each is twice the last, up to a maximum, less up to half at random, so that
-/// those who failed together do not come back together.
+/// Exponential backoff. Each pause is twice the previous one, up to a maximum. Random jitter shortens it by up to half,
+/// so that clients that failed together do not retry together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     /// First pause. Default 100 ms.
@@ -19,7 +19,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Length of the next pause after so many, before anything is taken off.
+    /// The duration of the next pause after `taken` pauses, without jitter.
     #[must_use]
     pub fn length(self, taken: u32) -> Duration {
         self.first.saturating_mul(1 << taken.min(30)).min(self.max)
@@ -37,14 +37,14 @@ impl Backoff {
         Pauses { lengths: self, state: seed, taken: 0 }
     }
 
-    /// Begins with the first pause, at random.
+    /// Starts a sequence of pauses with a random seed.
     #[must_use]
     pub fn start(self) -> Pauses {
         self.seeded(rand::random())
     }
 }
 
-/// Pauses of one row of attempts.
+/// The pauses of one sequence of attempts.
 #[derive(Clone, Debug)]
 pub struct Pauses {
     lengths: Backoff,
@@ -62,7 +62,7 @@ impl Pauses {
         half + (whole - half).mul_f64(f64::from(share) / f64::from(1 << 24))
     }
 
-    /// Pause before the next attempt, on top of what the other side has asked for.
+    /// The pause before the next attempt, added to the delay that the server requested.
     pub fn pause_after(&mut self, asked_for: Option<Duration>) -> Duration {
         asked_for.unwrap_or_default().saturating_add(self.pause())
     }

@@ -37,9 +37,9 @@ macro_rules! counters {
 counters! {
     /// Records handed to handlers.
     records_delivered, add_records_delivered;
-    /// Records handed to a handler although this process had done them before: the offset of an earlier grant was not in,
-    /// or was moved back by an operator. Known with the offsets at the coordinator only; a rewind by the handler itself
-    /// does not count.
+    /// Records that were delivered again after this process had completed them, because an earlier grant's offset was
+    /// not committed or an operator moved it back. Counted only if the coordinator is the home, and not after a
+    /// handler's own rewind.
     handled_twice, add_handled_twice;
     /// Offsets committed at the coordinator.
     commits, add_commits;
@@ -49,13 +49,13 @@ counters! {
     refused_by_coordinator, add_refused_by_coordinator;
     /// Registrations and handlers that ended because a sink refused an older epoch.
     refused_by_sink, add_refused_by_sink;
-    /// Partitions released because the coordinator asked for them.
+    /// Partitions released because the coordinator revoked them.
     handoffs, add_handoffs;
     /// Partitions acquired.
     acquired, add_acquired;
-    /// Partitions whose reading went on from records that were read before they were owned.
+    /// Partitions that started with records prefetched before the grant.
     continued_early, add_continued_early;
-    /// Handlers that failed, panicked or returned without being asked to.
+    /// Handlers that failed, panicked or returned before their input ended.
     handler_failures, add_handler_failures;
     /// Handlers that were run again after a failure.
     handler_retries, add_handler_retries;
@@ -65,7 +65,8 @@ counters! {
     dead_letters, add_dead_letters;
     /// Partitions that were parked.
     parked, add_parked;
-    /// Partitions that stood still because no owner could read them: out of range, no offset, another topic.
+    /// Partitions that stalled because no owner could read them: for example, the offset was missing or out of range,
+    /// or the topic ID had changed.
     frozen, add_frozen;
     /// Handlers aborted because they did not return by their deadline.
     handlers_aborted, add_handlers_aborted;

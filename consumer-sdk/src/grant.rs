@@ -16,7 +16,7 @@ pub const RESOURCE_BYTES_MAX: usize = 512;
 /// Group and topic of a grant that no coordinator gave.
 const EXTERNAL: &str = "external";
 
-/// Name under which a sink keeps the fence of one partition: `group/topic id/index`, or a name of one's own.
+/// Name under which a sink keeps the fence of one partition: `group/topic id/index`, or a custom name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Resource(Arc<str>);
 
@@ -27,7 +27,7 @@ impl Resource {
         Self(format!("{group}/{}/{}", partition.topic_id, partition.index).into())
     }
 
-    /// Resource with a name of one's own, such as `orders/7`.
+    /// Creates a resource with a custom name, such as `orders/7`.
     ///
     /// Words of letters, digits, `.`, `_`, `-` and `:`, with `/` between them, up to [`RESOURCE_BYTES_MAX`] bytes: a form
     /// that every sink can keep, also in a header or in the path of an object.
@@ -71,7 +71,7 @@ impl fmt::Debug for Resource {
     }
 }
 
-/// The text is no name of a resource.
+/// An invalid resource name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResourceError {
     /// Longer than [`RESOURCE_BYTES_MAX`].
@@ -83,7 +83,7 @@ pub enum ResourceError {
     /// Empty, or an empty word, `.` or `..` between two `/`.
     #[error("resource {text:?} has an empty word, '.' or '..': write it as in orders/7")]
     Word {
-        /// What was given.
+        /// The invalid value.
         text: String,
     },
     /// A character outside `A-Z a-z 0-9 . _ - : /`.
@@ -96,15 +96,15 @@ pub enum ResourceError {
     },
 }
 
-/// A grant as the coordinator signed it last. Cheap to clone; all clones have the same.
+/// The latest signed token of a grant. Cheap to clone; clones share the token.
 ///
-/// A token ends, a day after it was signed by default, and the session puts the next one in its place long before that. So
-/// ask for it with each request, and keep none.
+/// By default, a token expires a day after it was signed, and the session replaces it long before that. Read it for
+/// each request instead of storing it.
 #[derive(Clone, Default)]
 pub struct GrantToken(Arc<RwLock<Option<Arc<str>>>>);
 
 impl GrantToken {
-    /// The newest token; nothing where the coordinator has no key.
+    /// The latest token, or `None` if the coordinator has no signing key.
     #[must_use]
     pub fn current(&self) -> Option<Arc<str>> {
         self.0.read().clone()
@@ -146,20 +146,20 @@ pub struct Grant {
     pub home_initialised: bool,
     /// Name of the fence at every sink.
     pub resource: Resource,
-    /// The grant, signed by the coordinator, for receivers that believe only what is signed.
+    /// The grant, signed by the coordinator, for receivers that require a signature.
     pub token: GrantToken,
     /// Live lease.
     pub lease: Lease,
 }
 
 impl Grant {
-    /// Grant that no coordinator gave: `token` comes from elsewhere and rises with every owner of `resource` (an etcd
-    /// revision, a `ZooKeeper` zxid). Drives any sink; a consumer and the coordinator know nothing of it.
+    /// Creates a grant from another system's fencing `token`, such as an etcd revision or a `ZooKeeper` zxid. The token
+    /// must increase with each owner of `resource`. The grant works with any sink, without a consumer or a coordinator.
     ///
-    /// - The holder is a made-up name, so that the same token in the hands of two is refused instead of shared. Keep
-    ///   the grant for retries, or name the holder by [`Grant::held_by`].
-    /// - The lease is endless: end it with `grant.lease.stop()` when the token is lost, or put in a lease of one's own.
-    ///   As everywhere, safety does not rest on it.
+    /// - The holder is a generated name, so that a second grant with the same token is refused. Keep the grant for
+    ///   retries, or name the holder by [`Grant::held_by`].
+    /// - The lease is endless: end it with `grant.lease.stop()` when the token is lost, or replace it with your own
+    ///   lease. As everywhere, safety does not rest on it.
     /// - Group and topic are `external`; the partition's topic id is made from the resource, for idempotency keys.
     ///
     /// ```
@@ -192,7 +192,7 @@ impl Grant {
         }
     }
 
-    /// The grant in the name of `holder`, who is the same after a restart: with the same token it registers again.
+    /// Sets the holder. A process that restarts with the same holder can register the same token again.
     #[must_use]
     pub fn held_by(self, holder: MemberId) -> Self {
         Self { member: holder, ..self }

@@ -113,7 +113,7 @@ impl Lease {
         Self { clock, ends_at, check, journal: Arc::default(), contact: None }
     }
 
-    /// Lease that never ends by itself, for tokens that something else hands out.
+    /// Creates a lease that never expires, for tokens from another system.
     #[must_use]
     pub fn endless() -> Self {
         Self::new(Arc::new(BootClock), Tick(u64::MAX), LeaseCheck::On)
@@ -134,7 +134,7 @@ impl Lease {
         self.ends_at.fetch_min(ends_at.0, Ordering::SeqCst);
     }
 
-    /// Ends the lease for good.
+    /// Ends the lease permanently.
     pub fn stop(&self) {
         self.ends_at.store(0, Ordering::SeqCst);
     }
@@ -176,7 +176,8 @@ impl Lease {
         Self { contact: Some(contact), ..self }
     }
 
-    /// `longest`, or the rest of the lease if that is shorter. With nothing left the check is off, and `longest` counts.
+    /// Returns the shorter of `longest` and the rest of the lease. After the lease has ended, it returns `longest`, for
+    /// writes whose lease check is off.
     #[must_use]
     pub fn within(&self, longest: Duration) -> Duration {
         match self.remaining() {

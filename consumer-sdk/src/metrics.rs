@@ -1,7 +1,7 @@
-//! What a consumer tells the `metrics` facade; docs/reference/metrics.md has the same list.
+//! The metrics that a consumer reports to the `metrics` facade, as listed in `docs/reference/metrics.md`.
 //!
-//! Nothing is measured for it on the way of a record: once a second, and at the end, the counts that are kept anyway
-//! are handed over. A process without a recorder pays nothing.
+//! They add no work per record: existing counters are published once a second and at shutdown. They cost nothing in a
+//! process without a recorder.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -18,10 +18,10 @@ pub use async_trait::async_trait;
 pub use legacy::Lender;
 pub use payload::{BufferOwner, Payload};
 
-/// One record. A clone copies what is lent of its key and value, see [`Payload`].
+/// One record. A clone copies a key or value that refers to the source's buffers; see [`Payload`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Where it lies.
+    /// Its partition.
     pub partition: Partition,
     /// Name of the topic.
     pub topic: TopicName,
@@ -57,11 +57,11 @@ impl Record {
 pub struct TopicInfo {
     /// Name.
     pub topic: TopicName,
-    /// Which life of it.
+    /// The ID, which changes if the topic is recreated.
     pub topic_id: TopicId,
     /// Partitions, at least 1.
     pub partition_count: u32,
-    /// Where their replicas are, if the source can tell. Only members with the label `rack` report it.
+    /// Where their replicas are, if the source knows. Only members with the label `rack` report it.
     pub racks: ReplicaRacks,
 }
 
@@ -76,7 +76,7 @@ pub enum ResetPolicy {
     /// At the first record whose timestamp is not before this many milliseconds since 1970; after the last record when
     /// there is none.
     Timestamp(i64),
-    /// None: the partition stands still, says so, and waits until `tenure offsets reset` sets an offset.
+    /// The partition stalls and reports the missing offset, until `tenure offsets reset` sets one.
     Fail,
 }
 
@@ -100,22 +100,21 @@ impl Default for ReadAhead {
 pub enum Fetched {
     /// Records with rising offsets. Never empty.
     Records(Vec<Record>),
-    /// The same in the source's own form: whoever reads the stream makes records of them, where they are used next.
+    /// Records in the source's own format, which the stream's reader unpacks on its thread.
     Packed(Box<dyn Packed>),
-    /// There is no record between the last one and this offset, and there will be none: what lies there are markers of
-    /// transactions, aborted records, or what compaction has left empty. For the end of a partition; a gap before a
-    /// record needs no word.
+    /// The offsets between the last record and this offset hold only transaction markers, aborted records or compacted
+    /// gaps. It is sent at the end of a partition; a gap before a record need not be reported.
     Passed(NextOffset),
-    /// The partition cannot go on: out of range, deleted topic, fatal client error. The last item.
+    /// The partition cannot continue: out of range, deleted topic, fatal client error. The last item.
     Failed(SourceError),
 }
 
 impl Fetched {
-    /// The records, made here if they are not yet; none of [`Fetched::Passed`] alone.
+    /// Returns the records, unpacking them if necessary. Only [`Fetched::Passed`] has none.
     ///
     /// # Errors
     ///
-    /// Why the partition cannot go on.
+    /// Why the partition cannot continue.
     pub fn into_records(self) -> Result<Vec<Record>, SourceError> {
         match self {
             Self::Records(records) => Ok(records),
@@ -126,19 +125,19 @@ impl Fetched {
     }
 }
 
-/// Records that a source has fetched and not made yet.
+/// Records that a source has fetched but not yet unpacked.
 ///
-/// A source that copies out of buffers of its own, or lends them, leaves that to its readers: the bytes are then touched on
-/// the thread that works on them alone, and one slow reader costs the others nothing.
+/// The reader unpacks them, so only the thread that processes the bytes touches them, and a slow reader does not delay
+/// the others.
 pub trait Packed: fmt::Debug + Send {
-    /// Makes the records: with rising offsets, never empty. Does not wait for anything.
+    /// Returns at least one record, in offset order. Must not block.
     fn unpack(self: Box<Self>) -> Vec<Record>;
 }
 
 /// Records of one partition, in order. Bounded: a reader that stops makes the source pause this partition alone.
 pub type RecordStream = mpsc::Receiver<Fetched>;
 
-/// Why the source could not do what was asked.
+/// The error of a call to a source.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
     /// The topic or partition does not exist, or not any more.
@@ -154,7 +153,7 @@ pub enum SourceError {
     OtherTopicId {
         /// Topic.
         topic: TopicName,
-        /// Id asked for.
+        /// The requested ID.
         wanted: TopicId,
         /// Id found.
         found: TopicId,
@@ -166,11 +165,11 @@ pub enum SourceError {
         topic: TopicName,
         /// Index in it.
         index: u32,
-        /// Offset asked for.
+        /// The requested offset.
         wanted: NextOffset,
     },
-    /// Records that were read are not in the log any more, and others may stand at their offsets: the log was cut back,
-    /// as by an election of a replica that was behind. Never passed over silently.
+    /// The log was truncated, for example by the election of a lagging replica. Records that were read are gone, and
+    /// others may have their offsets. This is never ignored silently.
     #[error(
         "the log of {topic}/{index} was cut back: records before offset {wanted}, which were read, are gone; look at what \
          they did, then move the offset with `tenure offsets reset`"
@@ -183,10 +182,10 @@ pub enum SourceError {
         /// Offset that was to be read next.
         wanted: NextOffset,
     },
-    /// Not reachable, or an error that may pass.
+    /// The source is unreachable, or has another temporary error.
     #[error("source failed for now: {0}")]
     Transient(#[source] BoxError),
-    /// An error that does not pass by itself.
+    /// A permanent error.
     #[error("source failed: {0}")]
     Fatal(#[source] BoxError),
 }
@@ -212,7 +211,8 @@ pub enum Hindrance {
 /// Source of records, read by explicit offsets. It never decides who owns what.
 #[async_trait]
 pub trait RecordSource: Send + Sync + 'static {
-    /// Looks topics up; one that does not exist is left out, a look-up that failed is an error, never an absence.
+    /// Looks up topics, and omits those that do not exist. A failed lookup must return an error instead of omitting a
+    /// topic.
     ///
     /// # Errors
     ///
@@ -243,7 +243,7 @@ pub trait RecordSource: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Any [`SourceError`]; `Fail` is answered with `OutOfRange` by the caller, never asked here.
+    /// Any [`SourceError`]. The caller handles [`ResetPolicy::Fail`] itself, and never passes it.
     async fn start(
         &self,
         topic: &TopicName,
@@ -251,8 +251,8 @@ pub trait RecordSource: Send + Sync + 'static {
         policy: ResetPolicy,
     ) -> Result<NextOffset, SourceError>;
 
-    /// End of an open partition, one past its last record, as the source last heard it; nothing while it has not, and
-    /// from a source that does not tell, which is the default. Asks nobody, and costs next to nothing.
+    /// The last known end of an open partition, one past its last record, or `None` if it is unknown. Must be cheap and
+    /// make no request. Default `None`.
     fn end_offset(&self, _partition: Partition) -> Option<NextOffset> {
         None
     }
@@ -263,8 +263,8 @@ pub trait RecordSource: Send + Sync + 'static {
         false
     }
 
-    /// What keeps records from coming now, such as a broker that does not answer; shown as the error of running
-    /// partitions. Nothing from a source that works, or does not tell, which is the default. Asks nobody.
+    /// What currently prevents reading, such as an unresponsive broker. It is shown as the error of running partitions.
+    /// Must make no request. Default `None`.
     fn trouble(&self) -> Option<String> {
         None
     }
@@ -274,7 +274,8 @@ pub trait RecordSource: Send + Sync + 'static {
         None
     }
 
-    /// End of a partition that is not open; nothing if it cannot be told. By default [`ResetPolicy::Latest`].
+    /// The end of a partition that is not open, or `None` if it is unknown. The default looks up
+    /// [`ResetPolicy::Latest`].
     async fn find_end(&self, topic: &TopicName, partition: Partition) -> Option<NextOffset> {
         self.start(topic, partition, ResetPolicy::Latest).await.ok()
     }
@@ -318,16 +319,15 @@ pub trait RecordSource: Send + Sync + 'static {
         None
     }
 
-    /// Stops to read a partition. Once it answers, nothing more is put into the partition's stream; a partition that
-    /// is not open is fine.
+    /// Stops reading a partition. Nothing is added to its stream after this returns. The partition need not be open.
     async fn close(&self, partition: Partition);
 
-    /// Ends the source; answers within `deadline` even when the broker is gone.
+    /// Shuts the source down. Returns within `deadline` even if the broker is unreachable.
     async fn shutdown(&self, deadline: Duration);
 }
 
-/// The offset that an operator means, as things are now, wherever the partition stands; of [`OffsetTarget::Past`], that of
-/// the record itself.
+/// Resolves an operator's target to an offset in the current log, regardless of the partition's position. For
+/// [`OffsetTarget::Past`], it returns the given offset unchanged.
 ///
 /// # Errors
 ///

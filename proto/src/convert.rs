@@ -1,4 +1,4 @@
-//! The edge: from wire shapes to the model, and back.
+//! Conversions between protocol messages and the model.
 
 use tenure_model::{
     Epoch, ErrorCode, GroupSettings, Home, LoadSettings, LoadUnit, NextOffset, OffsetMove,
@@ -27,7 +27,7 @@ impl Malformed {
         Self { field, problem: problem.to_string(), code: ErrorCode::InvalidArgument }
     }
 
-    /// Too many or too much.
+    /// A count or size that exceeds its limit.
     #[must_use]
     pub fn too_large(field: &'static str, found: usize, max: usize) -> Self {
         let problem = format!("has {found}, at most {max} are allowed: send less, or in parts");
@@ -75,11 +75,11 @@ pub fn next_offset(field: &'static str, value: u64) -> Result<NextOffset, Malfor
     NextOffset::new(value).map_err(|error| Malformed::new(field, error))
 }
 
-/// Reads where an offset is to go.
+/// Reads the target of a reset.
 ///
 /// # Errors
 ///
-/// `INVALID_ARGUMENT` when it says nothing, or names no offset.
+/// `INVALID_ARGUMENT` if the target is missing or its offset is invalid.
 pub fn offset_target(
     field: &'static str,
     wire: &v1::OffsetTarget,
@@ -99,7 +99,7 @@ pub fn offset_target(
     })
 }
 
-/// Writes where an offset is to go.
+/// Writes the target of a reset.
 #[must_use]
 pub fn offset_target_to_wire(target: OffsetTarget) -> v1::OffsetTarget {
     use v1::offset_target::Target;

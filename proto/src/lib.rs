@@ -1,7 +1,7 @@
-//! Wire forms of Tenure, and their conversions to and from the model.
+//! Tenure's protocol messages, and their conversions to and from the model.
 //!
-//! [`v1`] is the public protocol, [`raft`] goes between coordinator nodes. [`convert`] is the edge: everything from
-//! outside passes it once, and what is malformed is refused there with the name of the field.
+//! [`v1`] is the public protocol, and [`raft`] the protocol between coordinator nodes. [`convert`] validates all
+//! external input, and names the field that is malformed.
 
 pub mod convert;
 mod status;

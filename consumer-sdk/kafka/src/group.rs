@@ -30,18 +30,18 @@ pub(crate) type Commits = BTreeMap<(TopicName, u32), (NextOffset, String)>;
 /// Why a Kafka group could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
-    /// A setting contradicts what this crate promises.
+    /// A setting conflicts with the guarantees of this crate.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// The brokers refused, or did not answer.
+    /// The brokers refused the request or did not respond.
     #[error("kafka group {group}: {source}")]
     Kafka {
         /// The group.
         group: String,
-        /// What the client says.
+        /// The client's error.
         source: KafkaError,
     },
-    /// The group is at work: what it has committed changes under the reader's eyes.
+    /// The group has members, so its committed offsets may still change.
     #[error("kafka group {group} has members ({members}): stop them first")]
     HasMembers {
         /// The group.
@@ -51,7 +51,7 @@ pub enum GroupError {
     },
 }
 
-/// A consumer group of Kafka. Blocks: use it from a thread that may.
+/// A Kafka consumer group. Its methods block the calling thread.
 pub struct KafkaGroup {
     name: String,
     client: RenewingClient,
@@ -64,7 +64,7 @@ impl std::fmt::Debug for KafkaGroup {
 }
 
 impl KafkaGroup {
-    /// The group `name`; joins nothing.
+    /// Creates a client for the group `name`, without joining it.
     ///
     /// # Errors
     ///
@@ -121,11 +121,11 @@ impl KafkaGroup {
         GroupError::Kafka { group: self.name.clone(), source }
     }
 
-    /// Refuses a group that has members, as far as the brokers tell.
+    /// Checks that the brokers list no members of the group.
     ///
     /// # Errors
     ///
-    /// [`GroupError::HasMembers`], or [`GroupError::Kafka`] when no broker answers.
+    /// [`GroupError::HasMembers`], or [`GroupError::Kafka`] when no broker responds.
     pub fn check_is_empty(&self) -> Result<(), GroupError> {
         let members = self.members()?.unwrap_or_default();
         if members.is_empty() {
@@ -134,11 +134,11 @@ impl KafkaGroup {
         Err(GroupError::HasMembers { group: self.name.clone(), members: members.join(", ") })
     }
 
-    /// What is committed for each partition of `topics`; partitions without an offset are left out.
+    /// Returns the committed offsets of `topics`. Partitions without an offset are omitted.
     ///
     /// # Errors
     ///
-    /// [`GroupError::Kafka`]. A failed read is never an absence.
+    /// [`GroupError::Kafka`]. A failed read is never reported as a missing offset.
     pub fn committed(
         &self,
         topics: &[TopicInfo],
@@ -150,8 +150,8 @@ impl KafkaGroup {
         Ok(commits.into_iter().map(|(partition, (next, _))| (partition, next)).collect())
     }
 
-    /// Commits what is committed once more: the brokers refuse that while the group has members of either protocol,
-    /// also where they list none.
+    /// Checks that the group is empty by committing its current offsets again. The brokers refuse that commit while the
+    /// group has members of either protocol, even if they list none.
     ///
     /// # Errors
     ///

@@ -1,8 +1,8 @@
-//! Record source of Tenure on Kafka, read by explicit offsets.
+//! Tenure's record source for Kafka, which reads from explicit offsets.
 //!
-//! [`KafkaSource`] never joins a consumer group and never stores an offset at the broker: who owns a partition, and
-//! where it goes on, is decided elsewhere. One thread owns the Kafka client, its queue of fetched records and every
-//! stream, so the answer of a close is a barrier.
+//! [`KafkaSource`] never joins a consumer group or stores an offset at the broker: its caller decides which partitions
+//! it reads, and from where. One thread owns the Kafka client, its queue of fetched records and all streams, so no
+//! record enters a stream after `close` has returned.
 //!
 //! [`KafkaSettings::from_file`] reads TLS and SASL settings from a properties file. OpenSSL is compiled in by default; to
 //! link the system's, disable the default features and enable `system-openssl`.

@@ -15,17 +15,17 @@ use crate::source::StartError;
 /// Shortest time between two commits.
 pub const MIRROR_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the metadata of a mirrored offset begins with; the epoch follows.
+/// The prefix of a mirrored offset's metadata. The epoch follows it.
 pub const MIRROR_METADATA: &str = "tenure epoch=";
 
 /// Copies offsets to Kafka's own store under a consumer group's name, with the epoch in the metadata, so that
 /// `kafka-consumer-groups --describe` and lag exporters keep working.
 ///
-/// Kafka takes such a commit from anybody while the group has no members: a stale owner's copy may land last, and stays
-/// until the next one. Never use the group of a transactional home for it.
-/// To move a service back to a Kafka group, use `tenure export-kafka-group`.
+/// Kafka accepts such a commit from any client while the group has no members: a stale owner's copy may land last, and
+/// stays until the next one. Never use the group of a transactional home for it. To move a service back to a Kafka
+/// group, use `tenure export-kafka-group`.
 ///
-/// A thread of its own does the writing, at most once a second; a broker that is away costs nothing but age.
+/// A dedicated thread commits at most once a second. An unreachable broker only delays the copies.
 pub struct KafkaMirror {
     shared: Arc<Shared>,
 }

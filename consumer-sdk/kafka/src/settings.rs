@@ -10,18 +10,18 @@ use crate::connect::{self, Tokens};
 
 /// Settings of a [`KafkaSource`](crate::KafkaSource).
 ///
-/// `Debug` leaves out the values of [`extra`](Self::extra), of which some are passwords and keys.
+/// `Debug` omits the values of [`extra`](Self::extra), which may be passwords and keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KafkaSettings {
-    /// Brokers to start from, `host:port` separated by commas.
+    /// The bootstrap brokers, as `host:port` separated by commas.
     pub bootstrap: String,
     /// Name of this client in the brokers' logs and quotas. Default `tenure`.
     pub client_id: String,
-    /// Whether records come with their headers. Looking for them costs a tenth of a microsecond for each record, also
-    /// where there are none: a reader that needs none leaves them out. Default true.
+    /// Whether records include their headers. Reading them costs about 0.1 µs per record, even if it has none. Default
+    /// `true`.
     pub headers: bool,
-    /// Further settings of librdkafka by its own names (`security.protocol`, `fetch.wait.max.ms`, …). They win over
-    /// the defaults of this crate; those that would break ownership are refused.
+    /// Further librdkafka properties, such as `security.protocol`. They override this crate's defaults. Properties that
+    /// would break ownership are refused.
     pub extra: BTreeMap<String, String>,
 }
 
@@ -37,10 +37,10 @@ impl fmt::Debug for KafkaSettings {
     }
 }
 
-/// A setting that contradicts what the source promises.
+/// A setting that conflicts with the source's guarantees.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
-    /// The key belongs to the source.
+    /// The source controls this property.
     #[error("setting {key} is refused: {reason}")]
     Refused {
         /// The key.
@@ -115,7 +115,7 @@ const DEFAULTS: [(&str, &str); 14] = [
 ];
 
 impl KafkaSettings {
-    /// Settings for the brokers `bootstrap`, all else at its default.
+    /// Creates default settings for the brokers `bootstrap`.
     #[must_use]
     pub fn new(bootstrap: impl Into<String>) -> Self {
         Self {
@@ -130,7 +130,7 @@ impl KafkaSettings {
     ///
     /// # Errors
     ///
-    /// The first setting that contradicts what the source promises.
+    /// The first setting that conflicts with the source's guarantees.
     pub fn validate(&self) -> Result<(), SettingsError> {
         if self.bootstrap.trim().is_empty() {
             return Err(SettingsError::NoBootstrap);

@@ -30,36 +30,36 @@ use crate::starts::{Questions, Starts};
 /// Why a source could not be made.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A setting contradicts what the source promises.
+    /// A setting conflicts with the source's guarantees.
     #[error(transparent)]
     Settings(#[from] SettingsError),
     /// librdkafka refuses the settings.
     #[error("kafka client cannot be made: {0}")]
     Client(#[from] KafkaError),
-    /// No thread.
+    /// The source's thread could not be started.
     #[error("thread of the kafka source cannot be started: {0}")]
     Thread(#[from] std::io::Error),
 }
 
 /// Reads Kafka partitions by explicit offsets. Needs a tokio runtime around its calls.
 ///
-/// A stream holds up to its [`ReadAhead`]. Behind it are kept back, while the reader is slower than the broker, up to
-/// as many bytes again or four times as many records (at least 1024), plus one batch of 500 records; beyond that the
-/// partition alone is no longer fetched until half of it has gone.
+/// A stream buffers up to its [`ReadAhead`]. If its reader is slower than the broker, the source holds a further
+/// backlog of as many bytes or four times as many records (at least 1024), plus one batch of 500 records. It then stops
+/// fetching that partition until half of the backlog has been read.
 ///
-/// While brokers are away, streams are silent, and go on when they are back; `tenure why` says so. A client that fails for good is
-/// replaced, and every open partition goes on at its position.
+/// Streams wait while the brokers are unreachable, which `tenure why` reports. A client that fails permanently is
+/// replaced, and each open partition resumes at its position.
 ///
-/// Open topics are looked up once a second. The stream of one that was created again fails with
-/// [`SourceError::OtherTopicId`], of one that was deleted with [`SourceError::UnknownPartition`] after three such
-/// look-ups; until then records of a new life at the same offsets may pass for those of the old one.
+/// Open topics are looked up once a second. If a topic was recreated, its streams fail with
+/// [`SourceError::OtherTopicId`]; until then, its new records may be delivered under the previous topic ID. If it was
+/// deleted, they fail with [`SourceError::UnknownPartition`] after three lookups.
 ///
-/// Where an open partition ends is noted once a second, from the answers of fetches: no request is made for it, and it
-/// costs nothing by the record. Records of a transaction that is still open are before the end only until all before
-/// them was read. A tail without records is told to the reader as [`Fetched::Passed`](tenure_sdk::source::Fetched).
+/// The end offset of an open partition is taken from fetch responses once a second, without an extra request. It
+/// includes the records of an open transaction only until all earlier records have been read. Trailing offsets without
+/// records are reported as [`Fetched::Passed`](tenure_sdk::source::Fetched).
 ///
-/// The leaders of silent partitions are asked for their end offsets every 4 s, to tell an idle partition from one that
-/// Kafka cannot serve.
+/// The end offsets of silent partitions are queried every 4 s, to distinguish an idle partition from one that Kafka
+/// cannot serve.
 ///
 /// Partitions whose start is looked up at the same time share a request.
 ///

@@ -356,11 +356,12 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
-    /// Asks to be replaced after `length` without a heartbeat, instead of when the lease expires. Default: zero, which is off.
+    /// Requests replacement after `length` without a heartbeat, instead of when the lease expires. Default: zero, which
+    /// is off.
     ///
     /// This shortens the pause that a suspended process causes. The member sends six heartbeats within `length`, which
-    /// counts as at least 2 s. It applies only with [`Self::continue_for`], while the coordinator hears another member of
-    /// the group, and from feature level 4.
+    /// counts as at least 2 s. It applies only with [`Self::continue_for`], while the coordinator receives heartbeats
+    /// from another member of the group, and from feature level 4.
     #[must_use]
     pub fn silence_max(mut self, length: Duration) -> Self {
         self.draft.continuing.silence = Some(length);
@@ -497,7 +498,7 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
-    /// Sets how often the consumer looks for new topics and partitions. Default: 30 s.
+    /// Sets how often the consumer checks for new topics and partitions. Default: 30 s.
     #[must_use]
     pub fn topics_interval(mut self, length: Duration) -> Self {
         self.parts().settings.topics_interval = length;

@@ -145,7 +145,7 @@ impl Grants {
     }
 }
 
-/// Looks into a consumer, also while it runs. Cheap to clone.
+/// Reports the state of a running consumer. Cheap to clone.
 #[derive(Clone)]
 pub struct Inspector {
     pub(super) readiness: Readiness,
@@ -176,7 +176,7 @@ impl Inspector {
         old.map(|seen| seen.grant.clone()).collect()
     }
 
-    /// What the consumer does now, as text for people: its form may change.
+    /// Describes the consumer's current state in human-readable text, whose format may change.
     #[must_use]
     pub fn dump(&self) -> String {
         let mut text = String::new();

@@ -8,10 +8,10 @@ use tokio::sync::{broadcast, watch};
 use crate::grant::Grant;
 use crate::partition::{LostCause, ReleaseReason};
 
-/// Events that one listener may leave unread; what comes beyond is missed and counted.
+/// The maximum number of unread events per listener. Further events are dropped and counted.
 pub const LIFECYCLE_EVENTS_MAX: usize = 4096;
 
-/// One thing that happened to a consumer, in the order in which it happened.
+/// An event in the life of a consumer. Events are delivered in order.
 ///
 /// | event        | then                                                                              |
 /// |--------------|-----------------------------------------------------------------------------------|
@@ -27,14 +27,14 @@ pub enum Lifecycle {
         /// Identity of the membership.
         member_epoch: MemberEpoch,
     },
-    /// The partition is to come, and is prepared for; another still owns it.
+    /// The consumer is preparing for an incoming partition that another member still owns.
     Preparing {
         /// Name of the topic.
         topic: TopicName,
         /// The partition.
         partition: Partition,
     },
-    /// It does not come after all.
+    /// The move was cancelled.
     PreparationEnded {
         /// The partition.
         partition: Partition,
@@ -62,7 +62,7 @@ pub enum Lifecycle {
         /// Where reading starts.
         resume: NextOffset,
     },
-    /// The coordinator asks for the partition.
+    /// The coordinator has revoked the partition.
     Revoking {
         /// The partition.
         partition: Partition,
@@ -77,7 +77,7 @@ pub enum Lifecycle {
         partition: Partition,
         /// Epoch of the grant that ended.
         epoch: Epoch,
-        /// Why.
+        /// The cause.
         cause: LostCause,
     },
     /// The grant is over for this process: its handler has ended, nothing of it is written any more.
@@ -86,23 +86,23 @@ pub enum Lifecycle {
         partition: Partition,
         /// Epoch of the grant.
         epoch: Epoch,
-        /// Why.
+        /// The cause.
         reason: ReleaseReason,
-        /// For people; empty: nothing went wrong.
+        /// A human-readable error, or an empty string if there was none.
         error: String,
     },
-    /// Two heartbeats in a row have no answer: everything is lost at this moment, unless one comes.
+    /// Two consecutive heartbeats have had no response. The lease expires at `ends_at` unless it is renewed.
     LeaseAtRisk {
         /// End of the member's lease, on the lease's clock.
         ends_at: Tick,
     },
     /// The lease that was at risk was renewed.
     LeaseRenewed,
-    /// The membership is over, for good; the last event.
+    /// The membership has ended permanently. This is the last event.
     Ended,
     /// The listener was too slow: this many events were missed here.
     Missed {
-        /// How many.
+        /// The number of missed events.
         count: u64,
     },
 }
@@ -165,7 +165,7 @@ impl EventSender {
     }
 }
 
-/// What happens to one consumer from now on.
+/// A subscription to a consumer's lifecycle events.
 pub struct LifecycleEvents {
     events: broadcast::Receiver<Lifecycle>,
 }
@@ -177,7 +177,7 @@ impl fmt::Debug for LifecycleEvents {
 }
 
 impl LifecycleEvents {
-    /// Waits for the next event; nothing once the consumer has ended. Cancel-safe.
+    /// Waits for the next event. Returns `None` once the consumer has ended. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Lifecycle> {
         match self.events.recv().await {
             Ok(event) => Some(event),

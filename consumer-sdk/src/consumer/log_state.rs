@@ -12,7 +12,7 @@ pub enum TruncationPolicy {
     /// Stop the partition until an operator runs `tenure offsets reset`.
     #[default]
     Stop,
-    /// Move the offset back to where the logs diverge, and continue. If the source cannot tell where that is, stop.
+    /// Move the offset back to where the logs diverge, and continue. If the source cannot determine that offset, stop.
     ///
     /// The effects of the lost records remain, and new records reuse their offsets and idempotency keys.
     Rewind,

@@ -79,8 +79,8 @@ impl Preparation {
         self.partition
     }
 
-    /// Whether another still owns the partition and writes: what is loaded now is a hint, to be caught up to
-    /// [`Owned::resume`](super::Owned::resume) before it is used. If not, the resume point is [`Self::next_offset`].
+    /// Whether another member still owns the partition. If so, state that is loaded now must be brought up to
+    /// [`Owned::resume`](super::Owned::resume) before use. If not, reading resumes at [`Self::next_offset`].
     #[must_use]
     pub const fn is_early(&self) -> bool {
         self.deadline.is_some()
@@ -92,8 +92,8 @@ impl Preparation {
         self.next_offset
     }
 
-    /// When the move goes on without the preparation, on the clock of leases; nothing if the partition is owned
-    /// already. A preparer that takes longer is still waited for, but the partition is nobody's meanwhile.
+    /// When the move continues without the preparation, on the lease's clock; `None` if this member already owns the
+    /// partition. The consumer still waits for a slower preparation, and the partition is not processed meanwhile.
     #[must_use]
     pub const fn deadline(&self) -> Option<Tick> {
         self.deadline

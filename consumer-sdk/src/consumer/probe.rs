@@ -16,10 +16,10 @@ const REQUEST_MAX: Duration = Duration::from_millis(500);
 /// Longest request that is read, in bytes.
 const REQUEST_BYTES_MAX: usize = 4096;
 
-/// Answers `GET /ready` (200 or 503) and `GET /live` (200) until it is dropped.
+/// Serves `GET /ready` (200 or 503) and `GET /live` (200) until it is dropped.
 ///
-/// It has a thread of its own: handlers that block the runtime do not make it time out. It knows no TLS and no names:
-/// listen where only the orchestrator gets.
+/// It runs on its own thread, so it responds even if handlers block the runtime. It has no TLS or authentication: use
+/// an address that only the orchestrator can reach.
 pub struct Probe {
     address: SocketAddr,
     ends: Arc<AtomicBool>,
@@ -35,7 +35,7 @@ impl fmt::Debug for Probe {
 impl Readiness {
     /// Serves this readiness over HTTP at `listen`; port 0 takes a free one.
     ///
-    /// | request      | answer                                                           |
+    /// | request      | response                                                         |
     /// |--------------|------------------------------------------------------------------|
     /// | `GET /ready` | 200 while [`Readiness::is_ready`], else 503                      |
     /// | `GET /live`  | 200                                                              |

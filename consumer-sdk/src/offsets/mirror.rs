@@ -7,13 +7,13 @@ use tenure_model::{Epoch, NextOffset, Partition, TopicName};
 
 /// Where committed offsets are copied to, so that lag exporters and the broker's own tools keep working.
 ///
-/// A copy is never read back: it is late, it may be lost, and its place is not fenced. The epoch goes with it, so that
-/// a reader can tell a stale one.
+/// A copy is never read back, because it lags, may be lost and is not fenced. It includes the epoch, so that a reader
+/// can recognize a stale copy.
 pub trait OffsetMirror: Send + Sync + 'static {
     /// Notes an offset. Returns at once; a later one of the same partition replaces it.
     fn note(&self, offset: MirroredOffset);
 
-    /// Writes what is noted, as far as that is done within `deadline`. Called once, at the end.
+    /// Writes the pending offsets, for at most `deadline`. Called once, at shutdown.
     fn flush(&self, deadline: Duration) -> BoxFuture<'_, ()>;
 }
 

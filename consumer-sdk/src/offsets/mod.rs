@@ -1,8 +1,8 @@
 //! Offsets whose home is the coordinator.
 //!
-//! The handler says which records are done, in any order; the low-water mark (everything before it is done) is
-//! committed behind its back, one commit in flight per partition, the newest mark next. With a sink that only fences,
-//! this home is *at least once*: what was done and not yet committed is done again by the next owner.
+//! The handler marks records as done, in any order. The low-water mark, before which all records are done, is committed
+//! in the background, with one commit in flight per partition. With a sink that only fences, delivery is *at least
+//! once*: the next owner repeats records that were done but not committed.
 
 mod delivered;
 mod mirror;
@@ -45,24 +45,25 @@ pub enum CommitError {
     Fenced {
         /// Epoch of the writer.
         ours: Epoch,
-        /// Epoch at the coordinator, if it said so.
+        /// The coordinator's epoch, if it reported one.
         current: Option<Epoch>,
     },
     /// This process refused it: its lease has ended, nothing was sent.
     #[error(transparent)]
     LeaseEnded(#[from] LeaseEnded),
-    /// The coordinator refused it for another reason; the code says whether anything can help.
+    /// The coordinator refused the commit for another reason. The code determines whether a retry can help.
     #[error("offset commit refused: {code}: {message}")]
     Refused {
         /// Stable code.
         code: ErrorCode,
-        /// For people.
+        /// A human-readable description.
         message: String,
     },
-    /// It may or may not be in: no answer came before the lease ended. The next owner resumes from what is in.
+    /// The offset may have been committed: no response arrived before the lease ended. The next owner resumes at the
+    /// stored offset.
     #[error("outcome of the offset commit is unknown: {last}")]
     Unknown {
-        /// What the last attempt said.
+        /// The error of the last attempt.
         last: String,
     },
     /// The partition was released; nothing is committed under this grant any more.
@@ -74,7 +75,7 @@ pub enum CommitError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("offset metadata has {given_bytes} bytes: use at most {METADATA_BYTES_MAX}")]
 pub struct MetadataTooLarge {
-    /// What was given.
+    /// The size of the metadata, in bytes.
     pub given_bytes: usize,
 }
 
@@ -221,7 +222,7 @@ impl FencedSink for CoordinatorOffsets {
 /// Offsets of one owned partition whose home is the coordinator.
 ///
 /// [`OffsetWriter::done`] is all that a handler needs; marks are committed in the background, at the latest when the
-/// partition is given back.
+/// partition is released.
 pub struct OffsetWriter {
     tracker: Arc<Tracker>,
 }
@@ -238,7 +239,7 @@ impl fmt::Debug for OffsetWriter {
 
 impl OffsetWriter {
     /// Marks a delivered record as done, in any order. A record of another partition, one that was not delivered, and
-    /// any record after the partition was given back change nothing.
+    /// any record after the partition was released change nothing.
     pub fn done(&mut self, record: &Record) {
         self.tracker.done(record.partition, record.offset);
     }
@@ -250,11 +251,11 @@ impl OffsetWriter {
         self.tracker.done_before(next);
     }
 
-    /// Moves the offset to `to`, also back, and has the handler run again from there: return what this answers.
+    /// Moves the offset to `to`, which may be lower. Return the resulting error from the handler to restart it there.
     ///
-    /// `name` makes it happen once. A handler that finds the same reason again, after a crash or a move, rewinds under
-    /// the same name and nothing happens: its offset stays where it has come to since. The coordinator remembers the last
-    /// [`REWINDS_MAX`](tenure_model::limits::REWINDS_MAX) names of each partition.
+    /// `name` makes the call idempotent: repeating it, for example after a crash or a move, leaves the offset
+    /// unchanged. The coordinator remembers the last [`REWINDS_MAX`](tenure_model::limits::REWINDS_MAX) names of each
+    /// partition.
     ///
     /// ```no_run
     /// # use tenure_sdk::{OffsetWriter, model::{NextOffset, RequestId}};
@@ -281,19 +282,18 @@ impl OffsetWriter {
         self.tracker.move_to(next);
     }
 
-    /// Everything before it is done.
+    /// The offset before which all records are done.
     #[must_use]
     pub fn low_water(&self) -> NextOffset {
         self.tracker.state().low_water
     }
 
-    /// Puts `metadata` beside every offset that is committed from now on under this grant, in place of what was put
-    /// there before; empty: none. It is committed with the next offset, and within a commit interval where none
-    /// follows. At most 4096 bytes.
+    /// Sets the metadata of all later offset commits of this grant, at most 4096 bytes. An empty value clears it. It is
+    /// committed with the next offset, or within a commit interval if the offset does not move.
     ///
-    /// The coordinator keeps it with the offset, for whoever asks: [`OffsetWriter::committed_metadata`],
-    /// [`CoordinatorClient::fetch`](crate::session::CoordinatorClient::fetch). A handler that sets any has its last offset
-    /// committed before the partition is given back, which costs the next owner a round of the raft log.
+    /// Read it with [`OffsetWriter::committed_metadata`] or
+    /// [`CoordinatorClient::fetch`](crate::session::CoordinatorClient::fetch). If a handler sets metadata, its last
+    /// offset is committed before the release, which delays the next owner by one Raft round trip.
     ///
     /// # Errors
     ///
@@ -302,17 +302,16 @@ impl OffsetWriter {
         self.tracker.set_metadata(metadata.into())
     }
 
-    /// Asks the coordinator for the metadata of the committed offset, as this or an earlier owner has left it; empty
-    /// when there is none.
+    /// Reads the metadata that this or an earlier owner committed with the offset. It is empty if there is none.
     ///
     /// # Errors
     ///
-    /// [`CommitError::Refused`], or [`CommitError::Unknown`] when no answer came before the lease ended.
+    /// [`CommitError::Refused`], or [`CommitError::Unknown`] when no response arrived before the lease ended.
     pub async fn committed_metadata(&self) -> Result<Vec<u8>, CommitError> {
         self.tracker.committed_metadata().await
     }
 
-    /// Waits until everything that is done now is committed; answers the committed offset.
+    /// Waits until the current low-water mark is committed, and returns the committed offset.
     ///
     /// # Errors
     ///
@@ -355,7 +354,7 @@ impl FencedWriter for OffsetWriter {
         Ok(start)
     }
 
-    /// Sends nothing: the coordinator moves the offset itself, in the entry that says that the reset is done.
+    /// Sends nothing: the coordinator moves the offset itself, in the entry that completes the reset.
     async fn reset(&mut self, to: NextOffset) -> Result<(), SinkError> {
         self.tracker.start(to);
         Ok(())

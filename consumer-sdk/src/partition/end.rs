@@ -7,25 +7,25 @@ use tenure_model::{Epoch, Tick};
 /// How and why the ownership of a partition ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The coordinator asks for the partition. Finish what is in hand and return before `deadline`.
+    /// The coordinator has revoked the partition. Finish the current work and return before `deadline`.
     Revoked {
         /// When the handler is aborted, on the clock of the grant's lease.
         deadline: Tick,
     },
-    /// The consumer shuts down. Finish what is in hand and return before `deadline`.
+    /// The consumer is shutting down. Finish the current work and return before `deadline`.
     Shutdown {
         /// When the handler is aborted, on the clock of the grant's lease.
         deadline: Tick,
     },
-    /// The partition is not ours any more, or cannot go on. Stop at once.
+    /// The member no longer owns the partition, or cannot continue with it. Stop immediately.
     Lost {
-        /// Why.
+        /// The cause.
         cause: LostCause,
     },
 }
 
 impl End {
-    /// Whether work in hand may still be committed: not after a loss.
+    /// Whether the current work may still be committed, which is false after a loss.
     #[must_use]
     pub const fn may_commit(&self) -> bool {
         match self {
@@ -34,7 +34,7 @@ impl End {
         }
     }
 
-    /// Until when the handler may work on; nothing after a loss.
+    /// The time by which the handler must return, or `None` after a loss.
     #[must_use]
     pub const fn deadline(&self) -> Option<Tick> {
         match self {
@@ -43,13 +43,13 @@ impl End {
         }
     }
 
-    /// Whether it counts although the grant ends already: the first end stays, unless a loss follows an orderly one.
+    /// Whether this end overrides `earlier`. The first end applies, unless a loss follows a revocation or shutdown.
     #[must_use]
     pub fn replaces(&self, earlier: Option<&Self>) -> bool {
         earlier.is_none_or(|earlier| earlier.may_commit() && !self.may_commit())
     }
 
-    /// The newer epoch by which a sink has refused this one, if it was told.
+    /// The newer epoch of the sink that refused this grant, if the sink reported it.
     #[must_use]
     pub const fn seen_epoch(&self) -> Option<Epoch> {
         match self {
@@ -58,7 +58,7 @@ impl End {
         }
     }
 
-    /// What the coordinator is told with the release.
+    /// The reason that the release reports to the coordinator.
     #[must_use]
     pub const fn reason(&self) -> ReleaseReason {
         match self {
@@ -86,27 +86,27 @@ pub enum LostCause {
     LeaseEnded,
     /// The coordinator knows a newer epoch.
     Fenced {
-        /// The newer epoch, if it was told.
+        /// The newer epoch, if it was reported.
         current: Option<Epoch>,
     },
     /// A sink knows a newer epoch.
     FencedBySink {
-        /// The newer epoch, if it was told.
+        /// The newer epoch, if it was reported.
         current: Option<Epoch>,
     },
     /// The assignment does not list it any more.
     Gone,
-    /// The membership ended; the text says why.
+    /// The membership ended, for the given reason.
     MembershipEnded(String),
-    /// An operator's fence holds: the epoch is registered at every sink, which is all that was wanted.
+    /// An operator's fence is in effect. The grant served only to register its epoch at every sink.
     FenceHolds,
     /// It could not be acquired.
     Acquire(String),
-    /// The source cannot go on.
+    /// The source cannot continue.
     Source(String),
     /// The handler failed.
     Handler(String),
-    /// A sink cannot go on.
+    /// A sink cannot continue.
     Sink(String),
 }
 
@@ -131,10 +131,10 @@ impl fmt::Display for LostCause {
     }
 }
 
-/// What went wrong with a grant, as the coordinator is told it.
+/// The failure of a grant, as reported to the coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failure {
-    /// For people; empty: nothing went wrong.
+    /// A human-readable error, or an empty string if there was none.
     pub error: String,
     /// Name of the sink that failed.
     pub sink: Option<String>,
@@ -148,10 +148,10 @@ impl From<String> for Failure {
     }
 }
 
-/// What the coordinator is told about the end of a grant.
+/// The reason for a release, as reported to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseReason {
-    /// The coordinator asked for it.
+    /// The coordinator revoked the partition.
     Revoked,
     /// The process shuts down.
     Shutdown,

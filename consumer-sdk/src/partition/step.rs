@@ -22,9 +22,9 @@ pub enum Phase {
     Running,
     /// Revoked or shutting down: what is in flight is finished.
     Draining,
-    /// Not read until it is moved: its handler failed too often.
+    /// The handler failed too often, so the partition is not read until it is moved.
     Parked,
-    /// Not read for now: no owner could.
+    /// The partition is stalled by a problem that would affect any owner.
     Frozen,
 }
 
@@ -129,14 +129,14 @@ impl Step {
     }
 }
 
-/// An offset that an operator wants moved before the partition is read.
+/// An operator's reset, which the owner applies before it reads the partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingReset {
-    /// His request.
+    /// The ID of the operator's request.
     pub request: RequestId,
-    /// Where he wants it.
+    /// The target of the reset.
     pub to: OffsetTarget,
-    /// The offset that an owner before this one has found: it may have moved the home there already.
+    /// The offset to which an earlier owner resolved the target. That owner may already have stored it in the home.
     pub found: Option<NextOffset>,
 }
 

@@ -19,10 +19,10 @@ pub use self::source::ResourceSource;
 use crate::consumer::{Consumer, ConsumerBuilder};
 use crate::offsets::CoordinatorOffsets;
 
-/// Starts to describe a consumer that owns `names` in `group` and reads nothing.
+/// Creates a builder for a consumer that owns `names` in `group` and reads no records.
 ///
-/// Each name is one resource, owned by one member at a time; its handler runs while it is owned, and its input only
-/// ever ends. The members of a group share its names evenly, as they would share partitions.
+/// Each name is one resource, owned by one member at a time; its handler runs while it is owned, and its input has no
+/// records. The members of a group share its names evenly, as they would share partitions.
 #[must_use]
 pub fn owning(
     group: GroupId,

@@ -7,12 +7,12 @@ const PASSED_OVER_MAX: usize = 10_000_000;
 
 /// When the ticks of a job are, in milliseconds since 1970. The same everywhere: a tick's name is made from it.
 pub trait Schedule: Send + Sync + 'static {
-    /// The first tick at or after `from_ms`; nothing when there are no more.
+    /// The first tick at or after `from_ms`, or `None` if there is none.
     fn next(&self, from_ms: u64) -> Option<u64>;
 
-    /// The last tick from `from_ms` up to `until_ms`, both included; nothing when there is none.
+    /// The last tick from `from_ms` to `until_ms` inclusive, or `None` if there is none.
     ///
-    /// The default asks [`Schedule::next`] for one after the other, at most ten million.
+    /// The default calls [`Schedule::next`] repeatedly, at most ten million times.
     fn latest(&self, from_ms: u64, until_ms: u64) -> Option<u64> {
         let mut latest = None;
         let mut from = from_ms;

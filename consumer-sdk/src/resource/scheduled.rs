@@ -21,7 +21,7 @@ use crate::sink::BoxError;
 /// Longest sleep before the wall clock is looked at again: it may be set meanwhile.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What becomes of ticks that nobody could fire in time: no owner, or a tick before took too long.
+/// What happens to ticks that were missed because the job had no owner or an earlier tick took too long.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missed {
     /// Each is fired, late and in order.
@@ -122,14 +122,14 @@ impl ScheduledJob {
         }
     }
 
-    /// What becomes of ticks that nobody could fire in time. Default [`Missed::All`].
+    /// Sets what happens to missed ticks. Default [`Missed::All`].
     #[must_use]
     pub fn missed(mut self, missed: Missed) -> Self {
         self.plan.missed = missed;
         self
     }
 
-    /// Changes settings: lease, fenced sinks beside (`also`), error policy, names.
+    /// Changes the consumer's settings, such as the lease, secondary sinks and the error policy.
     #[must_use]
     pub fn with(
         self,
@@ -161,7 +161,7 @@ impl fmt::Debug for JobRunner {
 }
 
 impl JobRunner {
-    /// Ends it from elsewhere; a tick under way is finished within the deadline, or fired again by the next owner.
+    /// A handle that stops the job. A running tick finishes within the deadline, or the next owner fires it again.
     #[must_use]
     pub fn stopper(&self) -> Stopper {
         self.consumer.stopper()
@@ -181,8 +181,8 @@ impl JobRunner {
 
     /// Fires ticks while this process owns the job, until it is stopped.
     ///
-    /// An error or a panic of `fire` is the [`ErrorPolicy`](crate::ErrorPolicy)'s; the same tick is fired until it
-    /// succeeds, and none after it before that.
+    /// The [`ErrorPolicy`](crate::ErrorPolicy) applies if `fire` fails or panics. A tick is repeated until it succeeds,
+    /// and later ticks wait for it.
     ///
     /// # Errors
     ///
@@ -318,7 +318,7 @@ impl JobTick {
         &self.grant
     }
 
-    /// How the ownership of the job ends; nothing while it goes on.
+    /// Why the ownership of the job is ending, or `None` if it is not.
     #[must_use]
     pub fn ending(&self) -> Option<End> {
         self.input.ending()

@@ -52,7 +52,7 @@ impl Singleton {
         Self { builder: owning(group, vec![name], coordinators) }
     }
 
-    /// Changes settings: lease, fenced sinks beside (`also`), error policy, names.
+    /// Changes the consumer's settings, such as the lease, secondary sinks and the error policy.
     #[must_use]
     pub fn with(
         self,
@@ -78,7 +78,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// Ends the election of this process from elsewhere.
+    /// A handle with which another task makes this process leave the election.
     #[must_use]
     pub fn stopper(&self) -> Stopper {
         self.consumer.stopper()
@@ -98,11 +98,11 @@ impl Election {
 
     /// Waits to lead and runs `job` while this process leads; again whenever it leads again.
     ///
-    /// A job that returns `Ok` while it leads is done: the process leaves, the next one leads, and `run` returns. An
-    /// error or a panic is the [`ErrorPolicy`](crate::ErrorPolicy)'s: by default the lead is given back, and the
-    /// coordinator gives it to some process again after a pause.
+    /// If the job returns `Ok` while this process leads, the process leaves the group and `run` returns. The
+    /// [`ErrorPolicy`](crate::ErrorPolicy) applies to an error or a panic: by default, leadership is released, and the
+    /// coordinator grants it again after a backoff.
     ///
-    /// Once [`Leading::ending`] says something, the job returns before the deadline in it, or is aborted.
+    /// Once [`Leading::ending`] returns `Some`, the job must return before its deadline, or it is aborted.
     ///
     /// # Errors
     ///
@@ -144,7 +144,7 @@ impl Election {
     }
 }
 
-/// The lead, while it lasts. Cheap to clone.
+/// This process's current leadership. Cheap to clone.
 #[derive(Clone)]
 pub struct Leading {
     grant: Grant,
@@ -170,29 +170,29 @@ impl Leading {
         &self.grant
     }
 
-    /// How the lead ends; nothing while it goes on.
+    /// Why the leadership is ending, or `None` if it is not.
     #[must_use]
     pub fn ending(&self) -> Option<End> {
         self.input.ending()
     }
 
-    /// Waits until the lead ends, for a `select!` in long work.
+    /// Waits until the leadership ends, for a `select!` in long work.
     pub async fn ended(&self) -> End {
         self.input.ended().await
     }
 
-    /// Waits until the lead is lost; an orderly end (asked for, shutdown) is passed over.
+    /// Waits until the leadership is lost. A revocation or shutdown does not end the wait.
     pub async fn lost(&self) -> End {
         self.input.lost().await
     }
 
-    /// Waits until the lease is at risk: two heartbeats in a row have no answer. Answers when it ends, on the lease's
-    /// clock. Time to stop what cannot be fenced.
+    /// Waits until two consecutive heartbeats have had no response, and returns when the lease expires, on its clock.
+    /// Use it to stop work that cannot be fenced.
     pub async fn lease_at_risk(&self) -> Tick {
         self.input.lease_at_risk().await
     }
 
-    /// Says what the job does, so that loading is not taken for standing still.
+    /// Reports the job's activity, so that a job that loads state is not reported as stalled.
     pub fn report(&self, phase: HandlerPhase) {
         self.input.report(phase);
     }

@@ -44,8 +44,8 @@ const PATIENCE: Duration = Duration::from_millis(800);
 /// Client for the coordinator's unary calls. Cheap to clone; clones share connections and what is known of the raft
 /// leader.
 ///
-/// Calls go to the raft leader: its address is learned from the answers of the other nodes. A call that certainly did
-/// nothing is tried again until its deadline; one that may have happened only where a repetition does no harm.
+/// Calls go to the Raft leader, whose address the other nodes return. A call that had no effect is retried until its
+/// deadline. One whose outcome is unknown is retried only if it is idempotent.
 #[derive(Clone)]
 pub struct CoordinatorClient {
     shared: Arc<Shared>,
@@ -63,12 +63,12 @@ struct State {
     channels: BTreeMap<String, Channel>,
 }
 
-/// Whether a call may be sent again when it is not known what became of the first one.
+/// Whether a call may be repeated when its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
-    /// Yes: reads, and calls that name themselves (a commit's sequence, an operator's request id).
+    /// It may: the call is a read, or is identified by a commit sequence or a request ID.
     Safe,
-    /// No: only after an answer that says that nothing happened.
+    /// It may not: the call is repeated only if it is known to have had no effect.
     OnlyWhenNothingHappened,
 }
 
@@ -119,7 +119,7 @@ pub struct CommittedOffset {
     pub partition: Partition,
     /// Name of its topic.
     pub topic: TopicName,
-    /// Nothing: no offset was ever committed.
+    /// The offset, or `None` if none was ever committed.
     pub next_offset: Option<NextOffset>,
     /// Epoch under which it was committed.
     pub epoch: Option<Epoch>,
@@ -137,13 +137,13 @@ pub struct Subscriptions {
     pub is_fenced: bool,
 }
 
-/// The coordinator's no.
+/// A refusal by the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct Refused {
     /// Stable code.
     pub code: ErrorCode,
-    /// For people, with the next step.
+    /// A human-readable description, with the next step.
     pub message: String,
     /// `FENCED`: the epoch that is current now, if any.
     pub current_epoch: Option<Epoch>,
@@ -155,12 +155,12 @@ pub enum CallError {
     /// The call was refused; nothing happened.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// No definite answer within the deadline: it may or may not have happened.
+    /// No definite response arrived within the deadline. The call may have taken effect.
     #[error("no definite response after {attempts} attempts, the last one: {last}")]
     Unknown {
-        /// How many were made.
+        /// The number of attempts.
         attempts: u32,
-        /// What became of the last one.
+        /// The error of the last attempt.
         last: String,
     },
 }
@@ -182,7 +182,7 @@ impl CoordinatorClient {
         Self::by(coordinators, Transport::PlainText)
     }
 
-    /// As [`CoordinatorClient::new`], for nodes that ask who calls. Without credentials it is the same.
+    /// As [`CoordinatorClient::new`], with optional credentials for nodes that require authentication.
     #[must_use]
     pub fn identified(coordinators: Vec<String>, credentials: Option<Credentials>) -> Self {
         Self::by(coordinators, credentials.into())
@@ -201,14 +201,14 @@ impl CoordinatorClient {
         Self { shared: Arc::new(Shared { state: Mutex::new(state), transport }) }
     }
 
-    /// Commits offsets; one verdict each, in order. Repeats itself until `deadline` has passed.
+    /// Commits offsets and returns one result for each, in order. Retries until `deadline` has passed.
     ///
     /// The member must be one of this process: a membership belongs to the process that joined it.
     ///
     /// # Errors
     ///
-    /// [`CallError::Refused`] when all of it was refused; [`CallError::Unknown`] when no answer came in time: commit
-    /// the same sequence again to find out.
+    /// [`CallError::Refused`] if the whole request was refused. [`CallError::Unknown`] if no response arrived in time;
+    /// commit the same sequence again to learn the outcome.
     pub async fn commit(
         &self,
         group: &GroupId,
@@ -258,8 +258,8 @@ impl CoordinatorClient {
         Ok(verdicts)
     }
 
-    /// Moves one offset to any place, also back, under the grant that it names. `request` makes it happen once: repeating
-    /// it does nothing, whatever was committed since.
+    /// Sets one offset to any value, including a lower one, under its grant. `request` makes the call idempotent, even
+    /// after later commits.
     ///
     /// # Errors
     ///
@@ -322,11 +322,11 @@ impl CoordinatorClient {
         .await
     }
 
-    /// Asks whether grants are current; one verdict each, in order. Linearizable.
+    /// Checks whether grants are current, and returns one result for each, in order. The read is linearizable.
     ///
     /// # Errors
     ///
-    /// [`CallError::Refused`] when all of it was refused; [`CallError::Unknown`] when no answer came in time.
+    /// [`CallError::Refused`] if the whole request was refused; [`CallError::Unknown`] if no response arrived in time.
     pub async fn verify(
         &self,
         group: &GroupId,
@@ -378,8 +378,8 @@ impl CoordinatorClient {
     ///
     /// # Errors
     ///
-    /// [`CallError::Refused`], for example without such a group; [`CallError::Unknown`] when no answer came in time,
-    /// which never means that there is no offset.
+    /// [`CallError::Refused`], for example without such a group; [`CallError::Unknown`] when no response arrived in
+    /// time, which never means that there is no offset.
     pub async fn fetch(
         &self,
         group: &GroupId,
@@ -459,12 +459,12 @@ impl CoordinatorClient {
         Ok(response.overview.unwrap_or_default())
     }
 
-    /// Makes any unary call at the raft leader: `send` gets a connection and answers with the response or the status.
+    /// Makes a unary call to the Raft leader. `send` receives a connection and returns the response or the status.
     ///
     /// # Errors
     ///
-    /// [`CallError::Refused`] when the answer was no, or when all that came until `deadline` was that nothing happened;
-    /// [`CallError::Unknown`] when it may have happened.
+    /// [`CallError::Refused`] if the coordinator refused the call, or if all attempts until `deadline` failed without
+    /// effect; [`CallError::Unknown`] if the call may have taken effect.
     pub async fn call<T, F, S>(
         &self,
         repeat: Repeat,
@@ -586,11 +586,11 @@ impl CoordinatorClient {
         }
     }
 
-    /// A connection of its own to one node, for streams. Errors are texts for people.
+    /// Opens a separate connection to one node, for streaming calls.
     ///
     /// # Errors
     ///
-    /// No connection came about within `timeout`.
+    /// A human-readable message if no connection was established within `timeout`.
     pub async fn connect(&self, address: &str, timeout: Duration) -> Result<Channel, String> {
         connect(address, timeout, KEEP_ALIVE, &self.shared.transport)
             .await

@@ -17,7 +17,7 @@ pub struct SessionConfig {
     /// `host:port` of any coordinator nodes; the raft leader is found from there. Names are resolved again at each
     /// reconnect.
     pub coordinators: Vec<String>,
-    /// Who this process is, and which nodes it believes, where the nodes ask. Default: nothing, by plain text.
+    /// The credentials of this process and the CA that it trusts. Default: plaintext, without authentication.
     pub credentials: Option<Credentials>,
     /// Group to join.
     pub group: GroupId,
@@ -25,20 +25,20 @@ pub struct SessionConfig {
     pub member: Option<MemberId>,
     /// Makes the member static. Default: none.
     pub instance: Option<InstanceId>,
-    /// Static members only: leaves with the promise that a process with the same instance id joins again within this
-    /// time, 1 ms to one hour; its partitions are kept for it. Default: leaves for good.
+    /// For a static member, how long its partitions are reserved after it leaves, for a process with the same instance
+    /// ID: 1 ms to one hour. Default: they are not reserved.
     pub returning_within: Option<Duration>,
     /// Topics to read, 1 to 1000.
     pub topics: Vec<TopicName>,
     /// What all members of the group agree on.
     pub settings: GroupSettings,
-    /// Wanted lengths of the lease; the coordinator answers with what counts. Default: ttl 10 s, heartbeat 3 s.
+    /// The requested lease durations; the coordinator decides. Default: a TTL of 10 s and a heartbeat every 3 s.
     pub lease: LeaseSettings,
     /// Largest number of partitions that this member takes. Default: no cap.
     pub partitions_max: Option<u32>,
-    /// What people and tools tell members by, such as `host`: shown, and what operators can choose members by. At most 16. Default: none.
+    /// Labels such as `host`, which operators see and can select members by. At most 16. Default: none.
     pub labels: BTreeMap<LabelName, String>,
-    /// For people: host and process. Default: host name and process id.
+    /// The name under which operators see this process. Default: the host name and process ID.
     pub client: String,
     /// Whether writes consult the local lease. Default [`LeaseCheck::On`].
     pub lease_check: LeaseCheck,

@@ -41,8 +41,7 @@ const DOWN_BYTES_MAX: usize = 128 * 1024 * 1024;
 pub struct Session;
 
 impl Session {
-    /// Starts a session on a thread of its own. Events are not lost when nobody reads them; the last one is
-    /// [`SessionEvent::Ended`].
+    /// Starts a session on a thread of its own. Unread events are queued; the last one is [`SessionEvent::Ended`].
     ///
     /// Settings that contradict each other end it at once, with `INVALID_ARGUMENT`.
     #[must_use]

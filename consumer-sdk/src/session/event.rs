@@ -15,24 +15,24 @@ pub enum SessionEvent {
         /// Identity of the membership.
         member_epoch: MemberEpoch,
     },
-    /// Two heartbeats in a row have no answer: every grant ends at this moment, unless one comes.
+    /// Two consecutive heartbeats have had no response. The lease expires at `ends_at` unless it is renewed.
     LeaseAtRisk {
         /// End of the member's lease.
         ends_at: Tick,
     },
     /// The lease that was at risk was renewed.
     LeaseRenewed,
-    /// A partition that is to come, while another still owns it: load what it will need. No grant: nothing may be
-    /// registered or written for it.
+    /// An incoming partition that another member still owns. Load its state, but do not register or write: it is not
+    /// granted yet.
     Prepare(Preparing),
-    /// The partition does not come.
+    /// The move was cancelled.
     PreparationEnded {
         /// The partition.
         partition: Partition,
     },
     /// A partition under a new epoch; its lease is live.
     Granted(Grant),
-    /// Drain until the deadline, then release. The lease may end earlier, if heartbeats are not answered.
+    /// Drain until the deadline, then release. The lease may end earlier, if heartbeats get no response.
     Revoked {
         /// The partition.
         partition: Partition,
@@ -41,23 +41,24 @@ pub enum SessionEvent {
         /// When the coordinator may take the partition without a release.
         deadline: Tick,
     },
-    /// Stop at once; nothing may be committed under this epoch any more. It needs no release: the session says it.
+    /// Stop at once; nothing may be committed under this epoch any more. The session releases the partition
+    /// automatically.
     Lost {
         /// The partition.
         partition: Partition,
         /// Epoch of the grant that ended.
         epoch: Epoch,
-        /// Why.
+        /// The cause.
         cause: LostCause,
     },
     /// The membership is over; the last event.
     Ended {
-        /// Why.
+        /// The cause.
         cause: EndCause,
     },
 }
 
-/// A partition that is to come.
+/// An incoming partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preparing {
     /// Name of the topic.
@@ -68,26 +69,26 @@ pub struct Preparing {
     pub home_initialised: bool,
     /// A hint: where the owner reads now. The resume point may be another.
     pub next_offset: Option<NextOffset>,
-    /// When the move goes on without the preparation.
+    /// When the move continues without the preparation.
     pub deadline: Tick,
 }
 
 /// Why a membership is over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EndCause {
-    /// The member left, and the coordinator said so.
+    /// The member left, and the coordinator confirmed it.
     Left,
-    /// The member wanted to leave, but no answer came within the deadline: the coordinator ends the membership when
-    /// its ttl has passed.
+    /// The request to leave had no response within the deadline. The coordinator ends the membership when its TTL has
+    /// passed.
     LeaveUnanswered,
-    /// The coordinator refused the member for good.
+    /// The coordinator refused the member permanently.
     Refused {
         /// Stable code.
         code: ErrorCode,
-        /// For people, with the next step.
+        /// A human-readable description, with the next step.
         message: String,
     },
-    /// The session's thread could not be started or ended by itself.
+    /// The session's thread could not be started or ended unexpectedly.
     Failed(String),
 }
 
@@ -104,13 +105,13 @@ impl fmt::Display for EndCause {
     }
 }
 
-/// How a running grant gets on.
+/// The progress of a running grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// Next offset to deliver.
     pub position: NextOffset,
-    /// End of the partition as the source last heard it.
+    /// The last end offset that the source received.
     pub end_offset: Option<NextOffset>,
-    /// The handler has no records in hand, and none are known to wait for it: that nothing moves is no fault.
+    /// Whether the handler has no records and none are known to be waiting. An idle partition is not stalled.
     pub is_idle: bool,
 }

@@ -72,14 +72,13 @@ impl SessionHandle {
         Self { orders, view, coordinator }
     }
 
-    /// Says something of the member or of one of its grants. What is about a grant that was lost or released before does
-    /// nothing.
+    /// Reports a change of the member or of a grant. It is ignored if that grant was already lost or released.
     pub fn act(&self, act: Act) {
         // An ended session has no use for it.
         let _sent = self.orders.send(Order::Act(act));
     }
 
-    /// Says the releases that are queued and ends the membership. Returns within `deadline`, whatever happens.
+    /// Sends the queued releases and ends the membership. Always returns within `deadline`.
     pub async fn leave(&self, deadline: Duration) {
         let (done, ended) = oneshot::channel();
         if self.orders.send(Order::Leave { deadline, done }).is_ok() {

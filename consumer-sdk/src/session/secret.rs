@@ -3,12 +3,12 @@
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-/// Random bytes that a membership belongs to: they go with its joins and with the calls in its name. Never printed.
+/// Random bytes that authenticate a member's joins and other calls. They are never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Arc<[u8]>);
 
 impl Secret {
-    /// The one of this process, picked at its first use: a session, and every client beside it, share it.
+    /// The secret that all sessions and clients of this process share. It is generated on first use.
     #[must_use]
     pub fn of_this_process() -> Self {
         static SECRET: LazyLock<Secret> = LazyLock::new(|| Secret::new(rand::random()));

@@ -9,12 +9,12 @@ const LOOKS: u32 = 3;
 /// Pause between two of them.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Looks up the write that is in doubt, again while that stays unknown. `failure` is what the write itself came to.
+/// Determines the outcome of a write that ended with `failure`, and retries while it remains unknown.
 ///
 /// # Errors
 ///
-/// `failure` when the write certainly is not in; [`SinkError::Unknown`] when it could not be looked up either; any other
-/// as [`FencedWriter::resolve`].
+/// `failure` if the write was not applied; [`SinkError::Unknown`] if the outcome could not be determined; otherwise as
+/// [`FencedWriter::resolve`].
 pub async fn look_up<W: FencedWriter>(writer: &mut W, failure: SinkError) -> Result<(), SinkError> {
     let mut left = LOOKS;
     loop {

@@ -11,11 +11,11 @@ use super::SinkError;
 /// The step in which [`timeout_while`] counts.
 const STEP: Duration = Duration::from_millis(500);
 
-/// Waits for one answer of a driver; a server that does not keep its own bound is given up.
+/// Waits at most `limit` for a driver's response, in case the server does not enforce its own timeout.
 ///
 /// # Errors
 ///
-/// What `meaning` makes of the driver's error; [`SinkError::Transient`] after `limit`.
+/// The driver's error, converted by `meaning`; [`SinkError::Transient`] after `limit`.
 pub async fn answer_within<T, E>(
     limit: Duration,
     call: impl Future<Output = Result<T, E>>,
@@ -60,8 +60,7 @@ pub async fn timeout_while<T>(
     }
 }
 
-/// Refuses a table's name that a statement would have to quote: anything but `words_max` words of lower-case letters, digits
-/// and `_`, with dots between them.
+/// Checks that a table name has at most `words_max` parts, separated by dots, of lower-case letters, digits and `_`.
 ///
 /// # Errors
 ///

@@ -11,7 +11,7 @@ use super::{Resolved, SinkError, Verified};
 pub enum Role {
     /// The sink is the offset's home: a write moves it from exactly the expected offset.
     Home,
-    /// The sink stands beside the home: the offset is a watermark that tells a replay, and only rises.
+    /// The sink is secondary. Its offset is a watermark that identifies replays, and only increases.
     Also,
 }
 
@@ -25,13 +25,13 @@ pub enum Fencing {
     Off,
 }
 
-/// Where one writer stands: what it expects at the resource, and whether it may still ask.
+/// The state of one writer: the offset that it expects, and whether it may still write.
 ///
 /// | from    | event                    | to      |
 /// |---------|--------------------------|---------|
 /// | Unread  | resumed, initialised     | At      |
 /// | At      | write sent               | InDoubt |
-/// | InDoubt | answered, resolved       | At      |
+/// | InDoubt | response, resolved       | At      |
 /// | any     | a newer epoch was seen   | Fenced  |
 ///
 /// There is no edge out of `Fenced`.
@@ -74,7 +74,7 @@ impl Standing {
     ///
     /// # Errors
     ///
-    /// [`SinkError::Fenced`], for good, or [`SinkError::Unknown`], until the write is resolved.
+    /// [`SinkError::Fenced`], permanently, or [`SinkError::Unknown`], until the write is resolved.
     pub fn check(&self) -> Result<(), SinkError> {
         match self.state {
             State::Fenced { seen } => Err(SinkError::Fenced { ours: self.ours, seen }),
@@ -85,7 +85,7 @@ impl Standing {
         }
     }
 
-    /// Judges the row that a write has locked.
+    /// Validates the row that a write has locked.
     ///
     /// # Errors
     ///
@@ -121,7 +121,7 @@ impl Standing {
         }
     }
 
-    /// Judges the row as the resume point.
+    /// Validates the row and returns the offset to resume at.
     ///
     /// # Errors
     ///
@@ -156,7 +156,7 @@ impl Standing {
         Ok(row.next_offset)
     }
 
-    /// Judges the row after the start was set where there was none; answers the offset that counts.
+    /// Validates the row after its offset was initialised, and returns the stored offset.
     ///
     /// # Errors
     ///
@@ -173,8 +173,7 @@ impl Standing {
         Ok(offset)
     }
 
-    /// The first offset that is not in yet, as a locked row says it: records below it are a replay. Nothing without
-    /// fencing.
+    /// The first unapplied offset in a locked row. Records below it are replays. Returns `None` if fencing is off.
     #[must_use]
     pub const fn applied(&self, row: &FenceRow) -> Option<NextOffset> {
         match self.fencing {
@@ -183,7 +182,7 @@ impl Standing {
         }
     }
 
-    /// The offset that the row must have once the write up to `next` is in.
+    /// The offset that the row must have once the write up to `next` is applied.
     ///
     /// # Errors
     ///
@@ -201,7 +200,7 @@ impl Standing {
         }
     }
 
-    /// Notes that a write is about to be sent whose answer may be lost.
+    /// Records that a write is about to be sent. It is in doubt until its outcome is known.
     pub const fn sent(&mut self, row: &FenceRow, target: NextOffset) {
         let (sequence, before) = (row.sequence, row.next_offset);
         self.state = State::InDoubt { sequence, before, next: target };
@@ -216,7 +215,7 @@ impl Standing {
         }
     }
 
-    /// Notes a refusal by the resource itself: the writer is fenced for good.
+    /// Notes a refusal by the resource itself: the writer is fenced permanently.
     ///
     /// # Errors
     ///
@@ -230,7 +229,7 @@ impl Standing {
         result
     }
 
-    /// Notes that the write certainly is in.
+    /// Records that the write was applied.
     pub const fn landed(&mut self, target: NextOffset) {
         self.state = State::At(Some(target));
     }
@@ -240,8 +239,8 @@ impl Standing {
         self.state = State::At(row.next_offset);
     }
 
-    /// Judges a row that was read after everything of the write in doubt had ended at the resource, or was shut out there by
-    /// adding 2 to the sequence.
+    /// Determines the outcome of the write in doubt. `row` must be read after that write has ended at the resource, or
+    /// has been fenced by adding 2 to the sequence.
     ///
     /// # Errors
     ///
@@ -273,8 +272,7 @@ impl Standing {
         }
     }
 
-    /// Answers a registration that touched no row: an own retry, or a newer owner. `Ok` is the retry, and anything without
-    /// fencing.
+    /// Validates a registration that changed no row. It succeeds for this holder's own retry, or if fencing is off.
     ///
     /// # Errors
     ///

@@ -9,10 +9,9 @@ use bytes::Bytes;
 
 /// Key or value of a record: bytes that do not change, used as a `[u8]`.
 ///
-/// A source may lend its own buffers instead of copying them ([`Payload::is_shared`]); they stay in memory until the
-/// payloads that refer to them are gone. So a record may be worked on for as long as that takes, and whatever is *kept*
-/// (in a map, a cache, a queue) is better a clone, or `Bytes` or a `Vec<u8>` made from the payload: these hold nothing of
-/// the source. A source bounds what it lends, so that keeping costs memory up to that bound, never more.
+/// A payload may refer to a buffer of the source ([`Payload::is_shared`]), which stays in memory until all such
+/// payloads are dropped. To keep a value after processing, for example in a cache, clone the payload or convert it to
+/// `Bytes` or `Vec<u8>`: these do not retain the buffer. The source limits the total size of its shared buffers.
 pub struct Payload(Repr);
 
 enum Repr {
@@ -22,7 +21,7 @@ enum Repr {
 
 /// Buffers of a source that payloads refer to. Dropped with the last of these.
 pub trait BufferOwner: Send + Sync + 'static {
-    /// What lies at a place that [`Payload::shared`] was given; always the same.
+    /// Returns the bytes at a `place` that was passed to [`Payload::shared`]. They must not change.
     fn buffer(&self, place: usize) -> &[u8];
 }
 
@@ -39,7 +38,7 @@ impl Payload {
         matches!(self.0, Repr::Shared { .. })
     }
 
-    /// The same bytes, without anything of the source: copied if they were lent, else shared with this payload.
+    /// Returns the bytes, which are copied only if they are in a buffer of the source.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         match &self.0 {

@@ -27,8 +27,8 @@ const LOGGED_MAX: Duration = Duration::from_secs(60);
 
 /// Coordinator of one group, in memory. Cheap to clone.
 ///
-/// It grants, revokes and takes away when it is told to, fences commits as the real one does, and writes down what it
-/// was told, one line each.
+/// The test decides when partitions are granted, revoked and lost. Commits are fenced as by a real coordinator, and
+/// each request adds a line to a log.
 #[derive(Clone)]
 pub struct MemoryCoordinator {
     inner: Arc<Inner>,
@@ -138,7 +138,7 @@ impl MemoryCoordinator {
         self.run(member, consumer, handler).await
     }
 
-    /// Gives a partition to a member elsewhere under the next epoch; nobody is told. Answers the epoch.
+    /// Grants a partition to an external member under the next epoch, without notifying any member. Returns the epoch.
     ///
     /// # Panics
     ///
@@ -147,8 +147,8 @@ impl MemoryCoordinator {
         self.next_grant(topic, partition, member).epoch
     }
 
-    /// Grants a partition to a member under the next epoch, taking it from whoever holds it; the holder is not told.
-    /// Answers the epoch and the lease.
+    /// Grants a partition to a member under the next epoch, without notifying its current owner. Returns the epoch and
+    /// the lease.
     ///
     /// # Panics
     ///
@@ -193,7 +193,7 @@ impl MemoryCoordinator {
         }
     }
 
-    /// Tells a member that a partition is to come, which another reads at `next_offset`.
+    /// Notifies a member of an incoming partition, whose owner is at `next_offset`.
     pub fn prepare(
         &self,
         member: &MemberId,
@@ -207,12 +207,12 @@ impl MemoryCoordinator {
         self.send(member, SessionEvent::Prepare(preparing));
     }
 
-    /// Tells a member that a partition does not come after all.
+    /// Notifies a member that the move of an incoming partition is cancelled.
     pub fn call_off(&self, member: &MemberId, partition: Partition) {
         self.send(member, SessionEvent::PreparationEnded { partition });
     }
 
-    /// Tells a member that its lease is at risk, or renewed.
+    /// Notifies a member that its lease is at risk, or renewed.
     pub fn put_lease_at_risk(&self, member: &MemberId, at_risk: bool) {
         let event = match at_risk {
             true => SessionEvent::LeaseAtRisk { ends_at: self.inner.clock.now().after(LOGGED_MAX) },
@@ -240,13 +240,13 @@ impl MemoryCoordinator {
         held.initialised = true;
     }
 
-    /// Asks a member for a partition that it holds, or held, at `epoch`.
+    /// Revokes a partition that a member holds, or held, at `epoch`.
     pub fn revoke(&self, member: &MemberId, partition: Partition, epoch: Epoch, drain: Duration) {
         let deadline = self.inner.clock.now().after(drain);
         self.send(member, SessionEvent::Revoked { partition, epoch, deadline });
     }
 
-    /// Tells a member that a grant is lost.
+    /// Notifies a member that a grant is lost.
     pub fn lose(&self, member: &MemberId, partition: Partition, epoch: Epoch, cause: LostCause) {
         self.send(member, SessionEvent::Lost { partition, epoch, cause });
     }
@@ -256,13 +256,14 @@ impl MemoryCoordinator {
         self.send(member, SessionEvent::Ended { cause });
     }
 
-    /// Has the next owner of a partition move its offset first. Whoever has it now must be asked back by the test.
+    /// Makes the next owner reset the partition's offset before reading. The test must revoke it from its current
+    /// owner.
     pub fn reset(&self, partition: Partition, request: RequestId, to: OffsetTarget) {
         let reset = PendingReset { request, to, found: None };
         self.state().partitions.entry(partition).or_default().reset = Some(reset);
     }
 
-    /// Whether verifies and commits are answered; if not, their outcome is unknown. Default true.
+    /// Sets whether verifications and commits get a response. If not, their outcome is unknown. Default `true`.
     pub fn set_answers(&self, answers: bool) {
         self.state().answers = answers;
         self.inner.changed.send_modify(|count| *count += 1);
@@ -274,13 +275,13 @@ impl MemoryCoordinator {
         self.state().partitions.get(&partition).and_then(|held| held.committed)
     }
 
-    /// How the owner of a partition gets on, as it last said, and under which epoch.
+    /// The last progress that the partition's owner reported, with its epoch.
     #[must_use]
     pub fn progress(&self, partition: Partition) -> Option<(Epoch, Progress)> {
         self.state().partitions.get(&partition).and_then(|held| held.progress)
     }
 
-    /// What was told to the coordinator so far, one line each.
+    /// The requests that the coordinator has received, one per line.
     #[must_use]
     pub fn log(&self) -> Vec<String> {
         self.state().log.clone()
@@ -292,7 +293,7 @@ impl MemoryCoordinator {
         self.inner.changed.send_modify(|count| *count += 1);
     }
 
-    /// Waits until the log has a line that starts with `start`; answers it.
+    /// Waits until the log has a line that starts with `start`, and returns that line.
     ///
     /// # Panics
     ///

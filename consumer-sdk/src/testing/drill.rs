@@ -22,26 +22,26 @@ use crate::lease::LeaseCheck;
 use crate::session::LostCause;
 use crate::sink::BoxError;
 
-/// Stops of one drill, at most: a handler that awaits more often is stopped at the first of them only.
+/// The maximum number of stops in one drill. Later awaits of the handler are not tested.
 pub const STOPS_MAX: usize = 1_000;
 
 /// How long one step of a drill may take, on the runtime's clock.
 const STEP_MAX: Duration = Duration::from_secs(30);
 
-/// What befalls the owner where it is stopped.
+/// The fault that is injected where the owner is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It stands still, another owner takes over and finishes, and then it goes on without noticing: as after a long
-    /// pause of the process, with the local lease check off.
+    /// The owner stalls while another takes over and finishes, and then resumes. This simulates a long process pause
+    /// with the local lease check off.
     Paused,
-    /// The coordinator asks for the partition; the next owner gets it after the release.
+    /// The coordinator revokes the partition; the next owner gets it after the release.
     Revoked,
-    /// It never goes on, and another owner takes over.
+    /// The owner never resumes, and another takes over.
     Killed,
 }
 
-/// Runs a handler again and again over the same records, and lets a fault befall it at its first await, then at its
-/// second, and so on, until it gets through before the fault.
+/// Runs a handler repeatedly on the same records. It injects a fault at the first await, then at the second, and so on,
+/// until the handler finishes before the fault.
 ///
 /// Each round has a sink and a coordinator of its own, in memory. Run it on a paused clock
 /// (`#[tokio::test(start_paused = true)]`), so that its waits cost nothing.
@@ -72,21 +72,20 @@ pub struct Drill {
     is_fenced: bool,
 }
 
-/// What a drill has seen.
+/// The result of a drill.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrillReport {
     /// Stops, each in a round of its own.
     pub stops: usize,
     /// Rounds in which the sink refused the owner that was stopped.
     pub refused: usize,
-    /// Records that are in no row although a later one or the end of the round came, each with its round.
+    /// The round and offset of each record that has no row.
     pub lost: Vec<(usize, NextOffset)>,
     /// Records in more than one row, each with its round.
     pub doubled: Vec<(usize, NextOffset)>,
     /// Rows behind one of a higher offset, or of a higher epoch, each with its round.
     pub out_of_order: Vec<(usize, NextOffset)>,
-    /// Rounds in which a handler did not come to an end: the records were not finished, or it went on after it had
-    /// been refused.
+    /// Rounds in which a handler did not finish the records, or continued after it was refused.
     pub stuck: Vec<usize>,
 }
 
@@ -128,7 +127,7 @@ impl Drill {
         Self { values: values.into_iter().map(Into::into).collect(), is_fenced: true }
     }
 
-    /// The sink takes every write, whatever its epoch and offset: shows what the fence is good for.
+    /// Makes the sink accept every write, regardless of epoch and offset, to show what the fence prevents.
     #[must_use]
     pub const fn without_fence(mut self) -> Self {
         self.is_fenced = false;

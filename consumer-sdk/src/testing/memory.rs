@@ -73,7 +73,7 @@ impl MemorySource {
         Self { log: Arc::clone(&self.log), reader: Arc::default() }
     }
 
-    /// Makes a topic, or grows it; answers its partitions.
+    /// Creates a topic or adds partitions to it. Returns its partitions.
     pub fn create_topic(&self, name: &TopicName, partition_count: u32) -> Vec<Partition> {
         let mut topics = self.topics();
         let topic = topics.entry(name.clone()).or_insert_with(|| Topic {
@@ -88,14 +88,14 @@ impl MemorySource {
         indexes.map(|index| Partition { topic_id: topic.id, index }).collect()
     }
 
-    /// Says where the replicas of a topic are, as brokers would; does nothing when there is no such topic.
+    /// Sets the racks of a topic's replicas. Does nothing if the topic does not exist.
     pub fn place_replicas(&self, name: &TopicName, racks: ReplicaRacks) {
         if let Some(topic) = self.topics().get_mut(name) {
             topic.racks = racks;
         }
     }
 
-    /// Appends a record; answers its offset, or nothing when there is no such partition.
+    /// Appends a record. Returns its offset, or `None` if the partition does not exist.
     pub fn append(
         &self,
         topic: &TopicName,
@@ -132,8 +132,7 @@ impl MemorySource {
         Some(offset)
     }
 
-    /// Takes an offset without a record, as the end of a transaction does in Kafka; answers as
-    /// [`MemorySource::append`].
+    /// As [`MemorySource::append`], for an offset without a record, like a Kafka transaction marker.
     pub fn append_marker(&self, topic: &TopicName, index: u32) -> Option<NextOffset> {
         let mut topics = self.topics();
         let slots = topics.get_mut(topic)?.partitions.get_mut(index as usize)?;
@@ -151,7 +150,7 @@ impl MemorySource {
         }
     }
 
-    /// Makes `close` and `shutdown` answer nothing while `hangs` is set, past any deadline, as a broken client may.
+    /// Makes `close` and `shutdown` hang while `hangs` is set, past any deadline, as a broken client may.
     pub fn set_hangs(&self, hangs: bool) {
         self.reader.hangs.send_replace(hangs);
     }

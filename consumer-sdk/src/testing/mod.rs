@@ -1,8 +1,8 @@
 //! Test kit: a coordinator, a source and a sink in memory, a clock that follows the runtime's, and a [`Drill`] that stops
 //! a handler at each of its awaits.
 //!
-//! For tests of handlers and sinks without a network. The coordinator in memory does as it is told and elects,
-//! expires and replicates nothing.
+//! Use it to test handlers and sinks without a network. The test controls the coordinator, which has no elections,
+//! lease expiry or replication.
 
 mod coordinator;
 mod drill;
@@ -19,7 +19,7 @@ pub use self::memory::{MemoryRow, MemorySink, MemorySource, MemoryWriter};
 use crate::grant::{Grant, GrantToken, Resource};
 use crate::lease::Lease;
 
-/// Clock of the tokio runtime: it stands still and jumps with a paused one. Made within the runtime.
+/// The Tokio runtime's clock, which follows paused and advanced time. Create it within the runtime.
 #[derive(Clone, Copy, Debug)]
 pub struct RuntimeClock {
     origin: Instant,
@@ -50,7 +50,7 @@ impl Clock for RuntimeClock {
 ///
 /// # Panics
 ///
-/// When `epoch` is no epoch.
+/// If `epoch` is out of range.
 #[must_use]
 pub fn grant_for_tests(epoch: u64) -> Grant {
     let topic = TopicName::new("t").expect("a name");

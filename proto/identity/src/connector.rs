@@ -42,7 +42,7 @@ impl Connector {
         Self { cluster: Some(cluster.to_owned()), ..self }
     }
 
-    /// Goes on without encryption where a node does not know any: while a cluster moves from plain text to TLS.
+    /// Sets whether to fall back to plaintext if a node does not support TLS, for a cluster that is migrating to TLS.
     #[must_use]
     pub fn or_plain_text(self, allowed: bool) -> Self {
         Self { takes_plain_text: allowed, ..self }

@@ -13,7 +13,7 @@ use crate::files::{FileError, expires_at, read_authorities, read_key_pair};
 /// A node refuses longer headers with a protocol error that names no cause.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// Files that a client identifies itself with, and knows the nodes by.
+/// The files with which a client authenticates itself and verifies the nodes.
 ///
 /// They are read for each new connection, so a renewed certificate or token needs no restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Connections to nodes whose certificates are of an authority in this PEM file.
+    /// Trusts nodes whose certificates were issued by an authority in this PEM file.
     #[must_use]
     pub fn new(authority: impl Into<PathBuf>) -> Self {
         Self { authority: authority.into(), certificate: None, token: None }

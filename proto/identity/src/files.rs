@@ -47,7 +47,7 @@ pub struct KeyPair {
     pub key: PrivateKeyDer<'static>,
 }
 
-/// Reads the certificates of the authorities that are believed.
+/// Reads the certificates of the trusted authorities.
 ///
 /// # Errors
 ///
@@ -103,7 +103,7 @@ pub fn read_secret(path: &Path) -> Result<String, FileError> {
     Ok(tenure_text::read(path)?)
 }
 
-/// When `certificate` ends; nothing where it cannot be read.
+/// When `certificate` expires, or `None` if it cannot be parsed.
 #[must_use]
 pub fn expires_at(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     // The library tells the end of a certificate only to whom it is too late.

@@ -1,8 +1,7 @@
-//! Who is at the other end of a connection: names in certificates, and what clients identify themselves with.
+//! Authentication: the names in certificates, and the credentials of clients.
 //!
 //! A certificate names its holder in a URI subject alternative name, see [`CertificateName`]. [`Credentials`] are the
-//! files of a client; [`Connector`] makes encrypted connections with them. What a holder may do is the coordinator's
-//! business.
+//! files of a client; [`Connector`] makes encrypted connections with them. The coordinator handles authorization.
 
 mod channel;
 mod connector;

@@ -8,7 +8,7 @@ use tenure_model::GroupId;
 
 const SCHEME: &str = "tenure://";
 
-/// Whom a certificate is for, as it stands in a URI subject alternative name:
+/// The subject of a certificate, as written in a URI subject alternative name:
 ///
 /// | holder | URI |
 /// |---|---|
@@ -43,7 +43,7 @@ impl Holder {
 }
 
 impl CertificateName {
-    /// The name in `certificate`; nothing where it has none, or more than one.
+    /// The name in `certificate`, or `None` unless it has exactly one.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;

@@ -15,8 +15,8 @@ const WEEK_MS: u64 = 7 * DAY_MS;
 
 macro_rules! cluster_settings {
     ($($(#[doc = $doc:literal])+ $name:ident: $default:expr, $range:expr;)+) => {
-        /// Settings that hold for a whole cluster; the first raft leader takes them from its settings file, and after
-        /// that `tenure cluster settings` shows and changes them.
+        /// The settings of a whole cluster. The first Raft leader reads them from its configuration file. After that,
+        /// `tenure cluster settings` shows and changes them.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
         #[serde(try_from = "BTreeMap<String, u64>")]
         pub struct ClusterSettings {
@@ -70,14 +70,15 @@ fn check(
 
 // docs/reference/configuration.md has the same table; a test compares them.
 cluster_settings! {
-    /// Ttl of members that name none: how long a member keeps its partitions after its last heartbeat. Default 10000.
+    /// The TTL of members that request none: how long a member keeps its partitions after its last heartbeat. Default
+    /// 10000.
     ttl_ms: 10_000, 1..=DAY_MS;
     /// Heartbeat interval of members that name none; at most a third of the ttl. Default 3000.
     heartbeat_interval_ms: 3_000, 1..=DAY_MS;
     /// How far two clocks may drift apart during one ttl. Default 500.
     clock_drift_max_ms: 500, 0..=DAY_MS;
-    /// From the request to release a partition until it is taken back. In groups with `takeover = lease` it is raised to
-    /// what outlasts the owner's lease. Default 30000.
+    /// The time from the revocation of a partition to its forced release. With `takeover = lease`, it is raised to
+    /// outlast the owner's lease. Default 30000.
     drain_deadline_ms: 30_000, 1..=DAY_MS;
     /// From the grant of a partition until its owner must run it. Default 30000.
     acquire_deadline_ms: 30_000, 1..=DAY_MS;
@@ -93,32 +94,30 @@ cluster_settings! {
     rebalance_delay_max_ms: 3_000, 1..=DAY_MS;
     /// How long after a missed heartbeat interval a member is logged as silent. Default 1000.
     silence_slack_ms: 1_000, 1..=DAY_MS;
-    /// In groups with `takeover = fence`: how long a member may take to come back after its connection was closed by its
-    /// end, before its lease ends. Static members keep their whole ttl. Default 250.
+    /// With `takeover = fence` or for a continuing member: the time to reconnect after the member closes its
+    /// connection, before its lease ends. Static members keep their whole TTL. Default 250.
     fence_grace_ms: 250, 1..=DAY_MS;
-    /// How many leases may be cut short like that within one `vanished_window_ms`; further ones keep their length. 0:
-    /// none. Default 8.
+    /// How many leases may be shortened within one `vanished_window_ms`; 0 disables shortening. Default 8.
     fence_grace_most: 8, 0..=DAY_MS;
     /// Expiry pauses when more than this share of all members vanish within one window, in percent. 100: never.
     /// Default 50.
     vanished_share_percent: 50, 0..=100;
     /// How many members must vanish before the share counts. Default 5.
     vanished_least: 5, 0..=DAY_MS;
-    /// Length of that window. Default 3000.
+    /// Duration of that window. Default 3000.
     vanished_window_ms: 3_000, 1..=DAY_MS;
-    /// Length of that pause. Default 10000.
+    /// Duration of that pause. Default 10000.
     vanished_pause_ms: 10_000, 1..=DAY_MS;
-    /// A partition is paused by itself once the last so many members of its group were lost while they owned it, so that it
-    /// does not end the others too. 0: never. Default 5.
+    /// The number of consecutive lost owners after which a partition is quarantined, so that it does not crash further
+    /// members; 0 disables quarantine. Default 5.
     quarantine_owners: 5, 0..=100;
-    /// From the grant to the first of these members until the last one is lost, at most. Default 600000.
+    /// The maximum time from the grant to the first of these owners until the loss of the last. Default 600000.
     quarantine_window_ms: 600_000, 1..=DAY_MS;
-    /// How long such a pause lasts, unless an operator ends it. Default 600000.
+    /// The longest duration of a quarantine. An operator can end it earlier. Default 600000.
     quarantine_ms: 600_000, 1..=DAY_MS;
     /// After how long an owned partition whose position does not change counts as stalled. Default 30000.
     stalled_after_ms: 30_000, 1..=DAY_MS;
-    /// How far back the raft leader looks to see what partitions do, in groups that are not even by their number. Default
-    /// 300000.
+    /// The window over which the Raft leader measures partitions, in groups that are balanced by load. Default 300000.
     load_window_ms: 300_000, 1_000..=DAY_MS;
     /// How long a group without members is kept, with its offsets: longer than any lease. Default 604800000, a week.
     group_retention_ms: WEEK_MS, TTL_MS_MAX..=100 * WEEK_MS;
@@ -128,7 +127,7 @@ cluster_settings! {
     partitions_max: 1_000_000, 1..=100_000_000;
     /// Partitions known to one group. Default 200000.
     group_partitions_max: 200_000, 1..=1_000_000;
-    /// Longest ttl that a member may ask for; never more than one hour. Default 3600000.
+    /// Longest ttl that a member may request; never more than one hour. Default 3600000.
     member_ttl_max_ms: 3_600_000, 1..=DAY_MS;
 }
 
@@ -149,7 +148,7 @@ impl TryFrom<BTreeMap<String, u64>> for ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// The lease of members that name no lengths of their own.
+    /// The lease of members that request no durations.
     #[must_use]
     pub const fn lease(&self) -> LeaseSettings {
         LeaseSettings {

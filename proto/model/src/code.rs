@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// May the caller try again, and did anything happen.
+/// Whether a request may be retried, and whether it may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryClass {
     /// Retrying the same request cannot help.
@@ -41,7 +41,7 @@ macro_rules! codes {
                 match self { $( Self::$name => RetryClass::$class, )* }
             }
 
-            /// Reads a code; nothing when this version does not know it.
+            /// Parses a code. Returns `None` if this version does not know it.
             #[must_use]
             pub fn parse(text: &str) -> Option<Self> {
                 match text { $( $text => Some(Self::$name), )* _ => None }
@@ -63,11 +63,11 @@ codes! {
     MemberGone = "MEMBER_GONE", Never;
     /// The member epoch is of another membership.
     StaleMember = "STALE_MEMBER", Never;
-    /// The member id, or the holder's name, belongs to the process that joined with it, and the caller's secret is another.
+    /// The member ID or holder name belongs to a process with another secret.
     MemberTaken = "MEMBER_TAKEN", Never;
     /// Another live process has this instance id.
     InstanceInUse = "INSTANCE_IN_USE", Never;
-    /// An earlier process with this instance id is not heard, but its lease has not ended yet.
+    /// An earlier process with this instance id has stopped sending heartbeats, but its lease has not ended yet.
     InstanceWaits = "INSTANCE_WAITS", AfterBackoff;
     /// The group does not know the topic or the partition.
     UnknownPartition = "UNKNOWN_PARTITION", Never;
@@ -75,29 +75,29 @@ codes! {
     SettingsConflict = "SETTINGS_CONFLICT", Never;
     /// An offset would move back without a named rewind.
     OffsetRegressed = "OFFSET_REGRESSED", Never;
-    /// A later commit of the same grant is already in.
+    /// A later commit of the same grant was already applied.
     StaleCommit = "STALE_COMMIT", Never;
     /// The group's offsets live elsewhere.
     WrongHome = "WRONG_HOME", Never;
     /// The target was computed for an earlier group epoch.
     StaleTarget = "STALE_TARGET", Never;
-    /// The group was halted because an invariant would have been broken; an operator has to look at it.
+    /// The group was halted because an invariant would have been broken; an operator must investigate.
     GroupHalted = "GROUP_HALTED", Never;
     /// Members still use what is to be removed.
     InUse = "IN_USE", Never;
-    /// What was asked for is so already, or there is nothing to undo.
+    /// The requested state already holds, or there is nothing to undo.
     NothingToDo = "NOTHING_TO_DO", Never;
-    /// A limit would be passed.
+    /// A limit would be exceeded.
     LimitReached = "LIMIT_REACHED", Never;
     /// The epoch counter is used up or a floor is demanded.
     EpochExhausted = "EPOCH_EXHAUSTED", Never;
-    /// The past that was asked for is forgotten. List the present, and watch from there.
+    /// The requested history is no longer retained. List the current state, and watch from its revision.
     Compacted = "COMPACTED", Never;
-    /// The watcher let messages pile up and was cut. Resume after the last revision that was seen whole.
+    /// The watcher fell behind and was disconnected. Resume after the last complete revision.
     SlowWatcher = "SLOW_WATCHER", AfterBackoff;
-    /// It is not known who asks, or he is not believed.
+    /// The caller's credentials are missing or not trusted.
     Unauthenticated = "UNAUTHENTICATED", Never;
-    /// Who asks has no right to it.
+    /// The caller is not authorized for this request.
     PermissionDenied = "PERMISSION_DENIED", Never;
     /// The request is malformed; the message names the field.
     InvalidArgument = "INVALID_ARGUMENT", Never;
@@ -105,22 +105,22 @@ codes! {
     TooLarge = "TOO_LARGE", Never;
     /// The operation is not known to this version, or to the cluster's feature level.
     Unsupported = "UNSUPPORTED", Never;
-    /// Another node is the raft leader; the answer carries its address.
+    /// Another node is the raft leader; the response carries its address.
     NotLeader = "NOT_LEADER", OtherNode;
-    /// The cluster was restored since, and this node is of the time before.
+    /// The cluster has been restored, and this node predates the restore.
     OutdatedNode = "OUTDATED_NODE", OtherNode;
     /// There is no raft leader at the moment.
     NoLeader = "NO_LEADER", AfterBackoff;
-    /// The node has more work than it takes in.
+    /// The node cannot accept more work.
     Overloaded = "OVERLOADED", AfterBackoff;
-    /// Who asks has asked for too much of late; the message names the limit, and says when to try again.
+    /// The caller has exceeded a quota. The message names the limit and when to retry.
     QuotaExceeded = "QUOTA_EXCEEDED", AfterBackoff;
     /// The disk of the raft leader, or of too many others, is nearly full: changes that take space are refused until it has
     /// some again.
     DiskFull = "DISK_FULL", AfterBackoff;
     /// The node is shutting down.
     ShuttingDown = "SHUTTING_DOWN", OtherNode;
-    /// No answer in time; it may or may not have happened.
+    /// No response arrived in time. The request may have taken effect.
     Unknown = "UNKNOWN", Unknown;
     /// A bug or a failed disk on the node; its log has the details.
     Internal = "INTERNAL", Unknown;

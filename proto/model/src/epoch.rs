@@ -16,11 +16,11 @@ use crate::Timestamp;
 #[serde(try_from = "u64")]
 pub struct Epoch(NonZeroU64);
 
-/// A number that is no epoch.
+/// A number outside the range of epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("epoch {given} is outside 1 to {}", Epoch::MAX)]
 pub struct EpochError {
-    /// What was given.
+    /// The invalid value.
     pub given: u64,
 }
 
@@ -43,10 +43,10 @@ impl Epoch {
         }
     }
 
-    /// First epoch of a cluster that is founded or restored at `time`: milliseconds since 1970 × 2^11.
+    /// First epoch of a cluster that is bootstrapped or restored at `time`: milliseconds since 1970 × 2^11.
     ///
-    /// It is above all epochs of earlier clusters, since none gives 2048 a millisecond for long. From the year 2109 on it
-    /// is 2^53 − 1.
+    /// It is above all epochs of earlier clusters, since no cluster sustains 2048 grants per millisecond. From the year
+    /// 2109 on it is 2^53 − 1.
     #[must_use]
     pub fn first_at(time: Timestamp) -> Self {
         let value = time.0.saturating_mul(1 << 11).clamp(1, Self::MAX);
@@ -65,7 +65,7 @@ impl Epoch {
         self.get().cast_signed()
     }
 
-    /// Epoch of the grant after this one; nothing once [`Epoch::MAX`] is reached.
+    /// The next epoch, or `None` at [`Epoch::MAX`].
     #[must_use]
     pub const fn next(self) -> Option<Self> {
         match Self::new(self.get() + 1) {
@@ -119,8 +119,8 @@ counter!(
     MemberEpoch
 );
 counter!(
-    /// One life of a cluster, by the first epoch that it could give. Rises when a cluster is founded anew, restored or
-    /// recovered. 0: not founded yet.
+    /// Identifies a cluster's incarnation by the first epoch that it could grant. It increases when the cluster is
+    /// bootstrapped again, restored or recovered, and is 0 before the bootstrap.
     Incarnation
 );
 counter!(

@@ -2,22 +2,23 @@
 
 use crate::{Epoch, NextOffset};
 
-/// One fence, as a resource keeps it beside the data.
+/// One fence, which a resource stores with the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FenceRow {
     /// Highest epoch that was registered.
     pub epoch: Epoch,
     /// Who registered it.
     pub holder: String,
-    /// The offset at its home; beside the home, the first offset that is not applied. Nothing before the first.
+    /// The committed offset at the home, or the first unapplied offset at a secondary sink. `None` if there is none
+    /// yet.
     pub next_offset: Option<NextOffset>,
-    /// Writes that are in. Tells an own write whose answer was lost from one that never arrived.
+    /// A counter of writes, which shows whether a write whose response was lost has been applied.
     pub sequence: u64,
     /// Epoch that the last registration replaced.
     pub displaced: Option<Epoch>,
 }
 
-/// A fence holds a number that nobody writes there.
+/// A fence contains an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the fence row is damaged: {0}")]
 pub struct DamagedFence(String);
@@ -33,7 +34,7 @@ impl FenceRow {
     ///
     /// # Errors
     ///
-    /// [`DamagedFence`] for a number that is no epoch, no offset or no count.
+    /// [`DamagedFence`] for an invalid epoch, offset or sequence.
     pub fn from_columns(
         epoch: i64,
         holder: String,

@@ -66,7 +66,7 @@ macro_rules! name {
             ///
             /// # Errors
             ///
-            /// [`NameError`](crate::NameError) when it is empty, too long or has an odd character.
+            /// [`NameError`](crate::NameError) when it is empty, too long or has an invalid character.
             pub fn new(text: &str) -> Result<Self, $crate::NameError> {
                 $crate::id::check_name($what, text)?;
                 Ok(Self(text.into()))
@@ -155,10 +155,10 @@ name!(
 );
 
 impl RequestId {
-    /// Stands between the name of a request that is too large for one message and the number of a further part of it.
+    /// Separates the ID from the part number, in a request that is split across several messages.
     pub const PART: &str = ".part";
 
-    /// The name of the whole request, of a part of it.
+    /// The ID without its part number.
     #[must_use]
     pub fn whole(&self) -> &str {
         let part = self.as_str().rsplit_once(Self::PART);

@@ -1,8 +1,8 @@
-//! Words of the Tenure protocol.
+//! The basic types of the Tenure protocol.
 //!
-//! Every crate speaks in these types: names of groups, members and partitions, epochs, offsets, time,
-//! stable error codes and the limits of what may come from outside.
-//! The crate has no IO, no clock and no dependency but `thiserror` and `serde`.
+//! All crates share these types: names of groups, members and partitions, epochs, offsets, time, stable error codes and
+//! the limits of what may come from outside. The crate has no IO, no clock and no dependency but `thiserror` and
+//! `serde`.
 
 #![warn(missing_docs)]
 

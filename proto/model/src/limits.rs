@@ -3,18 +3,18 @@
 //! Each limit is checked where input enters (the conversions of `tenure-proto`) and, where it bounds the
 //! replicated state, once more by the group state machine.
 
-/// How far an epoch floor may be raised above what can have been given by now, or what a sink has reported: what is passed
-/// over is lost, and 2^53 are all there are.
+/// How far an epoch floor may exceed the highest epoch that could have been granted or that a sink has reported.
+/// Skipped epochs cannot be used again, and there are only 2^53.
 pub const EPOCH_FLOOR_STEP_MAX: u64 = 1 << 20;
 
-/// How far above what the clock says an epoch may be that a sink is said to have seen: what a hundred days of epochs are. A
-/// member may say anything.
+/// How far the epoch that a member reports from a sink is trusted beyond the epoch of the current time: about 100 days
+/// of epochs. This limits the effect of a false report on the allowed epoch floor.
 pub const EPOCH_SEEN_AHEAD_MAX: u64 = 1 << 44;
 
 /// Longest group, member, instance, topic or sink name, in bytes (Kafka's limit for topics).
 pub const NAME_BYTES_MAX: usize = 249;
 
-/// Length of the secret that a membership is proven by, in bytes.
+/// The allowed size of the secret that authenticates a member, in bytes.
 pub const SECRET_BYTES: std::ops::RangeInclusive<usize> = 16..=64;
 
 /// Longest reason or actor of an operator's request, in bytes.
@@ -47,10 +47,10 @@ pub const GROUP_PARTITIONS_MAX: usize = 1_000_000;
 /// Racks in which the replicas of one partition are known to be.
 pub const REPLICA_RACKS_MAX: usize = 16;
 
-/// Different sets of such racks in one topic, with the one of partitions of which nothing is known.
+/// Distinct sets of such racks in one topic, including the empty set for unknown racks.
 pub const RACK_SETS_MAX: usize = 255;
 
-/// Most partitions that a member may have beyond even loads, so that partitions are read in their own racks.
+/// The most extra partitions that a member may own so that they are read in a replica's rack.
 pub const RACK_SLACK_MAX: u32 = 100;
 
 /// Topic names in one subscription.
@@ -65,8 +65,8 @@ pub const SINKS_MAX: usize = 64;
 /// Largest weight of a member: its share of partitions relative to others.
 pub const WEIGHT_MAX: u32 = 20;
 
-/// Acquires in a row that fail at a sink before the partition is said to have none within reach; fewer where fewer
-/// members could own it.
+/// The number of consecutive acquires that must fail at a sink before it is reported as unreachable. Fewer suffice if
+/// fewer members could own the partition.
 pub const SINK_UNREACHABLE_AFTER: u32 = 3;
 
 /// Labels of one member.
@@ -92,8 +92,7 @@ pub const GRANT_HISTORY_MAX: usize = 100;
 /// at [`GROUP_PARTITIONS_MAX`]. One takes 80 bytes.
 pub const GROUP_GRANT_HISTORY_MAX: usize = 1_000_000;
 
-/// Different sets of labels remembered in one group beside those of its members, for past grants: each counts once,
-/// however many members had it.
+/// The distinct label sets that a group retains for past grants, in addition to those of its current members.
 pub const LABEL_SETS_MAX: usize = 1_000;
 
 /// Changes remembered in one cluster for watchers. One takes about 100 bytes.
@@ -116,16 +115,16 @@ pub const OPERATOR_HISTORY_MAX: usize = 10_000;
 /// Most moves that are kept with one remembered operator action; a pause of a large group has a million.
 pub const OPERATION_MOVES_MAX: usize = 10_000;
 
-/// Longest ttl a member may ask for, in milliseconds (one hour).
+/// Longest ttl a member may request, in milliseconds (one hour).
 pub const TTL_MS_MAX: u64 = 3_600_000;
 
 /// Longest time that a static member's place may be kept for its return, in milliseconds (one hour).
 pub const RETURNING_WITHIN_MS_MAX: u64 = 3_600_000;
 
-/// Shortest ttl a member may ask for, in milliseconds.
+/// Shortest ttl a member may request, in milliseconds.
 pub const TTL_MS_MIN: u64 = 300;
 
-/// The shortest silence after which a member may ask to be replaced, in milliseconds.
+/// The shortest silence after which a member may request its replacement, in milliseconds.
 pub const SILENCE_MS_MIN: u64 = 2_000;
 
 /// The number of heartbeats that such a member sends within its longest silence.

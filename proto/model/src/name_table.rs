@@ -45,8 +45,8 @@ impl Names {
     }
 }
 
-/// Runs `action`, which writes or reads one stored form. There a name that came before is the number of its first place,
-/// from 0, and whoever reads it shares its memory.
+/// Runs `action`, which serializes or deserializes one stored value. A repeated name is encoded as the index of its
+/// first occurrence, from 0, and shares that name's memory when it is read.
 pub fn with_name_table<T>(action: impl FnOnce() -> T) -> T {
     struct Before(Option<Names>);
 

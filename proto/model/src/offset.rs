@@ -15,11 +15,11 @@ use crate::Timestamp;
 // One more than the offset, so that an offset that may be absent takes no more room: there are millions of them.
 pub struct NextOffset(NonZeroU64);
 
-/// A number that is no offset.
+/// A number outside the range of offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("offset {given} is outside 0 to {}", NextOffset::MAX)]
 pub struct OffsetError {
-    /// What was given.
+    /// The invalid value.
     pub given: i128,
 }
 
@@ -89,7 +89,7 @@ impl fmt::Display for NextOffset {
     }
 }
 
-/// Where an operator wants the offset of a partition. The partition's owner makes an offset of it: it can read the log.
+/// The target of an operator's reset. The partition's owner, which can read the log, resolves it to an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OffsetTarget {
     /// At the first record that is still there.
@@ -100,9 +100,9 @@ pub enum OffsetTarget {
     Since(Timestamp),
     /// At this offset, or at the end of the log that is nearer to it.
     At(NextOffset),
-    /// Past the first record from this offset on, if the partition still stands there. If not, nothing moves.
+    /// Past the first record from this offset on, if the partition is still at this offset. If not, nothing moves.
     Past(NextOffset),
-    /// At this offset, as [`At`](Self::At), unless the partition is before it already: no record is left out.
+    /// At this offset, as [`At`](Self::At), unless the partition is before it already: no record is skipped.
     BackTo(NextOffset),
 }
 
@@ -122,13 +122,13 @@ impl fmt::Display for OffsetTarget {
 /// Where an offset was, and where it goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetMove {
-    /// Nothing: its home had none.
+    /// The previous offset, or `None` if the home had none.
     pub from: Option<NextOffset>,
     /// The record to read next.
     pub to: NextOffset,
 }
 
-/// Position of a commit among those of one grant, from 1; a late one of the same epoch is told by it.
+/// The position of a commit within its grant, from 1. It identifies a delayed commit of the same epoch.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

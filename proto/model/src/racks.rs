@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{NAME_BYTES_MAX, RACK_SETS_MAX, REPLICA_RACKS_MAX};
 
-/// The label by which a member says in which rack it runs.
+/// The label that names a member's rack.
 pub const RACK_LABEL: &str = "rack";
 
 /// In which racks the replicas of a topic's partitions are.
@@ -21,7 +21,7 @@ pub struct ReplicaRacks {
 }
 
 impl ReplicaRacks {
-    /// Takes in the racks of the partitions 0, 1, 2, …; an empty set says that they are not known.
+    /// Takes the racks of each partition, in order. An empty set means that they are unknown.
     ///
     /// Where partitions have more than [`RACK_SETS_MAX`] different sets, the later ones count as not known, and so does a
     /// set with more than [`REPLICA_RACKS_MAX`] racks or with a name that no member can have.
@@ -56,8 +56,8 @@ impl ReplicaRacks {
         racks
     }
 
-    /// Puts together what [`ReplicaRacks::sets`] and [`ReplicaRacks::positions`] have given; nothing where they do not fit
-    /// each other or the limits.
+    /// Rebuilds the value from [`ReplicaRacks::sets`] and [`ReplicaRacks::positions`]. Returns `None` if they are
+    /// inconsistent or exceed the limits.
     #[must_use]
     pub fn from_parts(sets: Vec<BTreeSet<String>>, positions: Vec<u8>) -> Option<Self> {
         let is_name = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
@@ -92,7 +92,7 @@ impl ReplicaRacks {
         &self.positions
     }
 
-    /// The racks of one partition; nothing where they are not known.
+    /// The racks of one partition, or `None` if they are unknown.
     #[must_use]
     pub fn of(&self, index: u32) -> Option<&BTreeSet<String>> {
         let position = self.positions.get(usize::try_from(index).ok()?)?;

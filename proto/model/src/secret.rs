@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 /// SHA-256 of the secret that a process chose with its join.
 ///
-/// The replicated state keeps the hash alone, so neither a log nor a snapshot lets anybody act as a member. To compare two
-/// of them needs no constant time: whoever learns a hash still has no secret to it.
+/// The replicated state stores only the hash, so a log or snapshot cannot be used to impersonate a member. Comparisons
+/// need not take constant time, because a hash does not reveal its secret.
 ///
-/// The default is the hash of no known secret: nobody can prove such a membership.
+/// The default matches no known secret, so no caller can authenticate as such a member.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SecretHash(#[serde(with = "serde_bytes")] pub [u8; 32]);
 

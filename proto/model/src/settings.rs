@@ -34,7 +34,7 @@ impl Home {
     }
 }
 
-/// When a partition may be taken from a member that does not answer.
+/// When a partition may be taken from a member that does not respond.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -57,7 +57,7 @@ impl Takeover {
     }
 }
 
-/// What the members of a group are to be even by.
+/// The measure by which a group's members are balanced.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -69,22 +69,22 @@ pub enum LoadUnit {
     Records,
 }
 
-/// How the partitions of a group are weighed against each other. Where the unit is [`LoadUnit::Count`], only `rack_slack`
-/// counts besides; where it is not, all the others do.
+/// How a group's partitions are balanced. `rack_slack` applies only with [`LoadUnit::Count`], and the other settings
+/// only without it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadSettings {
     /// Default [`LoadUnit::Count`].
     pub unit: LoadUnit,
-    /// How much more than its share a member may do before it gives partitions away, in percent, 1 to 100. It gives until
-    /// it has at most half of that too much. Default 10.
+    /// The tolerated excess load of a member, from 1 to 100 percent of its share. Beyond it, the member sheds
+    /// partitions down to half this excess. Default 10.
     pub slack_percent: u32,
     /// How long a partition that has moved stays where it is, in milliseconds, at most one day. Default 1800000, half an
     /// hour.
     pub rest_ms: u64,
-    /// How many partitions may move in a minute because of what they do, at least 1. Default 20.
+    /// How many partitions may move in a minute because of their load, at least 1. Default 20.
     pub moves_per_minute: u32,
-    /// How many partitions more than evenness allows one member may have than another, so that partitions are read in the
-    /// racks of their replicas; at most [`RACK_SLACK_MAX`]. Default 0: racks decide only between plans that are as even.
+    /// The extra partitions that a member may own so that they are read in a replica's rack, at most
+    /// [`RACK_SLACK_MAX`]. Default 0: racks only decide between equally balanced plans.
     pub rack_slack: u32,
 }
 
@@ -97,7 +97,7 @@ impl Default for LoadSettings {
 }
 
 impl LoadSettings {
-    /// Even by the records that members process, with the defaults of the other settings.
+    /// Balances by processed records, with the defaults of the other settings.
     #[must_use]
     pub fn records() -> Self {
         Self { unit: LoadUnit::Records, ..Self::default() }
@@ -125,9 +125,8 @@ impl LoadSettings {
     }
 }
 
-/// What all members of a group must agree on. Logged with the group; a join that differs is refused, except in how
-/// partitions are weighed and which are read together: there the newest member decides, so that a rolling restart changes
-/// it.
+/// The settings on which all members of a group must agree. A join that differs is refused, except in `load` and
+/// `co_partitioned`. The newest member decides those, so that a rolling restart can change them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupSettings {
     /// Home of the offsets. Default [`Home::Coordinator`].
@@ -138,7 +137,7 @@ pub struct GroupSettings {
     pub sinks: Vec<SinkSetting>,
     /// How partitions are weighed. Default: all alike.
     pub load: LoadSettings,
-    /// Topics that are read together, sorted: partitions of one index have one owner. Default: none.
+    /// The co-partitioned topics, sorted: partitions of one index have one owner. Default: none.
     pub co_partitioned: Vec<TopicName>,
 }
 
@@ -157,10 +156,10 @@ pub enum SettingsError {
     /// The ttl is out of range.
     #[error("ttl_ms is {ttl_ms}: use {TTL_MS_MIN} to {TTL_MS_MAX}")]
     Ttl {
-        /// What was given.
+        /// The invalid value.
         ttl_ms: u64,
     },
-    /// A length is zero.
+    /// A duration is zero.
     #[error("{name} is 0: use a duration above 0")]
     Zero {
         /// The setting's name.
@@ -177,7 +176,7 @@ pub enum SettingsError {
         /// Ttl, in milliseconds.
         ttl_ms: u64,
     },
-    /// Less the drift margin, the lease has no room for two heartbeats and the way of an answer.
+    /// After the drift margin is subtracted, the lease is too short for two heartbeats and a response.
     #[error(
         "ttl_ms is {ttl_ms}, too short for two heartbeats with clock_drift_max_ms {drift_ms}: use at least {least_ms}"
     )]
@@ -211,21 +210,21 @@ pub enum SettingsError {
     Range {
         /// The setting's name.
         name: &'static str,
-        /// What was given.
+        /// The invalid value.
         value: u64,
         /// Smallest value allowed.
         least: u64,
         /// Largest value allowed.
         most: u64,
     },
-    /// A first length is above the longest one.
+    /// An initial duration exceeds its maximum.
     #[error("{low} {low_ms} is above {high} {high_ms}: lower the one or raise the other")]
     Above {
-        /// Name of the first length.
+        /// The name of the initial duration.
         low: &'static str,
         /// Its value, in milliseconds.
         low_ms: u64,
-        /// Name of the longest length.
+        /// The name of the maximum.
         high: &'static str,
         /// Its value, in milliseconds.
         high_ms: u64,
@@ -241,18 +240,18 @@ pub enum SettingsError {
     /// `takeover = fence` without any sink.
     #[error("takeover is fence, but no sink is named: name the sinks or use takeover = lease")]
     NoSink,
-    /// One topic alone is named as read together with others.
+    /// Only one topic is listed as co-partitioned.
     #[error("co_partitioned names only {topic}: name at least two topics")]
     TogetherAlone {
         /// The topic.
         topic: TopicName,
     },
-    /// A member wants some of the topics that are read together, and not all.
+    /// A member subscribes to some co-partitioned topics, but not to all.
     #[error("{wanted} is co-partitioned with {missing}: subscribe to both, or to neither")]
     NotTogether {
-        /// One that it wants.
+        /// A topic in its subscription.
         wanted: TopicName,
-        /// One that it does not want.
+        /// A topic that its subscription lacks.
         missing: TopicName,
     },
     /// Too many sinks.
@@ -261,7 +260,7 @@ pub enum SettingsError {
         /// How many were named.
         count: usize,
     },
-    /// A sink's name is odd or given twice.
+    /// A sink's name is invalid or given twice.
     #[error("sink {sink:?}: {problem}")]
     SinkName {
         /// The name.
@@ -315,7 +314,7 @@ impl GroupSettings {
 }
 
 impl GroupSettings {
-    /// Checks that a subscription has all of the topics that are read together, or none.
+    /// Checks that a subscription has all co-partitioned topics or none.
     ///
     /// # Errors
     ///
@@ -332,7 +331,7 @@ impl GroupSettings {
     }
 }
 
-/// Lengths that a lease is made of, in milliseconds.
+/// The durations of a lease, in milliseconds.
 ///
 /// Safety never rests on them; they bound how long a partition stays unowned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -358,13 +357,13 @@ const ANSWER_MS: u64 = 50;
 const LEAST_STEP_MS: u64 = 100;
 
 impl LeaseSettings {
-    /// Lengths for a ttl of one's own: interval 3/10 of it, drift 1/20 of it.
+    /// Derives the settings from a TTL: the heartbeat interval is 3/10 of it, and the drift margin 1/20.
     #[must_use]
     pub const fn for_ttl(ttl_ms: u64) -> Self {
         Self { ttl_ms, heartbeat_interval_ms: ttl_ms / 10 * 3, clock_drift_max_ms: ttl_ms / 20 }
     }
 
-    /// Checks the lengths against each other.
+    /// Checks the durations against each other.
     ///
     /// # Errors
     ///
@@ -392,26 +391,26 @@ impl LeaseSettings {
         Ok(self)
     }
 
-    /// The ttl as a length.
+    /// The TTL as a duration.
     #[must_use]
     pub const fn ttl(self) -> Duration {
         Duration::from_millis(self.ttl_ms)
     }
 
-    /// The heartbeat interval as a length.
+    /// The heartbeat interval as a duration.
     #[must_use]
     pub const fn heartbeat_interval(self) -> Duration {
         Duration::from_millis(self.heartbeat_interval_ms)
     }
 
-    /// The drift margin as a length.
+    /// The drift margin as a duration.
     #[must_use]
     pub const fn clock_drift_max(self) -> Duration {
         Duration::from_millis(self.clock_drift_max_ms)
     }
 
-    /// What is left of a member's lease when two heartbeats in a row were not answered: the lease is *at risk* from
-    /// there on. Never less than a quarter of the lease.
+    /// The time left on a member's lease after two consecutive heartbeats without a response, when it becomes *at
+    /// risk*. It is at least a quarter of the lease.
     #[must_use]
     pub fn lease_at_risk(self) -> Duration {
         let lease = self.ttl().saturating_sub(self.clock_drift_max());

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct Tick(pub u64);
 
 impl Tick {
-    /// This moment plus `length`; stays at the far end instead of wrapping.
+    /// Adds `length`, saturating on overflow.
     #[must_use]
     pub fn after(self, length: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(length.as_nanos()).unwrap_or(u64::MAX)))
@@ -27,7 +27,7 @@ impl Tick {
     }
 }
 
-/// Steady clock that goes on counting while the machine is suspended.
+/// A monotonic clock that keeps counting while the machine is suspended.
 pub trait Clock: Send + Sync + 'static {
     /// The moment now. Never runs backwards.
     fn now(&self) -> Tick;
@@ -50,8 +50,8 @@ impl Clock for ManualClock {
     }
 }
 
-/// How far a raft leader's time may run ahead of the applied cluster time, in milliseconds. What a pause of the raft
-/// leader or of its majority takes beyond that does not count.
+/// How far a raft leader's time may run ahead of the applied cluster time, in milliseconds. A longer pause of the
+/// leader or its majority counts only up to this limit.
 pub const AHEAD_MS_MAX: u64 = 2_000;
 
 /// The time for which a Raft leader has served, in milliseconds since the cluster was bootstrapped.
@@ -64,7 +64,7 @@ pub const AHEAD_MS_MAX: u64 = 2_000;
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
-    /// This moment plus a length in milliseconds; stays at the far end instead of wrapping.
+    /// Adds a duration in milliseconds, saturating on overflow.
     #[must_use]
     pub const fn after(self, length_ms: u64) -> Self {
         Self(self.0.saturating_add(length_ms))

@@ -8,12 +8,12 @@ use crate::id::name;
 use crate::limits::TOPIC_PARTITIONS_MAX;
 
 name!(
-    /// Name of a topic. Two lives of a topic share the name and differ in [`TopicId`].
+    /// The name of a topic. A recreated topic has the same name and a new [`TopicId`].
     TopicName,
     "topic"
 );
 
-/// Identity of one life of a topic.
+/// The identity of a topic, from its creation to its deletion.
 ///
 /// Written as Kafka writes it: 22 characters of URL-safe base64 over 16 bytes.
 /// A topic that is deleted and created again has a new id and is a new topic.
@@ -64,13 +64,13 @@ impl TopicId {
 
     /// Id for a source that has none of its own, made from the name (FNV-1a, 128 bits).
     ///
-    /// Such a source cannot tell two lives of a topic apart.
+    /// Such a source cannot detect that a topic was recreated.
     #[must_use]
     pub fn of_name(name: &TopicName) -> Self {
         Self::of_text(name.as_str())
     }
 
-    /// Id for something that is no topic and has a name of another form, made as [`TopicId::of_name`] does.
+    /// As [`TopicId::of_name`], for any text.
     #[must_use]
     pub fn of_text(text: &str) -> Self {
         const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
@@ -137,7 +137,7 @@ impl fmt::Debug for TopicId {
 pub struct PartitionIndex(u32);
 
 impl PartitionIndex {
-    /// Makes an index, or nothing when it is [`TOPIC_PARTITIONS_MAX`] or above.
+    /// Creates an index. Returns `None` if it is [`TOPIC_PARTITIONS_MAX`] or above.
     #[must_use]
     pub const fn new(index: u32) -> Option<Self> {
         if index < TOPIC_PARTITIONS_MAX { Some(Self(index)) } else { None }
@@ -170,12 +170,12 @@ impl fmt::Debug for PartitionIndex {
     }
 }
 
-/// One partition of one life of a topic. The topic's name is looked up where people read.
+/// A partition, identified by topic ID and index. It does not contain the topic's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Partition {
-    /// Which life of which topic.
+    /// The ID of its topic.
     pub topic_id: TopicId,
-    /// Which partition of it.
+    /// Its index in the topic.
     pub index: PartitionIndex,
 }
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// Which rules the replicas decide by; a property of the replicated state, raised by an entry of its own.
 ///
-/// Not the version of a program: one program knows several levels, and the oldest node of the cluster says which one
-/// counts.
+/// It differs from the program's version: a program supports several levels, and the cluster's oldest node limits the
+/// level in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FeatureLevel(pub u32);
 
@@ -28,7 +28,7 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// Sum over a whole replicated state: equal states have equal ones.
+/// A checksum of the whole replicated state. Equal states have equal digests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StateDigest(pub u64);
 

@@ -1,13 +1,11 @@
 //! Signed grant tokens.
 //!
-//! A token says that a coordinator granted one resource under one epoch to one member. The coordinator signs it, the
-//! member carries it, and a receiving service verifies it with the coordinator's public key alone, without asking
-//! anybody. A service that demands a token before it raises a fence cannot be made to shut an owner out by someone who
-//! only knows the resource's name: an epoch that was never granted has no token.
+//! A token certifies that a coordinator granted one resource under one epoch to one member. The coordinator signs it,
+//! the member sends it, and a receiving service verifies it offline with the coordinator's public key. If a service
+//! requires a token to raise a fence, a caller cannot fence the owner with an epoch that was never granted.
 //!
-//! A token proves a grant, not that the grant still counts: an older epoch is refused by the fence. It ends, and the
-//! coordinator hands the owner the next one in time. Whoever verifies allows for [`CLOCK_ERROR_MAX`] between his clock
-//! and the signer's.
+//! A token does not prove that its grant is current; the fence refuses an older epoch. Tokens expire, and the
+//! coordinator renews them in time. A receiver allows its clock to differ from the signer's by [`CLOCK_ERROR_MAX`].
 //!
 //! | Part | Form |
 //! |---|---|
@@ -26,11 +24,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ed25519_dalek::{Signature, Signer as _};
 use tenure_model::{Epoch, MemberId};
 
-/// Longest token that is looked at, in bytes.
+/// The maximum size of a token, in bytes.
 pub const TOKEN_BYTES_MAX: usize = 4096;
 
-/// How far the clock of a receiver may be from that of the coordinator, unless the receiver says otherwise: a token is
-/// believed so much longer than it says.
+/// The default tolerance between the clocks of a receiver and the coordinator. A token is accepted for this long after
+/// it expires.
 pub const CLOCK_ERROR_MAX: Duration = Duration::from_secs(300);
 
 /// Most keys that a key file has.
@@ -45,7 +43,7 @@ const KEY_FORM: &str = "tenure-signing-key-1";
 /// First word of a public key's text.
 const PUBLIC_FORM: &str = "ed25519:";
 
-/// What a token says.
+/// The content of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
     /// Cluster whose coordinator granted.
@@ -58,7 +56,7 @@ pub struct Claims {
     pub member: MemberId,
     /// When it was signed, in milliseconds since 1970 by the signer's clock. For audit; compared with nothing.
     pub issued_at_unix_ms: u64,
-    /// When it ends, in milliseconds since 1970 by the signer's clock.
+    /// When it expires, in milliseconds since 1970 by the signer's clock.
     pub ends_at_unix_ms: u64,
 }
 
@@ -78,7 +76,7 @@ impl fmt::Debug for KeyId {
     }
 }
 
-/// Text that is no key.
+/// An invalid key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// Not a key file's text.
@@ -104,7 +102,7 @@ impl fmt::Debug for SigningKey {
 }
 
 impl SigningKey {
-    /// Makes a key of 32 bytes that nobody can guess.
+    /// Creates a key from 32 bytes, which must be cryptographically random.
     #[must_use]
     pub fn from_secret(secret: &[u8; 32]) -> Self {
         let key = ed25519_dalek::SigningKey::from_bytes(secret);
@@ -112,7 +110,7 @@ impl SigningKey {
         Self { key, id }
     }
 
-    /// Reads the text of a key file: the first key signs, and receivers believe all of them.
+    /// Reads the text of a key file: the first key signs, and receivers trust all of them.
     ///
     /// # Errors
     ///
@@ -205,7 +203,7 @@ impl fmt::Display for PublicKey {
     }
 }
 
-/// Why a token is not believed.
+/// Why a token is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// Not of the form of a token.
@@ -217,24 +215,24 @@ pub enum TokenError {
     /// The signature does not fit the body.
     #[error("the token's signature does not fit")]
     Forged,
-    /// Signed for something else than what it came with.
+    /// The token was signed for another cluster, resource or epoch.
     #[error("the token is for another {what}")]
     Foreign {
         /// What differs.
         what: &'static str,
     },
-    /// It was good once.
+    /// The token has expired.
     #[error(
         "the token ended {} s ago by the clock here: send the newest one of the grant, and compare the clocks",
         .ago.as_secs()
     )]
     Ended {
-        /// For how long.
+        /// The time since it expired.
         ago: Duration,
     },
 }
 
-/// The public keys that a receiver believes: one for each coordinator node, and the next one while keys are changed.
+/// The public keys that a receiver trusts: one for each coordinator node, and the next one while keys are changed.
 /// Clones share them.
 #[derive(Clone, Debug)]
 pub struct KeyRing {
@@ -251,19 +249,19 @@ impl KeyRing {
         Self { keys, cluster: None, clock_error_max: CLOCK_ERROR_MAX }
     }
 
-    /// Believes other keys from now on, in all clones of the ring: keys change without a restart of the receiver.
+    /// Replaces the trusted keys in all clones, so that keys can be rotated without restarting the receiver.
     pub fn replace(&self, keys: Vec<PublicKey>) {
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
-    /// Believes tokens of one cluster only.
+    /// Trusts tokens of one cluster only.
     #[must_use]
     pub fn of_cluster(mut self, cluster: impl Into<String>) -> Self {
         self.cluster = Some(cluster.into());
         self
     }
 
-    /// Allows for clocks that are so far apart, in place of [`CLOCK_ERROR_MAX`].
+    /// Sets the tolerated clock difference. Default [`CLOCK_ERROR_MAX`].
     #[must_use]
     pub const fn clock_error_max(mut self, most: Duration) -> Self {
         self.clock_error_max = most;

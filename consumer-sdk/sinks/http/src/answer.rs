@@ -28,10 +28,10 @@ pub(crate) fn fence(map: &HeaderMap) -> Result<FenceRow, SinkError> {
     })
 }
 
-/// What a refusal by a fence means, from the headers of an answer or the metadata of a gRPC status. Nothing when no fence
-/// refused: the answer is the service's own.
+/// Converts a fence's refusal, in the headers of a response or the metadata of a gRPC status, to an error. Returns
+/// `None` if the response is not such a refusal.
 ///
-/// `expected` is where the writer believes the offset to be, if the service is its home.
+/// `expected` is the offset that the writer expects, if the service is the home.
 #[must_use]
 pub fn refusal_to_error(
     map: &HeaderMap,

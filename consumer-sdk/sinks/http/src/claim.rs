@@ -11,33 +11,33 @@ use crate::fence::{Answer, Fences};
 use crate::headers;
 use crate::refusal::Refusal;
 
-/// What a service asks of grant tokens.
+/// When a service requires grant tokens.
 #[derive(Clone, Debug, Default)]
 pub enum Tokens {
-    /// Nothing; tokens are not looked at. Whoever may call the service may raise a fence, so its own authentication must
-    /// cover the headers. Default.
+    /// Tokens are not checked. Any caller can raise a fence, so the service's own authentication must cover the
+    /// headers. This is the default.
     #[default]
     Ignored,
-    /// Raising a fence takes a token of these keys; a write under the registered epoch does not.
+    /// Raising a fence requires a token signed by one of these keys; a write under the registered epoch does not.
     ToRaise(KeyRing),
-    /// Every request takes a token of these keys.
+    /// Every request requires a token signed by one of these keys.
     Always(KeyRing),
 }
 
 /// Rules of a receiving service.
 #[derive(Clone, Debug, Default)]
 pub struct Receiver {
-    /// What it asks of tokens.
+    /// When tokens are required.
     pub tokens: Tokens,
-    /// Whether a write under a higher epoch raises the fence by itself, for writers that do not register. They keep no
-    /// offset here. Default false: such a write is refused as `unregistered`.
+    /// Whether a write under a higher epoch raises the fence automatically, for writers that do not register. They keep
+    /// no offset here. Default false: such a write is refused as `unregistered`.
     pub writes_raise: bool,
 }
 
-/// What a request claims: in its extensions once [`FenceLayer`](crate::FenceLayer) let it through.
+/// The grant that a request claims. [`FenceLayer`](crate::FenceLayer) adds it to the request's extensions.
 ///
-/// The layer has compared nothing: only [`Claim::admit`] does, in the handler's transaction. An answer of success without
-/// it is turned into an error by the layer.
+/// The layer does not compare epochs: the handler must call [`Claim::admit`] in its transaction. Otherwise the layer
+/// replaces a successful response with an error.
 #[derive(Clone, Debug)]
 pub struct Claim(Arc<Inner>);
 
@@ -66,13 +66,13 @@ struct Shift {
     sequence: u64,
 }
 
-/// Answer of [`Claim::admit`].
+/// The result of [`Claim::admit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Admitted {
-    /// Do the effect, in the same transaction, and commit.
+    /// The request is new. Apply its effect in the same transaction, and commit.
     Fresh,
-    /// The effect is there already: roll back and give this answer.
+    /// The effect was already applied. Roll back and return this response.
     Replay(Answer),
 }
 
@@ -127,7 +127,7 @@ impl Claim {
         self.0.key.as_deref()
     }
 
-    /// What the verified token says, if there was one and the service looks at tokens.
+    /// The claims of the verified token, if the request has one and the service checks tokens.
     #[must_use]
     pub fn token(&self) -> Option<&Claims> {
         self.0.token.as_ref().ok()?.as_ref()
@@ -171,8 +171,8 @@ impl Claim {
         Ok(Admitted::Fresh)
     }
 
-    /// Keeps the answer that a replay of this request gets, in the same transaction; without it the replay gets an empty
-    /// one. Does nothing without an idempotency key.
+    /// Stores the response for replays of this request, in the same transaction. By default, a replay gets an empty
+    /// response. Does nothing without an idempotency key.
     ///
     /// # Errors
     ///

@@ -6,7 +6,7 @@ use tenure_model::{Epoch, FenceRow, NextOffset};
 
 use crate::refusal::Refusal;
 
-/// Answer to a request, kept under its idempotency key and given again to a replay.
+/// A response that is stored under its request's idempotency key and returned for replays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// HTTP status; without meaning in gRPC. Default 204.
@@ -23,8 +23,8 @@ impl Default for Answer {
 
 /// Where a service keeps its fences: in the same database as the effects, and in **the handler's own transaction**.
 ///
-/// No method but [`Fences::alone`] opens or ends a transaction, so that the comparison cannot be separated from the effect
-/// that it guards. After a refusal the transaction is good for nothing but a rollback.
+/// No method but [`Fences::alone`] opens or ends a transaction, so that the comparison cannot be separated from the
+/// effect that it guards. After a refusal the transaction must be rolled back.
 #[async_trait]
 pub trait Fences: Clone + Send + Sync + 'static {
     /// Open transaction of a handler.
@@ -37,8 +37,8 @@ pub trait Fences: Clone + Send + Sync + 'static {
         resource: &str,
     ) -> Result<Option<FenceRow>, Refusal>;
 
-    /// Makes a fence of `epoch`, or raises a lower one to it, in one atomic step; keeps offset and sequence. May be repeated
-    /// by the same holder; anybody else's is [`Refusal::Stale`] when the fence is as high already.
+    /// Atomically creates a fence at `epoch` or raises a lower one, and keeps its offset and sequence. The same holder
+    /// may repeat the call. Another holder gets [`Refusal::Stale`] unless its epoch is higher.
     async fn register(
         &self,
         transaction: &mut Self::Transaction<'_>,
@@ -47,8 +47,7 @@ pub trait Fences: Clone + Send + Sync + 'static {
         holder: &str,
     ) -> Result<FenceRow, Refusal>;
 
-    /// Locks a fence until the transaction ends, so that nobody raises or moves it meanwhile, and compares the epoch:
-    /// [`Refusal::of_epochs`].
+    /// Locks a fence against changes until the transaction ends, and compares the epoch. See [`Refusal::of_epochs`].
     async fn begin(
         &self,
         transaction: &mut Self::Transaction<'_>,
@@ -64,7 +63,7 @@ pub trait Fences: Clone + Send + Sync + 'static {
         next: Option<NextOffset>,
     ) -> Result<FenceRow, Refusal>;
 
-    /// The answer that was kept under a key of the resource.
+    /// Returns the response that is stored under an idempotency key of the resource.
     async fn recall(
         &self,
         transaction: &mut Self::Transaction<'_>,
@@ -72,7 +71,7 @@ pub trait Fences: Clone + Send + Sync + 'static {
         key: &str,
     ) -> Result<Option<Answer>, Refusal>;
 
-    /// Keeps an answer under a key of the resource; replaces an earlier one.
+    /// Stores a response under an idempotency key of the resource, replacing any earlier one.
     async fn keep(
         &self,
         transaction: &mut Self::Transaction<'_>,
@@ -85,7 +84,7 @@ pub trait Fences: Clone + Send + Sync + 'static {
     async fn alone(&self, change: Change) -> Result<FenceRow, Refusal>;
 }
 
-/// A call about a fence itself.
+/// An operation on a fence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// Name of the fence.
@@ -103,7 +102,7 @@ pub enum ChangeKind {
     Register {
         /// New epoch.
         epoch: Epoch,
-        /// Who registers.
+        /// The member that registers.
         holder: String,
     },
     /// `POST`: sets the first offset, once, under the epoch.
@@ -113,7 +112,7 @@ pub enum ChangeKind {
         /// The offset.
         start: NextOffset,
     },
-    /// `PATCH`: closes the write of this sequence off, if it is not in: it cannot happen any more.
+    /// `PATCH`: prevents the write with this sequence from being applied, unless it already was.
     Close {
         /// Epoch of the writer.
         epoch: Epoch,
@@ -123,7 +122,7 @@ pub enum ChangeKind {
 }
 
 impl Change {
-    /// Does it, in a transaction that the caller commits if this succeeds. Answers the fence as it is then.
+    /// Applies the change and returns the resulting fence. The caller then commits the transaction.
     ///
     /// # Errors
     ///

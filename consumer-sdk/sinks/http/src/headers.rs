@@ -3,29 +3,29 @@
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use tenure_model::{Epoch, NextOffset};
 
-/// Name of the fence: `group/topic id/partition`, or a name of one's own of letters, digits and `._:-/`.
+/// Name of the fence: `group/topic id/partition`, or a custom name of letters, digits and `._:-/`.
 pub const RESOURCE: HeaderName = HeaderName::from_static("ownership-resource");
-/// Epoch of the writer, decimal. Also in every answer to an admitted request.
+/// Epoch of the writer, decimal. Also in every response to an admitted request.
 pub const EPOCH: HeaderName = HeaderName::from_static("ownership-epoch");
 /// Signed grant token; see `tenure-token`.
 pub const TOKEN: HeaderName = HeaderName::from_static("ownership-token");
 /// Member that registers.
 pub const HOLDER: HeaderName = HeaderName::from_static("ownership-holder");
-/// `topic id/partition/offset` of one record. Never with the epoch in it: the next owner's replay must have the same.
+/// `topic id/partition/offset` of one record. It excludes the epoch, so that the next owner's replay has the same key.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// Where the offset must be for the write to count, decimal.
+/// The offset that the fence must have for the write to be applied, in decimal.
 pub const EXPECTED_OFFSET: HeaderName = HeaderName::from_static("ownership-expected-offset");
-/// Where the write moves the offset to; in answers about a fence, where it is.
+/// The offset after the write. In a response about a fence, its current offset.
 pub const NEXT_OFFSET: HeaderName = HeaderName::from_static("ownership-next-offset");
-/// Number of writes that are in, as the writer knows it.
+/// The number of applied writes, as known to the writer.
 pub const SEQUENCE: HeaderName = HeaderName::from_static("ownership-sequence");
-/// In answers: the epoch that the fence has.
+/// In responses: the epoch of the fence.
 pub const CURRENT_EPOCH: HeaderName = HeaderName::from_static("ownership-current-epoch");
-/// In answers to a registration: the epoch that it replaced.
+/// In responses to a registration: the epoch that it replaced.
 pub const DISPLACED_EPOCH: HeaderName = HeaderName::from_static("ownership-displaced-epoch");
-/// In answers: why the fence refused, a word; see [`Refusal`](crate::Refusal).
+/// In responses: the reason for a [`Refusal`](crate::Refusal), as one word.
 pub const REFUSAL: HeaderName = HeaderName::from_static("ownership-refusal");
-/// In answers: `true` when the effect was there already and the kept answer was given.
+/// In responses: `true` if the effect was already applied and this is the stored response.
 pub const REPLAYED: HeaderName = HeaderName::from_static("ownership-replayed");
 
 /// Path before the resource in the registration calls.
@@ -34,7 +34,7 @@ pub const FENCES_PATH: &str = "/fences/";
 /// Longest resource or key, in bytes.
 pub const VALUE_BYTES_MAX: usize = 1024;
 
-/// A header that is there and is not what it must be.
+/// A header with an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("header {0} is malformed")]
 pub struct Malformed(pub HeaderName);

@@ -19,15 +19,15 @@ use crate::refusal::Refusal;
 
 type Protects = dyn Fn(&Method, &str) -> bool + Send + Sync;
 
-/// Layer of a receiving service, for axum, tonic and everything else made of tower and `http`.
+/// The layer for a receiving service built on tower and `http`, such as axum or tonic.
 ///
 /// - A protected request without a stamp is refused before the handler runs: 428.
-/// - With one, the handler finds a [`Claim`] in the request's extensions and asks it within its transaction.
-/// - An answer of success whose handler did not ask is turned into an error, and said out loud in the log.
-/// - `/fences/RESOURCE` is answered here: `GET`, `PUT`, `POST`, `PATCH`.
+/// - Otherwise the handler finds a [`Claim`] in the request's extensions, and admits it in its transaction.
+/// - If a handler succeeds without admitting the claim, the layer logs that and returns an error.
+/// - The layer itself serves `GET`, `PUT`, `POST` and `PATCH` on `/fences/RESOURCE`.
 ///
-/// Protected is what is not `GET`, `HEAD` or `OPTIONS`, or what [`FenceLayer::protecting`] says. In gRPC every call is a
-/// `POST`: name the services that write.
+/// All methods except `GET`, `HEAD` and `OPTIONS` are protected by default. Every gRPC call is a `POST`, so select
+/// those that write with [`FenceLayer::protecting`].
 pub struct FenceLayer<S> {
     shared: Arc<Shared<S>>,
 }

@@ -1,12 +1,12 @@
 //! Fencing for services that are reached over HTTP and gRPC.
 //!
 //! The **client** stamps each request with the resource and the epoch of its grant; the **receiving service** compares
-//! them in the transaction of the request's effect. What it protects, what it cannot, and every failure:
-//! `docs/reference/sinks/http.md`; the headers: `docs/reference/protocol.md`.
+//! them in the transaction of the request's effect. See `docs/reference/sinks/http.md` for the guarantees and failures,
+//! and `docs/reference/protocol.md` for the headers.
 //!
 //! | Side | What it uses |
 //! |---|---|
-//! | member, beside its home | [`StampLayer`] over any client of `http` requests (hyper, tonic), or [`HttpSink::writer`] |
+//! | member, the service as a secondary sink | [`StampLayer`] over any client of `http` requests (hyper, tonic), or [`HttpSink::writer`] |
 //! | member, the service as the home of the offset | [`HttpSink`] |
 //! | service | [`FenceLayer`], and [`Claim::admit`] in each handler, with the handler's own transaction |
 

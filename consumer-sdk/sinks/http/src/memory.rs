@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use crate::fence::{Answer, Change, Fences};
 use crate::refusal::Refusal;
 
-/// Fences in memory beside the data `T` of a test, under one lock. Gone with the process. Clones share it.
+/// Stores fences and a test's data `T` in memory, under one lock. Clones share the store.
 #[derive(Debug)]
 pub struct MemoryFences<T> {
     state: Arc<Mutex<State<T>>>,
@@ -56,7 +56,7 @@ impl<T> MemoryTransaction<'_, T> {
         &mut self.draft.data
     }
 
-    /// Makes fences and data count, together.
+    /// Commits the fences and the data atomically.
     pub fn commit(mut self) {
         *self.state = self.draft;
     }

@@ -51,10 +51,10 @@ pub struct PostgresFences {
 }
 
 impl PostgresFences {
-    /// Longest pause between two statements of a handler's transaction, unless said otherwise.
+    /// The default for the longest pause between two statements of a handler's transaction.
     pub const IDLE_IN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-    /// How long a handler may sleep in its transaction while the next owner waits, unless said otherwise.
+    /// The default for how long a handler's transaction may be idle while the next owner waits.
     pub const PATIENCE: Duration = Duration::from_millis(500);
 
     /// Store over a pool, which the registration calls take their connections from.
@@ -68,8 +68,8 @@ impl PostgresFences {
         }
     }
 
-    /// Sets how long a handler may sleep in its transaction while the next owner waits, which then ends its connection.
-    /// Default 500 ms.
+    /// Sets how long a handler's transaction may be idle before a waiting next owner ends its connection. Default 500
+    /// ms.
     #[must_use]
     pub const fn patience(mut self, longest: Duration) -> Self {
         self.patience = longest;
@@ -101,8 +101,8 @@ impl PostgresFences {
         client.batch_execute(&text).await.map_err(|error| before_commit(&error))
     }
 
-    /// Forgets answers that were kept longer ago than `age`, and answers how many. A replay of their requests does the
-    /// effect again: keep them longer than a record may take to be read again.
+    /// Deletes stored responses that are older than `age`, and returns their number. A replay of their requests repeats
+    /// the effect, so `age` must exceed the time within which a record can be read again.
     ///
     /// # Errors
     ///
@@ -113,14 +113,14 @@ impl PostgresFences {
         forgotten.map_err(|error| before_commit(&error))
     }
 
-    /// What an error before COMMIT means: nothing was written. [`Refusal::Unavailable`] for what may pass,
-    /// [`Refusal::Rejected`] for what the data did, [`Refusal::Misconfigured`] for everything else.
+    /// Classifies an error before `COMMIT`, when nothing was written: [`Refusal::Unavailable`] if it is transient,
+    /// [`Refusal::Rejected`] if the data caused it, and otherwise [`Refusal::Misconfigured`].
     #[must_use]
     pub fn before_commit(error: &Error) -> Refusal {
         before_commit(error)
     }
 
-    /// What an error in answer to COMMIT means: certain only if the server itself refused.
+    /// Classifies an error of `COMMIT`. The outcome is certain only if the server itself refused.
     #[must_use]
     pub fn at_commit(error: &Error) -> Refusal {
         match error.code().map(|code| code.code().get(..2).unwrap_or_default()) {

@@ -8,7 +8,7 @@ use tenure_model::{Epoch, NextOffset};
 
 use crate::headers;
 
-/// Why a request was not admitted. Nothing was written, except where it says otherwise.
+/// Why a request was not admitted. Nothing was written, unless the variant states otherwise.
 ///
 /// | Refusal | Word | HTTP | gRPC |
 /// |---|---|---|---|
@@ -33,22 +33,22 @@ pub enum Refusal {
         /// The header.
         header: HeaderName,
     },
-    /// A header that is not what it must be.
+    /// A header has an invalid value.
     #[error("header {header} is malformed")]
     Malformed {
         /// The header.
         header: HeaderName,
     },
-    /// The token is absent where one is demanded, or is not believed.
+    /// The token is not trusted, or is required and missing.
     #[error("token: {why}")]
     Token {
-        /// For people.
+        /// A human-readable description.
         why: String,
     },
-    /// The token was good and has ended.
+    /// The token has expired.
     #[error("{why}")]
     TokenEnded {
-        /// For people.
+        /// A human-readable description.
         why: String,
     },
     /// The epoch is not registered: the fence is absent or below it.
@@ -72,7 +72,7 @@ pub enum Refusal {
     OffsetConflict {
         /// Where the offset is.
         found: Option<NextOffset>,
-        /// Writes that are in.
+        /// The number of applied writes.
         sequence: u64,
     },
     /// No such fence.
@@ -81,30 +81,30 @@ pub enum Refusal {
     /// The store refuses the data, such as by a constraint; certainly nothing was written.
     #[error("data refused: {why}")]
     Rejected {
-        /// For people; not sent.
+        /// A human-readable description, which is not sent to the client.
         why: String,
     },
-    /// The store is not what it must be, such as without its tables; nothing was written, and someone has to look.
+    /// The store is not set up correctly: for example, a table is missing. Nothing was written.
     #[error("misconfigured: {why}")]
     Misconfigured {
-        /// For people; not sent.
+        /// A human-readable description, which is not sent to the client.
         why: String,
     },
-    /// The store could not answer; certainly nothing was written.
+    /// The store is unavailable. Nothing was written.
     #[error("failed for now, nothing was written: {why}")]
     Unavailable {
-        /// For people; not sent.
+        /// A human-readable description, which is not sent to the client.
         why: String,
-        /// Pause that the service asks for.
+        /// The delay that the service requests before a retry.
         retry_after: Option<Duration>,
     },
-    /// The store could not say whether it was written.
+    /// The write may have been applied.
     #[error("outcome unknown: {why}")]
     InDoubt {
-        /// For people; not sent.
+        /// A human-readable description, which is not sent to the client.
         why: String,
     },
-    /// The handler answered success without asking the fence: a fault of the service. The effect is there, unfenced.
+    /// The handler succeeded without checking the fence, which is a bug in the service. Its effect was not fenced.
     #[error("the service did not check the epoch")]
     Unchecked,
 }
@@ -116,7 +116,7 @@ impl From<headers::Malformed> for Refusal {
 }
 
 impl Refusal {
-    /// Refusal of a writer of the epoch `given` by a fence that has another one, or is not there.
+    /// The refusal for a writer with the epoch `given`, if the fence has another epoch or is missing.
     #[must_use]
     pub fn of_epochs(given: Epoch, current: Option<Epoch>) -> Self {
         match current {
@@ -172,7 +172,7 @@ impl Refusal {
         self.codes().2
     }
 
-    /// The refusal as headers of an answer, or as metadata of a gRPC status.
+    /// The refusal as headers of a response, or as metadata of a gRPC status.
     #[must_use]
     pub fn to_headers(&self) -> HeaderMap {
         let mut map = HeaderMap::new();
@@ -212,7 +212,7 @@ impl Refusal {
         map
     }
 
-    /// Answer with an empty body: for gRPC a status without messages, else the HTTP status.
+    /// Converts the refusal to a gRPC or HTTP response with an empty body.
     #[must_use]
     pub fn to_response<B: Default>(&self, is_grpc: bool) -> http::Response<B> {
         let mut response = http::Response::new(B::default());

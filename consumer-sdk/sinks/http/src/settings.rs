@@ -7,10 +7,10 @@ use std::time::Duration;
 pub struct HttpSettings {
     /// Name of the sink in the group's settings. Default `http`.
     pub name: String,
-    /// Longest wait for an answer; the rest of the lease, if that is shorter. Default 10 s.
+    /// The timeout for a response, limited to the rest of the lease. Default 10 s.
     pub request_timeout: Duration,
-    /// How long one request of a paused owner may hold the fence at the service: the bound that the service itself keeps,
-    /// `idle_in_transaction_timeout` of its store. Default 3 s.
+    /// How long one request of a paused owner may hold the fence at the service. Set it to the
+    /// `idle_in_transaction_timeout` of the service's store. Default 3 s.
     pub service_pause_max: Duration,
     /// Speaks HTTP/2 with prior knowledge, as gRPC servers do. Default false.
     pub http2: bool,

@@ -30,8 +30,8 @@ pub(crate) struct Shared {
     transport: Box<dyn Transport>,
 }
 
-/// A service behind a [`StampLayer`](crate::StampLayer)'s counterpart, or one that keeps the same convention, as a sink.
-/// Cheap to clone; clones share their connections.
+/// A sink for a service that checks the headers of a [`StampLayer`](crate::StampLayer). Cheap to clone; clones share
+/// their connections.
 #[derive(Clone)]
 pub struct HttpSink {
     shared: Arc<Shared>,
@@ -64,7 +64,7 @@ impl HttpSink {
         Self::with_transport(base, settings, transport)
     }
 
-    /// Sink over a transport of one's own, for TLS.
+    /// Creates a sink with a custom transport, for example for TLS.
     ///
     /// # Errors
     ///
@@ -90,8 +90,8 @@ impl HttpSink {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Writer beside the home, for a grant that the SDK has registered here. Registers nothing: the service compares the
-    /// epoch of each request, so that a grant that is not registered is refused.
+    /// Creates a writer for a secondary sink at which the SDK has registered `grant`. It does not register the grant:
+    /// the service compares the epoch of each request, and refuses an unregistered one.
     ///
     /// # Errors
     ///
@@ -208,7 +208,7 @@ impl FencedSink for HttpSink {
         Ok(row.next_offset)
     }
 
-    /// A registration whose answer was lost is [`SinkError::Unknown`]; repeat it.
+    /// A registration whose response was lost is [`SinkError::Unknown`]; repeat it.
     async fn register(&self, grant: &Grant) -> Result<Registered<HttpWriter>, SinkError> {
         let mut more = HeaderMap::new();
         let holder = HeaderValue::from_str(grant.member.as_str());

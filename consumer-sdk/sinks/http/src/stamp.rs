@@ -33,7 +33,7 @@ impl IdempotencyKey {
         Self::new(&record.idempotency_key()).expect("a record's key is a header's value")
     }
 
-    /// Key of one's own; nothing when the text is empty, over 1024 bytes, or not visible ASCII.
+    /// Creates a custom key. Returns `None` if the text is empty, longer than 1024 bytes or not visible ASCII.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         let fits = !text.is_empty() && text.len() <= headers::VALUE_BYTES_MAX;
@@ -81,7 +81,7 @@ impl Stamp {
 
 /// Layer that stamps each request with a grant, over any client of `http` requests: hyper, reqwest, a channel of tonic.
 ///
-/// The lease is looked at before each request; after its end nothing is sent and the error is
+/// The lease is checked before each request; after its end nothing is sent and the error is
 /// [`LeaseEnded`](tenure_sdk::lease::LeaseEnded). That is an optimisation: safety rests on the receiving service's own
 /// comparison. An [`IdempotencyKey`] in the request's extensions becomes a header.
 #[derive(Clone, Debug)]

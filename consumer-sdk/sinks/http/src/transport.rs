@@ -12,10 +12,10 @@ use tenure_sdk::sink::BoxError;
 /// Largest answer that is read, in bytes.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// Why there is no answer.
+/// Why a request has no response.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
-    /// The request certainly was not sent: no connection came about.
+    /// The request was not sent, because connecting failed.
     #[error("not sent: {0}")]
     NotSent(#[source] BoxError),
     /// It may have arrived.
@@ -25,7 +25,8 @@ pub enum TransportError {
 
 /// Sends requests. For TLS and proxies, wrap the client that the service uses anyway.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends one request, whose address is absolute, and reads the whole answer. Never repeats one that may have arrived.
+    /// Sends one request, whose address is absolute, and reads the whole response. Never repeats one that may have
+    /// arrived.
     fn send(
         &self,
         request: Request<Bytes>,

@@ -66,12 +66,13 @@ impl HttpWriter {
     /// Sends a write that moves the offset to `next`, in one step with its effect. The address is a path, such as
     /// `/orders`. Several records may be in one request.
     ///
-    /// A lost answer is looked up; if the write is in, the answer is an empty one with `Ownership-Replayed: true`.
+    /// If the response is lost, the writer reads the outcome from the fence. For an applied write, it returns an empty
+    /// response with `Ownership-Replayed: true`.
     ///
     /// # Errors
     ///
-    /// [`SinkError::LeaseEnded`]; [`SinkError::Unknown`] when a lost answer could not be looked up either;
-    /// [`SinkError::Misconfigured`] beside the home; any other: nothing was written.
+    /// [`SinkError::Unknown`] if the outcome could not be determined. After any other error, nothing was written: for
+    /// example [`SinkError::LeaseEnded`], or [`SinkError::Misconfigured`] at a secondary sink.
     pub async fn write(
         &mut self,
         request: Request<Bytes>,
@@ -178,7 +179,7 @@ impl FencedWriter for HttpWriter {
         self.standing.resume(row.as_ref(), verified)
     }
 
-    /// An answer that was lost is [`SinkError::Unknown`]; repeat it.
+    /// If the response is lost, the error is [`SinkError::Unknown`]. Repeat the call.
     async fn initialise(&mut self, start: NextOffset) -> Result<NextOffset, SinkError> {
         self.standing.check()?;
         self.grant.lease.check()?;
@@ -187,7 +188,7 @@ impl FencedWriter for HttpWriter {
         self.standing.initialised(row.as_ref())
     }
 
-    /// Closes the write in doubt off at the service, so that it cannot happen later either.
+    /// Determines the outcome of the write in doubt, and prevents the service from applying it later.
     async fn resolve(&mut self) -> Result<Resolved, SinkError> {
         let row = match self.standing.in_doubt() {
             Some(sequence) => {

@@ -10,10 +10,10 @@ use tenure_sdk::sink::{Fencing, SinkError};
 
 /// Settings of a [`KafkaSink`](crate::KafkaSink).
 ///
-/// `Debug` leaves out the values of [`extra`](Self::extra), of which some are passwords and keys.
+/// `Debug` omits the values of [`extra`](Self::extra), which may be passwords and keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KafkaSinkSettings {
-    /// Brokers to start from, `host:port` separated by commas.
+    /// The bootstrap brokers, as `host:port` separated by commas.
     pub bootstrap: String,
     /// Name of the sink in the group's settings. Default `kafka`.
     pub name: String,
@@ -28,14 +28,14 @@ pub struct KafkaSinkSettings {
     /// The brokers abort a transaction of a dead owner after this long if no new owner comes before; until then readers
     /// of committed records wait. Also the longest transaction. Default 30 s.
     pub transaction_timeout: Duration,
-    /// First pause before a writer that was shut out initialises again; doubles up to a second, so that a registration
-    /// under a newer epoch gets its turn. Default 50 ms.
+    /// The first delay before a fenced producer is initialised again. It doubles up to a second, so that a registration
+    /// with a newer epoch can complete. Default 50 ms.
     pub recovery_pause: Duration,
     /// Further settings of librdkafka by its own names, for producer and reader alike (`security.protocol`, …). Those
     /// that would break the fence are refused.
     pub extra: BTreeMap<String, String>,
-    /// Switches the stamp **off**: a late initialiser is not told from the owner and damages the data. Only for negative
-    /// controls that show the damage. Default false.
+    /// Switches the stamp **off**, so that a stale owner that initialises late corrupts the data. Only for tests that
+    /// demonstrate this. Default `false`.
     pub dangerously_without_fencing: bool,
 }
 
@@ -103,7 +103,7 @@ impl From<&KafkaSettings> for KafkaSinkSettings {
 }
 
 impl KafkaSinkSettings {
-    /// Settings for the brokers `bootstrap`, all else at its default.
+    /// Creates default settings for the brokers `bootstrap`.
     #[must_use]
     pub fn new(bootstrap: impl Into<String>) -> Self {
         Self {

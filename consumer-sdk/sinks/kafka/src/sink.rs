@@ -22,8 +22,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Sink over the topics of one Kafka cluster, one transactional id for each group, topic and partition. Cheap to clone.
 ///
-/// It is the home of the offset. Beside another home it could not refuse a replay, so it has no writer for that.
-/// Each live writer has a producer: four to six threads and one to two megabytes.
+/// It must be the home of the offset, because it could not detect a replay as a secondary sink. Each live writer has a
+/// producer: four to six threads and one to two megabytes.
 #[derive(Clone)]
 pub struct KafkaSink {
     shared: Arc<Shared>,

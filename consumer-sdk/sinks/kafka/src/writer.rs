@@ -43,7 +43,7 @@ impl KafkaWriter {
     /// # Errors
     ///
     /// [`SinkError::LeaseEnded`], [`SinkError::Fenced`], [`SinkError::Unknown`] while an earlier write is not resolved,
-    /// [`SinkError::Transient`] when the brokers do not answer or another producer got in between; any other.
+    /// [`SinkError::Transient`] when the brokers do not respond or another producer has fenced this one; any other.
     pub async fn begin(&mut self) -> Result<KafkaTx<'_>, SinkError> {
         let row = self.recorder.record(self.state.lock().await.begin().await)?;
         Ok(KafkaTx { writer: self, row })
@@ -67,13 +67,13 @@ impl FencedWriter for KafkaWriter {
         self.state.lock().await.resume(verified).await
     }
 
-    /// As [`FencedWriter::initialise`]; a lost answer is [`SinkError::Transient`] here, because the next call looks
-    /// first and sets the start only where there is none.
+    /// As [`FencedWriter::initialise`]. A lost response is [`SinkError::Transient`], because the next call sets the
+    /// offset only if there is none.
     async fn initialise(&mut self, start: NextOffset) -> Result<NextOffset, SinkError> {
         self.state.lock().await.initialise(start).await
     }
 
-    /// As [`FencedWriter::reset`]; a lost answer is [`SinkError::Transient`] here.
+    /// As [`FencedWriter::reset`]; a lost response is [`SinkError::Transient`] here.
     async fn reset(&mut self, to: NextOffset) -> Result<(), SinkError> {
         self.state.lock().await.reset(to).await
     }
@@ -105,7 +105,7 @@ pub struct KafkaTx<'w> {
 }
 
 impl KafkaTx<'_> {
-    /// Adds a record. It is on its way when this returns; whether it arrived is known with the commit.
+    /// Queues a record for sending. The commit reports whether it was delivered.
     ///
     /// # Errors
     ///
@@ -118,17 +118,18 @@ impl KafkaTx<'_> {
         self.writer.recorder.record(self.writer.state.lock().await.send(record).await)
     }
 
-    /// Moves the offset to `next` and commits, records and offset in one step. A lost answer is looked up.
+    /// Moves the offset to `next` and commits it atomically with the records. If the response is lost, the writer reads
+    /// the outcome from Kafka.
     ///
     /// # Errors
     ///
-    /// [`SinkError::LeaseEnded`]; [`SinkError::Unknown`] when it could not be looked up either; any other: no reader of
-    /// committed records sees anything of it.
+    /// [`SinkError::Unknown`] if the outcome could not be determined. After any other error, including
+    /// [`SinkError::LeaseEnded`], the records are invisible to `read_committed` readers.
     pub async fn commit(self, next: NextOffset) -> Result<(), SinkError> {
         let mut state = self.writer.state.lock().await;
         self.writer.recorder.commit(next, state.commit(self.row, next)).await
     }
 
-    /// Gives the transaction up.
+    /// Abandons the transaction.
     pub fn roll_back(self) {}
 }

@@ -13,11 +13,11 @@ use crate::reader::listing;
 use crate::sink::ObjectStoreSink;
 
 impl ObjectStoreSink {
-    /// Deletes the unpublished files of epochs below that of a grant which is registered here, and answers how many there were.
+    /// Deletes the unpublished files of epochs below that of a registered `grant`, and returns their number.
     ///
-    /// They can never be published any more: their owners are fenced. Files of the own epoch stay, also those of writes
-    /// that were given up; the next owner cleans them. Up to where it is clean is written down in the manifest, so that
-    /// the next call looks at little. A file that a fenced owner stores after that stays; nobody sees it.
+    /// Their owners are fenced, so these files can never be published. Files of the grant's own epoch remain for the
+    /// next owner to clean, including those of abandoned writes. The manifest records the progress, so that the next
+    /// call checks fewer files. A file that a fenced owner stores later remains, but is invisible to readers.
     ///
     /// # Errors
     ///

@@ -1,8 +1,8 @@
-//! Fenced object store sink: create-once files, and one manifest that is swung by a conditional put.
+//! Fenced object store sink: immutable files, and one manifest that is updated by compare-and-swap.
 //!
-//! The manifest holds the fence, the offset and the list of files; a file that it does not name is not there for a
-//! reader. As the home of the offset this is exactly once. What it protects, what it cannot, the layout and every
-//! failure: `docs/reference/sinks/object-store.md`.
+//! The manifest holds the fence, the offset and the list of files; readers see only the files that it lists. As the
+//! home of the offset this is exactly once. See `docs/reference/sinks/object-store.md` for its layout, guarantees,
+//! limits and failures.
 //!
 //! ```
 //! use std::sync::Arc;

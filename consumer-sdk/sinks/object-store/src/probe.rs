@@ -14,14 +14,14 @@ use crate::swing::Swing;
 
 const WRITERS: u32 = 8;
 
-/// Lets eight writers put at once under one condition, `rounds` times for each kind of put that `swing` uses, below
-/// `prefix`, and holds that exactly one wins each time. Removes what it put.
+/// Checks that exactly one of eight concurrent conditional puts succeeds. It runs `rounds` times for each kind of put
+/// that `swing` uses, below `prefix`, and removes its objects afterwards.
 ///
 /// A store that compares and writes in two steps passes a single writer's check and is no fence.
 ///
 /// # Errors
 ///
-/// [`SinkError::Misconfigured`] when a round has no winner or more than one; any other when the store does not answer.
+/// [`SinkError::Misconfigured`] when a round has no winner or more than one; any other when the store does not respond.
 pub async fn prove_conditional_put(
     store: &Arc<dyn ObjectStore>,
     swing: Swing,

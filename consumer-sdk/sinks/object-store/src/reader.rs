@@ -18,26 +18,26 @@ pub struct PublishedFile {
     pub path: String,
     /// Epoch that wrote it.
     pub epoch: Epoch,
-    /// First offset of the write that it is of.
+    /// The first offset of the write that created the file.
     pub first: NextOffset,
-    /// Offset after the last one of the write that it is of.
+    /// The offset after the last record of that write.
     pub next: NextOffset,
     /// Length in bytes.
     pub bytes: u64,
 }
 
-/// What is published of a resource.
+/// The published state of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
     /// Highest epoch that was registered.
     pub epoch: Epoch,
-    /// The offset; nothing before the first.
+    /// The stored offset, or `None` if there is none yet.
     pub next_offset: Option<NextOffset>,
     /// All files, in the order in which they were written.
     pub files: Vec<PublishedFile>,
 }
 
-/// Reads what is published. A list of the store's objects would also show what is not.
+/// Reads the published files. A listing of the store would also include unpublished ones.
 #[derive(Clone, Debug)]
 pub struct Reader {
     store: Arc<dyn ObjectStore>,
@@ -52,11 +52,11 @@ impl Reader {
         Self { store, swing, prefix: prefix.to_owned() }
     }
 
-    /// What is published of `resource` (`group/topic id/partition`); nothing when it was never registered.
+    /// Returns the published state of `resource` (`group/topic id/partition`), or `None` if it was never registered.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Transient`], or [`SinkError::Misconfigured`] for objects that do not read.
+    /// [`SinkError::Transient`], or [`SinkError::Misconfigured`] for objects that cannot be parsed.
     pub async fn published(&self, resource: &str) -> Result<Option<Published>, SinkError> {
         let pivot = Pivot {
             store: Arc::clone(&self.store),

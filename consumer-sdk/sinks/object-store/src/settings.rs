@@ -8,10 +8,10 @@ use tenure_sdk::sink::{Fencing, SinkError};
 pub struct ObjectStoreSettings {
     /// Name of the sink in the group's settings. Default `object-store`.
     pub name: String,
-    /// Folder below which everything is kept. Default `tenure`.
+    /// The path prefix of all objects. Default `tenure`.
     pub prefix: String,
-    /// Files that the manifest lists itself; the older half is moved into an index object beyond. 2 to 10,000, default
-    /// 256.
+    /// The number of files that the manifest lists directly. Beyond it, the older half moves to an index object. 2 to
+    /// 10,000, default 256.
     pub files_max: usize,
     /// Switches the fence **off**: the manifest is overwritten and an old owner damages the data. Only for negative
     /// controls that show the damage. Default false.

@@ -35,8 +35,8 @@ pub struct ObjectStoreSink {
 }
 
 impl ObjectStoreSink {
-    /// Sink over `store`. Whether it honours conditions is not looked at here, see
-    /// [`prove_conditional_put`](crate::prove_conditional_put).
+    /// Creates a sink on `store`. It does not check that conditional puts are atomic; use
+    /// [`prove_conditional_put`](crate::prove_conditional_put) for that.
     ///
     /// # Errors
     ///
@@ -50,11 +50,11 @@ impl ObjectStoreSink {
         Ok(Self { store, swing, settings: Arc::new(settings) })
     }
 
-    /// Sink over a local folder, which is made where there is none. What is answered is on the disk.
+    /// Creates a sink on a local directory, which is created if necessary. A write is on disk when it returns.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Misconfigured`] for a bad setting or a folder that cannot be used.
+    /// [`SinkError::Misconfigured`] for a bad setting or a directory that cannot be used.
     pub fn local(
         folder: impl AsRef<Path>,
         settings: ObjectStoreSettings,
@@ -74,7 +74,7 @@ impl ObjectStoreSink {
         Reader::new(Arc::clone(&self.store), self.swing, &self.settings.prefix)
     }
 
-    /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
+    /// Creates a writer for a secondary sink at which the SDK has registered `grant`. See [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> ObjectStoreWriter {
         FenceWriter::beside(self, grant)
@@ -159,7 +159,7 @@ impl FenceStore for ObjectStoreSink {
         transaction.commit(self.settings.files_max, next).await
     }
 
-    /// A put may still be on its way. Once the manifest is another one it has nothing to replace.
+    /// Changes the manifest, so that the condition of a put that is still in transit fails.
     async fn settle(&self, grant: &Grant, sequence: u64) -> Result<Option<FenceRow>, SinkError> {
         let pivot = self.pivot(grant);
         let settled = pivot.update(|found| {

@@ -23,14 +23,14 @@ const LOAD_TRIES: usize = 10;
 /// Swings of one change before it is given up.
 const SWING_TRIES: usize = 100;
 
-/// How the manifest is swung.
+/// How the compare-and-swap of the manifest is implemented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Swing {
     /// One object, replaced by a conditional put (`If-Match`). For stores that have it: S3 and many that speak its
     /// protocol, in memory.
     Update,
     /// Numbered objects, each created once; the newest counts. For stores that create atomically and list consistently
-    /// but have no conditional put: a local folder.
+    /// but have no conditional put: a local directory.
     Numbered,
 }
 

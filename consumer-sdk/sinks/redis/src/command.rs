@@ -48,13 +48,13 @@ pub struct Command {
 }
 
 impl Command {
-    /// Begins with the name, in capitals.
+    /// Starts a command with its name, in upper case.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self { words: vec![name.as_bytes().to_vec()] }
     }
 
-    /// Adds a word; the first one is the key.
+    /// Adds an argument. The first one is the key.
     #[must_use]
     pub fn arg(mut self, word: impl AsRef<[u8]>) -> Self {
         self.words.push(word.as_ref().to_vec());

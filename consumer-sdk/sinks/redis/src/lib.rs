@@ -1,7 +1,7 @@
 //! Fenced Redis sink: best effort, because a fail-over can lose the fence.
 //!
-//! Comparing, writing and moving the offset are one Lua script over one fence key. What it protects, what it cannot,
-//! and every failure: `docs/reference/sinks/redis.md`.
+//! Comparing, writing and moving the offset are one Lua script over one fence key. See `docs/reference/sinks/redis.md`
+//! for its guarantees, limits and failures.
 //!
 //! ```no_run
 //! use tenure_model::NextOffset;

@@ -174,7 +174,7 @@ fn write_with(payload: &str) -> Script {
     Script::new(&format!("{ROW}{COMPARE}{DAMAGED}{payload}{MOVE}"))
 }
 
-/// Lua of the caller's that does the writes of a transaction, after the comparison and in the same step.
+/// A custom Lua script that performs a transaction's writes, atomically with the check of the fence.
 ///
 /// The body is a function of `KEYS` and `ARGV`, both as given to [`RedisTransaction::script`](crate::RedisTransaction::script).
 ///

@@ -13,18 +13,18 @@ pub struct RedisSettings {
     pub fence: String,
     /// How long to wait for a connection. Default 5 s.
     pub connect_timeout: Duration,
-    /// How long to wait for an answer, above 0. Default 5 s.
+    /// The timeout for a response, above 0. Default 5 s.
     pub response_timeout: Duration,
     /// Replicas that must have a registration before it counts. Default 0: a fail-over may lose it.
     pub replicas_min: u32,
     /// How long to wait for them, at least 1 ms. Default 1 s.
     pub wait_timeout: Duration,
-    /// Whether they must have each write too, before it is answered. Default false.
+    /// Whether each write also waits for these replicas. Default `false`.
     pub wait_on_write: bool,
     /// Lets commands write keys outside of the partition's hash tag, which a cluster would refuse. Default false.
     pub keys_without_tag: bool,
-    /// Switches the fence **off**: an old owner's write goes through and damages the data. Only for negative controls
-    /// that show the damage. Default false.
+    /// Switches the fence **off**, so that a stale owner's writes corrupt the data. Only for tests that demonstrate
+    /// this. Default `false`.
     pub dangerously_without_fencing: bool,
 }
 

@@ -115,7 +115,7 @@ impl RedisSink {
         Self::open(Server::Url(url.to_owned(), login), settings).await
     }
 
-    /// Connects and looks at the server. There is nothing to migrate.
+    /// Connects and checks the server's configuration. No migration is needed.
     ///
     /// # Errors
     ///
@@ -137,13 +137,13 @@ impl RedisSink {
         Ok(sink)
     }
 
-    /// Key of one's own in the partition's slot: `{group/topic id/partition}:name`.
+    /// Returns an application key in the partition's slot: `{group/topic id/partition}:name`.
     #[must_use]
     pub fn key(&self, grant: &Grant, name: &str) -> String {
         format!("{}:{name}", Shared::tag(&grant.resource))
     }
 
-    /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
+    /// Creates a writer for a secondary sink at which the SDK has registered `grant`. See [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> RedisWriter {
         FenceWriter::beside(self, grant)

@@ -79,18 +79,17 @@ impl RedisTransaction {
         }
     }
 
-    /// Key of one's own in the partition's slot: `{group/topic id/partition}:name`.
+    /// Returns an application key in the partition's slot: `{group/topic id/partition}:name`.
     #[must_use]
     pub fn key(&self, name: &str) -> String {
         format!("{}:{name}", Shared::tag(&self.resource))
     }
 
-    /// Adds a command. All of them are looked at before the first is run.
+    /// Adds a command. All commands are validated before the first one runs.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Misconfigured`] for a command or a key that the sink does not take, [`SinkError::Rejected`] for words
-    /// that it does not.
+    /// [`SinkError::Misconfigured`] for an unsupported command or key; [`SinkError::Rejected`] for invalid arguments.
     pub fn push(&self, command: Command) -> Result<(), SinkError> {
         self.recorder.record(self.add(command))
     }
@@ -112,7 +111,7 @@ impl RedisTransaction {
         }
     }
 
-    /// Does the writes by a script of one's own, instead of commands.
+    /// Writes with a custom script instead of commands.
     ///
     /// # Errors
     ///

@@ -7,12 +7,12 @@ use tenure_model::{
 use crate::grant::{Grant, GrantToken, Resource};
 use crate::lease::Lease;
 
-/// Grant of partition `index` of a topic `conformance` under `epoch` to `member`, with a lease that never ends by
-/// itself. Nobody gave it: for driving a sink in tests.
+/// Creates a grant for a sink's tests, without a coordinator: partition `index` of the topic `conformance`, with a
+/// lease that never expires.
 ///
 /// # Panics
 ///
-/// If `member` is no name.
+/// If `member` is not a valid name.
 #[must_use]
 pub fn grant(member: &str, index: u32, epoch: Epoch) -> Grant {
     let topic = TopicName::new("conformance").expect("the name is one");

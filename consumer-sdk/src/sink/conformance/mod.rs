@@ -1,8 +1,8 @@
-//! Conformance kit: what every fenced sink must hold, driven against a real one.
+//! A conformance kit, which tests a fenced sink against its real store.
 //!
-//! A [`Subject`] says how to connect, how to write a range of offsets and how to read it back; [`run`] does the rest and
-//! answers a [`Report`] that prints as a table. A sink passes when [`Report::failed`] is empty. The kit's own tests hold
-//! that sinks which are known to be wrong fail it, each at the check that is named after its fault.
+//! Implement [`Subject`] to connect, write a range of offsets and read it back. [`run`] then returns a [`Report`],
+//! which prints as a table. The sink conforms if [`Report::failed`] is empty. The kit's own tests verify that each of
+//! several faulty sinks fails the corresponding check.
 //!
 //! [`run_failures`] checks how a sink handles outages and invalid data.
 
@@ -36,8 +36,8 @@ pub type Writer<S> = <<S as Subject>::Sink as FencedSink>::Writer;
 
 /// A sink under test and the way to its data.
 ///
-/// The data has a row for each offset of each partition, without a uniqueness constraint: a duplicate is to be seen, not
-/// refused by luck. The resource is empty when the kit starts; each check uses partitions of its own.
+/// The data has a row for each offset of each partition, without a uniqueness constraint, which would hide duplicates.
+/// The resource is empty when the kit starts; each check uses partitions of its own.
 pub trait Subject: Send + Sync + 'static {
     /// The sink.
     type Sink: FencedSink;
@@ -61,8 +61,8 @@ pub trait Subject: Send + Sync + 'static {
     /// Writer for a grant that it does not register, if the sink has such a one.
     fn beside(&self, sink: &Self::Sink, grant: &Grant) -> Option<Writer<Self>>;
 
-    /// The first offset that is not applied, as a write beside the home is told it: 0 before the first. Default: nothing, the
-    /// sink tells a replay by other means.
+    /// The first unapplied offset that a secondary sink's writer sees, or 0 before the first write. Default: `None`,
+    /// for a sink that detects replays in another way.
     fn applied(
         &self,
         _writer: &mut Writer<Self>,
@@ -70,7 +70,7 @@ pub trait Subject: Send + Sync + 'static {
         std::future::ready(Ok(None))
     }
 
-    /// Damages the fence of a partition behind the sink's back. Default: `false`, it cannot be done from here.
+    /// Damages the fence of a partition directly in the store. The default returns `false`: not supported.
     fn damage(
         &self,
         _partition: u32,
@@ -105,7 +105,7 @@ impl Damage {
     }
 }
 
-/// Rows that one write brings.
+/// The rows of one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rows {
     /// Partition, as in [`grant`].
@@ -135,22 +135,22 @@ pub struct Row {
     pub epoch: Epoch,
 }
 
-/// How hard to try.
+/// The settings of a conformance run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Seed of all random choices; in the report.
     pub seed: u64,
-    /// Hand-overs of the hammer. Default 100; 1000 for a verdict on a new sink.
+    /// The number of handoffs in [`Check::Hammer`]. Default 100; use 1000 for a new sink.
     pub handovers: u32,
-    /// Longest time from one hand-over of the hammer to the next. Default 30 ms. Where two acquisitions with a write take
-    /// longer, they count, up to 400 ms more; give more to a sink that is slower, or no owner gets as far as a write.
+    /// The longest interval between those handoffs. Default 30 ms. It is extended by up to 400 ms to fit two
+    /// acquisitions with a write. Raise it for a slower sink, whose owners would otherwise never write.
     pub handover_interval_max: Duration,
-    /// Longest registration under 8 writers of the old epoch. Default 1 s. One that takes longer fails once more than 64 of
-    /// their writes got in before it, which tells starving from a slow machine; or after ten times as long in any case.
+    /// The time limit for a registration while 8 writers use the old epoch. Default 1 s. To allow for a slow machine, a
+    /// longer registration fails only once more than 64 writes have overtaken it, or after ten times the limit.
     pub registration_max: Duration,
-    /// Calls of a hundred that may be answered `Transient`, counted for each check; two of a check are free. Counted are
-    /// writes and acquisitions that nothing keeps waiting, and those of the hammer. Default 5; more for a sink whose
-    /// true owner a late one can disturb, so that it has to recover.
+    /// The percentage of a check's calls that may return `Transient`; two calls per check are exempt. It covers
+    /// uncontended writes and acquisitions, and those of [`Check::Hammer`]. Default 5. Raise it if a stale owner can
+    /// force the current one to recover.
     pub transient_percent_max: u32,
 }
 
@@ -168,8 +168,8 @@ impl Options {
     }
 }
 
-/// Runs every check. Takes a few seconds and, for the hammer, about 25 ms a hand-over. Needs a runtime of several threads
-/// or a sink that never blocks one.
+/// Runs every check, which takes a few seconds plus about 25 ms per handoff. Needs a multi-threaded runtime, unless the
+/// sink never blocks.
 pub async fn run<S: Subject>(subject: &Arc<S>, options: Options) -> Report {
     let mut outcomes = Vec::new();
     for check in Check::ALL {

@@ -11,9 +11,9 @@ pub enum Check {
     StaleWrite,
     /// A registration of the old epoch after the new one is refused.
     LateRegistration,
-    /// A registration may be repeated and answers what it displaced; nobody else may repeat it.
+    /// A registration returns the displaced epoch, and only its holder may repeat it.
     ReRegistration,
-    /// The resume point has everything that the old owner got in before the fence.
+    /// The resume offset includes everything that the previous owner committed before it was fenced.
     ReadOrder,
     /// The start is set once.
     InitialiseOnce,
@@ -23,9 +23,9 @@ pub enum Check {
     AbsentOffset,
     /// A grant that is not registered cannot write.
     Unregistered,
-    /// Beside the home, the next owner is told what is applied, and the watermark only rises.
+    /// A secondary sink reports the applied offset to the next owner, and that watermark never decreases.
     Replay,
-    /// A fence that was emptied or restored behind the sink's back is a fault, and no fresh start.
+    /// A fence that was emptied or restored externally causes an error instead of a fresh start.
     LostHistory,
     /// Nothing is written after the local end of the lease.
     EndedLease,
@@ -33,14 +33,14 @@ pub enum Check {
     Retire,
     /// The fence survives the process.
     Restart,
-    /// A paused holder with an open write delays the next owner as declared, and does not get its write in.
+    /// A paused holder with an open write delays the next owner as declared, and its write is not applied.
     PausedHolder,
     /// Eight writers of the old epoch do not starve a registration.
     Starvation,
-    /// A write that is given up between sending and its answer is in or out, and both its writer and the next owner find
-    /// out which.
+    /// A write that is cancelled before its response is applied completely or not at all, and both its writer and the
+    /// next owner learn which.
     CutOff,
-    /// Hand-overs with random pauses: no row twice, none lost, none beyond the offset, epochs rise.
+    /// Across handoffs with random pauses, epochs increase and no row is duplicated, lost or beyond the offset.
     Hammer,
 }
 
@@ -96,25 +96,25 @@ impl Check {
     }
 }
 
-/// What came of a check.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Holds; with figures.
+    /// The check passed, with these measurements.
     Passed(String),
-    /// Does not hold, and why.
+    /// The check failed, for this reason.
     Failed(String),
-    /// The sink has no such thing.
+    /// The check does not apply to the sink.
     Skipped(&'static str),
 }
 
-/// A check and what came of it.
+/// A check and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// The check.
     pub check: Check,
-    /// What came of it.
+    /// Its result.
     pub verdict: Verdict,
-    /// How often the sink said *not now*.
+    /// How often the sink returned `Transient`.
     pub answers: Answers,
 }
 

@@ -33,7 +33,7 @@ impl Tally {
 pub struct Answers {
     /// Calls that were counted.
     pub calls: u64,
-    /// Those of them that were answered `Transient`.
+    /// The calls that returned `Transient`.
     pub transient: u64,
 }
 

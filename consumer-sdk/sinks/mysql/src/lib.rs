@@ -1,8 +1,8 @@
 //! Fenced MySQL and MariaDB sink, proven on MariaDB.
 //!
 //! The offset's row is the fence. Every write locks it, compares epoch and offset, and only then sends data; data,
-//! offset and the comparison are one transaction. What it protects, what it cannot, and every failure:
-//! `docs/reference/sinks/mysql.md`.
+//! offset and the comparison are one transaction. See `docs/reference/sinks/mysql.md` for its guarantees, limits and
+//! failures.
 //!
 //! ```no_run
 //! use tenure_model::NextOffset;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_sdk::lease::Lease;
 use tenure_sdk::sink::{CallLimits, Fencing, SinkError, check_table};
 
-/// No bound that the server is told is shorter: it counts these in whole seconds and 0 would mean none at all.
+/// The shortest timeout that is set at the server, which counts whole seconds and treats 0 as unlimited.
 pub const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -14,13 +14,13 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Which server it is: the two differ in how a pause inside a transaction can be bounded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flavour {
-    /// Asks the server. A proxy in between may answer for another one: then name it.
+    /// Queries the server. Set the flavour explicitly if a proxy reports another one.
     #[default]
     Detect,
     /// MariaDB 10.3 or newer: `idle_transaction_timeout` and `max_statement_time`.
     MariaDb,
-    /// MySQL, which has only `wait_timeout`: it is set for the transaction and given back after it. A statement that is
-    /// no lock wait is bounded by this process alone.
+    /// MySQL, which has only `wait_timeout`. The sink sets it for each transaction and then restores it. Except for
+    /// lock waits, only the client limits a statement's duration.
     MySql,
 }
 
@@ -44,8 +44,8 @@ pub struct MysqlSettings {
     pub idle_in_transaction_timeout: Duration,
     /// Default [`Flavour::Detect`].
     pub flavour: Flavour,
-    /// Switches the fence **off**: an old owner's write goes through and damages the data. Only for negative controls
-    /// that show the damage. Default false.
+    /// Switches the fence **off**, so that a stale owner's writes corrupt the data. Only for tests that demonstrate
+    /// this. Default `false`.
     pub dangerously_without_fencing: bool,
 }
 

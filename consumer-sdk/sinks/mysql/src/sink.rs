@@ -162,7 +162,7 @@ impl MysqlSink {
         self.has_named_locks.then(|| holder::select_at_work(&self.settings.table, grant))
     }
 
-    /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
+    /// Creates a writer for a secondary sink at which the SDK has registered `grant`. See [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> MysqlWriter {
         FenceWriter::beside(self, grant)

@@ -1,15 +1,15 @@
-//! The statements, for drivers of one's own. `tenure_fence` stands for the table of the settings.
+//! The SQL statements, for custom drivers. Replace `tenure_fence` with the configured table.
 //!
 //! A write, all in one transaction under READ COMMITTED with `autocommit = 0`: [`OPEN`], [`LOCK`], compare the row, and
 //! send data only then; [`CHECK`], [`MOVE`], which must touch exactly one row; `COMMIT`. After any error: `ROLLBACK`,
-//! because a lock wait that ran out ends its statement only, and a deadlock ends the transaction under the caller's feet.
+//! because a lock timeout ends only its statement, whereas a deadlock ends the whole transaction.
 
 mod legacy;
 
 #[allow(deprecated, reason = "re-exports deprecated names")]
 pub use legacy::{INITIALISE, RAISE};
 
-/// Creates the fence table; does nothing when it is there. Binary text: no collation takes two resources for one.
+/// Creates the fence table unless it exists. Its text is binary, so that no collation treats two resources as equal.
 pub const MIGRATE: &str = "\
 CREATE TABLE IF NOT EXISTS tenure_fence (
     resource    VARBINARY(1024) NOT NULL PRIMARY KEY,
@@ -50,8 +50,8 @@ pub(crate) fn check_access(table: &str) -> String {
 pub const OPEN: &str = "\
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION READ WRITE; SAVEPOINT tenure_begin";
 
-/// Fails (1305) when the transaction of [`OPEN`] is gone: rolled back by the server, or ended by a statement that commits
-/// by itself, such as `CREATE TABLE`.
+/// Fails (1305) when the transaction of [`OPEN`] is gone: rolled back by the server, or ended by a statement that
+/// commits implicitly, such as `CREATE TABLE`.
 pub const CHECK: &str = "RELEASE SAVEPOINT tenure_begin";
 
 /// Reads and locks the fence: resource. A plain read could be older than the lock.
@@ -62,8 +62,8 @@ SELECT epoch, holder, next_offset, sequence, displaced FROM tenure_fence WHERE r
 pub const READ: &str = "\
 SELECT epoch, holder, next_offset, sequence, displaced FROM tenure_fence WHERE resource = ?";
 
-/// Makes a fence, or raises a lower one: resource, epoch, holder. Whether it is ours then, [`READ`] tells. Assignments are
-/// made in their order, so the epoch is the last.
+/// Creates a fence or raises a lower one. Parameters: resource, epoch, holder. Check the result with [`READ`]. The
+/// epoch is assigned last, because assignments are evaluated in order.
 pub const REGISTER: &str = "\
 INSERT INTO tenure_fence (resource, epoch, holder) VALUES (?, ?, ?)
 ON DUPLICATE KEY UPDATE displaced = IF(epoch < VALUES(epoch), epoch, displaced),

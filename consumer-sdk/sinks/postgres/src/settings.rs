@@ -9,7 +9,7 @@ use tenure_sdk::sink::{CallLimits, FenceRow, Fencing, SinkError, Takeover, check
 
 use crate::sql::{self, Fence};
 
-/// No bound that the server is told is shorter: it counts in milliseconds and 0 would mean none at all.
+/// The shortest timeout that is set at the server, which counts milliseconds and treats 0 as unlimited.
 pub const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,11 +31,11 @@ pub struct PostgresSettings {
     /// Longest pause between two statements of one transaction, after which the server ends it; the rest of the lease,
     /// if that is shorter. At least [`TIMEOUT_MIN`]. Default 3 s.
     pub idle_in_transaction_timeout: Duration,
-    /// How long an owner may sleep in its transaction while the next one waits, which then ends its connection. It may do so
-    /// if both log in as the same role, or with `pg_signal_backend`. Default 500 ms.
+    /// How long an owner's transaction may be idle before a waiting next owner ends its connection. This requires that
+    /// both use the same role, or `pg_signal_backend`. Default 500 ms.
     pub patience: Duration,
-    /// Switches the fence **off**: an old owner's write goes through and damages the data. Only for negative controls
-    /// that show the damage. Default false.
+    /// Switches the fence **off**, so that a stale owner's writes corrupt the data. Only for tests that demonstrate
+    /// this. Default `false`.
     pub dangerously_without_fencing: bool,
 }
 
@@ -67,7 +67,7 @@ impl PostgresSettings {
         Takeover::Bounded(self.patience.min(self.idle_in_transaction_timeout))
     }
 
-    /// Longest wait for an answer under `lease`: a second longer than the bound that the server keeps itself.
+    /// The timeout for a response under `lease`: one second longer than the server's own timeout.
     #[must_use]
     pub fn answer_timeout(&self, lease: &Lease) -> Duration {
         self.longest_statement(lease) + Duration::from_secs(1)
@@ -98,8 +98,8 @@ impl PostgresSettings {
         format!("{}; {begin}", self.bounds(&grant.lease))
     }
 
-    /// Text that moves the offset of the fence that was locked in the same transaction, and was `row` then. The function of the
-    /// database moves it forward only; where an operator wants it back, this says so.
+    /// Returns SQL that moves the offset of `row`, which the same transaction has locked. The database function only
+    /// moves offsets forward, so a reset to a lower offset uses an `UPDATE`.
     #[must_use]
     pub fn end(&self, row: &FenceRow, next: NextOffset) -> String {
         if row.next_offset.is_none_or(|found| found <= next) {
@@ -205,8 +205,8 @@ pub(crate) fn millis(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// Meaning of a server's refusal of a call over the fence, by a writer of the epoch `ours`; nothing for what any statement
-/// may come to.
+/// Classifies the error of a fence function for a writer with the epoch `ours`. Returns `None` if the error is not
+/// specific to the fence.
 #[must_use]
 pub fn refusal(ours: Epoch, code: &str, message: &str, detail: Option<&str>) -> Option<SinkError> {
     if code == sql::FENCED {

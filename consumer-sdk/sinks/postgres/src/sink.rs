@@ -104,12 +104,12 @@ impl PostgresSink {
         })
     }
 
-    /// Creates the fence table and its functions, or brings the functions up to date. Does nothing, and needs no right to,
-    /// where they are as new already. May run any number of times, in any number of processes at once.
+    /// Creates the fence table and its functions, or upgrades the functions. If they are up to date, it does nothing
+    /// and needs no privilege to create them. It is idempotent, and processes may call it concurrently.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Misconfigured`] without the right to create them: it says what an administrator has to run.
+    /// [`SinkError::Misconfigured`] if the role may not create them. The message names what an administrator must run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
         let client = self.pool.get().await.map_err(no_connection)?;
         let migrate = self.settings().fence().migrate_if_writable();
@@ -118,15 +118,15 @@ impl PostgresSink {
         migrated.map_err(|error| of_call(error, tenure_model::Epoch::FIRST))
     }
 
-    /// The sink's pool: for tables of one's own and for reading.
+    /// The sink's pool, for reads and for the application's other tables.
     ///
-    /// Writes of a partition belong into a [`PgTx`]: nothing here is fenced.
+    /// It is not fenced, so write a partition's data in a [`PgTx`].
     #[must_use]
     pub const fn pool(&self) -> &Pool {
         &self.pool
     }
 
-    /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
+    /// Creates a writer for a secondary sink at which the SDK has registered `grant`. See [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> PostgresWriter {
         FenceWriter::beside(self, grant)
@@ -238,8 +238,8 @@ impl FenceStore for PostgresSink {
         fence_row(&self.alone(grant, self.statements.read(grant)).await?)
     }
 
-    /// One trip. Data is never sent before it is answered: after a BEGIN that was cancelled, data that follows it would be
-    /// committed alone.
+    /// Takes one round trip. No data is sent before the response, because it would be committed without the fence if
+    /// `BEGIN` were cancelled.
     async fn begin(&self, grant: &Grant) -> Result<(PgTransaction, Option<FenceRow>), SinkError> {
         let transaction = self.connection(grant).await?;
         let text = self.begin_sql(&self.statements.begin(grant));
@@ -261,7 +261,7 @@ impl FenceStore for PostgresSink {
         self.commit_with(grant, transaction, &self.statements.end(grant, row, next)).await
     }
 
-    /// A write in one trip holds no lock before it arrives, so the row's sequence must shut it out.
+    /// A write in one round trip holds no lock while in transit, so it is fenced by raising the row's sequence.
     async fn settle(&self, grant: &Grant, sequence: u64) -> Result<Option<FenceRow>, SinkError> {
         let transaction = self.connection(grant).await?;
         let begin = self.begin_sql(&self.settings().begin(grant));

@@ -18,7 +18,7 @@ pub const MIGRATE: &str = concat!(include_str!("fence.sql"), "\n", include_str!(
 /// The end of [`MIGRATE`]. It changes no call, so it has no version of its own.
 const BIND_TO_SCHEMA: &str = include_str!("fence_path.sql");
 
-/// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` answers.
+/// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` returns.
 pub const VERSION: u32 = 4;
 
 /// Opens a transaction; names the isolation, because a database may have another default.
@@ -59,7 +59,7 @@ pub fn current_epoch(detail: Option<&str>) -> Option<Epoch> {
     Epoch::new(detail?.parse().ok()?).ok()
 }
 
-/// What to do about a SQLSTATE that a call over the fence came to; empty where its message says enough.
+/// The advice for a SQLSTATE from a fence function, or an empty string if its message suffices.
 #[must_use]
 pub fn next_step(sqlstate: &str) -> &'static str {
     match sqlstate {
@@ -155,8 +155,8 @@ fn resolve(name: &str) -> String {
     if folded == exact { exact } else { format!("coalesce(to_regclass({folded})::text, {exact})") }
 }
 
-/// The calls over one fence table, as text for the simple query protocol. Each but [`Fence::migrate`] answers the row, in the
-/// order of `FenceRow::from_texts`.
+/// The calls over one fence table, as text for the simple query protocol. Each but [`Fence::migrate`] returns the row,
+/// in the order of `FenceRow::from_texts`.
 #[derive(Clone, Debug)]
 pub struct Fence {
     table: String,

@@ -13,7 +13,7 @@ pub enum Meaning {
     Transient,
     /// The data is at fault.
     Rejected,
-    /// Someone has to look.
+    /// An administrator must fix the setup.
     Misconfigured,
 }
 

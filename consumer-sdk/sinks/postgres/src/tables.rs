@@ -1,4 +1,4 @@
-//! The tables of a service beside the fence. Each script may run any number of times.
+//! The tables that a service needs in addition to the fence table. Each script is idempotent.
 
 /// Creates `tenure_dead_letter`.
 pub const DEAD_LETTERS: &str = include_str!("tables/dead_letters.sql");

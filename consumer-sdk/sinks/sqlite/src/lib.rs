@@ -1,7 +1,7 @@
 //! Fenced SQLite sink.
 //!
 //! Data, fence and offset are in one file and move in one transaction: at the home of the offset this is exactly once.
-//! What it protects, what it cannot, and every failure: `docs/reference/sinks/sqlite.md`.
+//! See `docs/reference/sinks/sqlite.md` for its guarantees, limits and failures.
 //!
 //! ```
 //! use tenure_model::{Epoch, NextOffset};
@@ -30,7 +30,7 @@
 //! # }
 //! ```
 //!
-//! Without a coordinator, under the token of something else:
+//! Without a coordinator, using another system's fencing token:
 //!
 //! ```
 //! use tenure_model::{Epoch, NextOffset};

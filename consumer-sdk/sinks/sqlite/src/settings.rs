@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_sdk::sink::Fencing;
 
-/// How far a commit must have got before it is answered.
+/// How durable a commit is when it returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Synchronous {
     /// On the disk: survives a power cut.
@@ -25,8 +25,8 @@ pub struct SqliteSettings {
     pub busy_timeout: Duration,
     /// Default [`Synchronous::Full`].
     pub synchronous: Synchronous,
-    /// Switches the fence **off**: an old owner's write goes through and damages the data. Only for negative controls
-    /// that show the damage. Default false.
+    /// Switches the fence **off**, so that a stale owner's writes corrupt the data. Only for tests that demonstrate
+    /// this. Default `false`.
     pub dangerously_without_fencing: bool,
 }
 

@@ -51,9 +51,9 @@ impl SqliteSink {
         self.with_connection(move |connection| connection.execute_batch(&sql)).await
     }
 
-    /// Does `work` on the sink's connection outside any grant: for tables of one's own and for reading.
+    /// Runs `work` on the sink's connection without a grant, for reads and for the application's other tables.
     ///
-    /// Writes of a partition belong into a [`SqliteTx`]: nothing here is fenced.
+    /// It is not fenced, so write a partition's data in a [`SqliteTx`].
     ///
     /// # Errors
     ///
@@ -65,7 +65,7 @@ impl SqliteSink {
         self.run(move |connection, _| work(connection).map_err(classify)).await.1
     }
 
-    /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
+    /// Creates a writer for a secondary sink at which the SDK has registered `grant`. See [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> SqliteWriter {
         FenceWriter::beside(self, grant)

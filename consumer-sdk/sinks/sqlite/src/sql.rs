@@ -1,4 +1,4 @@
-//! The statements, for drivers of one's own. `tenure_fence` stands for the table of the settings.
+//! The SQL statements, for custom drivers. Replace `tenure_fence` with the configured table.
 
 mod legacy;
 
@@ -35,7 +35,7 @@ pub const STORE_LEADER_EPOCH: &str =
 pub const READ_LEADER_EPOCH: &str = "\
 SELECT next_offset, leader_epoch FROM tenure_fence_leader_epoch WHERE resource = ?1 AND leader_epoch IS NOT NULL";
 
-/// Makes a fence, or raises a lower one: resource, epoch, holder. Whether it is ours then, [`READ`] tells.
+/// Creates a fence or raises a lower one. Parameters: resource, epoch, holder. Check the result with [`READ`].
 pub const REGISTER: &str = "\
 INSERT INTO tenure_fence (resource, epoch, holder) VALUES (?1, ?2, ?3)
 ON CONFLICT (resource) DO UPDATE

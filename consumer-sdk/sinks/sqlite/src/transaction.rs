@@ -50,7 +50,7 @@ impl SqliteTransaction {
         self.recorder.record(result)
     }
 
-    /// Runs one statement; answers how many rows it changed.
+    /// Runs one statement and returns the number of changed rows.
     ///
     /// # Errors
     ///

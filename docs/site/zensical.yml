@@ -36,7 +36,9 @@ markdown_extensions:
   - pymdownx.superfences
 
 plugins:
-  - search
+  - search:
+      # The default without the underscore, so that the name of a setting is one word.
+      separator: '[\s\-,:!=\[\]()\\"`/]+|\.(?!\d)'
   - offline
   - mkdocstrings:
       handlers:

@@ -111,7 +111,7 @@ def page_of(path: str) -> str:
 
 def _is_searched(path: str) -> bool:
     """Keeps the changelog and the notes for contributors from displacing the manual's results."""
-    return path == "README.md" or path.startswith(("docs/", "examples/"))
+    return not path.startswith(("CHANGELOG.md", "CONTRIBUTING.md", "tests/"))
 
 
 def _repository_files(root: Path) -> list[str]:

@@ -30,8 +30,8 @@ pub(crate) const READ_ONLY: &str =
 
 /// Open transaction. Dropped, it is rolled back before the connection goes back to the pool.
 ///
-/// After its first error it is rolled back and takes nothing more. Statements that commit by themselves, such as
-/// `CREATE TABLE`, do not belong here: what came before them stays, without the offset, and the commit is refused.
+/// Its first error rolls it back, and later calls fail. Do not run statements that commit implicitly, such as
+/// `CREATE TABLE`: they commit the earlier writes without the offset, and the sink's commit is then refused.
 #[derive(Debug)]
 pub struct MysqlTransaction {
     /// Nothing once it has failed.
@@ -151,7 +151,7 @@ impl MysqlTransaction {
         }
     }
 
-    /// Runs one statement; answers how many rows it changed.
+    /// Runs one statement and returns the number of changed rows.
     ///
     /// # Errors
     ///
@@ -169,7 +169,7 @@ impl MysqlTransaction {
         Ok(self.noted(result)?.rows_affected())
     }
 
-    /// Runs one query; answers its rows.
+    /// Runs one query and returns its rows.
     ///
     /// # Errors
     ///

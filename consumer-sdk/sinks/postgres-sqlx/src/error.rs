@@ -11,8 +11,8 @@ use tenure_sdk::sink::{ErrorClass, LOGIN_FAILED, Recorder, SinkError};
 use tenure_sink_postgres::statements::{TLS_FIX, refused_login};
 use tenure_sink_postgres::{Meaning, is_stale_session, refusal};
 
-/// Meaning of an error before COMMIT was sent: nothing was written. By its SQLSTATE, as `tenure-sink-postgres` has it;
-/// without one, a connection that broke or was not to be had is `Transient`, and a value that does not fit is `Rejected`.
+/// Classifies an error before `COMMIT`, when nothing was written, by its SQLSTATE as in `tenure-sink-postgres`. Without
+/// a SQLSTATE, a broken or unavailable connection is `Transient`, and a value that does not fit is `Rejected`.
 #[must_use]
 pub fn classify(error: Error) -> SinkError {
     Recorder::record_in_handler(match (meaning(&error), server_error(&error)) {

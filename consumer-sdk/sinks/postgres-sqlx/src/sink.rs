@@ -66,8 +66,8 @@ impl SqlxSink {
 
     /// Takes a pool of the service's own. Call [`SqlxSink::migrate`] before the first grant.
     ///
-    /// An open transaction holds one connection, and a look after a lost answer another: give the pool at least one more
-    /// than there are partitions written at a time. `connections_max` of the settings is not used.
+    /// An open transaction holds one connection, and resolving a lost response needs another: give the pool at least
+    /// one more than there are partitions written at a time. `connections_max` of the settings is not used.
     ///
     /// A `Service` uses half of the pool, between 2 and 16 connections, unless `TENURE_CONNECTIONS_MAX` is set.
     ///
@@ -93,12 +93,12 @@ impl SqlxSink {
         &self.pool
     }
 
-    /// Creates the fence table and its functions, or brings the functions up to date. Does nothing, and needs no right to,
-    /// where they are as new already. May run any number of times, in any number of processes at once.
+    /// Creates the fence table and its functions, or upgrades the functions. If they are up to date, it does nothing
+    /// and needs no privilege to create them. It is idempotent, and processes may call it concurrently.
     ///
     /// # Errors
     ///
-    /// [`SinkError::Misconfigured`] without the right to create them: it says what an administrator has to run.
+    /// [`SinkError::Misconfigured`] if the role may not create them. The message names what an administrator must run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
         let migrate = self.settings().fence().migrate_if_writable();
         let script = format!("SET TRANSACTION READ WRITE; {HONOR_READ_ONLY}; {migrate}");
@@ -106,7 +106,7 @@ impl SqlxSink {
         migrated.map(drop).map_err(|error| of_call(error, Epoch::FIRST))
     }
 
-    /// Writer beside the home, for a grant that the SDK has registered here: [`FenceWriter::beside`].
+    /// Creates a writer for a secondary sink at which the SDK has registered `grant`. See [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> SqlxWriter {
         FenceWriter::beside(self, grant)

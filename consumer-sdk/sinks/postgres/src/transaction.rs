@@ -159,7 +159,7 @@ impl PgTransaction {
         drop(self.client.take());
     }
 
-    /// Runs one statement; answers how many rows it changed.
+    /// Runs one statement and returns the number of changed rows.
     ///
     /// # Errors
     ///
@@ -175,7 +175,7 @@ impl PgTransaction {
         self.run(self.pooled().execute(statement, parameters)).await
     }
 
-    /// Runs one query; answers its rows.
+    /// Runs one query and returns its rows.
     ///
     /// # Errors
     ///

@@ -30,7 +30,7 @@ import org.junit.jupiter.api.TestFactory;
 
 /** The cases that the JSON decoders of all languages share. Java follows Rust's results. */
 class JsonTest {
-  /** The cases that Rust rejects and Java reads, as {@code docs/develop/java.md} describes. */
+  /** The cases that Rust rejects and Java reads, as {@code docs/reference/decoders.md} says. */
   private static final Map<String, String> READ_BY_JAVA =
       Map.of(
           "decimal | null", "null",

@@ -9,7 +9,7 @@ import org.springframework.util.Assert;
 /** Notes what a listener wants for its records. The offset commits only with the transaction. */
 final class CallAcknowledgment implements Acknowledgment {
   /** The record at {@code index} is to come again after {@code delay}. */
-  record Nack(int index, Duration delay) {}
+  record Nack(int index, Duration delay, String reason) {}
 
   private final boolean isBatch;
   private volatile int recordCount = 1;
@@ -68,7 +68,10 @@ final class CallAcknowledgment implements Acknowledgment {
 
   private void note(int index, Duration delay) {
     Assert.isTrue(!delay.isNegative(), "the delay of nack must not be negative");
-    nack = new Nack(index, delay);
+
+    var caught = FencedTransaction.current().flatMap(transaction -> transaction.caught.describe());
+    var reason = "the listener called nack" + caught.map(text -> " after " + text).orElse("");
+    nack = new Nack(index, delay, reason);
   }
 
   private void checkIndex(int index) {

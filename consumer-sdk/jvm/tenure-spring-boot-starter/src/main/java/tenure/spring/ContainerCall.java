@@ -5,9 +5,12 @@ import java.util.List;
 import java.util.Optional;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 import org.springframework.kafka.listener.KafkaBackoffException;
 import org.springframework.kafka.listener.ListenerExecutionFailedException;
 import org.springframework.kafka.support.KafkaUtils;
+import org.springframework.transaction.UnexpectedRollbackException;
 import tenure.Pause;
 import tenure.Service;
 
@@ -19,6 +22,7 @@ import tenure.Service;
  *   <tr><th>Failure<th>Result
  *   <tr><td>A refusal, or an outage<td>Tenure retries
  *   <tr><td>{@code Reject} or another decision<td>Tenure applies it
+ *   <tr><td>After a {@code nack}<td>The record comes again after the delay
  *   <tr><td>Without an error handler<td>A dead letter for invalid data; otherwise Tenure retries
  *   <tr><td>Of several records<td>Tenure splits the batch
  *   <tr><td>The error handler backs off<td>The partition pauses
@@ -26,6 +30,8 @@ import tenure.Service;
  * </table>
  */
 final class ContainerCall {
+  private static final Logger LOG = LoggerFactory.getLogger(ContainerCall.class);
+
   private static final ThreadLocal<ContainerCall> CURRENT = new ThreadLocal<>();
 
   final Sends sends;
@@ -62,6 +68,8 @@ final class ContainerCall {
     try {
       attempt();
       container.retries().forget(records);
+    } catch (Exception error) {
+      throw acknowledgment.nacked().map(nack -> afterNack(nack, error)).orElse(error);
     } finally {
       acknowledgment.end();
       CURRENT.remove();
@@ -74,8 +82,13 @@ final class ContainerCall {
     needsAcknowledgment = delivery.isAcknowledgedManually();
   }
 
-  /** Returns the exception for Tenure, if {@code error} must not reach an error handler. */
-  Optional<Exception> verdict(Exception error) {
+  /** Whether the result is decided, so that an error handler must not drop or count the record. */
+  boolean bypassesErrorHandlers(Exception error) {
+    return acknowledgment.nacked().isPresent() || verdict(error).isPresent();
+  }
+
+  /** Returns the refusal, outage or decision behind {@code error}, which overrides a nack. */
+  private Optional<Exception> verdict(Exception error) {
     return transaction
         .failure()
         .<Exception>map(failure -> failure)
@@ -104,10 +117,7 @@ final class ContainerCall {
 
     var nack = acknowledgment.nacked();
     if (nack.isPresent()) {
-      var record = delivery.delivered().get(nack.get().index());
-      throw container
-          .retries()
-          .hold(records, record, nack.get().delay(), "the listener called nack");
+      throw hold(nack.get(), nack.get().reason());
     }
     if (needsAcknowledgment && !acknowledgment.isComplete()) {
       transaction.refuse(
@@ -122,9 +132,8 @@ final class ContainerCall {
   }
 
   private void recover(Exception error, FencedTransaction.@Nullable Mark start) throws Exception {
-    var verdict = verdict(error);
-    if (verdict.isPresent()) {
-      throw verdict.get();
+    if (bypassesErrorHandlers(error)) {
+      throw verdict(error).orElse(error);
     }
     if (start == null) {
       throw Rejections.rejectInvalid(error);
@@ -155,6 +164,27 @@ final class ContainerCall {
     if (!outcome.isRecovered()) {
       throw Rejections.unwrap(error);
     }
+  }
+
+  /** Returns the exception for Tenure, when {@code error} has followed a nack. */
+  private Exception afterNack(CallAcknowledgment.Nack nack, Exception error) {
+    var verdict = verdict(error);
+    if (verdict.isPresent()) {
+      return verdict.get();
+    }
+
+    // The listener has caught a failure, so its transaction cannot commit. The nack has the cause.
+    if (Rejections.unwrap(error) instanceof UnexpectedRollbackException) {
+      return hold(nack, nack.reason());
+    }
+
+    LOG.warn("{} failed after nack; its record comes again", container.description().name(), error);
+    return hold(nack, nack.reason() + "; the call then failed with " + Rejections.describe(error));
+  }
+
+  private RuntimeException hold(CallAcknowledgment.Nack nack, String reason) {
+    var record = delivery.delivered().get(nack.index());
+    return container.retries().hold(records, record, nack.delay(), reason);
   }
 
   /** A record of a retry topic is early. The pause replaces that of Spring Kafka's scheduler. */

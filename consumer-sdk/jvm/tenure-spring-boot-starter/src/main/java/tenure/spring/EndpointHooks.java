@@ -56,7 +56,7 @@ final class EndpointHooks {
     };
   }
 
-  /** Keeps the failures that are not the record's fault from a listener's {@code errorHandler}. */
+  /** Keeps outages, decisions and the failures after a {@code nack} from a listener's {@code errorHandler}. */
   private record RecordErrorsOnly(KafkaListenerErrorHandler handler)
       implements KafkaListenerErrorHandler {
     @Override
@@ -70,7 +70,7 @@ final class EndpointHooks {
         ListenerExecutionFailedException error,
         Consumer<?, ?> consumer,
         @Nullable Acknowledgment acknowledgment) {
-      if (ContainerCall.current().flatMap(call -> call.verdict(error)).isPresent()) {
+      if (ContainerCall.current().filter(call -> call.bypassesErrorHandlers(error)).isPresent()) {
         throw error;
       }
       return handler.handleError(message, error, consumer, acknowledgment);

@@ -82,10 +82,13 @@ final class FenceChecks implements BeanPostProcessor {
 
       var argument = call.getArguments()[0];
       if (argument instanceof TransactionStatus status) {
+        var isCommit = call.getMethod().getName().equals("commit");
+        if (!isCommit) {
+          fenced.caught.noteRollback(status);
+        }
+
         Consumer<ApplicationTransaction> end =
-            call.getMethod().getName().equals("commit")
-                ? ApplicationTransaction::commit
-                : ApplicationTransaction::rollback;
+            isCommit ? ApplicationTransaction::commit : ApplicationTransaction::rollback;
         return fenced.endOutermost(status, end) ? null : call.proceed();
       }
 

@@ -56,6 +56,8 @@ final class FencedTransaction implements Transaction {
   /** A point to which the transaction can return. */
   record Mark(Savepoint savepoint, boolean isFirst) {}
 
+  final CaughtFailure caught;
+
   private final Database database;
   private final TransactionStatus status;
   private final ConnectionHolder managed;
@@ -91,6 +93,7 @@ final class FencedTransaction implements Transaction {
     this.status = status;
     this.managed = holder;
     this.connection = holder.getConnection();
+    this.caught = new CaughtFailure(connection);
     this.contexts = database.persistenceContexts(this);
     this.deferred = new DeferredCallbacks(contexts);
   }
@@ -182,6 +185,7 @@ final class FencedTransaction implements Transaction {
     guarded = null;
     separation = Separation.NONE;
     markCount = 0;
+    caught.clear();
   }
 
   void separate(Separation separation) {

@@ -42,6 +42,13 @@ record Rejections(List<Class<? extends Throwable>> rejectOn) {
     return reason(unwrap(error), causes(error)).lines().findFirst().orElse("");
   }
 
+  /** Returns the message of an error of PostgreSQL, without its details. */
+  static Optional<String> serverMessage(Throwable error) {
+    return error instanceof PSQLException failed && failed.getServerErrorMessage() != null
+        ? Optional.ofNullable(failed.getServerErrorMessage().getMessage())
+        : Optional.empty();
+  }
+
   /** Rejects invalid JSON and a payload that is not valid. Otherwise returns the cause. */
   static Exception rejectInvalid(Exception error) {
     var cause = unwrap(error);
@@ -107,8 +114,9 @@ record Rejections(List<Class<? extends Throwable>> rejectOn) {
   private static String reason(Throwable matched, List<Throwable> causes) {
     var name = matched.getClass().getSimpleName();
     for (var cause : causes) {
-      if (cause instanceof PSQLException error && error.getServerErrorMessage() != null) {
-        return name + ": " + error.getServerErrorMessage().getMessage();
+      var message = serverMessage(cause);
+      if (message.isPresent()) {
+        return name + ": " + message.get();
       }
     }
     return matched.getMessage() == null ? name : name + ": " + matched.getMessage();

@@ -1,14 +1,17 @@
 package tenure.spring;
 
+import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.Callable;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.kafka.listener.KafkaBackoffException;
 import org.springframework.kafka.listener.ListenerExecutionFailedException;
+import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.kafka.support.KafkaUtils;
 import org.springframework.transaction.UnexpectedRollbackException;
 import tenure.Pause;
@@ -77,9 +80,19 @@ final class ContainerCall {
     }
   }
 
-  /** Reports that a method which takes the {@code Acknowledgment} has returned. */
-  void requireAcknowledgment() {
-    needsAcknowledgment = delivery.isAcknowledgedManually();
+  /** Runs the invocation of one of the listener's methods. */
+  @Nullable Object invoke(Method method, Callable<@Nullable Object> invocation) throws Exception {
+    var description = container.description();
+    var result =
+        description.transaction().supplied().contains(method)
+            ? transaction.supply(description.name(), invocation)
+            : invocation.call();
+
+    // A filtered record needs no acknowledgment, so only the method's own return counts.
+    if (List.of(method.getParameterTypes()).contains(Acknowledgment.class)) {
+      needsAcknowledgment = delivery.isAcknowledgedManually();
+    }
+    return result;
   }
 
   /** Whether the result is decided, so that an error handler must not drop or count the record. */

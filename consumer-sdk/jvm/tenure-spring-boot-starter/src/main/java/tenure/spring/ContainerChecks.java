@@ -24,6 +24,9 @@ import org.springframework.transaction.config.TransactionManagementConfigUtils;
 final class ContainerChecks {
   private static final Logger LOG = LoggerFactory.getLogger(ContainerChecks.class);
 
+  private static final String BATCH_LOSS =
+      "Spring Kafka can commit the offsets of a batch that has rolled back, which loses records";
+
   private ContainerChecks() {}
 
   static void check(
@@ -65,7 +68,9 @@ final class ContainerChecks {
   static ListenerTransaction transaction(
       ConfigurableApplicationContext context,
       String name,
-      MethodKafkaListenerEndpoint<?, ?> endpoint) {
+      MethodKafkaListenerEndpoint<?, ?> endpoint,
+      ListenerNames.Entry listener,
+      boolean takesBatches) {
     var bean = endpoint.getBean();
     var type = AopProxyUtils.ultimateTargetClass(bean);
 
@@ -78,17 +83,62 @@ final class ContainerChecks {
         endpoint instanceof MultiMethodKafkaListenerEndpoint<?, ?> multi
             ? multi.getMethods()
             : List.of(endpoint.getMethod());
-    var transactions =
-        methods.stream()
-            .map(
-                method -> {
-                  checkMethod(type, method);
-                  var transaction = ListenerTransaction.required(context, name, type, method);
-                  checkProxy(context, bean, method);
-                  return transaction;
-                })
-            .toList();
-    return transactions.stream().reduce(ListenerTransaction::merge).orElseThrow();
+    var names = context.getBean(TenureProperties.class).transactionalListeners();
+    var isNamed = names.stream().anyMatch(listener::hasName);
+
+    var merged = ListenerTransaction.UNUSED;
+    for (var method : methods) {
+      checkMethod(type, method);
+      if (!isNamed && !ListenerTransaction.isAnnotated(context, type, method)) {
+        throw new IllegalArgumentException(missingTransaction(method, listener, takesBatches));
+      }
+      merged = merged.merge(methodTransaction(context, name, bean, method, takesBatches));
+    }
+    return merged;
+  }
+
+  private static ListenerTransaction methodTransaction(
+      ConfigurableApplicationContext context,
+      String name,
+      Object bean,
+      Method method,
+      boolean takesBatches) {
+    try {
+      var type = AopProxyUtils.ultimateTargetClass(bean);
+      var transaction = ListenerTransaction.required(context, name, type, method);
+      if (transaction.isDeclared()) {
+        checkProxy(context, bean, method);
+      }
+      return transaction;
+    } catch (IllegalArgumentException refusal) {
+      if (!takesBatches) {
+        throw refusal;
+      }
+
+      // Each remedy, such as removing noRollbackFor, would make Spring Kafka roll back more.
+      throw new IllegalArgumentException(
+          refusal.getMessage()
+              + "; change its @Transactional only in a release that runs on Tenure, because "
+              + BATCH_LOSS,
+          refusal);
+    }
+  }
+
+  private static String missingTransaction(
+      Method method, ListenerNames.Entry listener, boolean takesBatches) {
+    var annotation =
+        takesBatches
+            ? "do not annotate it, because " + BATCH_LOSS
+            : "alternatively, add that annotation";
+    return "all that "
+        + method.getName()
+        + " writes would commit together, when it returns, but it is not @Transactional; in one"
+        + " transaction, other threads do not see its rows, a Java lock is released before the"
+        + " commit, an exception undoes all its writes, and REQUIRES_NEW or a caught failure of a"
+        + " statement or a transactional method fails the call; if it tolerates that, add "
+        + listener.method()
+        + " to tenure.transactional-listeners, and test it with tenure.service.local=true; "
+        + annotation;
   }
 
   private static void checkMethod(Class<?> type, Method method) {

@@ -1,6 +1,6 @@
 package tenure.spring;
 
-import java.util.Arrays;
+import java.lang.reflect.Method;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.springframework.kafka.config.KafkaListenerEndpoint;
@@ -30,7 +30,7 @@ final class EndpointHooks {
         PrivateField.of(type, "messageHandlerMethodFactory", MessageHandlerMethodFactory.class);
     if (methods.get(method) instanceof MessageHandlerMethodFactory factory) {
       method.setMessageHandlerMethodFactory(
-          (bean, each) -> watch(factory.createInvocableHandlerMethod(bean, each)));
+          (bean, each) -> watch(each, factory.createInvocableHandlerMethod(bean, each)));
     }
 
     var errors = PrivateField.of(type, "errorHandler", KafkaListenerErrorHandler.class);
@@ -40,23 +40,22 @@ final class EndpointHooks {
     return true;
   }
 
-  /** A filtered record needs no acknowledgment, so only the method's own return counts. */
-  private static InvocableHandlerMethod watch(InvocableHandlerMethod method) {
-    if (!Arrays.asList(method.getMethod().getParameterTypes()).contains(Acknowledgment.class)) {
-      return method;
-    }
-
-    return new InvocableHandlerMethod(method) {
+  private static InvocableHandlerMethod watch(Method method, InvocableHandlerMethod handler) {
+    return new InvocableHandlerMethod(handler) {
       @Override
       public @Nullable Object invoke(Message<?> message, Object... provided) throws Exception {
-        var result = method.invoke(message, provided);
-        ContainerCall.current().ifPresent(ContainerCall::requireAcknowledgment);
-        return result;
+        var call = ContainerCall.current();
+        return call.isPresent()
+            ? call.get().invoke(method, () -> handler.invoke(message, provided))
+            : handler.invoke(message, provided);
       }
     };
   }
 
-  /** Keeps outages, decisions and the failures after a {@code nack} from a listener's {@code errorHandler}. */
+  /**
+   * Keeps outages, decisions and the failures after a {@code nack} from a listener's {@code
+   * errorHandler}.
+   */
   private record RecordErrorsOnly(KafkaListenerErrorHandler handler)
       implements KafkaListenerErrorHandler {
     @Override

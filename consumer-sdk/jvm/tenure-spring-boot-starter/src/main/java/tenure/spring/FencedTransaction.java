@@ -6,6 +6,7 @@ import java.sql.Savepoint;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.core.BaseConnection;
@@ -217,6 +218,24 @@ final class FencedTransaction implements Transaction {
         new ApplicationTransaction(
             this, start, database.target, joining, contexts, deferred, new SuspensionGuard());
     return Optional.of(application.status);
+  }
+
+  /** Runs {@code work} in a transaction of the application, which every exception rolls back. */
+  @Nullable Object supply(String name, Callable<@Nullable Object> work) throws Exception {
+    var definition = new DefaultTransactionDefinition();
+    definition.setName(name);
+    var supplied = database.manager.getTransaction(definition);
+
+    Object result;
+    try {
+      result = work.call();
+    } catch (Throwable error) {
+      database.manager.rollback(supplied);
+      throw error;
+    }
+
+    database.manager.commit(supplied);
+    return result;
   }
 
   Mark mark() {

@@ -71,6 +71,9 @@ final class Groups implements SmartLifecycle {
 
   @Override
   public void start() {
+    // A misspelled name would otherwise be reported as a listener without a transaction.
+    checkTransactionalListeners();
+
     var all = all();
     checkNames(all.stream().map(group -> group.name).toList());
     if (!all.isEmpty()) {
@@ -149,6 +152,16 @@ final class Groups implements SmartLifecycle {
   /** Omits those of a parent context, whose own services run them. */
   private Collection<KafkaListenerEndpointRegistry> registries() {
     return context.getBeansOfType(KafkaListenerEndpointRegistry.class).values();
+  }
+
+  private void checkTransactionalListeners() {
+    var known = new ArrayList<ListenerNames.Entry>();
+    for (var registry : registries()) {
+      if (registry instanceof ListenerRegistry own) {
+        known.addAll(own.listeners());
+      }
+    }
+    ListenerNames.check(properties, known);
   }
 
   private void checkNames(List<String> names) {

@@ -56,6 +56,7 @@ abstract class ListenerContainer extends ConcurrentMessageListenerContainer<Obje
   private final ConfigurableApplicationContext context;
   private final ListenerRegistry registry;
   private final MethodKafkaListenerEndpoint<?, ?> endpoint;
+  private final ListenerNames.Entry listener;
 
   /** The application may still change a container that it has taken from the registry. */
   private final Supplier<Setup> setup = SingletonSupplier.of(this::setUp);
@@ -86,8 +87,9 @@ abstract class ListenerContainer extends ConcurrentMessageListenerContainer<Obje
         ConfigurableApplicationContext context,
         ListenerRegistry registry,
         MethodKafkaListenerEndpoint<?, ?> endpoint,
+        ListenerNames.Entry listener,
         MessageListenerContainer built) {
-      super(context, registry, endpoint, built);
+      super(context, registry, endpoint, listener, built);
     }
   }
 
@@ -95,11 +97,13 @@ abstract class ListenerContainer extends ConcurrentMessageListenerContainer<Obje
       ConfigurableApplicationContext context,
       ListenerRegistry registry,
       MethodKafkaListenerEndpoint<?, ?> endpoint,
+      ListenerNames.Entry listener,
       MessageListenerContainer built) {
     super(consumerFactory(built), built.getContainerProperties());
     this.context = context;
     this.registry = registry;
     this.endpoint = endpoint;
+    this.listener = listener;
   }
 
   /** Returns a container with the state of one that has never started. */
@@ -107,6 +111,7 @@ abstract class ListenerContainer extends ConcurrentMessageListenerContainer<Obje
       ConfigurableApplicationContext context,
       ListenerRegistry registry,
       KafkaListenerEndpoint endpoint,
+      ListenerNames.Entry listener,
       MessageListenerContainer built) {
     if (built.getClass() != ConcurrentMessageListenerContainer.class) {
       throw new IllegalArgumentException(
@@ -122,7 +127,8 @@ abstract class ListenerContainer extends ConcurrentMessageListenerContainer<Obje
         PrivateField.of(AbstractKafkaListenerEndpoint.class, "replyTemplate", KafkaTemplate.class);
     Producers.install(replies.get(method));
 
-    var container = new TenureKafkaMessageListenerContainer(context, registry, method, built);
+    var container =
+        new TenureKafkaMessageListenerContainer(context, registry, method, listener, built);
     ReflectionUtils.shallowCopyFieldState(built, container);
     return container;
   }
@@ -359,7 +365,8 @@ abstract class ListenerContainer extends ConcurrentMessageListenerContainer<Obje
         "@KafkaListener " + name,
         () -> {
           ContainerChecks.check(context, name, this);
-          var transaction = ContainerChecks.transaction(context, name, endpoint);
+          var transaction =
+              ContainerChecks.transaction(context, name, endpoint, listener, takesBatches());
 
           Tracing.detach(getContainerProperties().getMessageListener());
 

@@ -29,6 +29,7 @@ final class ListenerRegistry extends KafkaListenerEndpointRegistry {
 
   private final ConfigurableApplicationContext context;
   private final List<String> groups;
+  private final ListenerNames names = new ListenerNames();
 
   /** In the order of their registration, which for retry topics is that of a record's way. */
   private final List<ListenerContainer> containers = new CopyOnWriteArrayList<>();
@@ -74,6 +75,11 @@ final class ListenerRegistry extends KafkaListenerEndpointRegistry {
     return containers;
   }
 
+  /** Returns all listeners, including those that stay on Spring Kafka. */
+  List<ListenerNames.Entry> listeners() {
+    return names.entries();
+  }
+
   @Override
   public void start() {
     services().changeTogether(super::start);
@@ -95,6 +101,7 @@ final class ListenerRegistry extends KafkaListenerEndpointRegistry {
   @SuppressWarnings("NullAway") // Spring Kafka returns null for an unknown ID.
   public MessageListenerContainer unregisterListenerContainer(String id) {
     containers.removeIf(each -> id.equals(each.getListenerId()));
+    names.unregister(id);
     return super.unregisterListenerContainer(id);
   }
 
@@ -104,14 +111,16 @@ final class ListenerRegistry extends KafkaListenerEndpointRegistry {
     // The group is known only once the factory has built the container.
     Groups.explain("@KafkaListener " + endpoint.getId(), () -> EndpointHooks.install(endpoint));
     var built = super.createListenerContainer(endpoint, factory);
-    if (!isSelected(endpoint, built)) {
+    var isOnTenure = isSelected(endpoint, built);
+    var listener = names.register(endpoint, isOnTenure);
+    if (!isOnTenure) {
       return built;
     }
 
     var container =
         Groups.explain(
             "@KafkaListener " + ListenerContainer.describe(endpoint),
-            () -> ListenerContainer.replace(context, this, endpoint, built));
+            () -> ListenerContainer.replace(context, this, endpoint, listener, built));
     containers.add(container);
     return container;
   }

@@ -2,6 +2,7 @@ package tenure.spring;
 
 import java.lang.reflect.Method;
 import java.time.Duration;
+import java.util.HashSet;
 import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Stream;
@@ -26,14 +27,20 @@ import tenure.Topic;
  * @param isDeclared whether it has that annotation
  * @param manager the qualifier of the transaction manager, or empty for the default
  * @param timeoutSeconds the listener's deadline, or not positive for that of the service
+ * @param supplied the methods whose transaction Tenure begins in place of that annotation
  */
 record ListenerTransaction(
-    String name, boolean isDeclared, String manager, int isolation, int timeoutSeconds) {
+    String name,
+    boolean isDeclared,
+    String manager,
+    int isolation,
+    int timeoutSeconds,
+    Set<Method> supplied) {
   private static final Logger LOG = LoggerFactory.getLogger(ListenerTransaction.class);
 
   /** For a listener that writes nothing, and so agrees with every other. */
   static final ListenerTransaction UNUSED =
-      new ListenerTransaction("", false, "", TransactionDefinition.ISOLATION_DEFAULT, 0);
+      new ListenerTransaction("", false, "", TransactionDefinition.ISOLATION_DEFAULT, 0, Set.of());
 
   /** The longest that {@link Topic#deadline} accepts. */
   private static final Duration DEADLINE_MAX = Duration.ofHours(24);
@@ -58,9 +65,7 @@ record ListenerTransaction(
           "{} is not @Transactional, so the transactions that it calls commit only when it returns,"
               + " and a lock or another thread around them sees no commit; annotate it",
           name);
-      var timeout = defaultTimeout(context, "");
-      return new ListenerTransaction(
-          name, false, "", TransactionDefinition.ISOLATION_DEFAULT, timeout);
+      return undeclared(context, name, Set.of());
     }
 
     if (attribute.isReadOnly()) {
@@ -70,18 +75,17 @@ record ListenerTransaction(
     return declared(context, name, method, attribute, JOINING);
   }
 
-  /** For a {@code @KafkaListener}, which must begin one transaction under Spring Kafka too. */
+  /** For a {@code @KafkaListener}, whose transaction either its annotation or Tenure begins. */
   static ListenerTransaction required(
       ConfigurableApplicationContext context, String name, Class<?> type, Method method) {
     var attribute = attribute(context, type, method);
-    if (attribute == null) {
-      throw new IllegalArgumentException(
-          "all that "
-              + method.getName()
-              + " writes would commit together, when it returns, but it is not @Transactional; add"
-              + " that annotation, and test it under Spring Kafka first");
-    }
-    return declared(context, name, method, attribute, BEGINNING);
+    return attribute == null
+        ? undeclared(context, name, Set.of(method))
+        : declared(context, name, method, attribute, BEGINNING);
+  }
+
+  static boolean isAnnotated(ConfigurableApplicationContext context, Class<?> type, Method method) {
+    return attribute(context, type, method) != null;
   }
 
   /** Returns the transaction for two methods of one service. It has the longer timeout. */
@@ -98,7 +102,9 @@ record ListenerTransaction(
 
     var hasTimeouts = timeoutSeconds > 0 && other.timeoutSeconds > 0;
     var timeout = hasTimeouts ? Math.max(timeoutSeconds, other.timeoutSeconds) : 0;
-    return new ListenerTransaction(name, isDeclared, manager, isolation, timeout);
+    var methods = new HashSet<>(supplied);
+    methods.addAll(other.supplied);
+    return new ListenerTransaction(name, isDeclared, manager, isolation, timeout, methods);
   }
 
   TransactionDefinition definition(String group) {
@@ -120,6 +126,13 @@ record ListenerTransaction(
         .getBeanProvider(TransactionAttributeSource.class)
         .getIfUnique(() -> new AnnotationTransactionAttributeSource(false))
         .getTransactionAttribute(method, type);
+  }
+
+  private static ListenerTransaction undeclared(
+      ConfigurableApplicationContext context, String name, Set<Method> supplied) {
+    var timeout = defaultTimeout(context, "");
+    return new ListenerTransaction(
+        name, false, "", TransactionDefinition.ISOLATION_DEFAULT, timeout, supplied);
   }
 
   private static ListenerTransaction declared(
@@ -148,7 +161,8 @@ record ListenerTransaction(
     var manager = Objects.requireNonNullElse(attribute.getQualifier(), "");
     var timeout =
         attribute.getTimeout() > 0 ? attribute.getTimeout() : defaultTimeout(context, manager);
-    return new ListenerTransaction(name, true, manager, attribute.getIsolationLevel(), timeout);
+    return new ListenerTransaction(
+        name, true, manager, attribute.getIsolationLevel(), timeout, Set.of());
   }
 
   private static boolean declaresCheckedException(Method method) {

@@ -12,6 +12,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param groups settings of single groups, which override those of every service
  * @param listenerGroups the groups whose {@code @KafkaListener} methods Tenure runs, or {@code *}
  * @param publishes the topics to which those methods publish exactly once
+ * @param transactionalListeners those of them that run in one transaction on Tenure without being
+ *     {@code @Transactional}, each as its ID or as {@code Class.method}
  * @param autoStartup whether services start with the application
  * @param succession whether a service succeeds the Kafka group of its name if that exists
  * @param checks whether data sources, transaction managers and task executors are wrapped, to give
@@ -24,6 +26,7 @@ public record TenureProperties(
     @DefaultValue Map<String, Map<String, String>> groups,
     @DefaultValue List<String> listenerGroups,
     @DefaultValue List<String> publishes,
+    @DefaultValue List<String> transactionalListeners,
     @DefaultValue("true") boolean autoStartup,
     @DefaultValue("true") boolean succession,
     @DefaultValue("true") boolean checks) {}

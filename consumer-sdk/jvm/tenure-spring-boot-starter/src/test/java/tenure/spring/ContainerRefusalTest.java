@@ -25,6 +25,7 @@ import org.springframework.kafka.config.ContainerCustomizer;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.listener.BackOffHandler;
+import org.springframework.kafka.listener.BatchListenerFailedException;
 import org.springframework.kafka.listener.CommonContainerStoppingErrorHandler;
 import org.springframework.kafka.listener.ConcurrentMessageListenerContainer;
 import org.springframework.kafka.listener.ConsumerAwareRebalanceListener;
@@ -48,6 +49,12 @@ class ContainerRefusalTest extends World {
   static class NotTransactional {
     @KafkaListener(topics = NAME, groupId = NAME)
     public void handle(String value) {}
+  }
+
+  static class PartlyCommittedBatch {
+    @KafkaListener(topics = NAME, groupId = NAME, batch = "true")
+    @Transactional(noRollbackFor = BatchListenerFailedException.class)
+    public void handle(List<String> values) {}
   }
 
   static class Supporting {
@@ -123,7 +130,8 @@ class ContainerRefusalTest extends World {
 
   static Stream<Arguments> listeners() {
     return Stream.of(
-        arguments(NotTransactional.class, "it is not @Transactional; add that annotation"),
+        arguments(NotTransactional.class, "alternatively, add that annotation"),
+        arguments(PartlyCommittedBatch.class, "only in a release that runs on Tenure"),
         arguments(Supporting.class, "remove the propagation"),
         arguments(Final.class, "the @Transactional of handle has no effect"),
         arguments(HalfTransactional.class, "all that number writes"),

@@ -1,6 +1,7 @@
 //! Checks the source, the database and the coordinator before a service joins its group.
 
 pub(crate) mod exposure;
+pub(crate) mod identity;
 pub(crate) mod local;
 mod missing;
 pub(crate) mod outbox;

@@ -1,6 +1,5 @@
 //! Tests a service's handlers on a database, without Kafka or a coordinator.
 
-pub(crate) mod database;
 mod faults;
 mod published;
 mod report;

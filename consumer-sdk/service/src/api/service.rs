@@ -25,7 +25,7 @@ use crate::route::sharing::Sharing;
 use crate::route::table::{Added, Routes};
 use crate::settings::Settings;
 use crate::startup;
-use crate::testing::database::check_sink;
+use crate::startup::identity::check_sink;
 use crate::worker::Worker;
 
 type Builder = ConsumerBuilder<CoordinatorOffsets>;

@@ -10,7 +10,7 @@ use tenure_harness::wait::TIMEOUT;
 
 use crate::deployment::{Deployment, broker, shut_down};
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, LAST, Release, WITH_OUTBOX, WITH_SERVICE, succeed};
+use crate::release::{CURRENT, FIFTH, LAST, Release, WITH_OUTBOX, WITH_SERVICE, succeed};
 use crate::sinks::Store;
 use crate::stored::compare;
 
@@ -84,7 +84,8 @@ fn retry_of_earlier_releases_leaves_the_letters_that_an_operator_has_made_due() 
 
 #[test]
 fn retry_creates_no_table_that_a_logical_replica_would_lack() {
-    let Some(store) = recorded_letters(LAST) else { return };
+    // Later releases create all their tables at startup.
+    let Some(store) = recorded_letters(FIFTH) else { return };
     store.load("CREATE PUBLICATION moving FOR ALL TABLES;");
 
     let mut retry = CURRENT.tenure();

@@ -27,7 +27,7 @@ fn warnings(table: &str) -> Vec<&str> {
 fn same_step_exceeds_its_budget_on_a_fast_and_a_slow_machine() {
     for times in [
         "20.00 9 build\n2.00 2 reference\n6.00 4 tests: cli\n",
-        "200.00 90 build\n20.00 20 reference\n60.00 40 tests: cli\n",
+        "5.00 5 reference\n200.00 90 build\n15.00 15 reference\n60.00 40 tests: cli\n",
     ] {
         assert_eq!(warnings(&table(times)), ["\"tests: cli\" exceeds its budget in ci"]);
     }

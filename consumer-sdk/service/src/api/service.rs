@@ -153,7 +153,7 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
         self
     }
 
-    /// Changes settings of the underlying consumer, such as its weight or labels.
+    /// Changes settings of the underlying consumer, such as its weight or labels. They take precedence over [`Settings`].
     pub fn configure(mut self, change: impl FnOnce(Builder) -> Builder + Send + 'static) -> Self {
         self.plan.configure.push(Box::new(change));
         self

@@ -68,7 +68,7 @@ jobs:
           path: |
             /cache/tenure
             /usr/local/cargo/registry
-          key: ${{ matrix.job }}-${{ hashFiles('Cargo.*', '**/pom.xml', 'tests/python/requirements.txt', 'tests/compat/release.rs', 'tests/scripts/get-part', '.github/workflows/ci.yml') }}
+          key: ${{ matrix.job }}-${{ hashFiles('Cargo.*', '**/pom.xml', 'tests/python/requirements.txt', 'tests/compat/release.rs', 'tests/compat/*/*.rs', 'tests/scripts/get-part', '.github/workflows/ci.yml') }}
 
       - name: Run the checks and tests
         run: ${{ matrix.command }}

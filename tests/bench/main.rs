@@ -37,6 +37,7 @@ fn is_above_0(metrics: &Value, name: &str) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bench_of_commits_says_rates_and_times() {
     let metrics = metrics(
         "commits",

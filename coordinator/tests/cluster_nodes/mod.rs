@@ -263,6 +263,14 @@ async fn raft_leader_moves_on_request_and_commits_go_on() {
     assert_elapsed("the transfer", asked.elapsed(), std::time::Duration::from_millis(900));
     // The old one forwards the call to the new one, which has nothing to do.
     assert_eq!(nodes.transfer_leader(request).await.unwrap().into_inner().leader, to);
+
+    // The commit needed only one follower, but the removal is refused until both have responded to the new leader.
+    until_some("responses of both followers", || async {
+        let nodes = rig.nodes[&to].raft().status().nodes;
+        nodes.iter().all(|node| node.node.0 == to || node.acked_ago.is_some()).then_some(())
+    })
+    .await;
+
     // A raft leader that is to be removed hands over first.
     remove(&mut client_of(&rig.nodes[&to]).await, to).await.unwrap();
     assert_ne!(rig.leader().await, to);

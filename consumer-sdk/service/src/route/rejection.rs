@@ -105,7 +105,8 @@ pub(crate) fn root_cause(
     connection_loss: Option<SinkError>,
     home: &impl Classify,
 ) -> SinkError {
-    let (SinkError::Rejected(cause), Some(loss)) = (&error, connection_loss) else { return error };
+    let SinkError::Rejected(cause) = &error else { return error };
+    let Some(loss) = connection_loss else { return error };
 
     // MySQL refuses a statement that is too large, and then closes the connection. Each retry would end in the same way.
     let is_refused_data =

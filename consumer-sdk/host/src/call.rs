@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure::backend::{Decision, Delivery, Entry, ForeignCallbacks, Value, resume_here};
-use tenure_sink_postgres::statements::{Rows, Terms, Watch};
+use tenure_sink_postgres::statements::{Link, Rows, Terms, Watch};
 use tokio::sync::{Notify, oneshot};
 
 use crate::mailbox;
@@ -31,11 +31,13 @@ pub enum Command {
     Commit(String, Arc<Notify>),
     /// Runs SQL that commits the open transaction and begins the next on its connection. It follows only a reply with
     /// [`Reply::can_chain`], and the transaction has no callbacks.
-    Chain(String),
+    Chain(Link),
     /// Rolls back the open transaction, if any.
     RollBack,
-    /// Makes the application's pool replace its connections, each as soon as it is idle.
+    /// Makes the driver's pool, if it has one, replace its connections, each as soon as it is idle.
     RenewPool,
+    /// Returns the process ID that the connection of the last `Run` received at its login. A pooler invents one.
+    ProcessId,
     /// Interrupts the running command, closes the connection and ends the lane. Only this and the next command reach a busy lane.
     Close,
     /// Returns a row if the lane waits for a response of the database. The lane's own thread is not involved.
@@ -169,7 +171,9 @@ pub struct Failure {
     /// PostgreSQL's `DETAIL`.
     pub detail: Option<String>,
     /// The PostgreSQL routine that reported the error.
-    pub routine: Option<String>,
+    pub routine: Option<Box<str>>,
+    /// Whether the application's pool has stopped waiting for a connection.
+    pub is_pool_timeout: bool,
 }
 
 impl Failure {

@@ -1,7 +1,7 @@
 //! What an exception of the other language means. The tables are those of the Rust sinks.
 
 use tenure::sdk::sink::{ErrorClass, SinkError};
-use tenure_sink_postgres::Meaning;
+use tenure_sink_postgres::{Meaning, is_stale_session};
 use tenure_sink_sqlite::class_of_name;
 
 use crate::call::Failure;
@@ -12,6 +12,14 @@ impl Failure {
         let code = self.code.as_deref()?;
         let of_postgres = || Meaning::of_routine(code, self.routine.as_deref()).into();
         Some(class_of_name(code, self.detail.as_deref()).unwrap_or_else(of_postgres))
+    }
+
+    pub(crate) fn is_lost_connection(&self) -> bool {
+        self.code.as_deref().is_some_and(|code| code.starts_with("08") || code.starts_with("57P"))
+    }
+
+    pub(crate) fn is_stale_session(&self) -> bool {
+        self.code.as_deref().is_some_and(|code| is_stale_session(code, self.routine.as_deref()))
     }
 
     /// The index of the one among the causes of an exception that decides its class. An outage takes precedence, so that

@@ -2,19 +2,19 @@
 
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure::Settings;
 use tenure::backend::ForeignCallbacks;
-use tenure::sdk::sink::{Activity, Reconnect, SinkError};
+use tenure::sdk::sink::{Activity, Claim, IdleLimit, OwnPool, Reconnect, SinkError};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::admission::Admission;
 use crate::call::{Command, Failure, Open, Reply};
 use crate::host::Context;
 use crate::mailbox::Mailbox;
@@ -33,6 +33,8 @@ pub(crate) struct Lanes {
     mailbox: Arc<Mailbox>,
     /// The last one is reused first, so a quiet service opens few connections.
     idle: Mutex<Vec<Started>>,
+    busy_count: AtomicUsize,
+    idle_limit: Arc<IdleLimit>,
     reconnect: Arc<Reconnect>,
     permits: Arc<Semaphore>,
     /// A thread cannot be cancelled, so replacements are bounded too.
@@ -49,7 +51,7 @@ impl Lanes {
         Self::connected(context, settings, count, &Arc::default())
     }
 
-    /// Creates a pool that reuses no lane from before a silence of the database.
+    /// Creates a pool that closes a lane when `reconnect` has retired its connection.
     pub(crate) fn connected(
         context: &Context,
         settings: &Settings,
@@ -68,10 +70,12 @@ impl Lanes {
         reconnect: &Arc<Reconnect>,
     ) -> Arc<Self> {
         reconnect.follow(&context.mailbox.pulse);
-        Arc::new(Self {
+        Arc::new_cyclic(|lanes| Self {
             mailbox: Arc::clone(&context.mailbox),
             reconnect: Arc::clone(reconnect),
             idle: Mutex::default(),
+            busy_count: AtomicUsize::new(0),
+            idle_limit: IdleLimit::start(IdleLanes(Weak::clone(lanes))),
             permits: Arc::clone(permits),
             replacements: Semaphore::new(count.into()),
             not_lost: Semaphore::new(count.into()),
@@ -82,7 +86,9 @@ impl Lanes {
 
     pub(crate) async fn acquire(self: &Arc<Self>) -> Lane {
         let permit = Arc::clone(&self.permits).acquire_owned().await.ok();
-        self.close_idle(|lane| self.reconnect.was_silent_within(lane.at.elapsed()));
+        self.close_idle(|lane| self.reconnect.is_retired(lane.at.elapsed()));
+        self.busy_count.fetch_add(1, Ordering::Relaxed);
+        self.idle_limit.note_use();
 
         let idle = self.idle.lock().pop();
         let started =
@@ -91,7 +97,7 @@ impl Lanes {
         Lane {
             pool,
             started,
-            permits: Permits { lane: permit, admission: None },
+            permits: Permits { lane: permit, claim: None },
             is_new,
             needs_rollback: false,
             is_reusable: true,
@@ -100,7 +106,7 @@ impl Lanes {
         }
     }
 
-    fn close_idle(&self, is_affected: impl Fn(&Started) -> bool) {
+    fn close_idle(&self, mut is_affected: impl FnMut(&Started) -> bool) {
         for lane in self.idle.lock().extract_if(.., |lane| is_affected(lane)) {
             drop(self.mailbox.send(lane.id, Command::Close));
         }
@@ -112,7 +118,7 @@ impl Lanes {
     ) -> Result<Lane, SinkError> {
         let cause =
             "all database connections are in use; if this persists, look for a stalled handler";
-        let lane = self.reconnect.timeout(limit, pin!(self.acquire())).await;
+        let lane = self.reconnect.timeout_unless_queued(limit, pin!(self.acquire())).await;
         lane.map_err(|_| SinkError::transient(cause))
     }
 
@@ -131,7 +137,7 @@ impl Lanes {
         }
 
         // The call has lost its connection, so only its thread remains in use.
-        drop(permits.admission);
+        drop(permits.claim);
 
         let replacements_left = self.replacements.available_permits();
         tracing::warn!(
@@ -180,7 +186,7 @@ pub(crate) struct Lane {
 #[derive(Default)]
 struct Permits {
     lane: Option<OwnedSemaphorePermit>,
-    admission: Option<Admission>,
+    claim: Option<Arc<Claim>>,
 }
 
 /// Queries a busy lane.
@@ -195,8 +201,8 @@ impl Lane {
         self.is_new
     }
 
-    pub(crate) fn keep(&mut self, admission: Option<Admission>) {
-        self.permits.admission = admission;
+    pub(crate) fn keep(&mut self, claim: Option<Arc<Claim>>) {
+        self.permits.claim = claim;
     }
 
     pub(crate) fn activity(&self) -> Arc<dyn Activity> {
@@ -235,10 +241,33 @@ impl Lane {
         Ok(reply)
     }
 
-    /// Closes this lane after its use, and the idle ones, whose connections have probably failed too.
-    pub(crate) fn disconnect(&mut self) {
+    /// Closes this lane after its use.
+    pub(crate) const fn disconnect(&mut self) {
         self.is_reusable = false;
-        self.pool.close_idle(|_| true);
+    }
+}
+
+struct IdleLanes(Weak<Lanes>);
+
+impl OwnPool for IdleLanes {
+    fn busy_count(&self) -> usize {
+        self.0.upgrade().map_or(0, |lanes| lanes.busy_count.load(Ordering::Relaxed))
+    }
+
+    fn idle_count(&self) -> usize {
+        self.0.upgrade().map_or(0, |lanes| lanes.idle.lock().len())
+    }
+
+    fn close_idle(&self, count: usize) {
+        let mut closing = 0..count;
+        if let Some(lanes) = self.0.upgrade() {
+            lanes.close_idle(|_| closing.next().is_some());
+        }
+    }
+
+    /// Handlers and Tenure's own statements have separate lanes.
+    fn kept_count(&self) -> usize {
+        1
     }
 }
 
@@ -251,6 +280,8 @@ impl Activity for LaneActivity {
 
 impl Drop for Lane {
     fn drop(&mut self) {
+        self.pool.busy_count.fetch_sub(1, Ordering::Relaxed);
+
         // The binding closes all lanes when the runtime has ended.
         let Ok(runtime) = Handle::try_current() else { return };
         let pool = Arc::clone(&self.pool);

@@ -5,7 +5,6 @@
 
 #![warn(missing_docs)]
 
-mod admission;
 mod call;
 mod class;
 mod host;

@@ -9,19 +9,21 @@ use std::time::{Duration, Instant};
 use futures::future::{BoxFuture, join_all};
 use tenure::backend::{CALLBACK_MAX, Combined, postgres_settings};
 use tenure::sdk::grant::Grant;
-use tenure::sdk::sink::{Activity, BoxError, ErrorClass, Reconnect, SinkError};
+use tenure::sdk::sink::{
+    Activity, BoxError, Claim, ErrorClass, Reconnect, Share, SinkError, handler_connections,
+};
 use tenure::{Settings, Transaction};
 use tenure_sink_postgres::statements::{
-    HAS_DEFAULTS, HONOR_READ_ONLY, Rows, Statements, Watch, refused_login,
+    HAS_DEFAULTS, HONOR_READ_ONLY, Link, Rows, Statements, Watch, refused_login,
 };
-use tenure_sink_postgres::{Driver, PostgresUrl, handler_connections, is_stale_session, refusal};
+use tenure_sink_postgres::{Driver, PostgresUrl, refusal};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
-use crate::admission::{Admission, Gate, Terms};
 use crate::call::{Command, Failure, Open, Reply};
 use crate::host::Context;
 use crate::lanes::{Lane, Lanes};
+use crate::pool::{Pool, Terms};
 use crate::route::user_error;
 
 /// Overrides the defaults of the user's pool. Fails on a standby.
@@ -30,8 +32,8 @@ const MODE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE";
 /// How many partitions open connections ahead of their grant.
 const WARMING_MAX: usize = 4;
 
-/// Parts of the errors with which psycopg, SQLAlchemy and HikariCP stop waiting for a free connection.
-const POOL_TIMEOUTS: [&str; 3] = ["PoolTimeout", "QueuePool limit", "Connection is not available"];
+/// The SQLSTATEs in the session of a role that has been revoked or dropped.
+const REVOKED: [&str; 2] = ["42501", "42704"];
 
 const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step, raise \
      TENURE_IDLE_IN_TRANSACTION_TIMEOUT, or let it not share transactions";
@@ -41,12 +43,13 @@ pub(crate) struct Postgres {
     /// Never runs user code, so that epochs are registered while all handlers are stalled.
     reserved: Arc<Lanes>,
     handlers: Arc<Lanes>,
-    /// `None` if nothing but the lanes limits the handlers.
-    gate: Option<Gate>,
+    share: Arc<Share>,
+    /// Lets later services find the budget.
+    _pool: Arc<Pool>,
     /// The time that a lane may need for its connection.
     connect_timeout: Duration,
     is_pool: bool,
-    /// Whether it is known if the connections start with their default role and `search_path`.
+    /// Whether [`Postgres::inspect`] has succeeded.
     is_inspected: AtomicBool,
     /// Bounds [`Driver::warm_up`], which all partitions of a rebalance call at once.
     warming: Semaphore,
@@ -65,22 +68,22 @@ impl Postgres {
         let reserved_count = if is_pool { 1 } else { settings.connections_max - handler_count };
         let statements = Statements::new(postgres_settings(settings), &PostgresUrl::default())?;
         let reconnect = statements.reconnect();
+        if !is_pool {
+            reconnect.follow_user(&settings.database_login);
+        }
 
-        let gate = terms.map(|terms| Gate::new(terms, handler_count.into()));
-        let reserved = match &gate {
-            Some(gate) => Lanes::limited(context, settings, gate.reserved(), 1, reconnect),
-            None => Lanes::connected(context, settings, reserved_count, reconnect),
-        };
+        let terms = terms.cloned().unwrap_or_default();
+        let pool = Pool::find(terms.pool, reserved_count);
         Ok(Self {
-            reserved,
+            reserved: Lanes::limited(context, settings, &pool.reserved, reserved_count, reconnect),
             handlers: Lanes::connected(context, settings, handler_count, reconnect),
-            gate,
+            share: pool.budget.join(settings.connections_max.into(), terms.limits),
+            _pool: pool,
             connect_timeout: statements.settings().connect_timeout
                 + settings.database_login.timeout(),
             statements,
             is_pool,
-            // Other code may change a connection of its pool at any time.
-            is_inspected: AtomicBool::new(is_pool),
+            is_inspected: AtomicBool::new(false),
             warming: Semaphore::new(WARMING_MAX),
         })
     }
@@ -88,18 +91,12 @@ impl Postgres {
     async fn open(
         &self,
         lanes: &Arc<Lanes>,
-        admission: Option<Admission>,
         grant: &Grant,
         command: Command,
     ) -> Result<(Tx, Rows), SinkError> {
         let settings = self.statements.settings();
         let mut lane = lanes.acquire_within(settings.connect_timeout).await?;
-        lane.keep(admission);
-
-        // After a silence, each idle connection of the application's pool would cost another timeout.
-        if self.is_pool {
-            self.statements.reconnect().renew_if_due(self.renew_pool(&mut lane)).await?;
-        }
+        self.statements.reconnect().renew_if_due(self.renew_pool(&mut lane)).await?;
 
         let mut tx = Tx {
             lane,
@@ -110,6 +107,7 @@ impl Postgres {
             open: Arc::default(),
             needs_flush: false,
             can_chain: false,
+            is_borrowed: self.is_pool,
         };
 
         // A silent connection should not cost the time of a login too.
@@ -119,21 +117,59 @@ impl Postgres {
             self.connect_timeout.max(tx.response_timeout)
         };
         let borrows = self.is_pool && matches!(command, Command::Begin(_));
-        match tx.sql_within(command, limit).await {
-            // The pool's own timeout is shorter than ours.
-            Some(Err(error))
-                if borrows
-                    && is_pool_timeout(&error)
-                    && Box::pin(self.waits_for_pool(&tx)).await =>
-            {
-                Err(tx.reconnect.note_exhaustion())
-            }
-            Some(rows) => Ok((tx, rows?)),
-            None if borrows && Box::pin(self.waits_for_pool(&tx)).await => {
-                Err(tx.reconnect.note_exhaustion())
-            }
-            None => Err(tx.note_silence(limit)),
+        let reconnect = self.statements.reconnect();
+        let response = reconnect.first_response(limit, pin!(tx.call(command))).await;
+
+        // The pool's own timeout may be shorter than ours.
+        let has_timed_out =
+            !matches!(response, Ok(Ok(_) | Err(Failure { is_pool_timeout: false, .. })));
+        if borrows && has_timed_out && Box::pin(self.waits_for_pool(&tx)).await {
+            return Err(reconnect.note_exhaustion());
         }
+
+        match response {
+            Ok(Ok(reply)) => Ok((tx, reply.rows)),
+            Ok(Err(failure)) => {
+                self.note_unusable(&mut tx, &failure);
+                Err(sink_error(failure, grant))
+            }
+            Err(_) => Err(tx.note_silence(limit)),
+        }
+    }
+
+    /// Notes what the failure of a transaction's first statements shows about the connections.
+    fn note_unusable(&self, tx: &mut Tx, failure: &Failure) {
+        let affects_others = if self.is_pool {
+            // While a database is read-only, the application still reads through its pool.
+            failure.is_lost_connection() && !failure.is_pool_timeout
+        } else {
+            // A new lane has failed to log in, for example at a limit of connections.
+            !tx.lane.is_new() && (failure.is_lost_connection() || failure.is_stale_session())
+        };
+        if affects_others {
+            tx.reconnect.note_loss(tx.opened_at.elapsed());
+        }
+
+        // The application may have changed its user, and cannot replace a connection that a lane keeps.
+        if failure.code.as_deref().is_some_and(|code| REVOKED.contains(&code)) {
+            tx.lane.disconnect();
+        }
+    }
+
+    /// Detects a pooler, and whether the connections start with their default role and `search_path`.
+    async fn inspect(&self, grant: &Grant) -> Result<(), SinkError> {
+        let query = own_transaction(&format!("SELECT pg_backend_pid(); {HAS_DEFAULTS}"));
+        let (mut tx, rows) = self.open(&self.reserved, grant, query).await?;
+        if tx.call(Command::ProcessId).await?.rows.first() != rows.first() {
+            tx.reconnect.note_pooler();
+        }
+
+        // A library or a pooler sets them on every connection, but other code may change one of its pool at any time.
+        if rows.len() > 1 && !self.is_pool {
+            self.statements.own_sessions();
+        }
+        self.is_inspected.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn renew_pool(&self, lane: &mut Lane) -> Result<(), SinkError> {
@@ -158,11 +194,6 @@ impl Postgres {
     }
 }
 
-fn is_pool_timeout(error: &SinkError) -> bool {
-    let text = tenure::sdk::sink::describe(error);
-    error.class() == ErrorClass::Transient && POOL_TIMEOUTS.iter().any(|part| text.contains(part))
-}
-
 impl Driver for Postgres {
     type Transaction = Tx;
 
@@ -170,13 +201,12 @@ impl Driver for Postgres {
         &self.statements
     }
 
-    /// A transaction that waits for the limit of its topics has no connection, and must not count as having one.
-    fn connections_max(&self) -> usize {
-        if self.gate.as_ref().is_some_and(Gate::limits_calls) {
-            u16::MAX.into()
-        } else {
-            self.statements.settings().connections_max
-        }
+    fn share(&self) -> Arc<Share> {
+        Arc::clone(&self.share)
+    }
+
+    fn keep_claim(tx: &mut Tx, claim: Option<Arc<Claim>>) {
+        tx.lane.keep(claim);
     }
 
     /// Rust's drivers connect at startup, but handlers here have lanes of their own. A user's pool is left alone.
@@ -189,18 +219,12 @@ impl Driver for Postgres {
     }
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
-        let run = |text| self.open(&self.reserved, None, grant, own_transaction(text));
-
-        // A library or a pooler that sets them does so for every connection.
         if !self.is_inspected.load(Ordering::Relaxed) {
-            if !run(HAS_DEFAULTS).await?.1.is_empty() {
-                self.statements.own_sessions();
-            }
-            self.is_inspected.store(true, Ordering::Relaxed);
+            Box::pin(self.inspect(grant)).await?;
         }
 
         // A query on the pool's one reserved lane would delay the recovery from a silence until its own timeout.
-        let call = Box::pin(run(text));
+        let call = Box::pin(self.open(&self.reserved, grant, own_transaction(text)));
         let reconnect = self.statements.reconnect();
         let opened = if self.is_pool { reconnect.unless_silent(call).await } else { call.await };
         Ok(opened?.1)
@@ -208,13 +232,7 @@ impl Driver for Postgres {
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx, SinkError> {
         let text = format!("SET TRANSACTION READ WRITE; {text}");
-
-        // The calls that it waits for end by their deadline, so this has no timeout.
-        let admission = match &self.gate {
-            Some(gate) => Some(Box::pin(gate.admit(&grant.topic)).await),
-            None => None,
-        };
-        Ok(self.open(&self.handlers, admission, grant, Command::Begin(text)).await?.0)
+        Ok(self.open(&self.handlers, grant, Command::Begin(text)).await?.0)
     }
 
     fn watch(tx: &Tx) -> Option<&Watch> {
@@ -233,8 +251,8 @@ impl Driver for Postgres {
         tx.can_chain
     }
 
-    async fn chain(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<Tx, SinkError> {
-        tx.sql(Command::Chain(text.into())).await?;
+    async fn link(&self, _grant: &Grant, mut tx: Tx, link: &Link) -> Result<Tx, SinkError> {
+        tx.sql(Command::Chain(link.clone())).await?;
 
         tx.opened_at = Instant::now();
         tx.open = Arc::default();
@@ -259,25 +277,19 @@ pub(crate) struct Tx {
     open: Arc<Open>,
     needs_flush: bool,
     can_chain: bool,
+    /// Whether the connection belongs to the application's pool.
+    is_borrowed: bool,
 }
 
 impl Tx {
     /// Runs Tenure's own SQL in the open transaction.
     async fn sql(&mut self, command: Command) -> Result<(), SinkError> {
         let limit = self.response_max();
-        let executed = self.sql_within(command, limit).await;
-        executed.unwrap_or_else(|| Err(self.note_silence(limit))).map(drop)
-    }
-
-    /// Runs Tenure's own SQL. Returns `None` if there is no response within `limit`.
-    async fn sql_within(
-        &mut self,
-        command: Command,
-        limit: Duration,
-    ) -> Option<Result<Rows, SinkError>> {
         let reconnect = Arc::clone(&self.reconnect);
-        let response = reconnect.timeout(limit, pin!(self.call(command))).await.ok()?;
-        Some(response.map(|reply| reply.rows).map_err(|failure| sink_error(failure, &self.grant)))
+        let response = reconnect.timeout(limit, pin!(self.call(command))).await;
+
+        let response = response.map_err(|_| self.note_silence(limit))?;
+        response.map(drop).map_err(|failure| sink_error(failure, &self.grant))
     }
 
     fn response_max(&self) -> Duration {
@@ -338,9 +350,13 @@ impl Tx {
         };
 
         let code = failure.code.as_deref().unwrap_or_default();
-        let is_lost = code.starts_with("08") || code.starts_with("57P");
-        if is_lost || is_stale_session(code, failure.routine.as_deref()) {
+        let is_lost = failure.is_lost_connection();
+        if is_lost || failure.is_stale_session() {
             self.lane.disconnect();
+        }
+        // A change of the schema has invalidated the prepared statements of the other connections too.
+        if follows_handler && failure.is_stale_session() && !self.is_borrowed {
+            self.reconnect.note_loss(self.opened_at.elapsed());
         }
 
         // A driver may notice the closed socket before it reads the server's error.

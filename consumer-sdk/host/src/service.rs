@@ -9,9 +9,9 @@ use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
 use tenure::{NoTx, Service, Settings, Transaction};
 
-use crate::admission::Terms;
 use crate::host::{Context, Host, Outcome};
 use crate::lanes::Lanes;
+use crate::pool::Terms;
 use crate::postgres::{self, Postgres};
 use crate::route::{Caller, LaneRoute};
 use crate::sqlite::{self, Sqlite};

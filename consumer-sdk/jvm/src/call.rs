@@ -43,6 +43,7 @@ enum Kind {
     IsWaiting,
     Chain,
     RenewPool,
+    ProcessId,
 }
 
 /// Writes a call, and keeps it for its response.
@@ -51,14 +52,19 @@ pub(crate) fn add(call: Call, released: &Released, out: &mut Writer) {
 }
 
 fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
+    let mut prepared = None;
     let (kind, sql, route) = match &call.command {
         Command::Run(sql) => (Kind::Run, sql.as_str(), 0),
         Command::Begin(sql) => (Kind::Begin, sql.as_str(), 0),
         Command::Execute(sql) => (Kind::Execute, sql.as_str(), 0),
         Command::Commit(sql, _) => (Kind::Commit, sql.as_str(), 0),
-        Command::Chain(sql) => (Kind::Chain, sql.as_str(), 0),
+        Command::Chain(link) => {
+            prepared = link.with_placeholders("?, ?, ?, ?").map(|sql| (sql, &link.position));
+            (Kind::Chain, prepared.as_ref().map_or(&link.text, |(sql, _)| sql).as_str(), 0)
+        }
         Command::RollBack => (Kind::RollBack, "", 0),
         Command::RenewPool => (Kind::RenewPool, "", 0),
+        Command::ProcessId => (Kind::ProcessId, "", 0),
         Command::Close => (Kind::Close, "", 0),
         Command::Decode(route, _) => (Kind::Decode, "", *route),
         Command::Before(route, _) => (Kind::Before, "", *route),
@@ -70,6 +76,13 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
     out.long(call.lane.cast_signed());
     out.int(kind as i32);
     out.text(sql);
+    out.flag(prepared.is_some());
+    if let Some((_, position)) = prepared {
+        out.text(position.resource.as_str());
+        out.long(position.epoch.signed());
+        out.long(position.sequence.cast_signed());
+        out.long(position.next.signed());
+    }
     out.count(route);
 
     // A stalled handler must not keep the Kafka client's buffers, so the records are taken out of the call.
@@ -88,6 +101,7 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
         | Command::Flush
         | Command::RollBack
         | Command::RenewPool
+        | Command::ProcessId
         | Command::Close
         | Command::IsWaiting) => {
             call.command = other;
@@ -197,6 +211,7 @@ fn read_failure(input: &mut Reader<'_>) -> Failure {
 
     failure.code = input.optional_text();
     failure.detail = input.optional_text();
-    failure.routine = input.optional_text();
+    failure.routine = input.optional_text().map(Into::into);
+    failure.is_pool_timeout = input.flag();
     failure
 }

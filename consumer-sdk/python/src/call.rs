@@ -49,13 +49,14 @@ impl Call {
             Command::Begin(sql) => ("begin", sql.as_str()),
             Command::Execute(sql) => ("execute", sql.as_str()),
             Command::Commit(sql, _) => ("commit", sql.as_str()),
-            Command::Chain(sql) => ("chain", sql.as_str()),
+            Command::Chain(link) => ("chain", link.text.as_str()),
             Command::Decode(_, records) => ("decode", records[0].topic.as_str()),
             Command::Handle(_, entries) => ("handle", entries[0].record.topic.as_str()),
             Command::Before(_, entry) => ("before", entry.record.topic.as_str()),
             Command::Flush => ("flush", ""),
             Command::RollBack => ("roll_back", ""),
             Command::RenewPool => ("renew_pool", ""),
+            Command::ProcessId => ("process_id", ""),
             Command::Close => ("close", ""),
             Command::IsWaiting => ("is_waiting", ""),
         };
@@ -71,6 +72,7 @@ impl Call {
             | Command::Flush
             | Command::RollBack
             | Command::RenewPool
+            | Command::ProcessId
             | Command::Close
             | Command::IsWaiting => 0,
         };
@@ -247,8 +249,10 @@ impl Call {
         self.respond(Ok(reply));
     }
 
-    fn fail(&mut self, described: Described) {
-        self.respond(Err(failure(described)));
+    fn fail(&mut self, described: Described, is_pool_timeout: bool) {
+        let mut failure = failure(described);
+        failure.is_pool_timeout = is_pool_timeout;
+        self.respond(Err(failure));
     }
 }
 
@@ -278,6 +282,8 @@ fn failure((message, decision, code, detail, routine): Described) -> Failure {
         "skip" => Decision::Skip,
         _ => Decision::Reject,
     });
-    (failure.code, failure.detail, failure.routine) = (code, detail, routine);
+    failure.code = code;
+    failure.detail = detail;
+    failure.routine = routine.map(Into::into);
     failure
 }

@@ -13,6 +13,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 from . import _effects, _fork
 from ._context import run_in
 from ._drivers.base import Callback, Connection, Driver
+from ._drivers.checkout import is_pool_timeout
 from ._errors import HAS_BEGUN, Diagnosis, decision_of, describe, ungroup
 from ._log import log, log_failed_callback, logger
 from ._middleware import Invocation, Middleware, around
@@ -143,7 +144,7 @@ class Lane:
             await self._perform(call)
         except BaseException as error:
             self._exit_if_forked(error)
-            call.fail(self._describe(call, error))
+            call.fail(self._describe(call, error), is_pool_timeout(error))
             if isinstance(error, asyncio.CancelledError) and self._task and self._task.cancelling():
                 raise
         finally:
@@ -193,6 +194,8 @@ class Lane:
             return []
         if call.kind == "run":
             return await connection.run(call.text)
+        if call.kind == "process_id":
+            return [[str(connection.process_id)]]
         if call.kind == "roll_back":
             self._after_commit.clear()
             await connection.roll_back()

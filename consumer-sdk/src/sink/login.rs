@@ -114,7 +114,8 @@ impl UnwindSafe for Login {}
 impl RefUnwindSafe for Login {}
 
 struct Reading {
-    at: Instant,
+    /// `None` once the values are known to be outdated.
+    at: Option<Instant>,
     result: Result<LoginValues, Unreadable>,
 }
 
@@ -162,7 +163,9 @@ impl Login {
     /// [`SinkError::Misconfigured`].
     pub async fn read(&self) -> Result<LoginValues, SinkError> {
         let mut last = self.last.lock().await;
-        if let Some(reading) = last.as_ref().filter(|reading| reading.at.elapsed() < REUSE) {
+        if let Some(reading) =
+            last.as_ref().filter(|reading| reading.at.is_some_and(|at| at.elapsed() < REUSE))
+        {
             return Ok(reading.result.clone()?);
         }
 
@@ -173,8 +176,28 @@ impl Login {
             }
             (result, _) => result,
         };
-        *last = Some(Reading { at: Instant::now(), result: result.clone() });
+        *last = Some(Reading { at: Some(Instant::now()), result: result.clone() });
         Ok(result?)
+    }
+
+    /// Whether the user name can change.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_user(&self) -> bool {
+        self.user.is_some()
+    }
+
+    /// The current user name, if a file has it. A command or a callback may create a user at each call.
+    pub(super) fn user_in_file(&self) -> Option<String> {
+        let Source::File(path) = &self.user.as_ref()?.0 else { return None };
+        single_line(&read_file(path).ok()?).ok()
+    }
+
+    /// Makes the next [`Login::read`] fetch the values.
+    pub(super) async fn expire(&self) {
+        if let Some(reading) = &mut *self.last.lock().await {
+            reading.at = None;
+        }
     }
 
     async fn fetch(&self) -> Result<LoginValues, Unreadable> {
@@ -295,7 +318,7 @@ mod tests {
         }));
         let read_after = async |age: Duration| {
             if let Some(reading) = &mut *login.last.lock().await {
-                reading.at = Instant::now() - age;
+                reading.at = Some(Instant::now() - age);
             }
             login.read().await.unwrap().password.unwrap()
         };

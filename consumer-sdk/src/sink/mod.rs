@@ -5,21 +5,27 @@
 //!
 //! To add a sink that stores its fence in a row or key, implement [`FenceStore`].
 
+mod budget;
 mod call;
 pub mod conformance;
 mod doubt;
 mod driver;
 mod error;
 mod fence;
+mod idle;
 mod legacy;
 mod login;
 mod owner;
+mod pooler;
 mod reconnect;
 mod recorder;
 #[doc(hidden)]
 pub mod rows;
+mod share;
 mod store;
 
+#[doc(hidden)]
+pub use budget::{CallLimit, Purpose, handler_connections};
 #[doc(hidden)]
 pub use call::{Activity, CallLimits, PendingStatement, PendingStatements};
 pub use doubt::look_up;
@@ -28,12 +34,16 @@ pub use driver::timeout_while;
 pub use driver::{answer_within, check_table};
 pub use error::{BoxError, SinkError};
 pub use fence::{Fencing, Role, Standing};
+#[doc(hidden)]
+pub use idle::{IdleLimit, OwnPool};
 #[allow(deprecated, reason = "re-exports deprecated names")]
 pub use legacy::{epoch_from_column, epoch_to_column};
 pub use login::{LOGIN_FAILED, Login, LoginValues, Secret};
 #[doc(hidden)]
 pub use reconnect::{Reconnect, is_timeout};
 pub use recorder::Recorder;
+#[doc(hidden)]
+pub use share::{Claim, PoolBudget, Share};
 pub use store::{FenceStore, FenceTransaction, FenceWriter, WriteAtOnce};
 pub use tenure_model::FenceRow;
 

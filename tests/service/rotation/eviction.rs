@@ -1,6 +1,6 @@
 //! A stale owner holds its fences in a transaction that no timeout ends.
 
-use tenure_harness::pipeline::{Database, Pipeline};
+use tenure_harness::pipeline::{Database, Pipeline, eventually};
 use tenure_harness::servers::unique_name;
 
 use super::{Driver, PARTITIONS, all_run, recovers};
@@ -59,6 +59,11 @@ pub(super) fn stale_owner_that_cannot_be_evicted_is_named_with_the_privilege(dri
 
     assert!(next.prints(&remedy).contains(&connection));
     assert!(pipeline.why_shows(&remedy).contains(&connection));
+
+    // The relay needs one of the reserved connections.
+    let waiting = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
+    assert_eq!(eventually(|| pipeline.db.rows(waiting), |rows| !rows.is_empty()).len(), 1);
+
     pipeline.db.sql(&remedy);
     recovers(&pipeline);
 }

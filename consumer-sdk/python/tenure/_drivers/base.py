@@ -41,6 +41,11 @@ class Connection(Protocol):
         """Whether a commit, and a return to the pool, would do nothing but send `COMMIT`."""
         return False
 
+    @property
+    def process_id(self) -> int:
+        """The process ID that the open connection received at its login."""
+        return 0
+
     async def run(self, sql: str) -> Rows:
         """Runs statements and commits."""
 

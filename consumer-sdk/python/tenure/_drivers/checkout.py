@@ -4,13 +4,18 @@ A pool may test an idle connection first, as with SQLAlchemy's `pool_pre_ping`. 
 connection that test never returns, and would keep the lane's thread and its place in the pool.
 """
 
+import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from inspect import iscoroutinefunction
 from typing import Any
 
+from .._errors import causes
 from .._wires import Wire
+
+# By module, the exception with which a pool stops waiting for a connection.
+POOL_TIMEOUTS = {"psycopg_pool": "PoolTimeout", "sqlalchemy.exc": "TimeoutError"}
 
 # Unset in the application's own threads and tasks, which share the pool.
 _current: ContextVar["Checkout | None"] = ContextVar("tenure_checkout", default=None)
@@ -66,6 +71,11 @@ class AsyncWatchedCheck(WatchedCheck):
     async def __call__(self, connection: object) -> Any:
         with _watching(self._unwrap(connection)) as is_needed:
             return await self._check(connection) if is_needed else True
+
+
+def is_pool_timeout(error: BaseException) -> bool:
+    kinds = [getattr(sys.modules.get(module), name, ()) for module, name in POOL_TIMEOUTS.items()]
+    return any(isinstance(cause, tuple(kinds)) for cause in causes(error))
 
 
 def watch_connection(raw: object) -> None:

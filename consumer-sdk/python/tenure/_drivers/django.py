@@ -358,7 +358,7 @@ def driver(alias: object) -> Driver:
         "sqlite" if library == "sqlite" else "postgres-pool" if pool else "postgres",
         partial(Django, alias, wire_of(library), set()),
         pool.max_size if pool else None,
-        renew_pool=lambda: drain(database.pool),
+        renew_pool=lambda: drain(getattr(database, "pool", None)),
         after_user_code=partial(_where_the_orm_runs, _release_connections),
         after_lane=partial(_where_the_orm_runs, connections.close_all),
     )

@@ -114,6 +114,10 @@ class Layered(Connection):
         return bool(wire and wire.is_waiting)
 
     @property
+    def process_id(self) -> int:
+        return self._wire.process_id
+
+    @property
     def _wire(self) -> Wire:
         assert self._connected, "Rust opens a transaction first"
         return self._connected

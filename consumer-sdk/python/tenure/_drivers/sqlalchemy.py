@@ -213,13 +213,12 @@ class SqlAlchemy(Layered):
             await resolve(self._connection.invalidate())
 
     async def close(self) -> None:
-        wire = self._connected
-        is_lost = wire is not None and (wire.is_closed or wire.is_interrupted)
+        had_connection = self._connected is not None
         await super().close()
 
-        # The idle connections have probably failed too.
-        if is_lost and self._is_own and self._engine.name != "sqlite":
-            await resolve(self._engine.dispose())
+        # An idle lane has left its connection in the engine's pool.
+        if self._is_own and not had_connection and self._engine.name != "sqlite":
+            await self._block(self._engine.pool.dispose)
 
     async def _block(self, function: Callable[[], None]) -> None:
         if not self._engine.dialect.is_async:
@@ -273,7 +272,7 @@ def driver(
     if engine.name == "sqlite":
         selected = Driver("sqlite", connect, close=close)
     elif database is None:
-        selected = Driver("postgres", connect, close=close)
+        selected = Driver("postgres", connect, renew_pool=close, close=close)
     else:
         _watch_checkouts(getattr(engine, "sync_engine", engine))
         renew = partial(_renew_pool, engine)

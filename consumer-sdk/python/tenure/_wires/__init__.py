@@ -44,6 +44,11 @@ class Wire(ABC):
         return self.pending_count > 0
 
     @property
+    def process_id(self) -> int:
+        """The process ID that the connection received at its login."""
+        return 0
+
+    @property
     @abstractmethod
     def in_transaction(self) -> bool: ...
 
@@ -80,7 +85,8 @@ class Wire(ABC):
     async def refuse_counted_names(self) -> None:  # noqa: B027
         """Raises behind a pooler if the driver numbers the statements that get no name."""
 
-    async def _is_pooled(self, process_id: int) -> bool:
+    async def _is_pooled(self) -> bool:
+        process_id = self.process_id
         if (is_pooled := _IS_POOLED.get(process_id)) is None:
             is_pooled = await self._backend_id() != process_id
             if len(_IS_POOLED) >= _IS_POOLED_MAX:

@@ -64,6 +64,10 @@ class AsyncpgWire(Wire):
             return bool(self.raw.is_closed())
         return True
 
+    @property
+    def process_id(self) -> int:
+        return int(self.raw.get_server_pid())
+
     async def query(self, sql: str) -> Rows:
         rows: Rows = []
         for part in split(sql):
@@ -92,7 +96,7 @@ class AsyncpgWire(Wire):
 
     async def adapt_to_pooler(self) -> None:
         """asyncpg cannot turn off the cache of an open connection."""
-        if self.raw._stmt_cache.get_max_size() and await self._is_pooled(self.raw.get_server_pid()):
+        if self.raw._stmt_cache.get_max_size() and await self._is_pooled():
             raise asyncpg.FeatureNotSupportedError(
                 "behind a pooler, asyncpg's statement cache can run another client's statement: "
                 "pass statement_cache_size=0 to create_pool(), or in SQLAlchemy's connect_args"
@@ -100,7 +104,7 @@ class AsyncpgWire(Wire):
 
     async def refuse_counted_names(self) -> None:
         is_old = tuple(map(int, asyncpg.__version__.split(".")[:2])) < (0, 31)
-        if is_old and await self._is_pooled(self.raw.get_server_pid()):
+        if is_old and await self._is_pooled():
             raise asyncpg.FeatureNotSupportedError(
                 f"behind a pooler, SQLAlchemy with asyncpg {asyncpg.__version__} can run another "
                 "client's statement: upgrade asyncpg to 0.31 or later"

@@ -30,6 +30,10 @@ class LibpqWire(Wire):
     def is_closed(self) -> bool:
         return bool(self.raw.closed)
 
+    @property
+    def process_id(self) -> int:
+        return int(self.raw.info.backend_pid)
+
     def interrupt(self) -> None:
         with self._socket_lock, suppress(OSError):
             if self._descriptor is None:

@@ -143,7 +143,7 @@ class PsycopgWire(LibpqWire):
 
     async def adapt_to_pooler(self) -> None:
         threshold = self.raw.prepare_threshold
-        if threshold is not None and await self._is_pooled(self.raw.info.backend_pid):
+        if threshold is not None and await self._is_pooled():
             self._replaced_threshold, self.raw.prepare_threshold = threshold, None
 
     async def _backend_id(self) -> int:

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions};
 use sqlx::pool::PoolConnection;
 use sqlx::{Connection, Executor, MySql, MySqlConnection, MySqlPool};
-use tenure_sdk::sink::{Login, Reconnect, SinkError};
+use tenure_sdk::sink::{IdleLimit, Login, OwnPool, Reconnect, SinkError};
 
 use crate::error::classify;
 use crate::settings::MysqlSettings;
@@ -22,6 +22,7 @@ pub(crate) struct Pool {
     pub(crate) inner: MySqlPool,
     pub(crate) reconnect: Arc<Reconnect>,
     login: Login,
+    idle_limit: Arc<IdleLimit>,
 }
 
 impl Pool {
@@ -52,18 +53,30 @@ impl Pool {
                 Box::pin(async move { Ok(checked.map(|()| true)?) })
             })
             .connect_lazy_with(with_login(options, &login).await?);
-        Ok(Self { inner, reconnect, login })
+
+        reconnect.follow_user(&login);
+        let idle_limit = IdleLimit::start(SinkPool(inner.clone()));
+        Ok(Self { inner, reconnect, login, idle_limit })
     }
 
     /// Takes a connection. After a refusal it tries once more, with the current credentials.
     pub(crate) async fn acquire(&self) -> Result<PoolConnection<MySql>, SinkError> {
-        match self.inner.acquire().await {
+        self.reconnect.renew_if_due(self.renew()).await?;
+        let acquired = match self.inner.acquire().await {
             Err(sqlx::Error::Database(_)) if self.login.is_set() => {
-                self.inner.set_connect_options(self.current_options().await?);
-                self.inner.acquire().await.map_err(classify)
+                self.renew().await?;
+                self.inner.acquire().await
             }
-            acquired => acquired.map_err(classify),
-        }
+            acquired => acquired,
+        };
+
+        self.idle_limit.note_use();
+        acquired.map_err(classify)
+    }
+
+    async fn renew(&self) -> Result<(), SinkError> {
+        self.inner.set_connect_options(Box::pin(self.current_options()).await?);
+        Ok(())
     }
 
     /// Opens a connection outside the pool.
@@ -73,6 +86,24 @@ impl Pool {
 
     async fn current_options(&self) -> Result<MySqlConnectOptions, SinkError> {
         with_login((*self.inner.connect_options()).clone(), &self.login).await
+    }
+}
+
+struct SinkPool(MySqlPool);
+
+impl OwnPool for SinkPool {
+    fn busy_count(&self) -> usize {
+        (self.0.size() as usize).saturating_sub(self.0.num_idle())
+    }
+
+    fn idle_count(&self) -> usize {
+        self.0.num_idle()
+    }
+
+    fn close_idle(&self, count: usize) {
+        for mut idle in std::iter::from_fn(|| self.0.try_acquire()).take(count) {
+            idle.close_on_drop();
+        }
     }
 }
 

@@ -91,7 +91,8 @@ impl MysqlTransaction {
         let call =
             sqlx::raw_sql(AssertSqlSafe(statements)).fetch_all(transaction.open_connection()?);
         let opened = pool.reconnect.unless_silent(answer_within(limit, call, of_fence)).await;
-        match pool.reconnect.observe(opened) {
+        match pool.reconnect.observe(opened).inspect_err(|error| pool.reconnect.note_refusal(error))
+        {
             Ok(rows) if rows.first().is_some_and(is_off) => {
                 Ok((transaction, rows.into_iter().skip(1).next_back()))
             }

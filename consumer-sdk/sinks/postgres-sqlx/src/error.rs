@@ -98,6 +98,15 @@ pub(crate) fn is_stale(error: &SinkError) -> bool {
     cause.is_some_and(|cause| is_stale_session(cause.code(), cause.routine()))
 }
 
+/// Whether the server or the network has closed the connection on which `error` occurred.
+pub(crate) fn is_closed(error: &SinkError) -> bool {
+    let SinkError::Transient { source, .. } = error else { return false };
+    source.downcast_ref().is_some_and(|error| {
+        matches!(error, Error::Io(_))
+            || server_error(error).is_some_and(|cause| cause.code().starts_with("57P"))
+    })
+}
+
 /// Whether the error of a ping shows that the connection worked for as long as the handler used it.
 ///
 /// It is the response to a statement that the handler has abandoned, or the idle timeout after its last statement.

@@ -30,7 +30,6 @@
 
 mod error;
 mod pool;
-mod share;
 mod sink;
 mod transaction;
 mod url;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{Connection, PgConnection, PgPool, Row};
-use tenure_sdk::sink::{Reconnect, SinkError, answer_within};
+use tenure_sdk::sink::{OwnPool, Reconnect, SinkError, answer_within};
 use tenure_sink_postgres::statements::{STANDBY, Statements};
 use tenure_sink_postgres::{PostgresSettings, PostgresUrl};
 
@@ -28,6 +28,7 @@ impl Origin {
     pub(crate) fn new(url: PostgresUrl, statements: &Statements) -> Result<Self, SinkError> {
         url.check_variables()?;
         let host_timeout = url.host_timeout(statements.settings().connect_timeout)?;
+        statements.reconnect().follow_user(url.login());
         Ok(Self { url, host_timeout, reconnect: Arc::clone(statements.reconnect()) })
     }
 
@@ -50,14 +51,11 @@ impl Origin {
         Ok(pool.connect_lazy_with(self.find(None).await?))
     }
 
-    /// Gives `pool` the current credentials and primary, if a failure has put them in doubt.
+    /// Gives `pool` the current credentials and primary.
     pub(crate) async fn renew(&self, pool: &PgPool) -> Result<(), SinkError> {
-        let renew = async {
-            let failed = pool.connect_options();
-            pool.set_connect_options(Box::pin(self.find(Some(&failed))).await?);
-            Ok(())
-        };
-        self.reconnect.renew_if_due(renew).await
+        let failed = pool.connect_options();
+        pool.set_connect_options(Box::pin(self.find(Some(&failed))).await?);
+        Ok(())
     }
 
     /// Returns the options for the primary. The host of `failed` is tried last.
@@ -88,6 +86,25 @@ impl Origin {
             Some(_) => SinkError::transient(STANDBY),
             None => SinkError::Misconfigured(STANDBY.into()),
         }))
+    }
+}
+
+/// The pool of a sink.
+pub(crate) struct SinkPool(pub(crate) PgPool);
+
+impl OwnPool for SinkPool {
+    fn busy_count(&self) -> usize {
+        (self.0.size() as usize).saturating_sub(self.0.num_idle())
+    }
+
+    fn idle_count(&self) -> usize {
+        self.0.num_idle()
+    }
+
+    fn close_idle(&self, count: usize) {
+        for mut idle in std::iter::from_fn(|| self.0.try_acquire()).take(count) {
+            idle.close_on_drop();
+        }
     }
 }
 

@@ -1,22 +1,24 @@
 //! The sink: takes the service's pool and keeps the fences.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 use sqlx::{AssertSqlSafe, PgPool, PgTransaction};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, Recorder, Role,
-    SinkError, StoredLeaderEpoch, Takeover, answer_within, is_timeout,
+    Claim, ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, IdleLimit,
+    Purpose, Recorder, Role, Share, SinkError, StoredLeaderEpoch, Takeover, answer_within,
+    is_timeout,
 };
 use tenure_sink_postgres::statements::{
     Columns, HONOR_READ_ONLY, INSPECT, Rows, Statements, Watch, fence_row,
 };
 use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, sql};
 
-use crate::error::{class_of, is_stale, of_call, of_connect, server_link};
-use crate::pool::Origin;
-use crate::share::Share;
+use crate::error::{class_of, is_closed, is_stale, of_call, of_connect, server_link};
+use crate::pool::{Origin, SinkPool};
 use crate::transaction::{SqlxTransaction, decode};
 
 const READ_COMMITTED: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
@@ -34,8 +36,9 @@ pub struct SqlxSink {
     pool: PgPool,
     /// `None` for the user's own pool.
     origin: Option<Arc<Origin>>,
+    idle_limit: Option<Arc<IdleLimit>>,
     /// Set while a service uses the application's pool.
-    share: Option<Share>,
+    share: Option<Arc<Share>>,
 }
 
 impl SqlxSink {
@@ -61,7 +64,10 @@ impl SqlxSink {
         statements.own_sessions();
         let origin = Origin::new(url, &statements)?;
         let pool = Box::pin(origin.pool(statements.settings())).await?;
-        Self { statements, pool, origin: Some(Arc::new(origin)), share: None }.inspect().await
+        let idle_limit = Some(IdleLimit::start(SinkPool(pool.clone())));
+        Self { statements, pool, origin: Some(Arc::new(origin)), idle_limit, share: None }
+            .inspect()
+            .await
     }
 
     /// Takes a pool of the service's own. Call [`SqlxSink::migrate`] before the first grant.
@@ -77,7 +83,7 @@ impl SqlxSink {
     /// not reachable.
     pub async fn over(pool: PgPool, settings: PostgresSettings) -> Result<Self, SinkError> {
         let statements = Statements::new(settings, &PostgresUrl::default())?;
-        Self { statements, pool, origin: None, share: None }.inspect().await
+        Self { statements, pool, origin: None, idle_limit: None, share: None }.inspect().await
     }
 
     async fn inspect(self) -> Result<Self, SinkError> {
@@ -120,26 +126,21 @@ impl SqlxSink {
         begin: &'static str,
         text: String,
     ) -> Result<(SqlxTransaction, Rows), SinkError> {
-        let permit = match &self.share {
-            Some(share) => Some(share.acquire(&self.statements).await?),
-            None => None,
-        };
-
         // READ WRITE comes later: after a failed BEGIN, sqlx returns a connection to a standby to the pool.
         let transaction = self.begin_on_primary(begin).await?;
+        let taken_at = Instant::now();
+        if let Some(limit) = &self.idle_limit {
+            limit.note_use();
+        }
+
         let limit = self.settings().answer_timeout(&grant.lease);
         let (recorder, reconnect) = (Recorder::new(grant, Role::Also), self.statements.reconnect());
-        let mut open =
-            SqlxTransaction::new(transaction, permit, limit, recorder, Arc::clone(reconnect));
+        let mut open = SqlxTransaction::new(transaction, limit, recorder, Arc::clone(reconnect));
 
         let rows = open.call(format!("SET TRANSACTION READ WRITE; {text}"), grant.epoch).await;
         if rows.as_ref().is_err_and(is_stale) {
             drop(open.call(sql::END_SESSION.to_owned(), grant.epoch).await);
-            reconnect.request();
-            // The idle connections probably lead to the same server.
-            while let Some(idle) = self.pool.try_acquire() {
-                drop(idle.detach());
-            }
+            reconnect.note_loss(taken_at.elapsed());
         }
         Ok((open, rows?))
     }
@@ -149,28 +150,62 @@ impl SqlxSink {
         &self,
         statement: &'static str,
     ) -> Result<PgTransaction<'static>, SinkError> {
-        let timeout = self.settings().connect_timeout;
-        let begin = || answer_within(timeout, self.pool.begin_with(statement), of_connect);
-        let Some(origin) = &self.origin else {
-            return begin().await.map_err(|error| {
-                let is_exhausted = is_timeout(&error) && self.is_exhausted();
-                if is_exhausted { self.statements.reconnect().note_exhaustion() } else { error }
-            });
+        let reconnect = self.statements.reconnect();
+        let begin = || async {
+            let call = Box::pin(self.pool.begin_with(statement));
+            let response = reconnect.first_response(self.settings().connect_timeout, call).await;
+            response.map_err(SinkError::transient)?.map_err(of_connect)
         };
 
-        origin.renew(&self.pool).await?;
+        reconnect.renew_if_due(self.renew()).await?;
+        let started = Instant::now();
         let error = match begin().await {
             Ok(transaction) => return Ok(transaction),
             Err(error) => error,
         };
 
-        self.statements.reconnect().request();
+        if is_timeout(&error) && self.is_exhausted() {
+            return Err(reconnect.note_exhaustion());
+        }
+        if is_closed(&error) {
+            reconnect.note_loss(started.elapsed());
+        } else if self.origin.is_some() {
+            reconnect.request();
+        } else {
+            return Err(error);
+        }
+
         // A second timeout would exceed the deadlines of the callers.
         if is_timeout(&error) {
             return Err(error);
         }
-        origin.renew(&self.pool).await?;
+        reconnect.renew_if_due(self.renew()).await?;
         begin().await
+    }
+
+    /// The application's pool has no hook that refuses retired connections, so its idle ones are closed.
+    async fn renew(&self) -> Result<(), SinkError> {
+        if let Some(origin) = &self.origin {
+            return origin.renew(&self.pool).await;
+        }
+
+        while let Some(idle) = self.pool.try_acquire() {
+            drop(idle.detach());
+        }
+        Ok(())
+    }
+
+    /// Counts one of Tenure's own transactions toward a service's share of the application's pool.
+    async fn claim_query(&self) -> Result<Option<Claim>, SinkError> {
+        let Some(share) = &self.share else { return Ok(None) };
+        let reconnect = self.statements.reconnect();
+        let claim = pin!(share.claim(None, Purpose::Query));
+
+        let claimed = reconnect.timeout_unless_queued(self.settings().connect_timeout, claim).await;
+        claimed.map(Some).map_err(|_| {
+            drop(reconnect.note_exhaustion());
+            SinkError::transient("the service's share of the pool is in use; if this persists, raise TENURE_CONNECTIONS_MAX")
+        })
     }
 
     /// Runs calls in a transaction of their own.
@@ -252,8 +287,15 @@ impl Driver for SqlxSink {
     }
 
     fn connections_max(&self) -> usize {
-        let pool_size = self.pool.options().get_max_connections() as usize;
-        self.share.as_ref().map_or(pool_size, |share| share.size)
+        self.pool.options().get_max_connections() as usize
+    }
+
+    fn share(&self) -> Arc<Share> {
+        self.share.clone().unwrap_or_else(|| Share::alone(self.connections_max()))
+    }
+
+    fn keep_claim(transaction: &mut SqlxTransaction, claim: Option<Arc<Claim>>) {
+        transaction.claim = claim;
     }
 
     fn application_pool_size(&self) -> Option<u16> {
@@ -262,7 +304,7 @@ impl Driver for SqlxSink {
     }
 
     fn limit_connections(&mut self, share: u16) {
-        self.share = Some(Share::new(share.into()));
+        self.share = Some(Share::alone(share.into()));
     }
 
     fn is_exhausted(&self) -> bool {
@@ -271,6 +313,7 @@ impl Driver for SqlxSink {
     }
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
+        let _claim = self.claim_query().await?;
         let text = format!("{HONOR_READ_ONLY}; {text}");
         let (open, rows) = self.open(grant, READ_COMMITTED, text).await?;
         open.commit().await?;

@@ -9,10 +9,9 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection, Execute, PgConnection, PgTransaction, Postgres, Row};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{
-    Activity, PendingStatements, Reconnect, Recorder, SinkError, answer_within,
+    Activity, Claim, PendingStatements, Reconnect, Recorder, SinkError, answer_within,
 };
 use tenure_sink_postgres::statements::{Columns, Rows, Watch, check_statement};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::{classify, is_unread_response, of_call, server_error};
 
@@ -22,7 +21,7 @@ use crate::error::{classify, is_unread_response, of_call, server_error};
 pub struct SqlxTransaction {
     transaction: Option<PgTransaction<'static>>,
     /// Counts the connection toward a service's share of the pool.
-    permit: Option<OwnedSemaphorePermit>,
+    pub(crate) claim: Option<Arc<Claim>>,
     limit: Duration,
     recorder: Recorder,
     reconnect: Arc<Reconnect>,
@@ -33,14 +32,13 @@ pub struct SqlxTransaction {
 impl SqlxTransaction {
     pub(crate) fn new(
         transaction: PgTransaction<'static>,
-        permit: Option<OwnedSemaphorePermit>,
         limit: Duration,
         recorder: Recorder,
         reconnect: Arc<Reconnect>,
     ) -> Self {
         Self {
             transaction: Some(transaction),
-            permit,
+            claim: None,
             limit,
             recorder,
             reconnect,
@@ -158,7 +156,7 @@ impl Drop for SqlxTransaction {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
 
         let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
-        let permit = self.permit.take();
+        let claim = self.claim.take();
         drop(runtime.spawn(async move {
             let clear = async {
                 transaction.clear_cached_statements().await?;
@@ -167,7 +165,7 @@ impl Drop for SqlxTransaction {
             };
             drop(reconnect.observe(answer_within(limit, clear, classify).await));
             drop(transaction);
-            drop(permit);
+            drop(claim);
         }));
     }
 }

@@ -14,7 +14,6 @@ mod writes;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -24,13 +23,17 @@ use tenure_sdk::sink::{
     BoxError, CallLimits, ErrorClass, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover,
     WriteAtOnce,
 };
+use tokio::sync::Semaphore;
 
 use self::calls::Calls;
 pub use self::runs::Runs;
 use self::writes::Writes;
-pub use self::writes::handler_connections;
 use crate::driver::Driver;
-use crate::statements::{Move, Statements, describe_protected_holder, fence_row};
+use crate::settings::TIMEOUT_MIN;
+use crate::statements::{Columns, Move, Statements, describe_protected_holder, fence_row};
+
+/// How long a registration waits for a holder that this role may not end. A working one commits in that time.
+const PROTECTED_WAIT: Duration = Duration::from_millis(500);
 
 /// Settings of a [`Combiner`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,8 +146,8 @@ pub struct Combiner<D: Driver, T> {
     driver: Arc<D>,
     calls: Arc<Calls<D>>,
     writes: Arc<Writes<D, T>>,
-    /// Whether the last registration has timed out, or met an outage.
-    was_blocked: Arc<AtomicBool>,
+    /// One registration at a time waits for a holder that this role may not end.
+    protected_turn: Arc<Semaphore>,
 }
 
 impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
@@ -179,7 +182,7 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
             calls: Arc::new(Calls::start(Arc::clone(&driver), &settings)),
             writes: Arc::new(Writes::start(Arc::clone(&driver), settings, Box::new(handler))),
             driver,
-            was_blocked: Arc::default(),
+            protected_turn: Arc::new(Semaphore::new(1)),
         })
     }
 
@@ -199,18 +202,31 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
         self.driver.run(grant, &text).await.map(drop)
     }
 
-    /// Describes the connection that holds the fence of `grant`, if this role may not end it.
-    async fn find_protected_holder(&self, grant: &Grant) -> Result<Option<String>, SinkError> {
-        let query = self.statements().select_protected_holder(grant);
-        let rows = match self.driver.run(grant, &query).await {
+    /// Registers a grant whose fence another session holds.
+    async fn displace(&self, grant: &Grant) -> Result<Columns, SinkError> {
+        let statements = self.statements();
+        let holder = match self.calls.call(grant, statements.select_protected_holder(grant)).await {
             Err(error @ SinkError::Transient { .. }) => return Err(error),
-            rows => rows.unwrap_or_default(),
+            holder => holder.unwrap_or_default(),
+        };
+        let Some(problem) = describe_protected_holder(&holder) else {
+            let register = statements.register(grant, statements.settings().patience);
+            return self.calls.call(grant, register).await;
         };
 
-        let problem = rows.last().and_then(describe_protected_holder);
-        Ok(problem.inspect(|problem| {
-            tracing::warn!(topic = %grant.topic, partition = %grant.partition.index, "{problem}");
-        }))
+        // A suspended holder stays until its deadline. Waiting for it would take the reserved connections from the relay.
+        let _turn = self.protected_turn.acquire().await;
+        let mut timeouts = statements.settings().timeouts(&grant.lease, None, None);
+        timeouts.statement = Some(PROTECTED_WAIT);
+        let text = format!("{}; {}", timeouts.to_sql(), statements.register(grant, TIMEOUT_MIN));
+
+        match self.driver.run(grant, &text).await {
+            Err(SinkError::Transient { .. }) => {
+                tracing::warn!(topic = %grant.topic, partition = %grant.partition.index, "{problem}");
+                Err(SinkError::transient(problem))
+            }
+            rows => Ok(rows?.pop().unwrap_or_default()),
+        }
     }
 
     fn statements(&self) -> &Statements {
@@ -224,7 +240,7 @@ impl<D: Driver, T> Clone for Combiner<D, T> {
             driver: Arc::clone(&self.driver),
             calls: Arc::clone(&self.calls),
             writes: Arc::clone(&self.writes),
-            was_blocked: Arc::clone(&self.was_blocked),
+            protected_turn: Arc::clone(&self.protected_turn),
         }
     }
 }
@@ -267,26 +283,12 @@ impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
     }
 
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
-        let settings = self.statements().settings();
-        let (resource, holder) = (grant.resource.as_str(), grant.member.as_str());
-        let query =
-            settings.fence().register(resource, Some(grant.epoch), holder, settings.patience);
-
-        // Afterwards, other registrations that wait may have taken all reserved connections.
-        let holder = if self.was_blocked.load(Ordering::Relaxed) {
-            Box::pin(self.find_protected_holder(grant)).await?
-        } else {
-            None
-        };
-
-        let registered = self.calls.call(grant, query).await;
-        let is_blocked = matches!(registered, Err(SinkError::Transient { .. }));
-        self.was_blocked.store(is_blocked, Ordering::Relaxed);
-        if let Some(problem) = holder.filter(|_| is_blocked) {
-            return Err(SinkError::transient(problem));
+        let mut columns = self.calls.call(grant, self.statements().register_if_free(grant)).await?;
+        if columns.is_empty() {
+            columns = Box::pin(self.displace(grant)).await?;
         }
 
-        let row = fence_row(&registered?)?;
+        let row = fence_row(&columns)?;
         row.ok_or_else(|| SinkError::Misconfigured("the registration returned no row".into()))
     }
 

@@ -1,12 +1,13 @@
 //! What the combiner needs from a PostgreSQL client library.
 
 use std::error::Error;
+use std::sync::Arc;
 
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::sink::{Claim, ErrorClass, Share, SinkError};
 
 use crate::settings::PostgresSettings;
-use crate::statements::{Rows, Statements, Watch};
+use crate::statements::{Link, Rows, Statements, Watch};
 use crate::url::PostgresUrl;
 
 /// A client library that a [`Combiner`](crate::Combiner) runs on. Implemented by Tenure's sinks and language bindings.
@@ -38,6 +39,16 @@ pub trait Driver: Send + Sync + 'static {
     fn connections_max(&self) -> usize {
         self.statements().settings().connections_max
     }
+
+    /// The budget that admits the transactions of handlers. A combiner requests it once.
+    #[doc(hidden)]
+    fn share(&self) -> Arc<Share> {
+        Share::alone(self.connections_max())
+    }
+
+    /// Keeps the transaction's claim on that budget during a rollback that outlasts its drop.
+    #[doc(hidden)]
+    fn keep_claim(_transaction: &mut Self::Transaction, _claim: Option<Arc<Claim>>) {}
 
     /// The size of the pool, if it is the application's and the driver does not limit its use yet.
     #[doc(hidden)]
@@ -114,6 +125,17 @@ pub trait Driver: Send + Sync + 'static {
         _text: &str,
     ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send {
         async { Err(SinkError::Misconfigured("this driver cannot chain transactions".into())) }
+    }
+
+    /// As [`Driver::chain`], for a library that prepares the statements.
+    #[doc(hidden)]
+    fn link(
+        &self,
+        grant: &Grant,
+        transaction: Self::Transaction,
+        link: &Link,
+    ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send {
+        self.chain(grant, transaction, &link.text)
     }
 
     /// Classifies one link of a handler's error chain, if it comes from this library.

@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use deadpool_postgres::{
-    ClientWrapper, Connect, Hook, HookError, Manager, ManagerConfig, Pool, QueueMode, Runtime,
+    ClientWrapper, Connect, Hook, HookError, Manager, ManagerConfig, Object, Pool, PoolError,
+    QueueMode, Runtime, TimeoutType, Timeouts,
 };
-use tenure_sdk::sink::{LoginValues, SinkError};
+use tenure_sdk::sink::{LoginValues, OwnPool, Reconnect, SinkError};
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::{Client, Config, Error};
 
-use crate::error::{describe, io_kind, is_network, of_connect};
+use crate::error::{describe, io_kind, is_network, no_connection, of_connect};
 use crate::settings::PostgresSettings;
 use crate::sql;
 use crate::statements::{INSPECT, STANDBY, Statements};
@@ -145,6 +146,45 @@ pub(crate) fn build(
         .map_err(|error| SinkError::Misconfigured(error.to_string()))
 }
 
+/// Takes a connection. Behind a pooler, the pool's own timeouts would count the time in the pooler's queue.
+pub(crate) async fn take(pool: &Pool, reconnect: &Reconnect) -> Result<Object, SinkError> {
+    let taken = match pool.timeouts().create.filter(|_| reconnect.has_pooler()) {
+        None => pool.get().await,
+        Some(limit) => {
+            let unlimited = Timeouts::default();
+            let taken = reconnect.checkout(limit, Box::pin(pool.timeout_get(&unlimited))).await;
+            let is_full = pool.status().size == pool.status().max_size;
+            let stage = if is_full { TimeoutType::Wait } else { TimeoutType::Create };
+            taken.unwrap_or(Err(PoolError::Timeout(stage)))
+        }
+    };
+
+    if matches!(taken, Err(PoolError::Timeout(TimeoutType::Wait))) {
+        drop(reconnect.note_exhaustion());
+    }
+    taken.map_err(no_connection)
+}
+
+/// The pool of a sink.
+pub(crate) struct SinkPool(pub(crate) Pool);
+
+impl OwnPool for SinkPool {
+    fn busy_count(&self) -> usize {
+        let status = self.0.status();
+        status.size.saturating_sub(status.available)
+    }
+
+    fn idle_count(&self) -> usize {
+        self.0.status().available
+    }
+
+    fn close_idle(&self, count: usize) {
+        // Those that have been idle longest come first.
+        let mut closing = 0..count;
+        drop(self.0.retain(|_, _| closing.next().is_none()));
+    }
+}
+
 async fn inspect(client: &ClientWrapper, statements: Arc<Statements>) -> Result<(), HookError> {
     let inspection = async {
         // The open transaction keeps a pooler on the same server connection.
@@ -158,7 +198,8 @@ async fn inspect(client: &ClientWrapper, statements: Arc<Statements>) -> Result<
         Err(HookError::message(STANDBY))
     };
 
-    let inspected = tokio::time::timeout(statements.settings().connect_timeout, inspection).await;
+    let limit = statements.settings().connect_timeout;
+    let inspected = statements.reconnect().first_response(limit, Box::pin(inspection)).await;
     inspected.unwrap_or_else(|_| Err(HookError::message("no response within connect_timeout")))
 }
 

@@ -6,7 +6,7 @@ use deadpool_postgres::{HookError, Manager, Pool, PoolError};
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
-    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, SinkError,
+    ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, IdleLimit, SinkError,
     StoredLeaderEpoch, Takeover, WriteAtOnce,
 };
 use tokio_postgres::Config;
@@ -32,6 +32,7 @@ pub type PgTx<'w> = FenceTransaction<'w, PostgresSink>;
 pub struct PostgresSink {
     statements: Arc<Statements>,
     pool: Pool,
+    idle_limit: Arc<IdleLimit>,
 }
 
 impl PostgresSink {
@@ -90,9 +91,11 @@ impl PostgresSink {
         Box::pin(async move {
             let statements = Statements::new(settings, &url)?;
             let pool = pool::build(manager, &statements, &url)?;
+            let idle_limit = IdleLimit::start(pool::SinkPool(pool.clone()));
+            statements.reconnect().follow_user(url.login());
 
             match pool.get().await {
-                Ok(_) => Ok(Self { statements, pool }),
+                Ok(_) => Ok(Self { statements, pool, idle_limit }),
                 // At the start a standby is a wrong address; later it is a failover.
                 Err(PoolError::PostCreateHook(HookError::Message(message)))
                     if message == STANDBY =>
@@ -137,7 +140,9 @@ impl PostgresSink {
     }
 
     async fn connection(&self, grant: &Grant) -> Result<PgTransaction, SinkError> {
-        PgTransaction::on(&self.pool, &self.statements, grant).await
+        let connection = PgTransaction::on(&self.pool, &self.statements, grant).await?;
+        self.idle_limit.note_use();
+        Ok(connection)
     }
 
     /// Runs calls in a transaction of their own. It is READ WRITE, so a standby refuses it and returns no outdated row.
@@ -287,14 +292,14 @@ impl Driver for PostgresSink {
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
         let connection = self.connection(grant).await?;
         let text = format!("{}; {HONOR_READ_ONLY}; {text}; COMMIT", sql::BEGIN);
-        let rows = connection.rows(&text).await?;
+        let rows = connection.open(&text).await?;
         connection.keep();
         Ok(rows)
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<PgTransaction, SinkError> {
         let transaction = self.connection(grant).await?;
-        transaction.call(&format!("BEGIN READ WRITE; {text}")).await?;
+        transaction.open(&format!("BEGIN READ WRITE; {text}")).await?;
 
         if self.statements.is_pooled() {
             transaction.forget_statements();

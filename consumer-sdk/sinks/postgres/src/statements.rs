@@ -1,6 +1,7 @@
 //! What the sinks on both drivers send, and how they read the responses. Not part of the public API.
 
 mod holder;
+mod link;
 mod many;
 mod own;
 mod session;
@@ -18,6 +19,7 @@ use tenure_sdk::sink::{
 };
 
 pub(crate) use self::holder::describe_protected_holder;
+pub use self::link::{Link, Position};
 pub(crate) use self::many::{CHECK_FAILED, Frame, Lock, Move};
 pub(crate) use self::session::Scoping;
 pub use self::session::Session;
@@ -107,6 +109,9 @@ impl Statements {
     /// Reads the response to [`INSPECT`], and refuses a standby.
     pub fn inspected(&self, columns: &Columns) -> Result<(), SinkError> {
         self.is_pooled.fetch_or(is_true(columns, 1), Ordering::Relaxed);
+        if self.is_pooled() {
+            self.reconnect.note_pooler();
+        }
         if is_true(columns, 0) { Err(SinkError::Misconfigured(STANDBY.into())) } else { Ok(()) }
     }
 

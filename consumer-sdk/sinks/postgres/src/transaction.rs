@@ -1,11 +1,11 @@
 //! One connection with an open transaction, bounded in time.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::{Client, Object, Pool, PoolError, TimeoutType};
+use deadpool_postgres::{Client, Object, Pool};
 use tenure_model::Epoch;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
@@ -14,10 +14,10 @@ use tenure_sdk::sink::{
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row, SimpleQueryMessage, ToStatement};
 
-use crate::error::{classify, no_connection, of_call};
-use crate::sql;
+use crate::error::{classify, is_network, of_call};
 use crate::sqlstate::is_stale_session;
 use crate::statements::{Columns, Rows, Statements, Watch, check_statement};
+use crate::{pool, sql};
 
 /// Longest wait for a rollback; after it the connection is closed, which the server takes as one.
 const ROLLBACK_MAX: Duration = Duration::from_secs(2);
@@ -63,12 +63,7 @@ impl PgTransaction {
     ) -> Boxed<'a, Result<Self, SinkError>> {
         Box::pin(async move {
             let settings = statements.settings();
-            let client = pool.get().await.map_err(|error| {
-                if matches!(error, PoolError::Timeout(TimeoutType::Wait)) {
-                    drop(statements.reconnect().note_exhaustion());
-                }
-                no_connection(error)
-            })?;
+            let client = pool::take(pool, statements.reconnect()).await?;
 
             Ok(Self {
                 client: Some(client),
@@ -98,6 +93,21 @@ impl PgTransaction {
             let meaning = |error| self.failed(error, |error| of_call(error, self.epoch));
             let response = self.wait_for(self.pooled().simple_query(text), meaning).await?;
             Ok(response.iter().filter_map(columns).collect())
+        })
+    }
+
+    /// As [`PgTransaction::rows`], for the first statements on the connection.
+    pub(crate) fn open<'a>(&'a self, text: &'a str) -> Boxed<'a, Result<Rows, SinkError>> {
+        Box::pin(async move {
+            let call = pin!(self.pooled().simple_query(text));
+            let response = self.reconnect.first_response(self.limit, call).await;
+            let response = self.reconnect.observe(response.map_err(SinkError::transient))?;
+            if response.as_ref().is_err_and(is_network) {
+                self.reconnect.note_loss(self.opened_at.elapsed());
+            }
+
+            let meaning = |error| self.failed(error, |error| of_call(error, self.epoch));
+            Ok(response.map_err(meaning)?.iter().filter_map(columns).collect())
         })
     }
 

@@ -131,8 +131,9 @@ impl PostgresUrl {
         Ok(url)
     }
 
-    #[cfg(feature = "driver")]
-    pub(crate) const fn login(&self) -> &Login {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn login(&self) -> &Login {
         &self.login
     }
 

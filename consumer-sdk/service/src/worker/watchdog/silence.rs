@@ -16,7 +16,7 @@ use crate::home::Home;
 /// How long a write runs before the first probe, and the shortest time between two probes of a service.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A probe takes no locks, so only a silent connection needs this long.
+/// A probe takes no locks, so only a silent connection or a pooler's queue needs this long.
 const PROBE_MAX: Duration = Duration::from_secs(3);
 
 /// The time that a statement gets to reach the server before a probe can miss it there.
@@ -70,7 +70,7 @@ pub(super) async fn cuts_off(home: &impl Home, grant: &Grant, calls: &Calls) -> 
 /// Returns `None` after an error, and notes a silence if there is no response.
 async fn probe(home: &impl Home, reconnect: &Reconnect, query: &str) -> Option<Rows> {
     let sent = Instant::now();
-    let response = reconnect.timeout(PROBE_MAX, home.query(query)).await;
+    let response = reconnect.timeout_unless_queued(PROBE_MAX, home.query(query)).await;
 
     // After a silence that was noted meanwhile, the probe may have been waiting for a new connection.
     if response.is_err() && !reconnect.was_silent_within(sent.elapsed()) {

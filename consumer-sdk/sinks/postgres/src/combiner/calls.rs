@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{Share, SinkError};
 
 use super::CombinerSettings;
 use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
@@ -27,11 +27,11 @@ impl<D: Driver> Calls<D> {
             partitions_max: settings.partitions_max,
             records_max: usize::MAX,
             parallel_max: PARALLEL_MAX,
-            connections: usize::MAX,
         };
         let shared = Arc::clone(&driver);
-        let queue =
-            Queue::start(limits, move |jobs, ticket| run_shared(Arc::clone(&shared), jobs, ticket));
+        let queue = Queue::start(limits, Share::alone(usize::MAX), move |jobs, ticket| {
+            run_shared(Arc::clone(&shared), jobs, ticket)
+        });
         Self { driver, queue }
     }
 
@@ -99,5 +99,7 @@ async fn run<D: Driver>(driver: &D, grant: &Grant, text: &str) -> Result<Rows, S
     let bounds = driver.statements().settings().bounds(&grant.lease);
     // Two calls on silent connections would block every acquire.
     let text = format!("{bounds}; {text}");
-    driver.statements().reconnect().unless_silent(driver.run(grant, &text)).await
+    let reconnect = driver.statements().reconnect();
+    let rows = reconnect.unless_silent(driver.run(grant, &text)).await;
+    rows.inspect_err(|error| reconnect.note_refusal(error))
 }

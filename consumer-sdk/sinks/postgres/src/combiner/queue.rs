@@ -1,12 +1,13 @@
 //! Runs a [`Scheduler`] in a task of its own.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::lease::{Lease, LeaseCheck};
+use tenure_sdk::sink::{Claim, Share};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -44,6 +45,7 @@ pub(super) enum Outcome<Q, R> {
 /// Permission to run a transaction, until it is dropped.
 pub(super) struct Ticket<Q, R> {
     pub(super) attempt: Attempt,
+    pub(super) claim: Weak<Claim>,
     /// What the scheduler learns. A handler that panics or is aborted does not set it.
     pub(super) end: End,
     /// Completes if the handler must be cancelled.
@@ -71,11 +73,12 @@ impl<Q: Send + 'static, R: Send + 'static> Queue<Q, R> {
     /// Calls `run_shared` with each group of two or more jobs, sorted by resource, until the queue is dropped.
     pub(super) fn start<F: Future<Output = ()> + Send + 'static>(
         limits: Limits,
+        share: Arc<Share>,
         run_shared: impl Fn(Vec<Job<Q, R>>, Ticket<Q, R>) -> F + Send + 'static,
     ) -> Self {
         let (sender, mut events) = mpsc::unbounded_channel();
         let mut dispatcher = Dispatcher {
-            scheduler: Scheduler::new(limits),
+            scheduler: Scheduler::new(limits, Arc::clone(&share)),
             interrupts: BTreeMap::new(),
             events: sender.downgrade(),
         };
@@ -91,11 +94,18 @@ impl<Q: Send + 'static, R: Send + 'static> Queue<Q, R> {
                     }
                 }
 
+                // Another service of the pool can return a connection at any time.
+                let granted = share.next_grant();
+                if dispatcher.scheduler.has_connection() {
+                    continue;
+                }
+
                 let (mut received, wake_at) = (Vec::new(), dispatcher.scheduler.wake_at(now));
                 tokio::select! {
                     biased;
                     count = events.recv_many(&mut received, usize::MAX) => if count == 0 { return },
                     Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
+                    () = granted => {}
                 }
                 received.into_iter().for_each(|event| dispatcher.note(event));
             }
@@ -129,7 +139,8 @@ impl<Q, R> Dispatcher<Q, R> {
         let (interrupt, interrupted) = oneshot::channel();
         self.interrupts.insert(attempt.id, interrupt);
         let (end, events) = (End::Failed(Duration::ZERO), self.events.clone());
-        Some((jobs, Ticket { attempt, end, interrupted, events }))
+        let claim = self.scheduler.claim(attempt.id);
+        Some((jobs, Ticket { attempt, claim, end, interrupted, events }))
     }
 
     fn note(&mut self, event: Event<Q, R>) {

@@ -133,8 +133,12 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         let begun = reconnect.unless_silent(self.driver.begin_with(grant, &frame.begin)).await;
 
         match begun {
-            Ok(transaction) => Ok(Begun { transaction, frame }),
+            Ok(mut transaction) => {
+                D::keep_claim(&mut transaction, ticket.claim.upgrade());
+                Ok(Begun { transaction, frame })
+            }
             Err(error) => {
+                reconnect.note_refusal(&error);
                 let lock = ticket.attempt.lock;
                 ticket.end = self.end_before_handler(grant, lock, frame.scoping, &error).await;
                 Err(error)

@@ -17,7 +17,7 @@ use super::runner::{Begun, Runner, Write};
 use super::schedule::End;
 use crate::driver::Driver;
 use crate::settings::Timeouts;
-use crate::statements::{Move, fence_row};
+use crate::statements::{Link, Move, fence_row};
 
 /// After this long, other partitions get their turn.
 const RUN_MAX: Duration = Duration::from_millis(50);
@@ -143,9 +143,8 @@ impl<D: Driver, T: Send + Sync + 'static> Run<D, T> {
         let to = Move { sequence, next, ..from };
         let frame = driver.statements().chained_frame(&begun.frame, from, to, timeouts);
 
-        // After a handler's `SET TRANSACTION READ ONLY`, `COMMIT AND CHAIN` would make the next transaction read-only too.
-        let text = format!("{}; COMMIT; BEGIN READ WRITE; {}", begun.frame.end, frame.begin);
-        let chain = driver.chain(from.grant, begun.transaction, &text);
+        let link = Link::new(&begun.frame, &frame, to);
+        let chain = driver.link(from.grant, begun.transaction, &link);
         let error = match driver.statements().reconnect().commit_unless_silent(chain).await {
             Ok(transaction) => {
                 self.linked = Some(Linked { begun: Begun { transaction, frame }, sequence, next });

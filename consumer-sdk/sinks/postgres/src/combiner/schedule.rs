@@ -13,16 +13,18 @@
 //! | Stalled lock | The topic runs without the lock for [`SHARED_MAX`] |
 //!
 //! A request can ask for its *own* transaction, which is never bounded, interrupted or serial. Its conflict concerns no
-//! other request. Because it cannot be cancelled, a topic's own transactions leave connections to the other topics.
+//! other request. Every transaction also needs a [`Claim`] on the pool's budget, which protects the other topics.
 //!
 //! A request with a *deadline* may share a transaction and be serial, but that transaction is never bounded or interrupted
 //! either, and is admitted like an own one.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tenure_model::{Epoch, NextOffset, TopicName};
 use tenure_sdk::grant::Resource;
+use tenure_sdk::sink::{Claim, Purpose, Share};
 use tokio::time::Instant;
 
 use crate::statements::Lock;
@@ -34,16 +36,12 @@ pub(super) const SHARED_MAX: Duration = Duration::from_secs(2);
 /// How long a topic is serial after its first conflict, and at most. Each relapse doubles the time.
 const SERIAL_FOR: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(16 * 60)];
 
-/// A topic starts an own transaction only while it has fewer than this many for each free connection.
-const HELD_PER_FREE: usize = 6;
-
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) partitions_max: usize,
     pub(super) records_max: usize,
     /// Counts the transactions that are not known to be slow.
     pub(super) parallel_max: usize,
-    pub(super) connections: usize,
 }
 
 /// One partition's request, with a `job` that only the caller reads.
@@ -132,6 +130,8 @@ struct Waiting<J> {
 
 struct Topic<J> {
     waiting: [VecDeque<Waiting<J>>; MODES.len()],
+    /// For each of those queues, the request for a connection while nothing else delays its next transaction.
+    claims: [Option<Claim>; MODES.len()],
     records_max: usize,
     /// The end of serial mode after a conflict of this process, and its duration.
     serial: Option<(Instant, Duration)>,
@@ -140,7 +140,19 @@ struct Topic<J> {
     unlocked_until: Option<Instant>,
 }
 
+/// The next transaction of a queue, which needs only a connection.
+struct Candidate {
+    topic: Option<TopicName>,
+    mode: Mode,
+    id: u64,
+    request_count: usize,
+    is_own: bool,
+    is_bounded: bool,
+    purpose: Purpose,
+}
+
 struct Running {
+    claim: Arc<Claim>,
     topic: Option<TopicName>,
     partitions: Vec<(Resource, Position)>,
     record_count: usize,
@@ -156,6 +168,7 @@ struct Running {
 
 pub(super) struct Scheduler<J> {
     limits: Limits,
+    share: Arc<Share>,
     topics: BTreeMap<Option<TopicName>, Topic<J>>,
     running: BTreeMap<u64, Running>,
     /// The partitions that write alone, at least up to a position.
@@ -164,9 +177,9 @@ pub(super) struct Scheduler<J> {
 }
 
 impl<J> Scheduler<J> {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(super) fn new(limits: Limits, share: Arc<Share>) -> Self {
         let (topics, running, isolated) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { limits, topics, running, isolated, last_number: 0 }
+        Self { limits, share, topics, running, isolated, last_number: 0 }
     }
 
     pub(super) fn submit(&mut self, request: Request<J>, now: Instant) {
@@ -178,6 +191,7 @@ impl<J> Scheduler<J> {
         };
         let topic = self.topics.entry(request.topic.clone()).or_insert_with(|| Topic {
             waiting: Default::default(),
+            claims: Default::default(),
             records_max: self.limits.records_max,
             serial: None,
             follows_until: None,
@@ -191,19 +205,10 @@ impl<J> Scheduler<J> {
 
     /// Returns the next transaction. The topic with the fewest running ones comes first, then the oldest request.
     pub(super) fn start(&mut self, now: Instant) -> Option<(Attempt, Vec<J>)> {
-        let queues =
-            self.topics.iter().flat_map(|(name, topic)| MODES.map(|mode| (name, topic, mode)));
-        let candidates = queues.filter_map(|(name, topic, mode)| {
-            let first = topic.waiting[mode as usize].front()?;
-            let (id, is_own) = (first.number, first.request.company != Company::Any);
-            let count = topic.ready_count(mode, self.limits.partitions_max, now)?;
-            let is_bounded = self.admit(name, topic, mode, count, is_own, now)?;
-            Some(((self.count(name, |_| true).1, id), name, mode, count, is_bounded, is_own))
-        });
-        let ((_, id), name, mode, count, is_bounded, is_own) =
-            candidates.min_by_key(|found| found.0)?;
+        let (candidate, claim) = self.claim_next(now)?;
+        let Candidate { topic: name, mode, id, request_count: count, is_own, is_bounded, .. } =
+            candidate;
 
-        let name = name.clone();
         let topic = self.topics.get_mut(&name)?;
         let is_uninterruptible = is_own || topic.has_deadline(mode, count);
         let (mut jobs, mut partitions, mut record_count) = (Vec::new(), Vec::new(), 0);
@@ -216,6 +221,7 @@ impl<J> Scheduler<J> {
         let (is_serial, overdue_at) = (topic.is_serial(now), now + SHARED_MAX);
         let lock = if is_own { Lock::None } else { topic.lock(now) };
         let running = Running {
+            claim: Arc::new(claim),
             topic: name,
             partitions,
             record_count,
@@ -228,6 +234,48 @@ impl<J> Scheduler<J> {
         };
         self.running.insert(id, running);
         Some((Attempt { id, lock, is_bounded, is_own }, jobs))
+    }
+
+    /// The claim of a running transaction. A driver keeps it until the pool has the connection back.
+    pub(super) fn claim(&self, id: u64) -> Weak<Claim> {
+        self.running.get(&id).map(|running| Arc::downgrade(&running.claim)).unwrap_or_default()
+    }
+
+    /// Whether the budget has granted a connection since the last [`Scheduler::start`].
+    pub(super) fn has_connection(&self) -> bool {
+        self.topics.values().flat_map(|topic| topic.claims.iter().flatten()).any(Claim::is_granted)
+    }
+
+    /// Requests connections for the candidates in their order, up to the first that gets one.
+    fn claim_next(&mut self, now: Instant) -> Option<(Candidate, Claim)> {
+        let queues =
+            self.topics.iter().flat_map(|(name, topic)| MODES.map(|mode| (name, topic, mode)));
+        let mut candidates = Vec::from_iter(
+            queues.filter_map(|(name, topic, mode)| self.candidate(name, topic, mode, now)),
+        );
+        candidates.sort_by_cached_key(|next| (self.count(&next.topic, |_| true).1, next.id));
+
+        // A queue that must wait again, as after a conflict, would keep a connection from the others.
+        for (name, topic) in &mut self.topics {
+            for (mode, claim) in MODES.into_iter().zip(&mut topic.claims) {
+                let candidate =
+                    || candidates.iter().find(|next| next.mode == mode && next.topic == *name);
+                claim.take_if(|claim| {
+                    candidate().is_none_or(|next| next.purpose != claim.purpose())
+                });
+            }
+        }
+
+        for candidate in candidates {
+            let claim = &mut self.topics.get_mut(&candidate.topic)?.claims[candidate.mode as usize];
+            claim.get_or_insert_with(|| {
+                self.share.request(candidate.topic.clone(), candidate.purpose)
+            });
+            if let Some(granted) = claim.take_if(|claim| claim.is_granted()) {
+                return Some((candidate, granted));
+            }
+        }
+        None
     }
 
     /// Notes the end of a transaction, and returns those that must be interrupted.
@@ -272,17 +320,17 @@ impl<J> Scheduler<J> {
         due.chain(overdue).filter(|at| *at > now).min()
     }
 
-    /// Whether a transaction of the first `count` requests must be bounded; `None` if it may not start.
-    fn admit(
+    /// The next transaction of a queue; `None` if there is none, or if it must wait for other transactions.
+    fn candidate(
         &self,
         name: &Option<TopicName>,
         topic: &Topic<J>,
         mode: Mode,
-        count: usize,
-        is_own: bool,
         now: Instant,
-    ) -> Option<bool> {
-        let Limits { parallel_max, connections, .. } = self.limits;
+    ) -> Option<Candidate> {
+        let first = topic.waiting[mode as usize].front()?;
+        let is_own = first.request.company != Company::Any;
+        let count = topic.ready_count(mode, self.limits.partitions_max, now)?;
         let recent = |counts: fn(&Running) -> bool| {
             self.count(name, |running| now < running.overdue_at && counts(running))
         };
@@ -299,27 +347,35 @@ impl<J> Scheduler<J> {
             return None;
         }
 
+        let connections = self.share.handler_count();
         let unbounded_max = (connections - connections.div_ceil(4)).max(1);
         let is_bounded =
             !has_room(self.count(name, |running| running.may_last(now)), unbounded_max);
-        let (all, of_topic) = self.count(name, |_| true);
-        let leaves_room = has_room((all, of_topic), connections)
-            && of_topic < HELD_PER_FREE.saturating_mul(connections - all);
+        let call = Candidate {
+            topic: name.clone(),
+            mode,
+            id: first.number,
+            request_count: count,
+            is_own,
+            is_bounded: false,
+            purpose: Purpose::Call,
+        };
 
         match mode {
-            Mode::Slow => (!is_bounded && has_room((all, of_topic), connections)).then_some(false),
+            Mode::Slow => (!is_bounded).then_some(call),
             Mode::Shared | Mode::Alone => {
                 let (quick, own_quick) =
                     recent(|running| running.mode != Mode::Slow && !running.is_own);
-                if quick >= parallel_max && own_quick > 0 {
+                if quick >= self.limits.parallel_max && own_quick > 0 {
                     None
                 } else if topic.has_deadline(mode, count) {
-                    leaves_room.then_some(false)
+                    Some(call)
                 } else {
-                    has_room((all, own_quick), connections).then_some(is_bounded || count > 1)
+                    let purpose = if own_quick == 0 { Purpose::ShortCall } else { Purpose::Call };
+                    Some(Candidate { is_bounded: is_bounded || count > 1, purpose, ..call })
                 }
             }
-            Mode::Own | Mode::Exclusive => leaves_room.then_some(false),
+            Mode::Own | Mode::Exclusive => Some(call),
         }
     }
 

@@ -14,9 +14,10 @@ struct Script {
 
 impl Script {
     fn new(connections: usize) -> Self {
-        let limits = Limits { partitions_max: 3, records_max: 100, parallel_max: 2, connections };
+        let limits = Limits { partitions_max: 3, records_max: 100, parallel_max: 2 };
+        let share = (connections..).map(Share::alone).find(|it| it.handler_count() == connections);
         Self {
-            scheduler: Scheduler::new(limits),
+            scheduler: Scheduler::new(limits, share.unwrap()),
             now: Instant::now(),
             attempts: Vec::new(),
             company: Company::Any,

@@ -34,13 +34,12 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
         handler: Box<Handler<D::Transaction, T>>,
     ) -> Self {
         let CombinerSettings { partitions_max, records_max, wait, parallel_max } = settings;
-        let connections = handler_connections(driver.connections_max());
-        let limits =
-            Limits { partitions_max, records_max, parallel_max: parallel_max.into(), connections };
+        let share = driver.share();
+        let limits = Limits { partitions_max, records_max, parallel_max: parallel_max.into() };
 
         let runner = Arc::new(Runner::new(driver, handler));
         let shared = Arc::clone(&runner);
-        let queue = Queue::start(limits, move |jobs, ticket| {
+        let queue = Queue::start(limits, share, move |jobs, ticket| {
             Arc::clone(&shared).run_shared(jobs, ticket).boxed()
         });
         Self { runner, queue, wait, serialization_warning: Once::new() }
@@ -120,16 +119,6 @@ fn request<T>(
 
 fn is_serialization_failure<D: Driver>(error: &SinkError) -> bool {
     sqlstate::<D>(error) == Some(SERIALIZATION_FAILURE)
-}
-
-/// How many connections of a pool run handlers. The others register epochs, even while all handlers are blocked.
-#[must_use]
-pub const fn handler_connections(pool_size: usize) -> usize {
-    match pool_size {
-        0 | 1 => 1,
-        2..=8 => pool_size - 1,
-        _ => pool_size - 2,
-    }
 }
 
 /// A pause of up to 2 ms after the first conflict, and up to twice as long after each further one.

@@ -1,5 +1,7 @@
 //! Statements about the session that holds a fence.
 
+use std::time::Duration;
+
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::rows::{Columns, text};
 
@@ -7,6 +9,18 @@ use super::Statements;
 use crate::sql::{identifier, quoted};
 
 impl Statements {
+    /// Raises the fence to `grant`, and ends a holder that is idle for `patience`.
+    pub(crate) fn register(&self, grant: &Grant, patience: Duration) -> String {
+        let resource = grant.resource.as_str();
+        self.settings.fence().register(resource, Some(grant.epoch), grant.member.as_str(), patience)
+    }
+
+    /// The same if no session holds the fence. Otherwise it returns no row, because the subquery is evaluated first.
+    pub(crate) fn register_if_free(&self, grant: &Grant) -> String {
+        let register = self.register(grant, self.settings.patience);
+        format!("{register} WHERE (SELECT pg_try_advisory_xact_lock({}))", self.lock_key(grant))
+    }
+
     /// Ends the session that holds the fence of `grant`, unless the fence has another epoch. Repeating a registration
     /// does that, and changes nothing.
     pub(crate) fn end_session(&self, grant: &Grant) -> String {
@@ -47,9 +61,14 @@ impl Statements {
     fn holds_fence(&self, grant: &Grant) -> String {
         format!(
             "locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database() \
-             AND (classid::bigint << 32 | objid::bigint) = hashtextextended({}, 0)",
-            quoted(&format!("{}/{}", self.settings.table, grant.resource))
+             AND (classid::bigint << 32 | objid::bigint) = {}",
+            self.lock_key(grant)
         )
+    }
+
+    fn lock_key(&self, grant: &Grant) -> String {
+        let name = quoted(&format!("{}/{}", self.settings.table, grant.resource));
+        format!("hashtextextended({name}, 0)")
     }
 }
 

@@ -3,9 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use super::many::leader_epoch;
-use super::{Frame, HONOR_READ_ONLY, Lock, Move, Scoping, Statements, Terms};
+use super::{Frame, HONOR_READ_ONLY, Lock, Move, Position, Scoping, Statements, Terms};
 use crate::settings::{Timeouts, millis};
-use crate::sql::quoted;
 
 /// Deferred triggers must see the role and the `search_path` of their message, as they would at a plain commit.
 const RUN_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
@@ -83,14 +82,12 @@ impl Statements {
             statements.push(timeouts.to_sql());
         }
 
-        let Move { grant, sequence, next } = to;
         statements.push(format!(
-            "SELECT {table}_next({resource}, '{epoch}', '{sequence}', '{next}', {lock_ms}, {idle_ms}, \
+            "SELECT {table}_next({position}, {lock_ms}, {idle_ms}, \
              {honors_any_default}, {stores_leader_epoch}, {leader_epoch})",
             table = self.settings.table,
-            resource = quoted(grant.resource.as_str()),
-            epoch = grant.epoch.get(),
-            lock_ms = millis(self.settings.longest_statement(&grant.lease)),
+            position = Position::of(to).to_sql(),
+            lock_ms = millis(self.settings.longest_statement(&to.grant.lease)),
             idle_ms = millis(timeouts.idle),
             stores_leader_epoch = may_have_new_leader && self.stores_leader_epochs(),
             leader_epoch = leader_epoch(&to),

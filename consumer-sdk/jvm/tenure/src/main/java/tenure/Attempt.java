@@ -166,7 +166,13 @@ final class Attempt {
   Attempt chain(Call call) throws SQLException {
     guard.end();
     guard.throwImposed(call);
-    Link.send(connection, call.sql());
+
+    Link link = call.link();
+    if (link == null) {
+      Sql.begin(connection, call.sql());
+    } else {
+      link.send(connection, call.sql());
+    }
 
     transaction.chained();
     return new Attempt(transaction);

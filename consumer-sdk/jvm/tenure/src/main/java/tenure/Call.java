@@ -7,7 +7,14 @@ import org.jspecify.annotations.Nullable;
  * A command for a lane, as {@code call.rs} writes it. {@code tenure_host::Command} describes the
  * kinds.
  */
-record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> entries) {
+record Call(
+    long id,
+    long lane,
+    Kind kind,
+    String sql,
+    @Nullable Link link,
+    int route,
+    List<Entry> entries) {
   enum Kind {
     RUN,
     BEGIN,
@@ -20,7 +27,8 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
     HANDLE,
     IS_WAITING,
     CHAIN,
-    RENEW_POOL
+    RENEW_POOL,
+    PROCESS_ID
   }
 
   private static final List<Kind> KINDS = List.of(Kind.values());
@@ -49,6 +57,7 @@ record Call(long id, long lane, Kind kind, String sql, int route, List<Entry> en
         in.wide(),
         KINDS.get(in.integer()),
         in.text(),
+        in.flag() ? Link.read(in) : null,
         in.integer(),
         in.list(each -> readEntry(each, values)));
   }

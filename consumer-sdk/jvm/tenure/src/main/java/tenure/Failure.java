@@ -25,7 +25,12 @@ import org.postgresql.util.ServerErrorMessage;
  *
  * @param decision what the application wants for the record; empty for an ordinary failure
  */
-record Failure(String message, String decision, long delayMs, @Nullable Diagnosis diagnosis) {
+record Failure(
+    String message,
+    String decision,
+    long delayMs,
+    @Nullable Diagnosis diagnosis,
+    boolean isPoolTimeout) {
   /** HikariCP closes a connection after this error, although it works. */
   static final String FEATURE_NOT_SUPPORTED = "0A000";
 
@@ -57,7 +62,10 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
 
     Throwable error = unwrap(thrown);
     long delayMs = TimeUnit.MILLISECONDS.convert(delayOf(error));
-    return new Failure(describe(error, diagnosis), decisionOf(error), delayMs, diagnosis);
+    boolean isPoolTimeout =
+        causes(thrown).stream().anyMatch(SQLTransientConnectionException.class::isInstance);
+    return new Failure(
+        describe(error, diagnosis), decisionOf(error), delayMs, diagnosis, isPoolTimeout);
   }
 
   /** Returns the first database error behind an exception that is not the fault of the data. */
@@ -105,18 +113,20 @@ record Failure(String message, String decision, long delayMs, @Nullable Diagnosi
     } else {
       out.text(diagnosis.code()).text(diagnosis.detail()).text(diagnosis.routine());
     }
+    out.flag(isPoolTimeout);
   }
 
   /** Returns the index of the decisive error, and whether it is transient. */
   private static WireReader classify(List<Diagnosis> diagnoses) {
     WireWriter request =
-        new WireWriter().list(diagnoses, (out, each) -> new Failure("", "", 0, each).write(out));
+        new WireWriter()
+            .list(diagnoses, (out, each) -> new Failure("", "", 0, each, false).write(out));
     return Native.call(Native.Operation.CLASSIFY, 0, request);
   }
 
   private static boolean isOutage(Diagnosis diagnosis) {
     WireWriter request = new WireWriter();
-    new Failure("", "", 0, diagnosis).write(request);
+    new Failure("", "", 0, diagnosis, false).write(request);
     return !diagnosis.code().equals(IN_FAILED_TRANSACTION)
         && Native.call(Native.Operation.IS_OUTAGE, 0, request).flag();
   }

@@ -40,6 +40,9 @@ final class Lane {
   /** Whether it has run one of Tenure's own transactions. Only the lane's thread uses it. */
   private boolean usesReserved;
 
+  /** What the connection of the last such transaction received at its login. */
+  private int processId;
+
   /** The record of the running call, for the log. */
   private volatile String subject = "";
 
@@ -141,7 +144,7 @@ final class Lane {
     try {
       disconnect();
 
-      // While its task runs, Rust closes a lane only if connections have failed.
+      // While its task runs, Rust closes this lane only if connections have failed.
       if (usesReserved && call.id() != 0) {
         reserved.discard();
       }
@@ -187,6 +190,7 @@ final class Lane {
       case DECODE -> call.returnDecoded(decode(call));
       case BEFORE ->
           call.returnValue(values.add(route(call).before(select(call.entries().get(0)))));
+      case PROCESS_ID -> call.returnRows(List.of(List.of(String.valueOf(processId))));
       case RENEW_POOL -> {
         plan.renewPool();
         reserved.discard();
@@ -208,7 +212,7 @@ final class Lane {
       case COMMIT -> commit(call);
       case CHAIN -> attempt = open().chain(call);
       case ROLL_BACK -> rollBack();
-      case RUN, DECODE, BEFORE, RENEW_POOL, CLOSE, IS_WAITING ->
+      case RUN, DECODE, BEFORE, RENEW_POOL, PROCESS_ID, CLOSE, IS_WAITING ->
           throw new IllegalStateException(call.kind() + " is not part of a transaction");
     }
   }
@@ -219,6 +223,7 @@ final class Lane {
     borrowed = transaction;
     checkOpen();
 
+    processId = Sql.physical(transaction.connection()).getBackendPID();
     Pooler.adapt(Sql.physical(transaction.connection()));
     List<List<@Nullable String>> rows = Sql.begin(transaction.connection(), sql);
     transaction.connection().commit();

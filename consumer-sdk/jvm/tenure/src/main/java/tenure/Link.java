@@ -3,40 +3,24 @@ package tenure;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 
 /**
- * Sends the script that commits one transaction of a run and begins the next.
+ * The parameters of the script that commits one transaction of a run and begins the next.
  *
- * <p>pgJDBC has the server parse and plan each of its nine statements separately. Only the fence's
+ * <p>pgJDBC has the server parse and plan each of its statements separately. Only the fence's
  * position differs between two scripts, so with that as parameters they are prepared once.
  */
-final class Link {
-  /** The resource, epoch, sequence and next offset in a call of {@code tenure_fence_next}. */
-  private static final Pattern POSITION =
-      Pattern.compile("_next\\('([^']*)', '(\\d+)', '(\\d+)', '(\\d+)',");
+record Link(String resource, long epoch, long sequence, long nextOffset) {
+  static Link read(WireReader in) {
+    return new Link(in.text(), in.wide(), in.wide(), in.wide());
+  }
 
-  private Link() {}
-
-  static void send(Connection connection, String script) throws SQLException {
-    Matcher position = POSITION.matcher(script);
-
-    // The database has the functions of 0.1.4.
-    if (!position.find()) {
-      Sql.begin(connection, script);
-      return;
-    }
-
-    String text =
-        script.substring(0, position.start())
-            + "_next(?, ?, ?, ?,"
-            + script.substring(position.end());
-    try (PreparedStatement statement = connection.prepareStatement(text)) {
-      statement.setString(1, position.group(1));
-      for (int index = 2; index <= position.groupCount(); index++) {
-        statement.setLong(index, Long.parseLong(position.group(index)));
-      }
+  void send(Connection connection, String script) throws SQLException {
+    try (PreparedStatement statement = connection.prepareStatement(script)) {
+      statement.setString(1, resource);
+      statement.setLong(2, epoch);
+      statement.setLong(3, sequence);
+      statement.setLong(4, nextOffset);
       Sql.withoutAutosave(Sql.physical(connection), statement::execute);
     }
   }

@@ -116,7 +116,7 @@ final class Task {
   }
 
   private void closeLanes() {
-    Call close = new Call(0, 0, Call.Kind.CLOSE, "", 0, List.of());
+    Call close = new Call(0, 0, Call.Kind.CLOSE, "", null, 0, List.of());
     lanes.values().forEach(lane -> lane.close(close));
 
     long deadline = System.nanoTime() + CLOSE_MAX.toNanos();

@@ -1,0 +1,241 @@
+//! Decides who gets a connection, for every driver. Performs no I/O.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use tenure_model::TopicName;
+
+/// The only service of a pool gives a topic another connection while it has fewer than this many for each free one.
+const HELD_PER_FREE: usize = 6;
+
+/// How many connections of a pool run handlers. The others register epochs, even while all handlers are blocked.
+#[must_use]
+pub const fn handler_connections(pool_size: usize) -> usize {
+    match pool_size {
+        0 | 1 => 1,
+        2..=8 => pool_size - 1,
+        _ => pool_size - 2,
+    }
+}
+
+/// What a connection is requested for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// One of Tenure's own transactions.
+    Query,
+    /// A transaction of handlers.
+    Call,
+    /// The same for a topic that has no quick transaction, from a caller that cancels it if it delays others.
+    ShortCall,
+}
+
+/// Limits the transactions of some topics together.
+#[derive(Clone)]
+pub struct CallLimit {
+    /// How many may run at once.
+    pub count: usize,
+    /// Whether the limit applies to a topic.
+    pub selects: Arc<dyn Fn(&TopicName) -> bool + Send + Sync>,
+}
+
+impl fmt::Debug for CallLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallLimit").field("count", &self.count).finish_non_exhaustive()
+    }
+}
+
+/// Divides the connections of one pool among its services, and among their topics.
+///
+/// A call cannot be cancelled before its deadline, so the only protection from a blocked one is what it was not given.
+/// A query may take any connection. Calls share the [`handler_connections`]:
+///
+/// | Services | A call waits, although one of these is free, if |
+/// |---|---|
+/// | Any number | Its service, or a [`CallLimit`] of its topic, has reached its limit |
+/// | One | It is not short, its topic has a connection, and only one is free |
+/// | One | It is not short, and its topic has six for each free one |
+/// | Several | Its service has a connection, and only one is free |
+/// | Several | Its topic has as many as are free |
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    services: BTreeMap<u64, Service>,
+    /// By their numbers, and thus by age.
+    waiting: BTreeMap<u64, Request>,
+    granted: BTreeMap<u64, Request>,
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct Service {
+    /// The largest of these is also the limit of all services together.
+    connections_max: usize,
+    limits: Vec<CallLimit>,
+}
+
+#[derive(Debug)]
+struct Request {
+    service: u64,
+    topic: Option<TopicName>,
+    purpose: Purpose,
+    /// Indexes into [`Service::limits`].
+    limits: Vec<usize>,
+}
+
+impl Budget {
+    pub(super) fn join(&mut self, connections_max: usize, limits: Vec<CallLimit>) -> u64 {
+        self.last_number += 1;
+        self.services.insert(self.last_number, Service { connections_max, limits });
+        self.last_number
+    }
+
+    pub(super) fn leave(&mut self, service: u64) {
+        self.services.remove(&service);
+    }
+
+    pub(super) fn request(
+        &mut self,
+        service: u64,
+        topic: Option<TopicName>,
+        purpose: Purpose,
+    ) -> u64 {
+        let all = &self.services[&service].limits;
+        let applies = |index: &usize| topic.as_ref().is_some_and(&*all[*index].selects);
+        let limits = (0..all.len()).filter(applies).collect();
+
+        self.last_number += 1;
+        self.waiting.insert(self.last_number, Request { service, topic, purpose, limits });
+        self.last_number
+    }
+
+    pub(super) fn withdraw(&mut self, number: u64) {
+        self.waiting.remove(&number);
+        self.granted.remove(&number);
+    }
+
+    pub(super) fn is_granted(&self, number: u64) -> bool {
+        self.granted.contains_key(&number)
+    }
+
+    /// Grants all requests that it can. Returns whether there was one.
+    pub(super) fn grant(&mut self) -> bool {
+        let count = self.granted.len();
+        while let Some((number, request)) =
+            self.next().and_then(|next| self.waiting.remove_entry(&next))
+        {
+            self.granted.insert(number, request);
+        }
+        self.granted.len() > count
+    }
+
+    /// The service with the fewest connections comes first, then such a topic, then the oldest request.
+    fn next(&self) -> Option<u64> {
+        let size = self.services.values().map(|service| service.connections_max).max()?;
+        if self.granted.len() >= size {
+            return None;
+        }
+
+        let free = handler_connections(size).saturating_sub(self.calls().count());
+        let rank =
+            |(number, request): (&u64, &Request)| Some((self.admit(request, free)?, *number));
+        self.waiting.iter().filter_map(rank).min().map(|(_, number)| number)
+    }
+
+    /// Returns how many calls the request's service and its topic have, or `None` if it must wait.
+    fn admit(&self, request: &Request, free: usize) -> Option<[usize; 2]> {
+        if request.purpose == Purpose::Query {
+            return Some([0, 0]);
+        }
+
+        let service = self.services.get(&request.service).filter(|_| free > 0)?;
+        let calls = || self.calls().filter(|call| call.service == request.service);
+        let of_service = calls().count();
+        let of_topic = calls().filter(|call| call.topic == request.topic).count();
+
+        let is_reached = |index: &usize| {
+            calls().filter(|call| call.limits.contains(index)).count()
+                >= service.limits[*index].count
+        };
+        if of_service >= handler_connections(service.connections_max)
+            || request.limits.iter().any(is_reached)
+        {
+            return None;
+        }
+
+        let leaves_enough = if self.services.len() > 1 {
+            of_service == 0 || (free > 1 && of_topic < free)
+        } else {
+            let is_first = of_topic == 0 || request.purpose == Purpose::ShortCall;
+            is_first || (free > 1 && of_topic < HELD_PER_FREE.saturating_mul(free))
+        };
+        leaves_enough.then_some([of_service, of_topic])
+    }
+
+    fn calls(&self) -> impl Iterator<Item = &Request> {
+        self.granted.values().filter(|request| request.purpose != Purpose::Query)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Purpose::{Call, Query, ShortCall};
+    use super::*;
+
+    fn request(budget: &mut Budget, service: u64, topic: &str, purpose: Purpose) -> u64 {
+        let number = budget.request(service, topic.parse().ok(), purpose);
+        budget.grant();
+        number
+    }
+
+    /// Requests connections until one is refused, and counts the others.
+    fn take_all(budget: &mut Budget, service: u64, topic: &str, purpose: Purpose) -> usize {
+        let take = || {
+            let number = request(budget, service, topic, purpose);
+            budget.waiting.remove(&number).is_none().then_some(())
+        };
+        std::iter::from_fn(take).count()
+    }
+
+    #[test]
+    fn blocked_topic_leaves_connections_to_other_topics_and_to_queries() {
+        for (size, expected) in [(16, [12, 1, 1, 2]), (5, [3, 1, 0, 1]), (2, [1, 0, 0, 1])] {
+            let mut budget = Budget::default();
+            let service = budget.join(size, Vec::new());
+            let requests = [("a", Call), ("b", Call), ("a", ShortCall), ("", Query)];
+            let held =
+                requests.map(|(topic, purpose)| take_all(&mut budget, service, topic, purpose));
+            assert_eq!(held, expected);
+        }
+    }
+
+    #[test]
+    fn blocked_services_leave_a_connection_to_the_others() {
+        let mut budget = Budget::default();
+        let services = [(); 4].map(|()| budget.join(5, Vec::new()));
+        assert_eq!(services.map(|service| take_all(&mut budget, service, "a", Call)), [2, 1, 1, 0]);
+        budget.granted.clear();
+
+        let held = ["a", "b", "c"].map(|topic| take_all(&mut budget, services[0], topic, Call));
+        assert_eq!(held, [2, 1, 0]);
+        assert_eq!(take_all(&mut budget, services[1], "a", Call), 1);
+    }
+
+    #[test]
+    fn budget_is_the_largest_limit_and_each_service_keeps_its_own() {
+        let mut budget = Budget::default();
+        let services = [2, 11].map(|size| budget.join(size, Vec::new()));
+        assert_eq!(services.map(|service| take_all(&mut budget, service, "a", Call)), [1, 4]);
+    }
+
+    #[test]
+    fn returned_connection_goes_to_the_service_with_the_fewest() {
+        let mut budget = Budget::default();
+        let [busy, other, quiet] = [(); 3].map(|()| budget.join(3, Vec::new()));
+        let numbers =
+            [busy, other, busy, quiet].map(|service| request(&mut budget, service, "a", Call));
+
+        budget.withdraw(numbers[1]);
+        budget.grant();
+        assert_eq!(numbers.map(|number| budget.is_granted(number)), [true, false, false, true]);
+    }
+}

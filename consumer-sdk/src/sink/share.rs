@@ -1,0 +1,117 @@
+//! Shares a [`Budget`] between tasks. Each service may have its own runtime, so nothing here depends on one.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tenure_model::TopicName;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+
+use super::budget::{Budget, CallLimit, Purpose, handler_connections};
+
+/// The budget of one pool.
+#[derive(Debug, Default)]
+pub struct PoolBudget {
+    budget: Mutex<Budget>,
+    granted: Notify,
+}
+
+/// One service's use of a pool.
+#[derive(Debug)]
+pub struct Share {
+    pool: Arc<PoolBudget>,
+    service: u64,
+    connections_max: usize,
+}
+
+/// A request for a connection, and once that is granted, the right to it. Dropping it ends both.
+#[derive(Debug)]
+pub struct Claim {
+    pool: Arc<PoolBudget>,
+    number: u64,
+    purpose: Purpose,
+}
+
+impl PoolBudget {
+    /// Adds a service that uses at most `connections_max` connections.
+    pub fn join(self: &Arc<Self>, connections_max: usize, limits: Vec<CallLimit>) -> Arc<Share> {
+        let service = self.change(|budget| budget.join(connections_max, limits));
+        Arc::new(Share { pool: Arc::clone(self), service, connections_max })
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Budget) -> T) -> T {
+        let mut budget = self.budget.lock();
+        let result = change(&mut budget);
+        let has_granted = budget.grant();
+        drop(budget);
+
+        if has_granted {
+            self.granted.notify_waiters();
+        }
+        result
+    }
+}
+
+impl Share {
+    /// The share of a pool's only service.
+    #[must_use]
+    pub fn alone(connections_max: usize) -> Arc<Self> {
+        Arc::<PoolBudget>::default().join(connections_max, Vec::new())
+    }
+
+    /// How many transactions of handlers can run at once.
+    #[must_use]
+    pub const fn handler_count(&self) -> usize {
+        handler_connections(self.connections_max)
+    }
+
+    /// Requests a connection without waiting for it.
+    #[must_use]
+    pub fn request(&self, topic: Option<TopicName>, purpose: Purpose) -> Claim {
+        let number = self.pool.change(|budget| budget.request(self.service, topic, purpose));
+        Claim { pool: Arc::clone(&self.pool), number, purpose }
+    }
+
+    /// Completes when any request is granted after this call.
+    pub fn next_grant(&self) -> Notified<'_> {
+        self.pool.granted.notified()
+    }
+
+    /// Requests a connection, and waits until it is granted.
+    pub async fn claim(&self, topic: Option<TopicName>, purpose: Purpose) -> Claim {
+        let claim = self.request(topic, purpose);
+        loop {
+            let granted = self.next_grant();
+            if claim.is_granted() {
+                return claim;
+            }
+            granted.await;
+        }
+    }
+}
+
+impl Claim {
+    /// Whether its holder may take a connection.
+    #[must_use]
+    pub fn is_granted(&self) -> bool {
+        self.pool.budget.lock().is_granted(self.number)
+    }
+
+    /// What it was requested for.
+    #[must_use]
+    pub const fn purpose(&self) -> Purpose {
+        self.purpose
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.pool.change(|budget| budget.leave(self.service));
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.pool.change(|budget| budget.withdraw(self.number));
+    }
+}

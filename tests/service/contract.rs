@@ -114,4 +114,6 @@ drivers! {
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters];
     spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters];
+    spring_kafka_listener(Java, Postgres): [faults];
+    spring_tenure_listener(Java, Postgres): [faults];
 }

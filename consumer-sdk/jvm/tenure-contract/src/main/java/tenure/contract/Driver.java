@@ -2,12 +2,13 @@ package tenure.contract;
 
 import java.sql.Connection;
 import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
 import tenure.Service;
 
 /** How a library takes part in the contract tests. */
 public interface Driver {
-  /** Creates a service without handlers. */
-  Service service(String group, DataSource pool) throws Exception;
+  /** Creates a service whose handlers pass their records to {@code worker}. */
+  Service service(Worker worker, String group, DataSource pool) throws Exception;
 
   /** The work of one handler call. */
   interface Call {
@@ -19,6 +20,6 @@ public interface Driver {
     call.run();
   }
 
-  /** Runs a statement in the handler's transaction. */
-  void execute(Connection tx, String sql) throws Exception;
+  /** Runs a statement in the handler's transaction. An annotated listener has no {@code tx}. */
+  void execute(@Nullable Connection tx, String sql) throws Exception;
 }

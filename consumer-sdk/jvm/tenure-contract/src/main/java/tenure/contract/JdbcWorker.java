@@ -3,7 +3,9 @@ package tenure.contract;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.Objects;
 import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
 import tenure.Service;
 
 /** The worker for plain JDBC. */
@@ -13,13 +15,13 @@ public final class JdbcWorker implements Driver {
   }
 
   @Override
-  public Service service(String group, DataSource pool) {
-    return new Service(group, pool);
+  public Service service(Worker worker, String group, DataSource pool) {
+    return worker.subscribe(new Service(group, pool));
   }
 
   @Override
-  public void execute(Connection tx, String sql) throws SQLException {
-    try (Statement statement = tx.createStatement()) {
+  public void execute(@Nullable Connection tx, String sql) throws SQLException {
+    try (Statement statement = Objects.requireNonNull(tx).createStatement()) {
       statement.execute(sql);
     }
   }

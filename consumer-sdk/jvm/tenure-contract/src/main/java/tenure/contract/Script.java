@@ -5,7 +5,7 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /** A record of the contract tests, which tells the worker what to do. */
-record Script(
+public record Script(
     long id,
     @Nullable String stage,
     @Nullable Integer times,

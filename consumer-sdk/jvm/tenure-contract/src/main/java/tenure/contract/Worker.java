@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.function.Function;
 import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
 import org.postgresql.ds.PGSimpleDataSource;
 import tenure.Decoder;
 import tenure.Handler;
@@ -37,12 +38,8 @@ public final class Worker {
   public static void run(Driver driver, String[] arguments) throws Exception {
     boolean isRetry = List.of(arguments).contains("retry");
     DataSource database = database(URI.create(variable("DATABASE_URL")));
-    Service service = driver.service(variable("GROUP"), pool(database));
-
     Worker worker = new Worker(driver, database, isRetry);
-    for (String topic : variable("TOPICS").split(",", -1)) {
-      worker.subscribe(service, topic);
-    }
+    Service service = driver.service(worker, variable("GROUP"), pool(database));
 
     if (isRetry) {
       RetryReport report = service.retryDeadLetters();
@@ -62,11 +59,19 @@ public final class Worker {
     }
   }
 
+  /** Adds a plain handler for each topic. */
+  public Service subscribe(Service service) {
+    for (String topic : variable("TOPICS").split(",", -1)) {
+      addHandler(service, topic);
+    }
+    return service;
+  }
+
   static String variable(String name) {
     return Objects.requireNonNull(System.getenv(name), name);
   }
 
-  private void subscribe(Service service, String name) {
+  private void addHandler(Service service, String name) {
     Decoder<Script> json = Decoder.json(Script.class);
     Topic<Script> topic = Topic.of(name, record -> outside(json.decode(record), "decoder"));
 
@@ -100,7 +105,7 @@ public final class Worker {
   }
 
   /** Runs a stage whose statements each have a new connection. */
-  private Script outside(Script script, String stage) throws Exception {
+  public Script outside(Script script, String stage) throws Exception {
     interpreter.run(
         script,
         stage,
@@ -112,11 +117,13 @@ public final class Worker {
     return script;
   }
 
-  private void handle(Script script, RawRecord record, Connection tx) throws Exception {
+  /** Inserts the row of a record, and runs its script. */
+  public void handle(Script script, RawRecord record, @Nullable Connection tx) throws Exception {
     driver.surround(() -> insertAndRun(script, record, tx));
   }
 
-  private void insertAndRun(Script script, RawRecord record, Connection tx) throws Exception {
+  private void insertAndRun(Script script, RawRecord record, @Nullable Connection tx)
+      throws Exception {
     String values =
         "'"
             + record.topic()

@@ -21,8 +21,8 @@ import tenure.contract.JdbcWorker;
 import tenure.contract.Worker;
 
 /**
- * The contract worker for {@code spring_jdbc} and {@code spring_jpa}. It has the starter's
- * transactions but no application context, which would triple the time to start.
+ * The contract worker for Spring. As {@code spring_jdbc} and {@code spring_jpa}, it has the
+ * starter's transactions but no application context, which would triple the time to start.
  */
 public final class ContractWorker implements Driver {
   private final boolean usesJpa;
@@ -34,17 +34,25 @@ public final class ContractWorker implements Driver {
   }
 
   public static void main(String[] arguments) throws Exception {
-    Worker.run(new ContractWorker(arguments[0].equals("spring_jpa")), arguments);
+    var name = arguments[0];
+    Driver driver =
+        switch (name) {
+          case "spring_kafka_listener" -> new ListenerDriver(true);
+          case "spring_tenure_listener" -> new ListenerDriver(false);
+          default -> new ContractWorker(name.equals("spring_jpa"));
+        };
+    Worker.run(driver, arguments);
   }
 
   @Override
-  public Service service(String group, DataSource pool) {
+  public Service service(Worker worker, String group, DataSource pool) {
     var target = usesJpa ? Jpa.manager(this, pool) : jdbc(pool);
     manager =
         (PlatformTransactionManager)
             new FenceChecks().postProcessAfterInitialization(target, "manager");
     var database = new Database(manager);
-    return new Service(group, pool)
+    return worker
+        .subscribe(new Service(group, pool))
         .transactions(
             () -> FencedTransaction.begin(database, TransactionDefinition.withDefaults()));
   }

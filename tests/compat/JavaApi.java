@@ -215,7 +215,8 @@ final class JavaApi {
     for (var method : type.getDeclaredMethods()) {
       parts.add(method);
       if (method.isAnnotationPresent(Bean.class)
-          && isVisible(method.getReturnType().getModifiers())) {
+          && isVisible(method.getReturnType().getModifiers())
+          && !method.getReturnType().getName().contains(".internal.")) {
         facts.add("bean " + method.getName() + " is " + method.getReturnType().getName());
       }
     }

@@ -10,6 +10,12 @@ import org.springframework.boot.context.properties.EnableConfigurationProperties
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
+import tenure.spring.internal.container.ListenerRegistry;
+import tenure.spring.internal.group.LocalMode;
+import tenure.spring.internal.group.Services;
+import tenure.spring.internal.method.ListenerScanner;
+import tenure.spring.internal.transaction.FenceChecks;
+import tenure.spring.internal.transaction.TransactionEnds;
 
 /** Runs a service for each group of {@code tenure.listener-groups} or {@link TenureListener}. */
 @AutoConfiguration
@@ -48,13 +54,18 @@ public final class TenureAutoConfiguration {
   }
 
   @Bean
-  TenureServices tenureServices(
+  Services tenureRunningServices(
       ConfigurableApplicationContext context, Groups groups, TenureProperties properties) {
-    return new TenureServices(context, groups, properties);
+    return new Services(context, groups, properties);
   }
 
   @Bean
-  LocalMode tenureLocalMode(ObjectProvider<TenureServices> services) {
+  TenureServices tenureServices(Services services, Groups groups, TenureProperties properties) {
+    return new TenureServices(services, groups, properties);
+  }
+
+  @Bean
+  LocalMode tenureLocalMode(ObjectProvider<Services> services) {
     return new LocalMode(services);
   }
 

@@ -20,6 +20,10 @@ import org.springframework.util.function.SingletonSupplier;
 import tenure.Header;
 import tenure.OutputRecord;
 import tenure.Service;
+import tenure.spring.internal.kafka.Serializers;
+import tenure.spring.internal.support.Tracing;
+import tenure.spring.internal.transaction.Database;
+import tenure.spring.internal.transaction.TransactionEnds;
 
 /**
  * Publishes records in the current database transaction, in place of {@code KafkaTemplate}.

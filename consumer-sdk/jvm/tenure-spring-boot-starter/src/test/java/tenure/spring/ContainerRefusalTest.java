@@ -9,7 +9,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
-import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
@@ -24,19 +23,14 @@ import org.springframework.kafka.config.ConcurrentKafkaListenerContainerFactory;
 import org.springframework.kafka.config.ContainerCustomizer;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
-import org.springframework.kafka.listener.BackOffHandler;
 import org.springframework.kafka.listener.BatchListenerFailedException;
-import org.springframework.kafka.listener.CommonContainerStoppingErrorHandler;
 import org.springframework.kafka.listener.ConcurrentMessageListenerContainer;
 import org.springframework.kafka.listener.ConsumerAwareRebalanceListener;
 import org.springframework.kafka.listener.ConsumerSeekAware;
-import org.springframework.kafka.listener.DefaultErrorHandler;
-import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.transaction.KafkaTransactionManager;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
-import org.springframework.util.backoff.FixedBackOff;
 
 /** A {@code @KafkaListener} that would mean something else on Tenure fails the start. */
 class ContainerRefusalTest extends World {
@@ -157,27 +151,13 @@ class ContainerRefusalTest extends World {
           Object, Object, ConcurrentMessageListenerContainer<Object, Object>> {}
 
   static Stream<Arguments> containers() {
-    var overriding =
-        new DefaultErrorHandler() {
-          @Override
-          public void handleRemaining(
-              Exception error,
-              List<ConsumerRecord<?, ?>> records,
-              Consumer<?, ?> consumer,
-              MessageListenerContainer container) {}
-        };
-    var waiting = new DefaultErrorHandler(null, new FixedBackOff(), new BackOffHandler() {});
+
     var transactions =
         new KafkaTransactionManager<>(
             new DefaultKafkaProducerFactory<>(Map.of("transactional.id", "prefix")));
     ConsumerRebalanceListener rebalances = new ConsumerAwareRebalanceListener() {};
 
     return Stream.of(
-        change(
-            "use a DefaultErrorHandler",
-            each -> each.setCommonErrorHandler(new CommonContainerStoppingErrorHandler())),
-        change("overrides handleRemaining", each -> each.setCommonErrorHandler(overriding)),
-        change("remove the BackOffHandler", each -> each.setCommonErrorHandler(waiting)),
         change("remove asyncAcks", each -> each.getContainerProperties().setAsyncAcks(true)),
         change("no idle events", each -> each.getContainerProperties().setIdleEventInterval(1L)),
         change(
@@ -220,14 +200,6 @@ class ContainerRefusalTest extends World {
 
     assertThatThrownBy(() -> refresh(context, "tenure.listener-groups=*", "tenure.publishes=out"))
         .hasStackTraceContaining("the same bootstrap-servers");
-  }
-
-  @Test
-  void versionWithoutAPrivateFieldIsRefused() {
-    assertThatThrownBy(
-            () -> PrivateField.of(DefaultErrorHandler.class, "failureTracker", Map.class))
-        .hasMessageContaining("does not support this version of")
-        .hasMessageContaining("upgrade Tenure");
   }
 
   private static Arguments change(String advice, Change change) {

@@ -34,6 +34,7 @@ import org.springframework.util.backoff.FixedBackOff;
 import tenure.Drill;
 import tenure.Pause;
 import tenure.Reject;
+import tenure.spring.internal.container.ListenerContainer;
 
 /** Where a {@code @KafkaListener} on Tenure differs from one on Spring Kafka, and its container. */
 class ContainerTest extends World {

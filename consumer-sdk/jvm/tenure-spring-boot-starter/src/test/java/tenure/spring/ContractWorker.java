@@ -19,6 +19,9 @@ import tenure.Service;
 import tenure.contract.Driver;
 import tenure.contract.JdbcWorker;
 import tenure.contract.Worker;
+import tenure.spring.internal.transaction.Database;
+import tenure.spring.internal.transaction.FenceChecks;
+import tenure.spring.internal.transaction.FencedTransaction;
 
 /**
  * The contract worker for Spring. As {@code spring_jdbc} and {@code spring_jpa}, it has the

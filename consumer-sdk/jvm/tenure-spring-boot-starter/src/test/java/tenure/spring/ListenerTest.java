@@ -44,6 +44,7 @@ import tenure.Drill;
 import tenure.Reject;
 import tenure.RetryAfter;
 import tenure.Skip;
+import tenure.spring.internal.support.Json;
 
 /** What a listener receives, and what becomes of its records. */
 class ListenerTest extends World {

@@ -19,6 +19,7 @@ import org.springframework.core.env.Environment;
 import org.springframework.kafka.annotation.KafkaListenerAnnotationBeanPostProcessor.AnnotationEnhancer;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.support.KafkaHeaders;
+import tenure.spring.internal.container.ListenerContainer;
 
 /** The same {@code @KafkaListener} classes leave the same tables and topics on both containers. */
 class SpringKafkaTest extends World {

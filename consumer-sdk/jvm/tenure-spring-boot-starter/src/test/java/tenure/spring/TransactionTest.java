@@ -41,6 +41,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 import tenure.Reject;
+import tenure.spring.internal.support.Proxies;
 
 /** The ways in which Spring code could write outside the fence, twice, or not at all. */
 class TransactionTest extends World {
@@ -170,7 +171,9 @@ class TransactionTest extends World {
         });
 
     assertThat(notes()).containsExactly("call 2");
-    awaitLog("@Transactional(isolation = Isolation.SERIALIZABLE)");
+    awaitLog(
+        "unless the listener takes batches, annotate it with @Transactional(isolation ="
+            + " Isolation.SERIALIZABLE)");
   }
 
   @ParameterizedTest
@@ -473,7 +476,7 @@ class TransactionTest extends World {
 
   private void handleOne(Class<?> listener, Class<?> manager, Body body) throws Exception {
     context = start(listener, manager);
-    Database.withoutProxies(context.getBean(Scripted.class), Scripted.class).body = body;
+    Proxies.target(context.getBean(Scripted.class), Scripted.class).body = body;
 
     send("first");
     awaitCommitted(1);

@@ -10,6 +10,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
@@ -52,7 +53,10 @@ abstract class World {
       """;
 
   private static final Logger ROOT = (Logger) LoggerFactory.getLogger(Logger.ROOT_LOGGER_NAME);
-  static final String URL = Servers.newDatabase();
+
+  /** A process that a test starts gets the database of that test. */
+  static final String URL =
+      Optional.ofNullable(System.getProperty("test.url")).orElseGet(Servers::newDatabase);
 
   /** Outside every transaction of the application. */
   static final JdbcTemplate OBSERVER = Servers.connect(URL);
@@ -62,7 +66,7 @@ abstract class World {
   static final EntityManager ENTITIES = SHARED.getBean(EntityManager.class);
 
   /** The name of the topic and of the group. */
-  final String name = Servers.newName();
+  final String name = System.getProperty("test.name", Servers.newName());
 
   private final List<ConfigurableApplicationContext> contexts = new ArrayList<>();
   private final List<String> log = new CopyOnWriteArrayList<>();

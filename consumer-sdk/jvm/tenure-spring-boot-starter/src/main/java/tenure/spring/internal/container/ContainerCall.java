@@ -1,0 +1,240 @@
+package tenure.spring.internal.container;
+
+import java.lang.reflect.Method;
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.Callable;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.springframework.kafka.listener.KafkaBackoffException;
+import org.springframework.kafka.listener.ListenerExecutionFailedException;
+import org.springframework.kafka.support.Acknowledgment;
+import org.springframework.kafka.support.KafkaUtils;
+import org.springframework.transaction.UnexpectedRollbackException;
+import tenure.Pause;
+import tenure.Service;
+import tenure.spring.internal.support.Rejections;
+import tenure.spring.internal.transaction.FencedTransaction;
+import tenure.spring.internal.transaction.OtherConnections;
+
+/**
+ * One attempt of a listener, in a fenced transaction.
+ *
+ * <table>
+ *   <caption>The first row that applies decides what follows a failure</caption>
+ *   <tr><th>Failure<th>Result
+ *   <tr><td>A refusal, or an outage<td>Tenure retries
+ *   <tr><td>{@code Reject} or another decision<td>Tenure applies it
+ *   <tr><td>Of a {@code @TenureListener}<td>A dead letter for {@code rejectOn}; otherwise a retry
+ *   <tr><td>After a {@code nack}<td>The record comes again after the delay
+ *   <tr><td>Without an error handler<td>A dead letter for invalid data; otherwise Tenure retries
+ *   <tr><td>Of several records<td>Tenure splits the batch
+ *   <tr><td>The error handler backs off<td>The partition pauses
+ *   <tr><td>The error handler keeps the record<td>Tenure retries
+ *   <tr><td>The error handler recovers<td>Only the recoverer's writes commit, with the offset
+ * </table>
+ */
+public final class ContainerCall {
+  private static final Logger LOG = LoggerFactory.getLogger(ContainerCall.class);
+
+  private static final ThreadLocal<ContainerCall> CURRENT = new ThreadLocal<>();
+
+  final Sends sends;
+
+  private final ListenerContainer container;
+  private final List<Input> inputs;
+  private final List<ConsumerRecord<Object, Object>> records;
+  private final FencedTransaction transaction = FencedTransaction.required();
+  private final CallAcknowledgment acknowledgment;
+  private final Delivery delivery;
+  private boolean needsAcknowledgment;
+
+  /** False if interceptors or the filter have dropped all records. */
+  private boolean hasReachedListener;
+
+  ContainerCall(ListenerContainer container, List<Input> inputs, Sends sends) {
+    this.container = container;
+    this.inputs = inputs;
+    this.records = inputs.stream().map(Input::record).toList();
+    this.sends = sends;
+    acknowledgment = new CallAcknowledgment(container.takesBatches());
+    delivery = new Delivery(container, records, acknowledgment);
+  }
+
+  /** Returns the call that runs on this thread. It ends before the commit and its callbacks. */
+  public static Optional<ContainerCall> current() {
+    return Optional.ofNullable(CURRENT.get());
+  }
+
+  public List<Input> inputs() {
+    return inputs;
+  }
+
+  void run() throws Exception {
+    var description = container.description();
+    container.retries().checkDue(records);
+    transaction.separate(container.listener().separation());
+
+    CURRENT.set(this);
+    OtherConnections.enter(description.name());
+    KafkaUtils.setConsumerGroupId(description.group());
+    try {
+      attempt();
+      container.retries().forget(records);
+    } catch (Exception error) {
+      throw acknowledgment.nacked().map(nack -> afterNack(nack, error)).orElse(error);
+    } finally {
+      acknowledgment.end();
+      CURRENT.remove();
+      KafkaUtils.clearConsumerGroupId();
+    }
+  }
+
+  /** Runs the invocation of one of the listener's methods. */
+  public @Nullable Object invoke(
+      Method method, boolean hasRecords, Callable<@Nullable Object> invocation) throws Exception {
+    hasReachedListener |= hasRecords;
+
+    var description = container.description();
+    var result =
+        description.transaction().supplied().contains(method)
+            ? transaction.supply(description.name(), invocation)
+            : invocation.call();
+
+    // A filtered record needs no acknowledgment, so only the method's own return counts.
+    if (List.of(method.getParameterTypes()).contains(Acknowledgment.class)) {
+      needsAcknowledgment = delivery.isAcknowledgedManually();
+    }
+    return result;
+  }
+
+  /** Whether the result is decided, so that an error handler must not drop or count the record. */
+  boolean bypassesErrorHandlers(Exception error) {
+    return acknowledgment.nacked().isPresent() || verdict(error).isPresent();
+  }
+
+  /** Returns the exception that goes straight to Tenure, past every error handler and a nack. */
+  private Optional<Exception> verdict(Exception error) {
+    return transaction
+        .failure()
+        .<Exception>map(failure -> failure)
+        .or(() -> container.listener().verdict(error))
+        .or(() -> Service.outage(error))
+        .or(() -> Rejections.decision(error))
+        .or(() -> Rejections.cause(error, KafkaBackoffException.class).map(this::untilDue));
+  }
+
+  private void attempt() throws Exception {
+    var description = container.description();
+    var start = container.retries().hasErrorHandler() ? transaction.mark() : null;
+    try {
+      container
+          .tracing()
+          .receive(description.name(), description.group(), records, () -> deliver(start != null));
+    } catch (Exception error) {
+      recover(error, start);
+    } finally {
+      delivery.end();
+    }
+  }
+
+  private @Nullable Object deliver(boolean hasErrorHandler) throws Exception {
+    delivery.run();
+    sends.check();
+    if (!hasReachedListener) {
+      LOG.debug(
+          "{} has dropped offset {} without a call",
+          container.description().name(),
+          records.get(0).offset());
+    }
+
+    var nack = acknowledgment.nacked();
+    if (nack.isPresent()) {
+      throw hold(nack.get(), nack.get().reason());
+    }
+    if (needsAcknowledgment && !acknowledgment.isComplete()) {
+      transaction.refuse(
+          "the listener returned without acknowledge or nack; call one of them before it returns");
+    }
+
+    transaction.flush();
+    if (hasErrorHandler) {
+      transaction.checkConstraints();
+    }
+    return null;
+  }
+
+  private void recover(Exception error, FencedTransaction.@Nullable Mark start) throws Exception {
+    if (bypassesErrorHandlers(error)) {
+      throw verdict(error).orElse(error);
+    }
+    if (start == null) {
+      throw Rejections.rejectInvalid(error);
+    }
+    if (records.size() > 1) {
+      throw Retries.split();
+    }
+
+    transaction.undo(start);
+    sends.beginRecovery();
+    var failed = delivery.delivered().size() == 1 ? delivery.delivered().get(0) : records.get(0);
+    var outcome = container.retries().handle(container, failed, decorate(error));
+
+    // The error handler catches what its recoverer throws.
+    var outage = Service.outage(null);
+    if (outage.isPresent()) {
+      container.retries().forget(records);
+      throw outage.get();
+    }
+    sends.check();
+    transaction.flush();
+
+    var backOff = outcome.backOff();
+    if (backOff != null) {
+      var reason = "the error handler retries after " + Rejections.describe(error);
+      throw container.retries().hold(records, records.get(0), backOff, reason);
+    }
+    if (!outcome.passesRecord()) {
+      throw Rejections.unwrap(error);
+    }
+  }
+
+  /** Returns the exception for Tenure, when {@code error} has followed a nack. */
+  private Exception afterNack(CallAcknowledgment.Nack nack, Exception error) {
+    var verdict = verdict(error);
+    if (verdict.isPresent()) {
+      return verdict.get();
+    }
+
+    // The listener has caught a failure, so its transaction cannot commit. The nack has the cause.
+    if (Rejections.unwrap(error) instanceof UnexpectedRollbackException) {
+      return hold(nack, nack.reason());
+    }
+
+    LOG.warn("{} failed after nack; its record comes again", container.description().name(), error);
+    return hold(nack, nack.reason() + "; the call then failed with " + Rejections.describe(error));
+  }
+
+  private RuntimeException hold(CallAcknowledgment.Nack nack, String reason) {
+    var record = delivery.delivered().get(nack.index());
+    return container.retries().hold(records, record, nack.delay(), reason);
+  }
+
+  /** A record of a retry topic is early. The pause replaces that of Spring Kafka's scheduler. */
+  private Pause untilDue(KafkaBackoffException early) {
+    container.resumePartition(early.getTopicPartition());
+    var delayMs = Math.max(0, early.getDueTimestamp() - System.currentTimeMillis());
+    return new Pause(Duration.ofMillis(delayMs), "the next record of the retry topic is not due");
+  }
+
+  /** Error handlers and the headers of dead-letter records expect this form. */
+  private Exception decorate(Exception error) {
+    var group = container.description().group();
+    return error instanceof ListenerExecutionFailedException
+        ? new ListenerExecutionFailedException(error.getMessage(), group, error.getCause())
+        : new ListenerExecutionFailedException("Listener failed", group, error);
+  }
+}

@@ -1,0 +1,106 @@
+package tenure.spring.internal.container;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.jspecify.annotations.Nullable;
+import tenure.Pause;
+import tenure.Reject;
+import tenure.spring.internal.kafka.Records;
+
+/**
+ * The record of each partition of a container that is being retried. As under Spring Kafka, a new
+ * owner counts its attempts from the start.
+ */
+final class Retries {
+  private final @Nullable ErrorHandler handler;
+  private final Map<TopicPartition, ErrorHandler.Counts> counts = new ConcurrentHashMap<>();
+  private final Map<TopicPartition, Hold> holds = new ConcurrentHashMap<>();
+
+  /** A record that must not be delivered before {@code dueNanos}. */
+  private record Hold(long offset, long dueNanos, String reason) {}
+
+  Retries(@Nullable ErrorHandler handler) {
+    this.handler = handler;
+  }
+
+  /** Tenure halves a rejected batch, and stores no dead letter for more than one record. */
+  static Reject split() {
+    return new Reject("a record of the batch must be handled alone");
+  }
+
+  boolean hasErrorHandler() {
+    return handler != null;
+  }
+
+  Set<String> destinationsOf(String topic) {
+    return handler == null ? Set.of() : handler.destinationsOf(topic);
+  }
+
+  /** Throws unless the listener may take these records now, and together. */
+  void checkDue(List<ConsumerRecord<Object, Object>> records) {
+    for (var record : records) {
+      var hold = holds.get(Records.partitionOf(record));
+      if (hold == null || hold.offset() != record.offset()) {
+        continue;
+      }
+
+      var remaining = Duration.ofNanos(hold.dueNanos() - System.nanoTime());
+      if (!remaining.isNegative()) {
+        throw postpone(records, record, remaining, hold.reason());
+      }
+      // The error handler counts only the failures of single records.
+      if (records.size() > 1 && counts.containsKey(Records.partitionOf(record))) {
+        throw split();
+      }
+    }
+  }
+
+  /** Returns the exception that makes {@code record} wait, after those before it have committed. */
+  RuntimeException hold(
+      List<ConsumerRecord<Object, Object>> records,
+      ConsumerRecord<?, ?> record,
+      Duration delay,
+      String reason) {
+    var hold = new Hold(record.offset(), System.nanoTime() + delay.toNanos(), reason);
+    holds.put(Records.partitionOf(record), hold);
+    return postpone(records, record, delay, reason);
+  }
+
+  HandlerCall.Outcome handle(
+      ListenerContainer container, ConsumerRecord<?, ?> record, Exception error) {
+    var known =
+        counts.computeIfAbsent(Records.partitionOf(record), any -> new ErrorHandler.Counts());
+    return Objects.requireNonNull(handler).handle(container, record, error, known);
+  }
+
+  /** Returns the number of a record's next delivery, from 1. */
+  int attempt(ConsumerRecord<?, ?> record) {
+    var known = counts.get(Records.partitionOf(record));
+    return handler == null || known == null ? 1 : handler.attempt(record, known);
+  }
+
+  void forget(List<ConsumerRecord<Object, Object>> records) {
+    for (var record : records) {
+      var partition = Records.partitionOf(record);
+      counts.remove(partition);
+      // The records before a held one commit first.
+      holds.computeIfPresent(
+          partition, (any, hold) -> hold.offset() > record.offset() ? hold : null);
+    }
+  }
+
+  private static RuntimeException postpone(
+      List<ConsumerRecord<Object, Object>> records,
+      ConsumerRecord<?, ?> record,
+      Duration delay,
+      String reason) {
+    var isFirst = records.size() == 1 || records.get(0).equals(record);
+    return isFirst ? new Pause(delay, reason) : split();
+  }
+}

@@ -1,0 +1,295 @@
+package tenure.spring.internal.group;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.function.Function;
+import java.util.stream.LongStream;
+import org.apache.kafka.clients.consumer.ConsumerConfig;
+import org.springframework.boot.convert.DurationStyle;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.core.env.Environment;
+import org.springframework.core.task.VirtualThreadTaskExecutor;
+import org.springframework.jdbc.core.ConnectionCallback;
+import org.springframework.jdbc.core.JdbcTemplate;
+import tenure.Service;
+import tenure.spring.internal.group.Endpoint.Description;
+import tenure.spring.internal.kafka.KafkaClient;
+import tenure.spring.internal.kafka.KafkaGroups;
+import tenure.spring.internal.support.Findings;
+import tenure.spring.internal.transaction.Database;
+import tenure.spring.internal.transaction.FencedTransaction;
+import tenure.spring.internal.transaction.ListenerTransaction;
+
+/** The listeners of one group, and the settings of their service. */
+public final class Group {
+
+  /** Kafka's default of {@code max.poll.interval.ms}, and Tenure's of a call's deadline. */
+  private static final long POLL_INTERVAL_DEFAULT_MS = 300_000;
+
+  public final String name;
+  public final List<Endpoint> endpoints;
+  public final List<String> publishes;
+  public final Database database;
+  public final Map<String, Object> clientProperties;
+
+  private final Findings findings;
+  private final Environment environment;
+  private final List<Description> listeners;
+  private final ListenerTransaction transaction;
+  private final Map<String, String> settings = new HashMap<>();
+
+  /** Throws {@link IllegalArgumentException} only for a refusal after which it cannot continue. */
+  public Group(
+      ConfigurableApplicationContext context,
+      String name,
+      List<Endpoint> endpoints,
+      Map<String, String> configured,
+      Findings findings) {
+    this.findings = findings;
+    this.name = name;
+    this.endpoints = endpoints;
+    this.environment = context.getEnvironment();
+    listeners = endpoints.stream().map(Endpoint::description).toList();
+    checkTopics();
+    checkAutoStartup();
+
+    publishes = listeners.stream().flatMap(each -> each.publishes().stream()).distinct().toList();
+    clientProperties =
+        common(
+            "Kafka client properties",
+            each -> KafkaClient.properties(each.consumerProperties(), environment));
+    numbers(ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG)
+        .filter(interval -> interval > POLL_INTERVAL_DEFAULT_MS)
+        .max()
+        .ifPresent(
+            interval -> clientProperties.put(ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG, interval));
+
+    settings.putAll(configured);
+    checkSettings();
+    derive("reset-policy", ConsumerConfig.AUTO_OFFSET_RESET_CONFIG);
+    if (setting("batch-records").isEmpty()) {
+      numbers(ConsumerConfig.MAX_POLL_RECORDS_CONFIG)
+          .min()
+          .ifPresent(count -> settings.put("batch-records", Long.toString(count)));
+    }
+
+    transaction =
+        listeners.stream()
+            .map(Description::transaction)
+            .reduce(ListenerTransaction::merge)
+            .orElseThrow();
+    database = new Database(Database.manager(context, transaction.manager()));
+    database.checkOverrides(findings);
+  }
+
+  /**
+   * Returns a service that has not started, without contacting a server.
+   *
+   * @param recoveryTopics the topics to which error handlers may send
+   * @param isManaged as in {@link Outputs}
+   */
+  public Service service(List<Endpoint> included, Set<String> recoveryTopics, boolean isManaged) {
+    var definition = transaction.definition(name);
+    var service =
+        publisher()
+            .publishes(recoveryTopics.toArray(String[]::new))
+            .kafka(clientProperties)
+            .transactions(() -> FencedTransaction.begin(database, definition));
+    settings.forEach(service::set);
+
+    var all = new HashSet<>(publishes);
+    all.addAll(recoveryTopics);
+    var brokers = KafkaClient.brokers(clientProperties);
+    var outputs = new Outputs(service, brokers, Set.copyOf(publishes), all, isManaged);
+    included.forEach(endpoint -> endpoint.addTo(outputs));
+    limitCalls(service, included);
+
+    if (environment.getProperty("spring.threads.virtual.enabled", Boolean.class, false)
+        && Runtime.version().feature() >= 21) {
+      service.threads(new VirtualThreadTaskExecutor().getVirtualThreadFactory());
+    }
+    return service;
+  }
+
+  /** Returns the topics to which the error handlers are known to send. */
+  public Set<String> recoveryTopics() {
+    var topics = new TreeSet<String>();
+    endpoints.forEach(endpoint -> topics.addAll(endpoint.recoveryTopics()));
+    return topics;
+  }
+
+  /**
+   * Returns the topics that a service must declare for the error handlers. One that does not exist
+   * yet would fail its start, so it is declared at the first send.
+   */
+  Set<String> existingRecoveryTopics() {
+    var topics = recoveryTopics();
+    if (endpoints.stream().anyMatch(Endpoint::hasErrorHandler)) {
+      topics.addAll(unsentTopics());
+    }
+
+    if (!topics.isEmpty()) {
+      var properties = listeners.get(0).consumerProperties();
+      topics.removeAll(KafkaGroups.missingTopics(topics, properties, startupTimeout()));
+    }
+
+    // A send has shown that these exist, which another broker may not know yet.
+    endpoints.forEach(endpoint -> topics.addAll(endpoint.discoveredTopics()));
+    return topics;
+  }
+
+  /** Returns a service that only publishes, and need not start. */
+  public Service publisher() {
+    return new Service(name, database.dataSource).publishes(publishes.toArray(String[]::new));
+  }
+
+  /**
+   * Whether the service runs without a coordinator. The service itself refuses an invalid value.
+   */
+  public boolean isLocal() {
+    return setting("local").filter(value -> value.strip().matches("(?i)on|true|yes|1")).isPresent();
+  }
+
+  String databaseUrl() {
+    ConnectionCallback<String> url = connection -> connection.getMetaData().getURL();
+    return String.valueOf(new JdbcTemplate(database.dataSource).execute(url));
+  }
+
+  /** Returns the Kafka group to succeed, if one exists and the settings name no other. */
+  Optional<String> predecessor() {
+    if (setting("succeeds").isPresent()) {
+      return Optional.empty();
+    }
+
+    var properties = listeners.get(0).consumerProperties();
+    return Optional.of(name)
+        .filter(group -> KafkaGroups.exists(group, properties, startupTimeout()));
+  }
+
+  /** An earlier process may have declared a topic at a send, and ended before its relay sent. */
+  private List<String> unsentTopics() {
+    var jdbc = new JdbcTemplate(database.dataSource);
+    if (jdbc.queryForList(
+            "SELECT 1 WHERE has_table_privilege(to_regclass('tenure_outbox'), 'SELECT')")
+        .isEmpty()) {
+      return List.of();
+    }
+    return jdbc.queryForList(
+        "SELECT DISTINCT topic FROM tenure_outbox WHERE group_name = ?", String.class, name);
+  }
+
+  public Duration startupTimeout() {
+    return setting("startup-timeout")
+        .map(DurationStyle::detectAndParse)
+        .orElse(Duration.ofSeconds(30));
+  }
+
+  /** Returns the values that the listeners have for a consumer property. */
+  private LongStream numbers(String property) {
+    return listeners.stream()
+        .map(each -> each.consumerProperties().get(property))
+        .filter(Objects::nonNull)
+        .mapToLong(value -> Long.parseLong(value.toString().strip()));
+  }
+
+  /** Returns a setting that a property or one of Tenure's variables has set. */
+  private Optional<String> setting(String setting) {
+    var variable = "TENURE_" + setting.toUpperCase(Locale.ROOT).replace('-', '_');
+    return Optional.ofNullable(settings.getOrDefault(setting, System.getenv(variable)))
+        .filter(value -> !value.isEmpty());
+  }
+
+  private void derive(String setting, String property) {
+    if (setting(setting).isEmpty()) {
+      common(
+              property,
+              each ->
+                  Optional.ofNullable(each.consumerProperties().get(property))
+                      .map(Object::toString))
+          .ifPresent(value -> settings.put(setting, value));
+    }
+  }
+
+  /** Code that was written for one consumer thread may lose updates in several. */
+  private void limitCalls(Service service, List<Endpoint> included) {
+    var serial = new ArrayList<String>();
+    for (var endpoint : included) {
+      var listener = endpoint.description();
+      if (listener.kind() == Endpoint.Kind.KAFKA_LISTENER) {
+        service.limitCalls(listener.concurrency(), listener.topics());
+      } else if (listener.concurrency() == 1) {
+        serial.addAll(listener.topics());
+      }
+    }
+
+    if (setting("one-at-a-time").isEmpty() && !serial.isEmpty()) {
+      service.limitCalls(1, serial);
+    }
+  }
+
+  /** Only a container in Spring Kafka's registry can start without the others. */
+  private void checkAutoStartup() {
+    var own =
+        endpoints.stream()
+            .filter(each -> each.description().kind() == Endpoint.Kind.TENURE_LISTENER);
+    if (own.map(Endpoint::startsAutomatically).distinct().count() > 1) {
+      findings.refuse("its listeners must agree on autoStartup, or have different groups");
+    }
+  }
+
+  private void checkSettings() {
+    for (var setting : settings.keySet()) {
+      if (setting.startsWith("kafka-")) {
+        findings.refuse(
+            "it has the setting " + setting + "; configure Kafka with spring.kafka instead");
+      }
+    }
+
+    if (setting("transaction-per-message").isPresent()) {
+      findings.warn(
+          "transaction-per-message does not apply; use a batch listener to share transactions");
+    }
+  }
+
+  private void checkTopics() {
+    var seen = new HashSet<String>();
+    for (var listener : listeners) {
+      for (var topic : listener.topics()) {
+        if (!seen.add(topic)) {
+          findings.refuse(
+              "two of its listeners read "
+                  + topic
+                  + "; give "
+                  + listener.name()
+                  + " another groupId");
+        }
+      }
+    }
+  }
+
+  private <T> T common(String what, Function<Description, T> read) {
+    var first = listeners.get(0);
+    var value = read.apply(first);
+    for (var other : listeners.subList(1, listeners.size())) {
+      if (!value.equals(read.apply(other))) {
+        findings.refuse(
+            first.name()
+                + " and "
+                + other.name()
+                + " must agree on "
+                + what
+                + ", or have different groups");
+      }
+    }
+    return value;
+  }
+}

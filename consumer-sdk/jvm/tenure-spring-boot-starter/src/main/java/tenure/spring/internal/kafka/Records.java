@@ -1,0 +1,26 @@
+package tenure.spring.internal.kafka;
+
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
+import org.apache.kafka.common.TopicPartition;
+
+/** Converts between the forms in which Kafka's client passes records. */
+public final class Records {
+  private Records() {}
+
+  public static TopicPartition partitionOf(ConsumerRecord<?, ?> record) {
+    return new TopicPartition(record.topic(), record.partition());
+  }
+
+  /** Returns the records as the result of a poll. */
+  public static <K, V> ConsumerRecords<K, V> polled(List<ConsumerRecord<K, V>> records) {
+    var partitions = new LinkedHashMap<TopicPartition, List<ConsumerRecord<K, V>>>();
+    for (var record : records) {
+      partitions.computeIfAbsent(partitionOf(record), any -> new ArrayList<>()).add(record);
+    }
+    return new ConsumerRecords<>(partitions);
+  }
+}

@@ -1,0 +1,133 @@
+package tenure.spring.internal.support;
+
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.postgresql.util.PSQLException;
+import org.springframework.kafka.listener.ErrorHandlingUtils;
+import org.springframework.kafka.support.converter.ConversionException;
+import org.springframework.messaging.converter.MessageConversionException;
+import org.springframework.messaging.handler.annotation.support.MethodArgumentNotValidException;
+import org.springframework.validation.Errors;
+import tenure.Pause;
+import tenure.Reject;
+import tenure.RetryAfter;
+import tenure.Skip;
+import tenure.TenureException;
+
+/** Finds the decision about a record in an exception that Spring or a library may have wrapped. */
+public record Rejections(List<Class<? extends Throwable>> rejectOn) {
+  /** Bounds the search, because causes can form a cycle. */
+  private static final int CAUSES_MAX = 32;
+
+  /** Returns the decision that an exception is, or has as a cause. */
+  public static Optional<Exception> decision(Throwable error) {
+    return causes(error).stream()
+        .filter(Rejections::isDecision)
+        .map(Exception.class::cast)
+        .findFirst();
+  }
+
+  public static <T> Optional<T> cause(Throwable error, Class<T> type) {
+    return causes(error).stream().filter(type::isInstance).map(type::cast).findFirst();
+  }
+
+  /** Removes the wrappers of Spring Kafka's adapters. */
+  public static Exception unwrap(Exception error) {
+    return ErrorHandlingUtils.findRootCause(error);
+  }
+
+  /** Describes an exception in one line, for operators. */
+  public static String describe(Exception error) {
+    return reason(unwrap(error), causes(error)).lines().findFirst().orElse("");
+  }
+
+  /** Returns the message of an error of PostgreSQL, without its details. */
+  public static Optional<String> serverMessage(Throwable error) {
+    return error instanceof PSQLException failed && failed.getServerErrorMessage() != null
+        ? Optional.ofNullable(failed.getServerErrorMessage().getMessage())
+        : Optional.empty();
+  }
+
+  /** Rejects invalid JSON and a payload that is not valid. Otherwise returns the cause. */
+  public static Exception rejectInvalid(Exception error) {
+    var cause = unwrap(error);
+    var isConversion =
+        cause instanceof ConversionException || cause instanceof MessageConversionException;
+    var json = causes(cause).stream().filter(Json::isInvalidData).findFirst();
+    if (isConversion && json.isPresent()) {
+      return Json.reject(json.get());
+    }
+
+    // The message of this exception contains the record's values.
+    if (cause instanceof MethodArgumentNotValidException invalid) {
+      var errors = invalid.getBindingResult();
+      return new Reject(errors == null ? "the value is invalid" : violation(errors));
+    }
+    return cause;
+  }
+
+  /** Describes the first error of a validation, without the value. */
+  public static String violation(Errors errors) {
+    var field = errors.getFieldError();
+    var where = field == null ? "the value" : field.getField();
+    var error = field == null ? errors.getAllErrors().get(0) : field;
+    return where + " is invalid: " + Objects.toString(error.getDefaultMessage(), error.getCode());
+  }
+
+  /** Returns the exception that Tenure should see. */
+  public Exception decide(Exception error) {
+    var decision = decision(error);
+    if (decision.isPresent()) {
+      return decision.get();
+    }
+
+    var causes = causes(error);
+    for (var cause : causes) {
+      if (rejectOn.stream().anyMatch(type -> type.isInstance(cause))) {
+        return new Reject(reason(cause, causes), error);
+      }
+    }
+    return error;
+  }
+
+  /**
+   * Like {@link #decide}, for a deserializer or a converter, whose failure the application cannot
+   * catch.
+   */
+  public Exception decideOrAdvise(Exception error) {
+    var decided = decide(error);
+    if (isDecision(decided)) {
+      return decided;
+    }
+
+    var causes = causes(error);
+    var reason = reason(causes.get(causes.size() - 1), causes).lines().findFirst().orElse("");
+    return new TenureException(
+        reason + "; if that means invalid data, add the exception to rejectOn", error);
+  }
+
+  private static boolean isDecision(Throwable error) {
+    return error instanceof Reject
+        || error instanceof RetryAfter
+        || error instanceof Skip
+        || error instanceof Pause;
+  }
+
+  private static List<Throwable> causes(Throwable error) {
+    return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(CAUSES_MAX).toList();
+  }
+
+  /** Prefers the server's message, because the exception's can contain the values of a row. */
+  private static String reason(Throwable matched, List<Throwable> causes) {
+    var name = matched.getClass().getSimpleName();
+    for (var cause : causes) {
+      var message = serverMessage(cause);
+      if (message.isPresent()) {
+        return name + ": " + message.get();
+      }
+    }
+    return matched.getMessage() == null ? name : name + ": " + matched.getMessage();
+  }
+}

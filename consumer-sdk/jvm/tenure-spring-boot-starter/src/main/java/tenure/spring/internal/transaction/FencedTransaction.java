@@ -1,0 +1,524 @@
+package tenure.spring.internal.transaction;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Savepoint;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+import org.postgresql.core.BaseConnection;
+import org.postgresql.core.TransactionState;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.springframework.core.Ordered;
+import org.springframework.jdbc.UncategorizedSQLException;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.UnexpectedRollbackException;
+import org.springframework.transaction.annotation.Isolation;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import tenure.Service;
+import tenure.Transaction;
+
+/** A transaction of the application's manager, in which Tenure fences and stores the offset. */
+public final class FencedTransaction implements Transaction {
+  private static final Logger LOG = LoggerFactory.getLogger(FencedTransaction.class);
+
+  private static final ThreadLocal<FencedTransaction> CURRENT = new ThreadLocal<>();
+
+  /** The propagations with which a method outside a transaction is given one. */
+  private static final Set<Integer> BEGINNING =
+      Set.of(
+          TransactionDefinition.PROPAGATION_REQUIRED,
+          TransactionDefinition.PROPAGATION_MANDATORY,
+          TransactionDefinition.PROPAGATION_NESTED);
+
+  /** Whether Tenure has used this thread for a listener, and so will only use it for those. */
+  private static final ThreadLocal<Boolean> IS_LISTENER_THREAD =
+      ThreadLocal.withInitial(() -> false);
+
+  /** Which outermost transactions of the application can roll back without failing the attempt. */
+  public enum Separation {
+    NONE,
+    /** Those that would join a transaction. */
+    JOINING,
+    /** Also those with {@code REQUIRES_NEW}, which have none to suspend under Spring Kafka. */
+    ALL
+  }
+
+  /** A point to which the transaction can return. */
+  public record Mark(Savepoint savepoint, boolean isFirst) {}
+
+  public final CaughtFailure caught;
+
+  private final Database database;
+  private final TransactionStatus status;
+  private final ConnectionHolder managed;
+  private final Connection connection;
+  private final PersistenceContexts contexts;
+  private final DeferredCallbacks deferred;
+
+  /** Replaces {@link #managed} while listeners run, so that Tenure sees their statements. */
+  private @Nullable ConnectionHolder guarded;
+
+  private @Nullable ApplicationTransaction application;
+  private @Nullable RuntimeException failure;
+  private Separation separation = Separation.NONE;
+  private int markCount;
+
+  /** How many synchronizations were registered before the listener ran. */
+  private int initialSynchronizationCount;
+
+  private @Nullable Commit commit;
+  private @Nullable SQLException prepareFailure;
+  private boolean isCommitted;
+
+  private FencedTransaction(Database database, TransactionStatus status) {
+    if (!(TransactionSynchronizationManager.getResource(database.dataSource)
+            instanceof ConnectionHolder holder)
+        || !TransactionSynchronizationManager.isSynchronizationActive()) {
+      throw new IllegalStateException(
+          "the transaction manager does not expose its JDBC connection; use JpaTransactionManager"
+              + " with Hibernate, or JdbcTransactionManager");
+    }
+
+    this.database = database;
+    this.status = status;
+    this.managed = holder;
+    this.connection = holder.getConnection();
+    this.caught = new CaughtFailure(connection);
+    this.contexts = database.persistenceContexts(this);
+    this.deferred = new DeferredCallbacks(contexts);
+  }
+
+  public static FencedTransaction begin(Database database, TransactionDefinition definition) {
+    // An earlier call may have left its lookup key on this thread.
+    database.routing.check();
+
+    IS_LISTENER_THREAD.set(true);
+    var status = InitSql.commitWhile(() -> database.manager.getTransaction(definition));
+    try {
+      var transaction = new FencedTransaction(database, status);
+      TransactionSynchronizationManager.registerSynchronization(transaction.new SuspensionGuard());
+      TransactionSynchronizationManager.registerSynchronization(transaction.new FirstCallback());
+      TransactionSynchronizationManager.registerSynchronization(transaction.deferred);
+      transaction.initialSynchronizationCount = synchronizationCount();
+      CURRENT.set(transaction);
+      return transaction;
+    } catch (RuntimeException error) {
+      database.manager.rollback(status);
+      throw error;
+    }
+  }
+
+  /** Returns the transaction of this thread, until it has committed or rolled back. */
+  public static Optional<FencedTransaction> current() {
+    return Optional.ofNullable(CURRENT.get());
+  }
+
+  public static FencedTransaction required() {
+    return Objects.requireNonNull(CURRENT.get(), "a listener runs in a fenced transaction");
+  }
+
+  /** Whether a service may be waiting for this thread, which therefore cannot wait for it. */
+  public static boolean isListenerThread() {
+    return IS_LISTENER_THREAD.get();
+  }
+
+  static void rebind(Object key, Object resource) {
+    TransactionSynchronizationManager.unbindResourceIfPossible(key);
+    TransactionSynchronizationManager.bindResource(key, resource);
+  }
+
+  @Override
+  public Connection connection() {
+    return connection;
+  }
+
+  @Override
+  public void beforeHandler(Connection handlers) {
+    if (guarded != null) {
+      return;
+    }
+
+    guarded =
+        new ConnectionHolder(handlers, true) {
+          @Override
+          public Connection getConnection() {
+            checkRouting();
+            return super.getConnection();
+          }
+        };
+    guarded.setSynchronizedWithTransaction(true);
+    rebind(database.dataSource, guarded);
+    contexts.bind(handlers);
+  }
+
+  @Override
+  public int callbackCount() {
+    return deferred.count() + synchronizationCount() - initialSynchronizationCount;
+  }
+
+  @Override
+  public boolean canChain() {
+    return database.hasPlainCommit()
+        && deferred.isEmpty()
+        && synchronizationCount() == initialSynchronizationCount
+        && failure == null
+        && application == null
+        && !isRollbackOnly()
+        && database.routing.refusal().isEmpty();
+  }
+
+  @Override
+  public void chained() {
+    restoreResources();
+    OtherConnections.leave();
+
+    guarded = null;
+    separation = Separation.NONE;
+    markCount = 0;
+    caught.clear();
+  }
+
+  public void separate(Separation separation) {
+    this.separation = separation;
+  }
+
+  /** Begins a transaction of the application if it is an outermost one of this manager. */
+  Optional<TransactionStatus> beginOutermost(Object manager, TransactionDefinition definition) {
+    var joining = new DefaultTransactionDefinition(definition);
+    if (separation == Separation.ALL
+        && definition.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW) {
+      joining.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRED);
+    }
+    if (application != null
+        || !database.target.equals(manager)
+        || !BEGINNING.contains(joining.getPropagationBehavior())) {
+      return Optional.empty();
+    }
+
+    checkRouting();
+
+    // A nested transaction has a savepoint already, and no rollback may clear an earlier failure.
+    var isSeparate =
+        separation != Separation.NONE
+            && joining.getPropagationBehavior() != TransactionDefinition.PROPAGATION_NESTED
+            && !isRollbackOnly();
+    var start = isSeparate ? mark() : null;
+    application =
+        new ApplicationTransaction(
+            this, start, database.target, joining, contexts, deferred, new SuspensionGuard());
+    return Optional.of(application.status);
+  }
+
+  /** Runs {@code work} in a transaction of the application, which every exception rolls back. */
+  public @Nullable Object supply(String name, Callable<@Nullable Object> work) throws Exception {
+    var definition = new DefaultTransactionDefinition();
+    definition.setName(name);
+    var supplied = database.manager.getTransaction(definition);
+
+    Object result;
+    try {
+      result = work.call();
+    } catch (Throwable error) {
+      database.manager.rollback(supplied);
+      throw error;
+    }
+
+    database.manager.commit(supplied);
+    return result;
+  }
+
+  public Mark mark() {
+    checkFailure();
+    try {
+      // One of these is the start of a call, and the other that of its listener.
+      return new Mark(connection.setSavepoint(), ++markCount <= 2);
+    } catch (SQLException error) {
+      throw new UncategorizedSQLException("setting a savepoint", null, error);
+    }
+  }
+
+  /** Keeps what has been written since {@code mark}. The commit releases the first savepoints. */
+  void release(Mark mark) {
+    try {
+      if (!mark.isFirst()) {
+        connection.releaseSavepoint(mark.savepoint());
+      }
+    } catch (SQLException error) {
+      throw fail(new UncategorizedSQLException("releasing a savepoint", null, error));
+    }
+  }
+
+  /** Discards what has been written since {@code mark}, or fails the attempt after an outage. */
+  void rollBackTo(Mark mark) {
+    try {
+      var outage = Service.outage(null);
+      if (outage.isPresent()) {
+        throw outage.get();
+      }
+
+      connection.rollback(mark.savepoint());
+      Objects.requireNonNull(guarded).resetRollbackOnly();
+    } catch (SQLException error) {
+      fail(new UncategorizedSQLException("a transaction of the listener", null, error));
+      return;
+    }
+    release(mark);
+  }
+
+  /** Returns to the start of the call, as if all its transactions had rolled back. */
+  public void undo(Mark start) {
+    rollBackTo(start);
+    checkFailure();
+    contexts.undo();
+    deferred.undo();
+  }
+
+  /** Whether a statement has failed, after which PostgreSQL can only roll back. */
+  boolean isAborted() {
+    try {
+      return connection.unwrap(BaseConnection.class).getTransactionState()
+          == TransactionState.FAILED;
+    } catch (SQLException error) {
+      throw new UncategorizedSQLException("checking the transaction", null, error);
+    }
+  }
+
+  /** Checks the deferred constraints, whose violation at the commit no error handler would see. */
+  public void checkConstraints() {
+    new JdbcTemplate(database.dataSource).execute("SET CONSTRAINTS ALL IMMEDIATE");
+  }
+
+  /** Ends the outermost transaction of the application, or returns false for any other. */
+  boolean endOutermost(Object ending, Consumer<ApplicationTransaction> end) {
+    var outermost = application;
+    if (outermost == null || !outermost.status.equals(ending)) {
+      return false;
+    }
+
+    try {
+      end.accept(outermost);
+    } finally {
+      application = null;
+    }
+    return true;
+  }
+
+  /** Sends buffered writes, so that their failure is that of the record which caused them. */
+  public void flush() {
+    checkFailure();
+    if (application != null) {
+      refuse("the listener has begun a transaction without ending it; commit or roll it back");
+    }
+    if (isRollbackOnly()) {
+      throw new UnexpectedRollbackException(
+          "the listener returned, but its transaction is marked as rollback-only; rethrow the"
+              + " exception that it caught, or throw Reject or Skip");
+    }
+    status.flush();
+  }
+
+  /** Returns the refusal or the outage that fails the attempt, even if the listener caught it. */
+  public Optional<RuntimeException> failure() {
+    return Optional.ofNullable(failure);
+  }
+
+  void checkFailure() {
+    if (failure != null) {
+      throw failure;
+    }
+  }
+
+  /** Fails the attempt, even if the application catches the exception. */
+  @SuppressWarnings("DoNotCallSuggester") // Throwing is its purpose.
+  public void refuse(String message) {
+    throw refusal(message);
+  }
+
+  /** As {@link #refuse}, but returns the exception. */
+  public RuntimeException refusal(String message) {
+    return fail(new IllegalTransactionStateException(message));
+  }
+
+  void checkRouting() {
+    database.routing.refusal().ifPresent(this::refuse);
+  }
+
+  /** Refuses to join with a stricter isolation level, which Spring would ignore. */
+  void checkIsolation(TransactionDefinition joining) throws SQLException {
+    int level = joining.getIsolationLevel();
+    if (level == TransactionDefinition.ISOLATION_DEFAULT
+        || level <= connection.getTransactionIsolation()) {
+      return;
+    }
+
+    for (var isolation : Isolation.values()) {
+      if (isolation.value() == level) {
+        refuse(
+            "a transaction with isolation "
+                + isolation
+                + " cannot join the listener's; set the level for all transactions with"
+                + " spring.datasource.hikari.transaction-isolation=TRANSACTION_"
+                + isolation
+                + ", or, unless the listener takes batches, annotate it with"
+                + " @Transactional(isolation = Isolation."
+                + isolation
+                + ")");
+      }
+    }
+  }
+
+  @Override
+  public void commit(Commit steps) throws SQLException {
+    commit = steps;
+    TransactionSynchronizationManager.registerSynchronization(new LastCallback(steps));
+    try {
+      database.manager.commit(status);
+    } catch (RuntimeException error) {
+      if (prepareFailure != null) {
+        throw prepareFailure;
+      }
+      if (!isCommitted) {
+        throw error;
+      }
+      Service.noteLostCallback(error);
+    }
+
+    if (!isCommitted) {
+      throw new UnexpectedRollbackException(
+          "the transaction manager rolled back instead of committing");
+    }
+  }
+
+  @Override
+  public void rollback() {
+    try {
+      if (application != null) {
+        endOutermost(application.status, ApplicationTransaction::rollback);
+      }
+    } catch (RuntimeException error) {
+      LOG.debug("cannot roll back a transaction that the listener has left open", error);
+    }
+
+    if (!status.isCompleted()) {
+      restoreResources();
+      database.manager.rollback(status);
+    }
+  }
+
+  private RuntimeException fail(RuntimeException error) {
+    if (failure == null) {
+      failure = error;
+    }
+    return error;
+  }
+
+  private boolean isRollbackOnly() {
+    return status.isRollbackOnly() || (guarded != null && guarded.isRollbackOnly());
+  }
+
+  private void restoreResources() {
+    rebind(database.dataSource, managed);
+    contexts.unbind();
+  }
+
+  private static int synchronizationCount() {
+    return TransactionSynchronizationManager.getSynchronizations().size();
+  }
+
+  private static void leave() {
+    CURRENT.remove();
+    OtherConnections.leave();
+  }
+
+  /** Refuses a suspension before any other synchronization has acted on it. */
+  private final class SuspensionGuard implements TransactionSynchronization {
+    @Override
+    public int getOrder() {
+      return Ordered.HIGHEST_PRECEDENCE;
+    }
+
+    @Override
+    public void suspend() {
+      if (!isCommitted) {
+        refuse(
+            "REQUIRES_NEW, NOT_SUPPORTED or another transaction manager would write outside the"
+                + " fence, and again with each retry; join the listener's transaction, or move the"
+                + " work to a before step or after the commit");
+      }
+    }
+  }
+
+  /** Runs before the application's synchronizations. */
+  private final class FirstCallback implements TransactionSynchronization {
+    @Override
+    public int getOrder() {
+      return Ordered.HIGHEST_PRECEDENCE;
+    }
+
+    @Override
+    public void beforeCompletion() {
+      restoreResources();
+    }
+
+    @Override
+    public void afterCommit() {
+      isCommitted = true;
+      leave();
+      Objects.requireNonNull(commit).committed();
+    }
+
+    @Override
+    public void afterCompletion(int outcome) {
+      leave();
+    }
+  }
+
+  /**
+   * Runs Tenure's last statement after the application's synchronizations. If one of them has
+   * swallowed an SQL error, pgJDBC's {@code commit} would roll back and return normally.
+   */
+  private final class LastCallback implements TransactionSynchronization {
+    private final Commit steps;
+    private boolean isPrepared;
+
+    LastCallback(Commit steps) {
+      this.steps = steps;
+    }
+
+    @Override
+    public void beforeCommit(boolean isReadOnly) {
+      FencedTransaction.this.flush();
+      try {
+        steps.prepare();
+        isPrepared = true;
+      } catch (SQLException error) {
+        prepareFailure = error;
+        throw new UncategorizedSQLException("storing the offset", null, error);
+      }
+    }
+
+    /** Spring only logs an exception of this phase, so closing is the way to fail the commit. */
+    @Override
+    public void beforeCompletion() {
+      try {
+        var physical = connection.unwrap(BaseConnection.class);
+        if (isPrepared && physical.getTransactionState() == TransactionState.FAILED) {
+          physical.close();
+        }
+      } catch (SQLException error) {
+        throw new UncategorizedSQLException("checking the transaction", null, error);
+      }
+    }
+  }
+}

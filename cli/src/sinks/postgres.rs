@@ -139,12 +139,22 @@ async fn functions(report: &mut Report, client: &Client, table: &str) {
     let next = format!(
         "start the service once, or have an administrator run what `tenure sink sql postgres --table {table}` prints"
     );
-    match ask(client, &format!("SELECT {table}_version()"), &[]).await {
+    let query = format!(
+        "SELECT {table}_version(), EXISTS (SELECT FROM pg_trigger \
+         WHERE tgrelid = to_regclass($1) AND tgname = 'tenure_commit_guard' AND tgenabled IN ('O', 'A'))"
+    );
+    match ask(client, &query, &[&sql::identifier(table)]).await {
         Ok(row) => {
+            let has_trigger = row.as_ref().is_some_and(|row| row.try_get(1).unwrap_or(false));
             let version: i32 = row.and_then(|row| row.try_get(0).ok()).unwrap_or(0);
             let is_new = u32::try_from(version).is_ok_and(|version| version >= sql::VERSION);
-            if is_new {
+            if is_new && has_trigger {
                 report.ok(CHECK, format!("version {version}"));
+            } else if version >= 4 {
+                let found = format!(
+                    "version {version}, without an enabled trigger tenure_commit_guard: a slow handler delays CREATE INDEX CONCURRENTLY"
+                );
+                report.warn(CHECK, found, format!("while no handler runs, {next}"));
             } else if version == 3 {
                 let found = "version 3: each write is slower than the last while another session holds a snapshot";
                 report.warn(CHECK, found, next);

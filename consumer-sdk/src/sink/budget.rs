@@ -130,6 +130,7 @@ impl Budget {
 
     /// The service with the fewest connections comes first, then such a topic, then the oldest request.
     fn next(&self) -> Option<u64> {
+        self.waiting.first_key_value()?;
         let size = self.services.values().map(|service| service.connections_max).max()?;
         if self.granted.len() >= size {
             return None;

@@ -5,7 +5,7 @@
 use std::thread;
 
 use tenure_harness::pipeline::Stage::Handler;
-use tenure_harness::pipeline::driver::{Driver, Language};
+use tenure_harness::pipeline::driver::Driver;
 use tenure_harness::pipeline::{Database, LONG_LEASE, Pipeline, Script, Worker, eventually};
 use tenure_harness::proxy::{Direction, Proxy};
 use tenure_harness::servers::{PgBouncer, SERVICE, require};
@@ -15,12 +15,13 @@ use super::queued::with_trusted_superuser;
 
 const PARTITIONS: u16 = 3;
 
-/// Partition 0 stops inside the link, after its commit; 1 in the handler; and 2 before the next commit. Only a link stores
-/// no leader epoch.
+/// Partition 0 stops inside the link, after its commit; 1 in the handler; and 2 before the next commit.
+///
+/// JDBC sends each statement separately, and only a link has the fence's position as parameters.
 const GATES: &str = r"
     CREATE TABLE closed_gate ();
     CREATE FUNCTION note_link() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-        PERFORM set_config('test.is_linked', (current_query() ~ '_next\(FIRST_ARGUMENT.*, false, \w+\)')::text, true);
+        PERFORM set_config('test.is_linked', (current_query() ~ 'COMMIT; BEGIN|_open\(\$1')::text, true);
         RETURN NEW;
     END $$;
     CREATE FUNCTION pass_gate() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
@@ -68,9 +69,7 @@ fn cause_faults(driver: Driver, pipeline: &Pipeline, proxy: &Proxy, url: &str) {
     let start = || driver.start(pipeline, &[LONG_LEASE, ("DATABASE_URL", url)]);
     let owner = start();
 
-    // Java must send the fence's position as parameters, so that the link can be prepared.
-    let first_argument = if matches!(driver.language, Language::Java) { r"\$1" } else { "" };
-    pipeline.db.sql(&GATES.replace("FIRST_ARGUMENT", first_argument));
+    pipeline.db.sql(GATES);
 
     serialization_failures_are_logged_once(pipeline, &owner);
     revocation_rolls_back_the_linked_transaction(pipeline);

@@ -104,7 +104,7 @@ fn functions_work_under_any_search_path() {
 /// Installs the tables and functions as release 0.1.3 does.
 fn install_0_1_3(pipeline: &Pipeline) {
     pipeline.db.sql(&format!("{}{}{OUTBOX_0_1_3}", sql::MIGRATE, tables::DEAD_LETTERS));
-    let reset = "SELECT format('ALTER FUNCTION %s RESET search_path;', oid::regprocedure) \
+    let reset = "SELECT format('ALTER ROUTINE %s RESET search_path;', oid::regprocedure) \
         FROM pg_proc WHERE proname LIKE 'tenure%'";
     pipeline.db.sql(&pipeline.db.sql(reset));
 }

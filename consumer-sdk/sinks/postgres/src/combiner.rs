@@ -197,6 +197,7 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
     /// The server does not notice a closed connection during a statement, nor a silent one at all.
     #[doc(hidden)]
     pub async fn end_session(&self, grant: &Grant) -> Result<(), SinkError> {
+        self.statements().stored_leaders().forget(grant);
         let bounds = self.statements().settings().bounds(&grant.lease);
         let text = format!("{bounds}; {}", self.statements().end_session(grant));
         self.driver.run(grant, &text).await.map(drop)
@@ -283,6 +284,7 @@ impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
     }
 
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
+        self.statements().stored_leaders().forget(grant);
         let mut columns = self.calls.call(grant, self.statements().register_if_free(grant)).await?;
         if columns.is_empty() {
             columns = Box::pin(self.displace(grant)).await?;
@@ -317,6 +319,7 @@ impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
     }
 
     async fn settle(&self, grant: &Grant, sequence: u64) -> Result<Option<FenceRow>, SinkError> {
+        self.statements().stored_leaders().forget(grant);
         let mut rows = self.driver.run(grant, &self.statements().settle(grant, sequence)).await?;
         fence_row(&rows.pop().unwrap_or_default())
     }

@@ -34,7 +34,7 @@ BEGIN
 END $$;
 
 -- Version of these functions. A newer one takes every call that an older one takes.
-CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 4';
+CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 5';
 
 -- Shuts out earlier owners, under the epoch that a coordinator gave; without one, under the next epoch. Answers the row:
 -- next_offset is where to go on. May be repeated. An earlier owner loses its connection once it has spent
@@ -286,4 +286,48 @@ BEGIN
     IF stores_leader_epoch THEN
         ignored := tenure_fence_set_leader(resource_name, -given_epoch, leader_epoch);
     END IF;
+END $$;
+
+-- The commit guard. A COMMIT evaluates holdable cursors, and this one raises an error, so the transaction can commit only after
+-- `SET CONSTRAINTS ALL IMMEDIATE; CLOSE tenure_transaction`. A cursor holds a snapshot, so a deferred trigger declares it.
+CREATE OR REPLACE FUNCTION tenure_fence_forbid_commit() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    EXECUTE 'DECLARE tenure_transaction NO SCROLL CURSOR WITH HOLD FOR
+        SELECT current_setting(''a handler must not send COMMIT: only Tenure may end its transaction'')';
+    RETURN NULL;
+END $$;
+
+-- The condition of that trigger, which ignores the updates of other programs. PostgreSQL evaluates it during the update, and only
+-- for a trigger that is enabled in this session. So the setting proves that the trigger will fire.
+CREATE OR REPLACE FUNCTION tenure_fence_arm() RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN CASE WHEN current_setting('tenure.guard', true) = 'wanted' THEN set_config('tenure.guard', 'armed', true) IS NOT NULL END;
+END $$;
+
+-- Sets up the commit guard in a transaction that has locked a fence. Without the trigger, it declares the cursor at once.
+CREATE OR REPLACE PROCEDURE tenure_fence_protect() LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off AS $$
+DECLARE
+    resource_name text := current_setting('tenure.resource');
+    ignored text := set_config('tenure.guard', 'wanted', true);
+BEGIN
+    UPDATE tenure_fence SET resource = resource WHERE ctid = (
+        SELECT ctid FROM tenure_fence WHERE resource BETWEEN resource_name AND resource_name ORDER BY resource DESC LIMIT 1
+    );
+    IF current_setting('tenure.guard') = 'armed' THEN RETURN; END IF;
+
+    EXECUTE 'DECLARE tenure_transaction NO SCROLL CURSOR WITH HOLD FOR
+        SELECT current_setting(''a handler must not send COMMIT: only Tenure may end its transaction'')';
+END $$;
+
+-- Removes the prepared statements of Rust's drivers, whose names collide in a session that a pooler shares.
+CREATE OR REPLACE PROCEDURE tenure_fence_deallocate() LANGUAGE plpgsql AS $$
+DECLARE
+    prepared text;
+BEGIN
+    FOR prepared IN SELECT name FROM pg_prepared_statements
+        WHERE name ~ '^sqlx_s_' OR name ~ '^s[0-9]+$' AND statement !~ 'FROM pg_catalog.pg_(type|enum|attribute)'
+    LOOP
+        EXECUTE format('DEALLOCATE %I', prepared);
+    END LOOP;
 END $$;

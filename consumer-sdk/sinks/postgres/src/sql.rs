@@ -15,11 +15,11 @@ use tenure_model::{Epoch, NextOffset};
 /// Creates the fence table and its functions. May run any number of times.
 pub const MIGRATE: &str = concat!(include_str!("fence.sql"), "\n", include_str!("fence_path.sql"));
 
-/// The end of [`MIGRATE`]. It changes no call, so it has no version of its own.
+/// The end of [`MIGRATE`]. Each migration repeats it, because the schema may have changed, or the trigger may be missing.
 const BIND_TO_SCHEMA: &str = include_str!("fence_path.sql");
 
 /// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` returns.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 
 /// Opens a transaction; names the isolation, because a database may have another default.
 pub const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";

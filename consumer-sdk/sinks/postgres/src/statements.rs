@@ -1,6 +1,7 @@
 //! What the sinks on both drivers send, and how they read the responses. Not part of the public API.
 
 mod holder;
+mod leaders;
 mod link;
 mod many;
 mod own;
@@ -19,6 +20,7 @@ use tenure_sdk::sink::{
 };
 
 pub(crate) use self::holder::describe_protected_holder;
+use self::leaders::StoredLeaders;
 pub use self::link::{Link, Position};
 pub(crate) use self::many::{CHECK_FAILED, Frame, Lock, Move};
 pub(crate) use self::session::Scoping;
@@ -55,6 +57,10 @@ const FORBID_COMMIT: &str = "DECLARE tenure_transaction NO SCROLL CURSOR WITH HO
 
 const ALLOW_COMMIT: &str = "CLOSE tenure_transaction";
 
+/// Fires the trigger of the commit guard. The application's deferred triggers must also see the role and the `search_path` of
+/// their message, as they would at a plain commit.
+const RUN_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
+
 /// The settings of a sink, and what it has learnt about its database.
 #[derive(Debug)]
 pub struct Statements {
@@ -66,6 +72,9 @@ pub struct Statements {
     stores_leader_epochs: AtomicBool,
     /// Whether the role could call the functions of version 4 at the last acquire.
     has_version_4: AtomicBool,
+    /// The same for the procedures of version 5.
+    has_version_5: AtomicBool,
+    stored_leaders: StoredLeaders,
     /// False once an acquire has found that no session is read-only by default.
     has_read_only_default: AtomicBool,
     session: Session,
@@ -84,6 +93,8 @@ impl Statements {
             has_custom_sessions: AtomicBool::new(false),
             stores_leader_epochs: AtomicBool::new(false),
             has_version_4: AtomicBool::new(false),
+            has_version_5: AtomicBool::new(false),
+            stored_leaders: StoredLeaders::default(),
             has_read_only_default: AtomicBool::new(true),
             session: Session::default(),
             reconnect: Arc::default(),
@@ -154,7 +165,7 @@ impl Statements {
 
     /// Starts a handler's transaction, and returns the locked fence.
     pub fn begin(&self, grant: &Grant) -> String {
-        let deallocate = if self.is_pooled() { sql::DEALLOCATE } else { "" };
+        let deallocate = self.deallocate();
         format!("{}; {FORBID_COMMIT}; {deallocate}", self.settings.begin(grant))
     }
 
@@ -168,7 +179,7 @@ impl Statements {
             statements.push(self.store_leader_epoch(&format!("{resource}, {next}, {epoch}")));
         }
         if self.is_pooled() {
-            statements.push(sql::DEALLOCATE.to_owned());
+            statements.push(self.deallocate());
         }
         statements.join("; ")
     }
@@ -180,6 +191,24 @@ impl Statements {
 
     fn has_version_4(&self) -> bool {
         self.has_version_4.load(Ordering::Relaxed)
+    }
+
+    fn has_version_5(&self) -> bool {
+        self.has_version_5.load(Ordering::Relaxed)
+    }
+
+    /// Empty without a pooler. The server compiles a `DO` block each time, and a procedure once.
+    fn deallocate(&self) -> String {
+        match (self.is_pooled(), self.has_version_5()) {
+            (false, _) => String::new(),
+            (true, false) => sql::DEALLOCATE.to_owned(),
+            (true, true) => format!("CALL {}_deallocate()", self.settings.table),
+        }
+    }
+
+    /// The leader epochs that own transactions have stored.
+    pub(crate) const fn stored_leaders(&self) -> &StoredLeaders {
+        &self.stored_leaders
     }
 
     /// Stores a row of the leader epoch table; `values` are the expressions of its three columns.
@@ -204,7 +233,7 @@ impl Statements {
     ) -> Result<StoredLeaderEpoch, SinkError> {
         let (table, resource) = (&self.settings.table, quoted(grant.resource.as_str()));
         let check = self.settings.fence().has_leader_epochs();
-        let facts = format!("({check}), {HAS_READ_ONLY_DEFAULT}, {}", self.check_version_4());
+        let facts = format!("({check}), {HAS_READ_ONLY_DEFAULT}, {}", self.check_versions());
         let read = format!(
             "SELECT next_offset, leader_epoch, {facts} FROM (SELECT) AS one \
              LEFT JOIN {table}_leader_epoch ON resource = {resource}"
@@ -217,6 +246,7 @@ impl Statements {
         {
             self.has_read_only_default.store(is_true(&row, 3), Ordering::Relaxed);
             self.has_version_4.store(is_true(&row, 4), Ordering::Relaxed);
+            self.has_version_5.store(is_true(&row, 5), Ordering::Relaxed);
             return Ok(leader_epoch(&row));
         }
 
@@ -224,6 +254,7 @@ impl Statements {
         let is_usable = is_true(&checked, 0);
         self.has_read_only_default.store(is_true(&checked, 1), Ordering::Relaxed);
         self.has_version_4.store(is_true(&checked, 2), Ordering::Relaxed);
+        self.has_version_5.store(is_true(&checked, 3), Ordering::Relaxed);
         self.stores_leader_epochs.store(is_usable, Ordering::Relaxed);
         if !is_usable {
             self.warning.call_once(|| {
@@ -238,13 +269,16 @@ impl Statements {
         Ok(leader_epoch(&query(read).await?))
     }
 
-    /// An expression for [`Statements::has_version_4`]. A role may have been granted only the earlier functions.
-    fn check_version_4(&self) -> String {
+    /// Expressions for versions 4 and 5. A role may have been granted only the earlier functions.
+    fn check_versions(&self) -> String {
         let table = &self.settings.table;
         let may_call = |function: &str| {
             format!("has_function_privilege(to_regproc('{table}_{function}'), 'EXECUTE')")
         };
-        format!("{table}_version() >= 4 AND {} AND {}", may_call("next"), may_call("set_leader"))
+        let of_4 = ["next", "set_leader"].map(may_call).join(" AND ");
+        let of_5 =
+            ["open", "protect", "arm", "deallocate", "set_leader"].map(may_call).join(" AND ");
+        format!("{table}_version() >= 4 AND {of_4}, {table}_version() >= 5 AND {of_5}")
     }
 }
 

@@ -106,7 +106,7 @@ impl<D: Driver, T: Send + Sync + 'static> Run<D, T> {
         let mut begun = match linked {
             Some(linked) => linked.begun,
             None => {
-                let frame = statements.first_frame(to, timeouts, following.is_some());
+                let frame = statements.first_frame(to, timeouts);
                 runner.begin(grant, frame, &mut self.ticket).await?
             }
         };
@@ -125,6 +125,9 @@ impl<D: Driver, T: Send + Sync + 'static> Run<D, T> {
             Some(next) => self.link(runner, begun, to, next, timeouts).await,
             None => runner.commit(grant, begun, has_callbacks).await,
         };
+        if committed.is_ok() && self.linked.is_none() {
+            statements.note_own_commit(to);
+        }
         self.continues = committed.is_ok() && following.is_some();
         runner.finish(committed, scoping, took, &mut self.ticket)
     }

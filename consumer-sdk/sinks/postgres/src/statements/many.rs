@@ -7,9 +7,9 @@ use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
 
 use super::session::Scoping;
-use super::{ALLOW_COMMIT, FORBID_COMMIT, Statements, Terms};
+use super::{ALLOW_COMMIT, FORBID_COMMIT, RUN_DEFERRED, Statements, Terms};
 use crate::settings::Timeouts;
-use crate::sql::{self, identifier, quoted};
+use crate::sql::{identifier, quoted};
 
 /// Moves the offset of a grant to `next`, if its fence still has `sequence`.
 #[derive(Clone, Copy)]
@@ -66,7 +66,7 @@ impl Lock {
 
 /// The statements before and after a handler.
 ///
-/// Checking and moving a fence is one update. [`FORBID_COMMIT`] keeps the offsets from committing before the handler has
+/// Checking and moving a fence is one update. The commit guard keeps the offsets from committing before the handler has
 /// finished.
 pub(crate) struct Frame {
     pub(crate) begin: String,
@@ -92,15 +92,23 @@ impl Statements {
         };
 
         let update = self.move_within(grant, moves, timeouts);
-        let begin = format!("{}; {first}; {update}", self.honor_read_only());
-        self.frame(&begin, scoping.end(), Terms::new(true, lock, timeouts), scoping)
+
+        // Without a deadline, the transaction is too short for the cursor's snapshot to matter.
+        let guard = if self.has_version_5() && timeouts.response.is_some() {
+            format!("CALL {}_protect()", self.settings.table)
+        } else {
+            FORBID_COMMIT.to_owned()
+        };
+        let begin = format!("{}; {first}; {update}; {guard}", self.honor_read_only());
+        self.frame(&begin, Terms::new(true, lock, timeouts), scoping)
     }
 
-    pub(super) fn frame(&self, begin: &str, end: &str, terms: Terms, scoping: Scoping) -> Frame {
+    /// `begin` must set up the commit guard.
+    pub(super) fn frame(&self, begin: &str, terms: Terms, scoping: Scoping) -> Frame {
         let deallocate = self.deallocate();
         Frame {
-            begin: format!("{begin}; {FORBID_COMMIT}; {deallocate}"),
-            end: format!("{ALLOW_COMMIT}; {end}; {deallocate}"),
+            begin: format!("{begin}; {deallocate}"),
+            end: format!("{RUN_DEFERRED}; {ALLOW_COMMIT}; {}; {deallocate}", scoping.end()),
             terms,
             scoping,
         }
@@ -176,10 +184,6 @@ impl Statements {
             quoted(resource),
             self.settings.fence().read(resource)
         )
-    }
-
-    fn deallocate(&self) -> &'static str {
-        if self.is_pooled() { sql::DEALLOCATE } else { "" }
     }
 }
 

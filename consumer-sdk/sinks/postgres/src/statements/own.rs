@@ -3,23 +3,23 @@
 use std::sync::atomic::Ordering;
 
 use super::many::leader_epoch;
-use super::{Frame, HONOR_READ_ONLY, Lock, Move, Position, Scoping, Statements, Terms};
+use super::{
+    FORBID_COMMIT, Frame, HONOR_READ_ONLY, Lock, Move, Position, Scoping, Statements, Terms,
+};
 use crate::settings::{Timeouts, millis};
-
-/// Deferred triggers must see the role and the `search_path` of their message, as they would at a plain commit.
-const RUN_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
+use crate::sql::quoted;
 
 impl Statements {
     /// The frame of a transaction on a connection that has just been taken.
-    pub(crate) fn first_frame(&self, to: Move<'_>, timeouts: Timeouts, starts_run: bool) -> Frame {
+    pub(crate) fn first_frame(&self, to: Move<'_>, timeouts: Timeouts) -> Frame {
         let scoping = if self.has_default_sessions() {
             Scoping::Reset
-        } else if starts_run && !self.has_custom_sessions.load(Ordering::Relaxed) {
+        } else if !self.has_custom_sessions.load(Ordering::Relaxed) {
             Scoping::CheckAndReset
         } else {
             Scoping::Restore
         };
-        self.own_frame(to, timeouts, scoping, true)
+        self.own_frame(to, timeouts, scoping, !self.stored_leaders.take(to))
     }
 
     /// The frame of the transaction that directly follows that of `from`, on its connection.
@@ -38,6 +38,13 @@ impl Statements {
         self.own_frame(to, timeouts, scoping, has_new_leader)
     }
 
+    /// An own transaction has committed. Before version 4, its leader epoch holds for no later offset.
+    pub(crate) fn note_own_commit(&self, write: Move<'_>) {
+        if self.has_version_4() && self.stores_leader_epochs() {
+            self.stored_leaders.note_commit(write);
+        }
+    }
+
     /// The check of [`Scoping::CheckAndReset`] has failed.
     pub(crate) fn note_custom_session(&self) {
         self.has_custom_sessions.store(true, Ordering::Relaxed);
@@ -50,30 +57,44 @@ impl Statements {
         scoping: Scoping,
         may_have_new_leader: bool,
     ) -> Frame {
+        let has_procedure = self.has_version_5();
+        let checks_defaults = has_procedure && scoping == Scoping::CheckAndReset;
+        let stores_leader_epoch = may_have_new_leader && self.stores_leader_epochs();
+        let table = &self.settings.table;
+
         let mut begin = Vec::new();
-        if scoping != Scoping::Reset {
+        if scoping != Scoping::Reset && !checks_defaults {
             begin.push(format!("SELECT {}", scoping.start()));
         }
 
-        if self.has_version_4() {
-            begin.extend(self.move_next(to, timeouts, may_have_new_leader));
+        if has_procedure {
+            let arguments = self.prepare_move(to, timeouts, &mut begin);
+            begin.push(format!("CALL {table}_open({arguments}, {checks_defaults})"));
+            begin.extend(stores_leader_epoch.then(|| self.store_lasting_leader_epoch(to)));
+        } else if self.has_version_4() {
+            let arguments = self.prepare_move(to, timeouts, &mut begin);
+            let leader_epoch = leader_epoch(&to);
+            begin.push(format!(
+                "SELECT {table}_next({arguments}, {stores_leader_epoch}, {leader_epoch})"
+            ));
+            begin.push(FORBID_COMMIT.to_owned());
         } else {
             begin.push(self.honor_read_only().to_owned());
             begin.push(self.move_within(to.grant, &[to], timeouts));
+            begin.push(FORBID_COMMIT.to_owned());
         }
 
-        let end = format!("{RUN_DEFERRED}; {}", scoping.end());
-        self.frame(&begin.join("; "), &end, Terms::new(false, Lock::None, timeouts), scoping)
+        self.frame(&begin.join("; "), Terms::new(false, Lock::None, timeouts), scoping)
     }
 
-    /// With default settings this is one statement, because the function also applies the limits.
-    fn move_next(
+    /// Returns the first arguments of the call that moves the fence. Adds `statements` for the limits that it cannot apply, of
+    /// which there are none by default.
+    fn prepare_move(
         &self,
         to: Move<'_>,
         timeouts: Timeouts,
-        may_have_new_leader: bool,
-    ) -> Vec<String> {
-        let mut statements = Vec::new();
+        statements: &mut Vec<String>,
+    ) -> String {
         let honors_any_default = !self.has_read_only_default.load(Ordering::Relaxed);
         if !honors_any_default {
             statements.push(HONOR_READ_ONLY.to_owned());
@@ -82,16 +103,18 @@ impl Statements {
             statements.push(timeouts.to_sql());
         }
 
-        statements.push(format!(
-            "SELECT {table}_next({position}, {lock_ms}, {idle_ms}, \
-             {honors_any_default}, {stores_leader_epoch}, {leader_epoch})",
-            table = self.settings.table,
-            position = Position::of(to).to_sql(),
-            lock_ms = millis(self.settings.longest_statement(&to.grant.lease)),
-            idle_ms = millis(timeouts.idle),
-            stores_leader_epoch = may_have_new_leader && self.stores_leader_epochs(),
-            leader_epoch = leader_epoch(&to),
-        ));
-        statements
+        let lock_ms = millis(self.settings.longest_statement(&to.grant.lease));
+        let idle_ms = millis(timeouts.idle);
+        format!("{}, '{lock_ms}', '{idle_ms}', {honors_any_default}", Position::of(to).to_sql())
+    }
+
+    /// Stores a leader epoch that also holds for this owner's later offsets.
+    fn store_lasting_leader_epoch(&self, to: Move<'_>) -> String {
+        let table = &self.settings.table;
+        let resource = quoted(to.grant.resource.as_str());
+        let values = format!("{resource}, -{}, {}", to.grant.epoch.get(), leader_epoch(&to));
+
+        // In the extended protocol, which JDBC uses, a query keeps its snapshot until the next statement.
+        format!("SELECT {table}_set_leader({values}); RESET tenure.guard")
     }
 }

@@ -32,8 +32,8 @@ pub enum Command {
     /// Runs SQL that commits the open transaction and begins the next on its connection. It follows only a reply with
     /// [`Reply::can_chain`], and the transaction has no callbacks.
     Chain(Link),
-    /// Rolls back the open transaction, if any.
-    RollBack,
+    /// Rolls back the open transaction, if any, and then runs SQL on its connection. That is empty for the application's pool.
+    RollBack(&'static str),
     /// Makes the driver's pool, if it has one, replace its connections, each as soon as it is idle.
     RenewPool,
     /// Returns the process ID that the connection of the last `Run` received at its login. A pooler invents one.

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tenure::Settings;
 use tenure::backend::ForeignCallbacks;
 use tenure::sdk::sink::{Activity, Claim, IdleLimit, OwnPool, Reconnect, SinkError};
+use tenure_sink_postgres::statements::RELEASE_LOCKS;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep};
@@ -100,6 +101,7 @@ impl Lanes {
             permits: Permits { lane: permit, claim: None },
             is_new,
             needs_rollback: false,
+            cleanup: "",
             is_reusable: true,
             user_code_since: None,
             callbacks: Arc::default(),
@@ -122,8 +124,8 @@ impl Lanes {
         lane.map_err(|_| SinkError::transient(cause))
     }
 
-    async fn roll_back(self: Arc<Self>, lane: Started, permits: Permits) {
-        let rolled_back = self.mailbox.send(lane.id, Command::RollBack);
+    async fn roll_back(self: Arc<Self>, lane: Started, permits: Permits, cleanup: &'static str) {
+        let rolled_back = self.mailbox.send(lane.id, Command::RollBack(cleanup));
         match self.reconnect.timeout(CLEANUP_MAX, rolled_back).await {
             Ok(Ok(Ok(_))) => self.idle.lock().push(lane),
             Ok(_) | Err(_) => self.close(lane.id, permits, None).await,
@@ -175,6 +177,8 @@ pub(crate) struct Lane {
     permits: Permits,
     is_new: bool,
     needs_rollback: bool,
+    /// The SQL that follows the rollback.
+    cleanup: &'static str,
     /// False during a command, and after the connection has failed.
     is_reusable: bool,
     /// The start of the running command, if that calls a decoder, a `before` step or a handler.
@@ -220,6 +224,9 @@ impl Lane {
     ) -> Result<Reply, Failure> {
         let commits = matches!(command, Command::Run(_) | Command::Commit(..));
         self.needs_rollback |= matches!(command, Command::Run(_) | Command::Begin(_));
+        if open.as_ref().is_some_and(|open| open.watch.releases_locks()) {
+            self.cleanup = RELEASE_LOCKS;
+        }
         let is_user_code =
             matches!(command, Command::Decode(..) | Command::Before(..) | Command::Handle(..));
 
@@ -290,7 +297,7 @@ impl Drop for Lane {
         if !self.is_reusable {
             runtime.spawn(pool.close(self.started.id, permits, self.user_code_since));
         } else if self.needs_rollback {
-            runtime.spawn(pool.roll_back(self.started, permits));
+            runtime.spawn(pool.roll_back(self.started, permits, self.cleanup));
         } else {
             pool.idle.lock().push(self.started);
         }

@@ -69,6 +69,7 @@ impl Postgres {
         let statements = Statements::new(postgres_settings(settings), &PostgresUrl::default())?;
         let reconnect = statements.reconnect();
         if !is_pool {
+            statements.own_connections();
             reconnect.follow_user(&settings.database_login);
         }
 

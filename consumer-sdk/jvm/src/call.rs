@@ -62,7 +62,7 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
             prepared = link.with_placeholders("?, ?, ?, ?").map(|sql| (sql, &link.position));
             (Kind::Chain, prepared.as_ref().map_or(&link.text, |(sql, _)| sql).as_str(), 0)
         }
-        Command::RollBack => (Kind::RollBack, "", 0),
+        Command::RollBack(_) => (Kind::RollBack, "", 0),
         Command::RenewPool => (Kind::RenewPool, "", 0),
         Command::ProcessId => (Kind::ProcessId, "", 0),
         Command::Close => (Kind::Close, "", 0),
@@ -99,7 +99,7 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
         | Command::Commit(..)
         | Command::Chain(_)
         | Command::Flush
-        | Command::RollBack
+        | Command::RollBack(_)
         | Command::RenewPool
         | Command::ProcessId
         | Command::Close

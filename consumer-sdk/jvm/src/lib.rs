@@ -36,6 +36,7 @@ mod operation {
     pub(super) const NOTE_PENDING_CALLBACKS: i32 = 15;
     pub(super) const NOTE_FAILED_CALLBACK: i32 = 16;
     pub(super) const IS_OUTAGE: i32 = 17;
+    pub(super) const NOTE_STATEMENT: i32 = 18;
 }
 
 /// Performs an operation on the task, call or pool `id`.
@@ -64,6 +65,7 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
         operation::NOTE_PENDING_CALLBACKS => call::note_pending_callbacks(id, request),
         operation::NOTE_FAILED_CALLBACK => call::note_failed_callback(id),
         operation::IS_OUTAGE => response.flag(call::is_outage(request)),
+        operation::NOTE_STATEMENT => tenure_host::note_statement(&request.text()),
         _ => bail!("unknown operation {operation}"),
     }
     Ok(())

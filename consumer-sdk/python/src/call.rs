@@ -54,7 +54,7 @@ impl Call {
             Command::Handle(_, entries) => ("handle", entries[0].record.topic.as_str()),
             Command::Before(_, entry) => ("before", entry.record.topic.as_str()),
             Command::Flush => ("flush", ""),
-            Command::RollBack => ("roll_back", ""),
+            Command::RollBack(sql) => ("roll_back", *sql),
             Command::RenewPool => ("renew_pool", ""),
             Command::ProcessId => ("process_id", ""),
             Command::Close => ("close", ""),
@@ -70,7 +70,7 @@ impl Call {
             | Command::Commit(..)
             | Command::Chain(_)
             | Command::Flush
-            | Command::RollBack
+            | Command::RollBack(_)
             | Command::RenewPool
             | Command::ProcessId
             | Command::Close
@@ -263,6 +263,14 @@ fn decoded(entry: &Entry) -> Option<&Decoded> {
 #[pyfunction]
 pub(crate) fn is_transient(described: Described) -> bool {
     failure(described).is_transient()
+}
+
+/// Takes a statement of a handler.
+#[pyfunction]
+pub(crate) fn note_statement(statement: &Bound<'_, PyAny>) {
+    if let Ok(text) = statement.extract::<&str>() {
+        tenure_host::note_statement(text);
+    }
 }
 
 /// Takes the code, detail and routine of each database error.

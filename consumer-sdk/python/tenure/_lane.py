@@ -198,7 +198,7 @@ class Lane:
             return [[str(connection.process_id)]]
         if call.kind == "roll_back":
             self._after_commit.clear()
-            await connection.roll_back()
+            await connection.roll_back(call.text)
             return []
         if call.kind == "commit":
             call_back = partial(self._run_commit_callbacks, call)

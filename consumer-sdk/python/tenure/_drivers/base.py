@@ -91,7 +91,8 @@ class Connection(Protocol):
         """Runs statements that commit and open the next transaction. Requires `can_chain`."""
         raise Error("this driver cannot commit and begin in one call")
 
-    async def roll_back(self) -> None: ...
+    async def roll_back(self, cleanup: str) -> None:
+        """Rolls back, and runs `cleanup` on the same connection unless it is empty."""
 
     async def close(self) -> None: ...
 

@@ -10,9 +10,9 @@ from typing import Any, NoReturn
 from asgiref.sync import sync_to_async
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 
-from .. import _fork
+from .. import _effects, _fork
 from .._log import log
-from .._native import Error
+from .._native import Error, note_statement
 from .._unfenced import UnfencedWrites
 from .._wires import Rows, Wire, wire_of
 from .base import Callback, Driver, drain, run_blocking
@@ -193,6 +193,7 @@ class Django(Layered):
         if self._database is None:
             self._others = [each for each in connections.all() if each.alias != self._alias]
             self._database = connections[self._alias]
+            self._database.execute_wrappers.insert(0, _note_statement)
 
         database = self._database
         self._checkout.callback(_release, [database, *self._others])
@@ -276,6 +277,12 @@ def _note_write(
     writes: UnfencedWrites, execute: Callable[..., Any], sql: object, *arguments: object
 ) -> Any:
     writes.note(str(sql))
+    return execute(sql, *arguments)
+
+
+def _note_statement(execute: Callable[..., Any], sql: object, *arguments: object) -> Any:
+    if (effects := _effects.current.get()) and effects.is_running:
+        note_statement(sql)
     return execute(sql, *arguments)
 
 

@@ -153,6 +153,7 @@ class Layered(Connection):
 
     def start_call(self, is_shared: bool) -> None:
         self._wire.errors.clear()
+        self._wire.has_handlers = True
 
     async def before_handler(self) -> object:
         assert self._attempt, "Rust opens a transaction first"
@@ -182,7 +183,7 @@ class Layered(Connection):
         await self.execute(sql)
         self._attempt = Attempt(self._wire, self._new_queue())
 
-    async def roll_back(self) -> None:
+    async def roll_back(self, cleanup: str) -> None:
         if self._connected is None:
             return await self._release()
         if self._wire.is_closed:
@@ -196,6 +197,8 @@ class Layered(Connection):
 
         await self._wire.unprotect()
         await self._unwind()
+        if cleanup and not self._wire.is_closed:
+            await self._wire.execute_alone(cleanup)
         if had_handlers and self._is_borrowed:
             await self._release()
 

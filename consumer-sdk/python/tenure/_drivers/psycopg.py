@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from .._native import Error, Settings
+from .._native import Error, Settings, note_statement
 from .._queue import Queue
 from .._wires import resolve
 from .._wires.libpq import disconnect
@@ -102,12 +102,36 @@ def _view_class(base: Any) -> Any:
         self._tenure_attempt.check_running()
         return self._tenure_attempt.wire.raw.wait
 
+    def get_factory(self: Any) -> Any:
+        factory: Any = vars(self)["cursor_factory"]
+        return _noting_class(factory) if inspect.isclass(factory) else factory
+
+    def set_factory(self: Any, factory: object) -> None:
+        vars(self)["cursor_factory"] = factory
+
     # Only a property takes precedence over the wire's `wait` in the shared state.
     members = {"wait": property(wait), "commit": _refuse, "rollback": _refuse, "close": _refuse}
+    members["cursor_factory"] = property(get_factory, set_factory)
     return type(
         base.__name__,
         (base,),
         {"__slots__": ["_tenure_attempt"], "__del__": lambda _: None, **members},
+    )
+
+
+@cache
+def _noting_class(base: Any) -> Any:
+    """A cursor that shows its statements to Rust."""
+    # A handler has restored the factory that it had read.
+    if hasattr(base, "_tenure_notes"):
+        return base
+
+    def execute(self: Any, query: object, *arguments: Any, **options: Any) -> Any:
+        note_statement(query)
+        return base.execute(self, query, *arguments, **options)
+
+    return type(
+        base.__name__, (base,), {"__slots__": [], "_tenure_notes": True, "execute": execute}
     )
 
 

@@ -52,7 +52,7 @@ class Sqlite(Connection):
         await self._wire.unprotect()
         self._wire.raw.execute("COMMIT")
 
-    async def roll_back(self) -> None:
+    async def roll_back(self, cleanup: str) -> None:
         await self._wire.unprotect()
         self._wire.raw.rollback()
 

@@ -32,6 +32,8 @@ class Wire(ABC):
     def __init__(self, raw: Any) -> None:
         self.raw = raw
         self.is_interrupted = False
+        # False while only Tenure and the scripts of `schema` have used it.
+        self.has_handlers = False
         # Set in a forked child.
         self.is_inherited = False
         # For each SQLSTATE, the statement that ran longest.
@@ -63,6 +65,12 @@ class Wire(ABC):
     async def execute(self, sql: str) -> Rows:
         """Runs statements. Only SQLite must return the rows."""
         return await self.query(sql)
+
+    async def execute_alone(self, sql: str) -> None:
+        """Runs statements that write nothing, and leaves no transaction open."""
+        await self.execute(sql)
+        if self.in_transaction:
+            await resolve(self.raw.rollback())
 
     def watch(self) -> None:  # noqa: B027
         """Counts each pending statement, and passes its error to `note_error`, until `detach`."""

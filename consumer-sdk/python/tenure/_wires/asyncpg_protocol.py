@@ -6,11 +6,20 @@ from typing import Any
 
 import asyncpg
 
+from .._native import note_statement
 from . import Wire
+
+# The position of the statement among the arguments of a method.
+STATEMENT_INDEX = {"query": 0, "prepare": 1}
 
 
 def _watched(name: str) -> Callable[..., Awaitable[Any]]:
+    index = STATEMENT_INDEX.get(name)
+
     async def watched(self: "WatchedProtocol", /, *arguments: Any, **options: Any) -> Any:
+        if index is not None and self.wire.has_handlers:
+            note_statement(arguments[index])
+
         started, self.prepared_at = self.prepared_at or monotonic(), None
         self.wire.pending_count += 1
         try:

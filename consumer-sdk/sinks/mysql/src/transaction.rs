@@ -44,6 +44,8 @@ pub struct MysqlTransaction {
     unlock: String,
     recorder: Recorder,
     reconnect: Arc<Reconnect>,
+    /// Whether a service calls a handler in it.
+    is_call: bool,
     pending: Arc<PendingStatements>,
     /// The limit of the handler's statements.
     handler_limit: Duration,
@@ -77,6 +79,7 @@ impl MysqlTransaction {
             unlock,
             recorder,
             reconnect,
+            is_call: bounds.response.is_some(),
             pending: Arc::default(),
             before_unlock,
             handler_limit: bounds.response.unwrap_or(limit),
@@ -236,9 +239,11 @@ impl MysqlTransaction {
 
     fn roll_back(&mut self) {
         let Some(connection) = self.connection.take() else { return };
+        // A handler's named locks outlive the rollback. A server without the function releases them with the connection.
+        let release = if self.is_call { "; DO RELEASE_ALL_LOCKS()" } else { "" };
         Closing(Some(connection)).end_with(match self.flavour {
-            Flavour::Detect | Flavour::MariaDb => format!("{}ROLLBACK", self.unlock),
-            Flavour::MySql => format!("{}ROLLBACK; {RESTORE}", self.unlock),
+            Flavour::Detect | Flavour::MariaDb => format!("{}ROLLBACK{release}", self.unlock),
+            Flavour::MySql => format!("{}ROLLBACK; {RESTORE}{release}", self.unlock),
         });
     }
 }

@@ -62,6 +62,7 @@ impl SqlxSink {
     ) -> Result<Self, SinkError> {
         let statements = Statements::new(settings, &url)?;
         statements.own_sessions();
+        statements.own_connections();
         let origin = Origin::new(url, &statements)?;
         let pool = Box::pin(origin.pool(statements.settings())).await?;
         let idle_limit = Some(IdleLimit::start(SinkPool(pool.clone())));

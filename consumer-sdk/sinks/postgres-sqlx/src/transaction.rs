@@ -9,9 +9,9 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection, Execute, PgConnection, PgTransaction, Postgres, Row};
 use tenure_model::Epoch;
 use tenure_sdk::sink::{
-    Activity, Claim, PendingStatements, Reconnect, Recorder, SinkError, answer_within,
+    Activity, Claim, PendingStatements, Reconnect, Recorder, SinkError, answer_within, is_timeout,
 };
-use tenure_sink_postgres::statements::{Columns, Rows, Watch, check_statement};
+use tenure_sink_postgres::statements::{Columns, RELEASE_LOCKS, Rows, Watch, check_statement};
 
 use crate::error::{classify, is_unread_response, of_call, server_error};
 
@@ -157,13 +157,21 @@ impl Drop for SqlxTransaction {
 
         let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
         let claim = self.claim.take();
+        let releases_locks = self.watch.releases_locks();
         drop(runtime.spawn(async move {
             let clear = async {
                 transaction.clear_cached_statements().await?;
                 // The pool would wait for an interrupted statement without a timeout.
                 transaction.ping().await
             };
-            drop(reconnect.observe(answer_within(limit, clear, classify).await));
+            let cleared = reconnect.observe(answer_within(limit, clear, classify).await);
+
+            if releases_locks && !cleared.as_ref().is_err_and(is_timeout) {
+                // sqlx expects a transaction to roll back.
+                let text = AssertSqlSafe(format!("ROLLBACK; BEGIN; {RELEASE_LOCKS}"));
+                let release = sqlx::raw_sql(text).execute(&mut *transaction);
+                drop(reconnect.observe(answer_within(limit, release, classify).await));
+            }
             drop(transaction);
             drop(claim);
         }));

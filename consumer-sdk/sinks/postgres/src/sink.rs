@@ -59,6 +59,7 @@ impl PostgresSink {
         url.login().read().await?;
         let sink = Self::open(manager, settings, url).await?;
         sink.statements.own_sessions();
+        sink.statements.own_connections();
         Ok(sink)
     }
 

@@ -1,5 +1,6 @@
 //! What the sinks on both drivers send, and how they read the responses. Not part of the public API.
 
+mod advisory;
 mod holder;
 mod leaders;
 mod link;
@@ -19,6 +20,7 @@ use tenure_sdk::sink::{
     ErrorClass, FenceRow, LOGIN_FAILED, Reconnect, SinkError, StoredLeaderEpoch,
 };
 
+pub use self::advisory::{RELEASE_LOCKS, note_statement};
 pub(crate) use self::holder::describe_protected_holder;
 use self::leaders::StoredLeaders;
 pub use self::link::{Link, Position};
@@ -66,6 +68,7 @@ const RUN_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
 pub struct Statements {
     settings: PostgresSettings,
     is_pooled: AtomicBool,
+    owns_connections: AtomicBool,
     owns_sessions: AtomicBool,
     /// Whether a connection has had another role or `search_path` than its defaults.
     has_custom_sessions: AtomicBool,
@@ -89,6 +92,7 @@ impl Statements {
         Ok(Arc::new(Self {
             settings,
             is_pooled: AtomicBool::new(url.get("pgbouncer") == Some("true")),
+            owns_connections: AtomicBool::new(false),
             owns_sessions: AtomicBool::new(false),
             has_custom_sessions: AtomicBool::new(false),
             stores_leader_epochs: AtomicBool::new(false),
@@ -284,6 +288,8 @@ impl Statements {
 
 /// Refuses a handler's statement that ends its transaction. The statements after it would commit without the fence.
 pub fn check_statement(statement: &str) -> Result<(), SinkError> {
+    note_statement(statement);
+
     let words =
         statement.split(|c: char| c.is_whitespace() || c == ';').filter(|word| !word.is_empty());
     let is = |word: &str, keywords: &[&str]| {

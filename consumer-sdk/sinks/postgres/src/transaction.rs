@@ -16,7 +16,7 @@ use tokio_postgres::{Error, Row, SimpleQueryMessage, ToStatement};
 
 use crate::error::{classify, is_network, of_call};
 use crate::sqlstate::is_stale_session;
-use crate::statements::{Columns, Rows, Statements, Watch, check_statement};
+use crate::statements::{Columns, RELEASE_LOCKS, Rows, Statements, Watch, check_statement};
 use crate::{pool, sql};
 
 /// Longest wait for a rollback; after it the connection is closed, which the server takes as one.
@@ -309,7 +309,13 @@ impl PgTransaction {
 impl Drop for PgTransaction {
     fn drop(&mut self) {
         let Some(client) = self.client.take() else { return };
-        let ending = if *self.is_stale.get_mut() { sql::END_SESSION } else { "ROLLBACK" };
+        let ending = if *self.is_stale.get_mut() {
+            sql::END_SESSION.to_owned()
+        } else if self.watch.releases_locks() {
+            format!("ROLLBACK; {RELEASE_LOCKS}")
+        } else {
+            "ROLLBACK".to_owned()
+        };
         // A change of the schema can have invalidated them.
         client.statement_cache.clear();
         let mut closing = Closing(Some(client));
@@ -319,7 +325,7 @@ impl Drop for PgTransaction {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         drop(runtime.spawn(async move {
             let Some(client) = &closing.0 else { return };
-            let rollback = tokio::time::timeout(ROLLBACK_MAX, client.batch_execute(ending));
+            let rollback = tokio::time::timeout(ROLLBACK_MAX, client.batch_execute(&ending));
             if let Ok(Ok(())) = rollback.await {
                 drop(closing.0.take());
             }

@@ -13,6 +13,7 @@ use tenure_sdk::lease::Lease;
 use tenure_sdk::sink::{BoxError, SinkError, causes, describe};
 use tokio::time::{Instant, sleep};
 
+use super::left_locks::LeftLocks;
 use super::queue::{Job, Outcome, Ticket, shared_grant};
 use super::schedule::{Attempt, End, SHARED_MAX};
 use super::{Handler, Part, rivals};
@@ -41,11 +42,12 @@ pub(super) struct Runner<D: Driver, T> {
     pub(super) driver: Arc<D>,
     handler: Box<Handler<D::Transaction, T>>,
     failure_count: AtomicU64,
+    left_locks: LeftLocks,
 }
 
 impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
     pub(super) fn new(driver: Arc<D>, handler: Box<Handler<D::Transaction, T>>) -> Self {
-        Self { driver, handler, failure_count: AtomicU64::new(0) }
+        Self { driver, handler, failure_count: AtomicU64::new(0), left_locks: LeftLocks::new() }
     }
 
     pub(super) async fn run_shared(
@@ -177,6 +179,10 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         // An imposed error takes precedence over whatever the handler has made of it.
         let imposed = D::watch(&begun.transaction).map_or(Ok(()), Watch::check);
         let Err(error) = imposed.map_err(BoxError::from).and(handled) else { return Ok(took) };
+
+        if !terms.releases_locks {
+            self.left_locks.check_later(&self.driver, grant);
+        }
 
         let error = SinkError::from_handler(error, |link| self.driver.class_of(link));
         if attempt.lock == Lock::Parallel && Self::is_conflict(&error) {

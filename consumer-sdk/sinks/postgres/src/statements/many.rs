@@ -104,7 +104,8 @@ impl Statements {
     }
 
     /// `begin` must set up the commit guard.
-    pub(super) fn frame(&self, begin: &str, terms: Terms, scoping: Scoping) -> Frame {
+    pub(super) fn frame(&self, begin: &str, mut terms: Terms, scoping: Scoping) -> Frame {
+        terms.releases_locks = self.may_release_locks();
         let deallocate = self.deallocate();
         Frame {
             begin: format!("{begin}; {deallocate}"),

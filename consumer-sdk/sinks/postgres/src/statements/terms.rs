@@ -29,6 +29,8 @@ pub struct Terms {
     pub idle_max: Duration,
     /// How long the driver waits for a response; `None` keeps its own limit.
     pub response_max: Option<Duration>,
+    /// Whether [`RELEASE_LOCKS`](super::RELEASE_LOCKS) must follow a rollback.
+    pub releases_locks: bool,
     /// The statement timeout that Tenure has set, or [`Duration::MAX`].
     pub(crate) times_out_after: Duration,
     /// A statement that is cancelled after this long may have been cancelled by Tenure.
@@ -53,6 +55,7 @@ impl Terms {
             flush_after: (timeouts.idle / 3).min(FLUSH_AFTER_MAX),
             idle_max: timeouts.idle,
             response_max: timeouts.response,
+            releases_locks: false,
             times_out_after,
             cancels_after,
         }
@@ -80,6 +83,11 @@ impl Watch {
     /// `None` unless a [`Combiner`](crate::Combiner) runs the transaction.
     pub fn terms(&self) -> Option<Terms> {
         self.terms.get().copied()
+    }
+
+    /// As [`Terms::releases_locks`].
+    pub fn releases_locks(&self) -> bool {
+        self.terms().is_some_and(|terms| terms.releases_locks)
     }
 
     /// How long to wait for a response, for a driver whose own limit is `default`.

@@ -39,6 +39,9 @@ final class Guard {
   private static final Set<String> HARMLESS =
       Set.of("close", "isClosed", "toString", "getAutoCommit", "getWarnings", "clearWarnings");
 
+/** The methods whose first argument can be a statement. */
+private static final Set<String> SENDING = Set.of("prepareStatement", "prepareCall", "execute", "executeQuery", "executeUpdate");
+
   private final BaseConnection physical;
   private final Connection pooled;
   private final Connection guarded;
@@ -143,6 +146,7 @@ final class Guard {
     if (proxy == guarded && name.startsWith("set") && !name.equals("setSavepoint")) {
       hasChangedConnection = true;
     }
+if (SENDING.contains(name) && arguments.length > 0 && arguments[0] instanceof String sql) { noteStatement(sql); }
 
     Object result = watch(target, method, arguments);
     return result != null && WRAPPED.contains(method.getReturnType())
@@ -170,6 +174,11 @@ final class Guard {
       throw Objects.requireNonNull(failed.getCause());
     }
   }
+
+/** Rust warns of session-level advisory locks. Other statements are not worth the native call. */
+private static void noteStatement(String sql) {
+if (sql.contains("advisory_lock") || sql.contains("ADVISORY_LOCK")) { Native.call(Native.Operation.NOTE_STATEMENT, 0, new WireWriter().text(sql)); }
+}
 
   private static boolean endsTransaction(String name, Object[] arguments) {
     return name.equals("commit")

@@ -23,7 +23,8 @@ final class Native {
     JSON_PARTS,
     NOTE_PENDING_CALLBACKS,
     NOTE_FAILED_CALLBACK,
-    IS_OUTAGE
+    IS_OUTAGE,
+NOTE_STATEMENT
   }
 
   private Native() {}

@@ -9,6 +9,7 @@ TABLES = frozenset(
         "tenure_dead_letter",
         "tenure_deferred",
         "tenure_retried",
+        "tenure_schema",
         "tenure_outbox",
         "tenure_outbox_topic",
     }

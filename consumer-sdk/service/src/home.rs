@@ -1,6 +1,7 @@
 //! What a service needs from the place that stores its offsets.
 
 use std::error::Error;
+use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -173,11 +174,44 @@ pub trait Home: Send + Sync + Sized + 'static {
         Box::pin(async move { self.query(script).await.map(drop) })
     }
 
+    /// As [`Home::execute`], for a script of the startup. It waits briefly for a lock, because the application's statements
+    /// queue behind it, and it ends on the server when it is given up.
+    fn set_up<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
+        self.execute(script)
+    }
+
+    /// As [`Home::set_up`], for one query.
+    fn inspect<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {
+        self.query(query)
+    }
+
     /// Runs one statement without parameters in a handler's transaction.
     fn execute_in<'a>(_transaction: &'a mut Self::Tx, _statement: &'a str) -> Pending<'a, ()> {
         no_database()
     }
 }
+
+/// The cause of a transient error of [`Home::set_up`] that has waited for a lock.
+#[derive(Debug)]
+pub(crate) struct LockTimeout {
+    /// Describes the session that most likely holds it.
+    pub(crate) holder: Option<String>,
+}
+
+impl LockTimeout {
+    pub(crate) fn is_cause_of(error: &SinkError) -> bool {
+        matches!(error, SinkError::Transient { source, .. } if source.is::<Self>())
+    }
+}
+
+impl fmt::Display for LockTimeout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a statement needs a lock that another transaction holds")?;
+        self.holder.iter().try_for_each(|holder| write!(f, ", probably {holder}"))
+    }
+}
+
+impl Error for LockTimeout {}
 
 impl<H: Home> Classify for H {
     fn classify_link(&self, link: &(dyn Error + 'static)) -> Option<ErrorClass> {

@@ -7,11 +7,12 @@ mod missing;
 pub(crate) mod outbox;
 pub(crate) mod policy;
 pub(crate) mod renamed;
+mod schema;
 mod stored;
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use tenure_sdk::model::{ErrorCode, TopicName};
 use tenure_sdk::session::{CallError, CoordinatorClient};
 use tenure_sdk::sink::{ErrorClass, SinkError};
@@ -21,13 +22,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::missing::Missing;
 use crate::dialect::Dialect;
-use crate::home::{Home, Transaction, placeholder};
+use crate::home::{Home, LockTimeout, Transaction, placeholder};
 use crate::outbox::Outbox;
 use crate::route::rejection::describe;
 use crate::settings::{Settings, Spelling};
 use crate::stored::letter_table::{self, LetterTable};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Lets the statements that have queued behind the last attempt catch up.
+const LOCK_PAUSE: Duration = Duration::from_secs(3);
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 const COORDINATOR_CALL_MAX: Duration = Duration::from_secs(3);
 
@@ -35,12 +38,17 @@ enum Problem {
     /// Someone must change a setting, a privilege or a schema.
     Permanent(String),
     Transient(String),
+    /// Another transaction holds a lock.
+    Locked(String),
 }
 
 impl From<SinkError> for Problem {
     fn from(error: SinkError) -> Self {
         match error {
             SinkError::Misconfigured(problem) => Self::Permanent(problem),
+            SinkError::Transient { source, .. } if source.is::<LockTimeout>() => {
+                Self::Locked(source.to_string())
+            }
             SinkError::Transient { source, .. } | SinkError::Unknown(source) => {
                 Self::Transient(describe(&*source))
             }
@@ -60,24 +68,39 @@ async fn retry<T, F: Future<Output = Result<T, Problem>>>(
     check: impl Fn() -> F,
 ) -> Result<T> {
     let started = Instant::now();
+    let limit = settings.startup_timeout;
+    let mut locked_since = None;
     let mut logged = String::new();
     loop {
-        let cause = match timeout(ATTEMPT_MAX, check()).await {
-            Ok(Ok(value)) => return Ok(value),
-            Ok(Err(Problem::Permanent(cause))) => bail!("cannot use {subject}: {cause}"),
-            Ok(Err(Problem::Transient(cause))) => cause,
-            Err(_) => format!("no response within {ATTEMPT_MAX:?}"),
+        let checked = timeout(ATTEMPT_MAX, check()).await;
+        let no_response =
+            |_| Err(Problem::Transient(format!("no response within {ATTEMPT_MAX:?}")));
+
+        let (cause, pause) = match checked.unwrap_or_else(no_response) {
+            Ok(value) => return Ok(value),
+            Err(Problem::Permanent(cause)) => bail!("cannot use {subject}: {cause}"),
+            Err(Problem::Transient(cause)) => {
+                ensure!(
+                    started.elapsed() < limit,
+                    "cannot reach {subject} within {limit:?} (TENURE_STARTUP_TIMEOUT): {cause}"
+                );
+                (cause, RETRY_PAUSE)
+            }
+            // Each attempt delays the application, so this wait always has a limit.
+            Err(Problem::Locked(cause)) => {
+                ensure!(
+                    locked_since.get_or_insert_with(Instant::now).elapsed() < limit,
+                    "cannot set up {subject} within {limit:?} (TENURE_STARTUP_TIMEOUT): {cause}"
+                );
+                (cause, LOCK_PAUSE)
+            }
         };
 
-        let limit = settings.startup_timeout;
-        if started.elapsed() >= limit {
-            bail!("cannot reach {subject} within {limit:?} (TENURE_STARTUP_TIMEOUT): {cause}");
-        }
         if cause != logged {
             tracing::warn!(cause, "waiting for {subject}");
             logged = cause;
         }
-        sleep(RETRY_PAUSE).await;
+        sleep(pause).await;
     }
 }
 
@@ -204,7 +227,7 @@ pub(crate) async fn prepare_home<H: Home>(
     settings: &Settings,
 ) -> Result<H> {
     let Some(dialect) = H::DIALECT else {
-        anyhow::ensure!(schema.is_empty(), "a schema is set, but the handlers use no database");
+        ensure!(schema.is_empty(), "a schema is set, but the handlers use no database");
         return Ok(home);
     };
     let database = &home;
@@ -218,7 +241,10 @@ pub(crate) async fn prepare_home<H: Home>(
         || async { Ok(stored::install(database, dialect, &settings.group).await?) };
     retry("the database", settings, install_stored).await?;
     for script in schema {
-        retry("the schema", settings, || async { Ok(database.execute(script).await?) }).await?;
+        retry("the schema", settings, || async {
+            Ok(schema::apply(database, dialect, script).await?)
+        })
+        .await?;
     }
     Ok(home)
 }
@@ -261,10 +287,10 @@ fn needs_administrator(cause: &str, script: &str) -> Problem {
 
 async fn install_letters(database: &impl Home, letters: &LetterTable) -> Result<(), SinkError> {
     // `IF NOT EXISTS` requires the privilege to create tables even if the table exists.
-    match database.execute(&LetterTable::check_access()).await {
+    match database.set_up(&LetterTable::check_access()).await {
         Err(error) if error.class() == ErrorClass::Misconfigured => {
-            database.execute(&letters.create()).await?;
-            database.execute(&LetterTable::check_access()).await
+            database.set_up(&letters.create()).await?;
+            database.set_up(&LetterTable::check_access()).await
         }
         checked => checked,
     }

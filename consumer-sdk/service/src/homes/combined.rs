@@ -1,5 +1,7 @@
 //! PostgreSQL with shared transactions, on any driver.
 
+mod set_up;
+
 use std::error::Error;
 
 use tenure_sdk::ConsumerBuilder;
@@ -97,7 +99,7 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     fn install_fence<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()> {
         Box::pin(async move {
             let migrate = self.driver().statements().settings().fence().migrate_if_writable();
-            self.driver().run(grant, &migrate).await?;
+            self.set_up(&migrate).await?;
             self.check_access(grant).await
         })
     }
@@ -132,6 +134,16 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
 
     fn execute<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
         Box::pin(async move { self.query(&format!("{ONE_AT_A_TIME}; {script}")).await.map(drop) })
+    }
+
+    fn set_up<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(
+            async move { set_up::run(self.driver(), Some(ONE_AT_A_TIME), script).await.map(drop) },
+        )
+    }
+
+    fn inspect<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {
+        Box::pin(set_up::run(self.driver(), None, query))
     }
 
     fn execute_in<'a>(transaction: &'a mut X, statement: &'a str) -> Pending<'a, ()> {

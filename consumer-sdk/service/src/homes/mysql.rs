@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use sqlx::mysql::MySqlRow;
+use sqlx::mysql::{MySqlDatabaseError, MySqlRow};
 use sqlx::{AssertSqlSafe, Connection, Row};
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::Grant;
@@ -18,8 +18,19 @@ use tenure_sink_mysql::{classify, connect_options, sql};
 
 use crate::dialect::Dialect;
 use crate::home::Work;
-use crate::home::{Home, Pending, Transaction, write_separately};
+use crate::home::{Home, LockTimeout, Pending, Transaction, write_separately};
 use crate::settings::Settings;
+
+/// Only MariaDB runs the comment.
+const SET_UP_LIMITS: &str = "SET @@SESSION.lock_wait_timeout = 1, @@SESSION.innodb_lock_wait_timeout = 1 \
+    /*M! , @@SESSION.max_statement_time = 25 */";
+
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+
+/// Describes the oldest transaction in the database. It needs the `PROCESS` privilege.
+const SELECT_HOLDER: &str = "SELECT CONCAT('connection ', id, ' (user ', user, ')') \
+    FROM information_schema.innodb_trx JOIN information_schema.processlist ON id = trx_mysql_thread_id \
+    WHERE db = DATABASE() ORDER BY trx_started LIMIT 1";
 
 impl Transaction for Tx {
     type Sink = MysqlSink;
@@ -113,6 +124,30 @@ impl Home for MysqlSink {
         Box::pin(async move { tx.execute(query).await.map(drop) })
     }
 
+    fn set_up<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            // No handler may inherit the limits.
+            let mut connection = self.acquire().await?;
+            connection.close_on_drop();
+
+            for text in [SET_UP_LIMITS, script, "COMMIT"] {
+                let Err(error) = sqlx::raw_sql(AssertSqlSafe(text)).execute(&mut *connection).await
+                else {
+                    continue;
+                };
+                if !is_lock_timeout(&error) {
+                    return Err(classify(error));
+                }
+
+                drop(connection);
+                let rows = self.query(SELECT_HOLDER).await.unwrap_or_default();
+                let holder = rows.into_iter().flatten().flatten().next();
+                return Err(SinkError::transient(LockTimeout { holder }));
+            }
+            Ok(())
+        })
+    }
+
     fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {
         Box::pin(async move {
             let mut connection = self.acquire().await?;
@@ -124,6 +159,11 @@ impl Home for MysqlSink {
             rows.iter().map(columns).collect()
         })
     }
+}
+
+fn is_lock_timeout(error: &sqlx::Error) -> bool {
+    let cause = error.as_database_error().and_then(|cause| cause.try_downcast_ref());
+    cause.map(MySqlDatabaseError::number) == Some(LOCK_WAIT_TIMEOUT)
 }
 
 fn columns(row: &MySqlRow) -> Result<Columns, SinkError> {

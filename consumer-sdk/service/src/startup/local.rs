@@ -101,7 +101,7 @@ pub(crate) async fn name_outbox(
              SELECT tenure_outbox_rename(group_name, topic, ({OUTBOX_NAME}), {fence_literal}) \
                  FROM tenure_outbox_topic WHERE {outdated}"
         );
-        retry("the outbox", settings, || async { Ok(database.execute(&script).await?) }).await?;
+        retry("the outbox", settings, || async { Ok(database.set_up(&script).await?) }).await?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use tenure_sdk::model::GroupId;
 use tenure_sink_postgres::sql::VERSION;
 
 use crate::dialect::Dialect;
-use crate::home::Home;
+use crate::home::{Home, LockTimeout};
 use crate::stored::letter_table;
 
 pub(super) const FENCE_DEFAULT: &str = "tenure_fence";
@@ -54,7 +54,7 @@ impl Missing {
         for (table, consequence) in &self.tables {
             if table.ends_with("_leader_epoch") && self.is_current_postgres(database).await {
                 // Without the privilege, the sink reports what an administrator must do.
-                drop(database.execute(&self.script).await);
+                drop(database.set_up(&self.script).await);
             }
 
             if has_rows(database, table).await.is_some() {
@@ -97,10 +97,12 @@ fn reset(group: &GroupId) -> String {
     format!("set the offsets with `tenure offsets reset {group} --to PLACE --reason TEXT`")
 }
 
-/// `None` if the table cannot be read.
+/// `None` if the table cannot be read. A locked one exists, and counts as empty.
 async fn has_rows(database: &impl Home, table: &str) -> Option<bool> {
-    let rows = database.query(&format!("SELECT 1 FROM {table} LIMIT 1")).await.ok()?;
-    Some(!rows.is_empty())
+    match database.inspect(&format!("SELECT 1 FROM {table} LIMIT 1")).await {
+        Ok(rows) => Some(!rows.is_empty()),
+        Err(error) => LockTimeout::is_cause_of(&error).then_some(false),
+    }
 }
 
 async fn holds_in_postgres<H: Home>(database: &H, query: &str) -> bool {

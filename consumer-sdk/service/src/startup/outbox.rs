@@ -83,12 +83,8 @@ async fn upgrade(database: &impl Home) {
     let rows = database.query(OUTDATED).await.unwrap_or_default();
     let Some(schema) = rows.into_iter().flatten().flatten().next() else { return };
 
-    // Publishers wait while the new columns wait for their lock.
-    let script = format!(
-        "SET LOCAL lock_timeout = '2s'; SET LOCAL search_path = {schema}; {}",
-        tables::OUTBOX_UPGRADE
-    );
-    if let Err(error) = database.execute(&script).await {
+    let script = format!("SET LOCAL search_path = {schema}; {}", tables::OUTBOX_UPGRADE);
+    if let Err(error) = database.set_up(&script).await {
         tracing::info!(
             cause = describe(&error).split("; ").next(),
             "the outbox keeps the functions of an earlier release; to upgrade them, have an administrator run the \
@@ -98,9 +94,9 @@ async fn upgrade(database: &impl Home) {
 }
 
 async fn declare(database: &impl Home, script: &str) -> Result<(), Problem> {
-    let declared = match database.execute(script).await {
+    let declared = match database.set_up(script).await {
         Err(error) if error.class() == ErrorClass::Misconfigured => {
-            database.execute(&format!("{}\n{script}", tables::OUTBOX)).await
+            database.set_up(&format!("{}\n{script}", tables::OUTBOX)).await
         }
         declared => declared,
     };

@@ -29,7 +29,7 @@ pub(crate) async fn warn<H: Home>(
         let query = format!(
             "SELECT resource FROM {fence} WHERE next_offset IS NOT NULL AND resource LIKE '%{suffix}'"
         );
-        let rows = database.query(&query).await.unwrap_or_default();
+        let rows = database.inspect(&query).await.unwrap_or_default();
 
         let groups =
             BTreeSet::from_iter(rows.iter().filter_map(|row| text(row, 0)?.strip_suffix(&suffix)));

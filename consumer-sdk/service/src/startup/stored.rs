@@ -53,7 +53,7 @@ async fn provide(
         return Ok(true);
     }
 
-    match database.execute(create).await {
+    match database.set_up(create).await {
         Err(error) if error.class() != ErrorClass::Misconfigured => Err(error),
         Ok(()) | Err(_) => Ok(!database.query(select_usable).await?.is_empty()),
     }

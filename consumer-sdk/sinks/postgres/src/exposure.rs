@@ -19,7 +19,8 @@ pub fn query(fence_table: &str) -> String {
             FROM pg_class c, aclexplode(c.relacl) AS given
             WHERE c.oid IN (
                 to_regclass({}), to_regclass({}), to_regclass('tenure_dead_letter'), to_regclass('tenure_deferred'),
-                to_regclass('tenure_retried'), to_regclass('tenure_outbox'), to_regclass('tenure_outbox_topic')
+                to_regclass('tenure_retried'), to_regclass('tenure_outbox'), to_regclass('tenure_outbox_topic'),
+                to_regclass('tenure_schema')
             ) AND given.privilege_type IN ('INSERT', 'UPDATE', 'DELETE', 'TRUNCATE') AND CASE
                 WHEN given.grantee = 0 THEN true
                 WHEN given.grantee = c.relowner THEN false

@@ -38,6 +38,9 @@ const REVOKED: [&str; 2] = ["42501", "42704"];
 const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step, raise \
      TENURE_IDLE_IN_TRANSACTION_TIMEOUT, or let it not share transactions";
 
+const TRANSACTION_FIX: &str =
+    "; move slow work to a `before` step, or raise the role's transaction_timeout";
+
 pub(crate) struct Postgres {
     statements: Arc<Statements>,
     /// Never runs user code, so that epochs are registered while all handlers are stalled.
@@ -365,6 +368,9 @@ impl Tx {
         let may_have_idled = terms.is_some_and(|terms| self.opened_at.elapsed() > terms.idle_max);
         if code == "25P03" || (is_lost && follows_handler && may_have_idled) {
             failure.message.push_str(IDLE_FIX);
+        }
+        if code == "25P04" {
+            failure.message.push_str(TRANSACTION_FIX);
         }
         Err(failure)
     }

@@ -4,6 +4,7 @@ mod driver;
 mod kafka;
 mod machine;
 mod pace;
+mod placement;
 #[cfg(test)]
 mod simulation;
 mod standby;

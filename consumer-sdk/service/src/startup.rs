@@ -1,5 +1,6 @@
 //! Checks the source, the database and the coordinator before a service joins its group.
 
+mod advice;
 pub(crate) mod exposure;
 pub(crate) mod identity;
 pub(crate) mod local;
@@ -203,7 +204,9 @@ pub(crate) async fn open_home<X: Transaction>(
     settings: &Settings,
 ) -> Result<X::Home> {
     let home = connect_home::<X>(sink, settings).await?;
-    prepare_home(home, schema, outbox, settings).await
+    let home = prepare_home(home, schema, outbox, settings).await?;
+    advice::warn(&home, settings).await;
+    Ok(home)
 }
 
 /// The first step of [`open_home`], which writes nothing.

@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use tenure_kafka::KafkaSettings;
 use tenure_kafka::connect::{self, Tokens};
 use tenure_kafka::mock::is_mock;
 use tenure_sdk::grant::Grant;
@@ -14,6 +15,7 @@ use tenure_sink_kafka::rdkafka::message::Header;
 use tenure_sink_kafka::rdkafka::producer::BaseRecord;
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
 
+use super::placement;
 use crate::home::placeholder;
 use crate::outbox::limits::Limits;
 use crate::outbox::record::OutputRecord;
@@ -30,6 +32,7 @@ pub(crate) struct Output {
     /// As of startup.
     pub(crate) limits: Limits,
     settings: KafkaSinkSettings,
+    reading: KafkaSettings,
     cluster_id: OnceLock<String>,
 }
 
@@ -44,10 +47,21 @@ impl Output {
         }
 
         let (topic, cluster_id) = (topic.clone(), OnceLock::new());
-        let mut output = Self { topic, limits: Limits::UNKNOWN, settings, cluster_id };
+        let mut output = Self {
+            topic,
+            limits: Limits::UNKNOWN,
+            settings,
+            reading: service.kafka.clone(),
+            cluster_id,
+        };
         output.limits = output.describe().await?.unwrap_or(Limits::UNKNOWN);
         output.sink(output.limits, None)?.check_access(&placeholder()).await?;
         Ok(output)
+    }
+
+    /// Warns if another partitioner has placed the topic's keys.
+    pub(crate) fn check_placement(&self) -> impl Future<Output = ()> + use<> {
+        placement::warn(self.reading.clone(), self.topic.clone())
     }
 
     /// The sink for the outbox with this name.

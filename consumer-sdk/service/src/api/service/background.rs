@@ -34,10 +34,18 @@ impl Background {
         orphans: Orphans,
     ) -> Result<Self> {
         let (fence, _) = worker.home.fence_sql().unwrap_or_default();
+        let checks = Vec::from_iter(outputs.iter().map(Output::check_placement));
         let drivers = outputs.into_iter().map(|output| Driver::new(&fence, &worker.group, output));
         let drivers: Arc<[Driver]> = drivers.collect::<Result<_>>()?;
         let (stop, stopped) = watch::channel(false);
         let (mut relays, mut polls) = (JoinSet::new(), JoinSet::new());
+
+        // Each has a Kafka client of its own, so they run one at a time.
+        polls.spawn(async move {
+            for check in checks {
+                check.await;
+            }
+        });
 
         let (shared, all) = (Arc::clone(worker), Arc::clone(&drivers));
         relays.spawn(async move {

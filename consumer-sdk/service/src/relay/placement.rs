@@ -1,0 +1,128 @@
+//! Warns if the existing keys of an output topic are in other partitions than the relay would choose.
+//!
+//! A key that moves loses its order, and on a compacted topic its tombstone deletes nothing.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tenure_kafka::{KafkaSettings, KafkaSource, connect};
+use tenure_sdk::model::{Partition, PartitionIndex, TopicName};
+use tenure_sdk::source::{ReadAhead, RecordSource, ResetPolicy};
+use tokio::time::timeout;
+
+const PARTITIONS_MAX: u32 = 4;
+const SAMPLE: ReadAhead = ReadAhead { records: 25, bytes: 256 * 1024 };
+const READ_MAX: Duration = Duration::from_secs(10);
+
+type Hash = fn(&[u8]) -> u32;
+
+/// The partitioners of librdkafka, of which the first is the relay's default. Each also has a variant with `_random`.
+const PARTITIONERS: [(&str, Hash); 3] =
+    [("murmur2", murmur2), ("consistent", crc32), ("fnv1a", fnv1a)];
+
+/// A key, and the partition in which it was found.
+type Placed = (Vec<u8>, u32);
+
+/// Reads the oldest records of a few partitions, which an earlier producer has most likely written.
+pub(super) async fn warn(kafka: KafkaSettings, topic: TopicName) {
+    let configured = kafka.extra.iter().find(|(key, _)| connect::canonical(key) == "partitioner");
+    let partitioner = configured.map_or(PARTITIONERS[0].0, |(_, name)| name).to_owned();
+
+    let Ok(source) = KafkaSource::new(kafka) else { return };
+    let found = source.topics(std::slice::from_ref(&topic)).await.unwrap_or_default();
+    let Some(info) = found.first().filter(|info| info.partition_count > 1) else { return };
+
+    let indexes = (0..info.partition_count.min(PARTITIONS_MAX)).filter_map(PartitionIndex::new);
+    let partitions = indexes.map(|index| Partition { topic_id: info.topic_id, index });
+    let reads =
+        partitions.map(|partition| timeout(READ_MAX, oldest_keys(&source, &topic, partition)));
+    let keys = Vec::from_iter(join_all(reads).await.into_iter().flatten().flatten().flatten());
+
+    if let Some(warning) = describe(&keys, info.partition_count, &partitioner) {
+        tracing::warn!(%topic, "{warning}");
+    }
+}
+
+async fn oldest_keys(
+    source: &KafkaSource,
+    topic: &TopicName,
+    partition: Partition,
+) -> Option<Vec<Placed>> {
+    let first = source.start(topic, partition, ResetPolicy::Earliest).await.ok()?;
+    source.find_end(topic, partition).await.filter(|end| *end > first)?;
+
+    let mut stream = source.open(topic, partition, first, SAMPLE).await.ok()?;
+    let mut records = Vec::new();
+    while records.is_empty() {
+        records = stream.recv().await?.into_records().ok()?;
+    }
+
+    let keys =
+        records.iter().filter_map(|record| record.key.as_deref()).filter(|key| !key.is_empty());
+    Some(keys.take(SAMPLE.records).map(|key| (key.to_vec(), partition.index.get())).collect())
+}
+
+/// `None` if `partitioner` keeps all keys in their partitions, or ignores keys.
+fn describe(keys: &[Placed], partition_count: u32, partitioner: &str) -> Option<String> {
+    let count_moved = |hash: Hash| {
+        keys.iter().filter(|(key, index)| hash(key) % partition_count != *index).count()
+    };
+    let (_, hash) = PARTITIONERS.iter().find(|(name, _)| partitioner.starts_with(name))?;
+    let moved = Some(count_moved(*hash)).filter(|count| *count > 0)?;
+
+    let advice = match PARTITIONERS.iter().find(|(_, hash)| count_moved(*hash) == 0) {
+        Some((name, _)) => {
+            format!("set the Kafka property partitioner={name}_random, which matches them all")
+        }
+        None => "another partitioner has placed them, or partitions were added".to_owned(),
+    };
+    Some(format!(
+        "{moved} of {} sampled keys would be published to another partition than their earlier records, so their order \
+         and their tombstones would not hold: {advice}",
+        keys.len()
+    ))
+}
+
+/// `MurmurHash2` with Kafka's seed, without the sign bit.
+fn murmur2(key: &[u8]) -> u32 {
+    let mix = |value: u32| value.wrapping_mul(0x5bd1_e995);
+    let mut hash = 0x9747_b28c ^ key.len() as u32;
+
+    for chunk in key.chunks(4) {
+        let word = chunk.iter().rfold(0, |word, byte| word << 8 | u32::from(*byte));
+        hash = if chunk.len() == 4 {
+            mix(hash) ^ mix(mix(word) ^ mix(word) >> 24)
+        } else {
+            mix(hash ^ word)
+        };
+    }
+
+    hash = mix(hash ^ hash >> 13);
+    (hash ^ hash >> 15) & 0x7fff_ffff
+}
+
+fn crc32(key: &[u8]) -> u32 {
+    let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0xedb8_8320);
+    !key.iter().fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift))
+}
+
+/// As in Sarama, the magnitude of the signed hash.
+fn fnv1a(key: &[u8]) -> u32 {
+    let add = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    key.iter().fold(0x811c_9dc5, add).cast_signed().unsigned_abs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_that_would_move_are_reported() {
+        let keys = Vec::from_iter((0..30).map(|byte| (vec![byte], crc32(&[byte]) % 6)));
+
+        assert_eq!(describe(&keys, 6, "consistent_random"), None);
+        assert_eq!(describe(&keys, 6, "random"), None);
+        assert_eq!(describe(&[], 6, "murmur2"), None);
+        assert!(describe(&keys, 7, "consistent").unwrap().contains("partitions were added"));
+    }
+}

@@ -1,0 +1,85 @@
+//! Warns of settings in PostgreSQL that would cause trouble only later. None of them prevents a start.
+
+use std::time::Duration;
+
+use humantime::format_duration;
+use tenure_sdk::sink::rows::text;
+use tenure_sink_postgres::PostgresSettings;
+
+use crate::dialect::Dialect;
+use crate::home::Home;
+use crate::settings::Settings;
+
+const IDLE_TIMEOUT: &str = "idle_in_transaction_session_timeout";
+
+/// In milliseconds. `transaction_timeout` exists from PostgreSQL 17 on.
+const SELECT_TIMEOUTS: &str = "SELECT name, setting FROM pg_settings \
+    WHERE name IN ('transaction_timeout', 'idle_in_transaction_session_timeout') AND setting <> '0'";
+
+/// Returns a row unless the login role or the current one may end the sessions of other roles.
+const SELECT_UNPRIVILEGED: &str = "SELECT 1 WHERE NOT pg_has_role(session_user, 'pg_signal_backend'::name, 'USAGE') \
+    AND NOT pg_has_role(current_user, 'pg_signal_backend'::name, 'USAGE')";
+
+pub(super) async fn warn<H: Home>(database: &H, settings: &Settings) {
+    if H::DIALECT != Some(Dialect::Postgres) {
+        return;
+    }
+
+    for row in database.query(SELECT_TIMEOUTS).await.unwrap_or_default() {
+        if let Some(name) = text(&row, 0)
+            && let Some(timeout_ms) = text(&row, 1).and_then(|value| value.parse().ok())
+            && let Some(warning) =
+                describe_timeout(name, Duration::from_millis(timeout_ms), settings)
+        {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    if settings.database_login.has_user()
+        && database.query(SELECT_UNPRIVILEGED).await.is_ok_and(|rows| !rows.is_empty())
+    {
+        tracing::warn!(
+            "the database user can change, but may not end the sessions of other users, so a suspended process can hold \
+             its partitions for {}: grant pg_signal_backend to each user",
+            format_duration(settings.deadline())
+        );
+    }
+}
+
+/// `None` unless the server's timeout can end a call before its deadline.
+fn describe_timeout(name: &str, timeout: Duration, settings: &Settings) -> Option<String> {
+    let has_own_limit = settings.has_idle_timeout
+        || settings.idle_in_transaction_timeout
+            != PostgresSettings::default().idle_in_transaction_timeout;
+    if timeout >= settings.deadline() || (name == IDLE_TIMEOUT && has_own_limit) {
+        return None;
+    }
+
+    let verb = if name == IDLE_TIMEOUT { "pauses" } else { "runs" };
+    Some(format!(
+        "the database's {name} is {}, below the deadline of {}; the transaction begins before the handler, so a call that \
+         {verb} for longer never commits: raise it for this role, or lower TENURE_CALL_DEADLINE",
+        format_duration(timeout),
+        format_duration(settings.deadline())
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_timeout_that_ends_a_call_early_is_reported() {
+        let mut settings = Settings::new("billing").unwrap();
+        for (name, seconds, has_idle_timeout, is_reported) in [
+            ("transaction_timeout", 10, true, true),
+            ("transaction_timeout", 300, false, false),
+            (IDLE_TIMEOUT, 10, false, true),
+            (IDLE_TIMEOUT, 10, true, false),
+        ] {
+            settings.has_idle_timeout = has_idle_timeout;
+            let warning = describe_timeout(name, Duration::from_secs(seconds), &settings);
+            assert_eq!(warning.is_some(), is_reported, "{name} of {seconds} s");
+        }
+    }
+}

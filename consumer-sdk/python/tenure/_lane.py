@@ -162,7 +162,7 @@ class Lane:
         elif call.kind == "before":
             call.return_value(await self._before(call))
         elif call.kind == "handle":
-            await (self._handle_in_transaction if self._connection else self._handle_alone)(call)
+            await self._handle_and_clean_up(call)
             writes = self._queue
             can_chain = bool(self._connection and self._connection.can_chain)
             call.return_handled(bool(writes and writes.needs_flush), can_chain)
@@ -277,6 +277,14 @@ class Lane:
         call = self._program.driver.around(self._invoke("before", step, [message], work), None)
         result: T = await run_in(self._context.copy(), call)
         return result
+
+    async def _handle_and_clean_up(self, call: Call) -> None:
+        try:
+            await (self._handle_in_transaction if self._connection else self._handle_alone)(call)
+        finally:
+            # A forked child shares the parent's connections.
+            if not self._is_closing and os.getpid() == self._process:
+                await self._program.driver.after_handlers()
 
     async def _handle_alone(self, call: Call) -> None:
         """Without a database, a handler that returns has committed."""

@@ -1,5 +1,6 @@
 """Django's ORM."""
 
+import asyncio
 import subprocess
 import sys
 from contextlib import contextmanager, suppress
@@ -8,6 +9,7 @@ import django
 import psycopg
 import pytest
 import tenure.django
+from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.management import CommandError, call_command
 from django.db import (
@@ -390,3 +392,30 @@ without_brokers = service_of(print)
 def test_command_reports_why_it_cannot_run(arguments, error):
     with pytest.raises(CommandError, match=error):
         call_command("runconsumer", *arguments)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_closed_connection_is_renewed_for_a_handler_without_tx(db, is_async):
+    def store(order):
+        Audit.objects.get_or_create(id=order.value)
+
+    async def store_async(order):
+        await Audit.objects.aget_or_create(id=order.value)
+
+    configure(default=postgres(db.url, application_name="orm"))
+    # The thread of async code outlives a test, and keeps its settings.
+    asyncio.run(sync_to_async(configure)(**connections.settings))
+    db.sql(SCHEMA)
+    topic = Topic()
+    service = Service(topic.name, **topic.settings())
+    service.on(topic.name)(store_async if is_async else store)
+
+    with running(service):
+        topic.produce([1])
+        db.reaches("SELECT count(*) FROM audit", 1)
+        db.sql(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
+            "WHERE datname = current_database() AND application_name = 'orm'"
+        )
+        topic.produce([2])
+        db.reaches("SELECT count(*) FROM audit", 2)

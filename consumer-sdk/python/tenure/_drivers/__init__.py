@@ -49,7 +49,7 @@ def package_of(route: Route) -> str | None:
 
 def select(route: Route, database: object, configured: object, settings: Settings) -> Driver:
     """`database` is the service's own, which is `configured`, or that of a drill."""
-    package, is_async = package_of(route), route.handler.is_async
+    package = package_of(route)
     if settings.has_database_login and (package == "django" or database is not None):
         logger.warning(
             "DATABASE_USER_FILE, DATABASE_PASSWORD_FILE and DATABASE_PASSWORD_COMMAND are ignored, "
@@ -60,10 +60,19 @@ def select(route: Route, database: object, configured: object, settings: Setting
 
         return django.driver(database)
 
-    if getattr(getattr(sys.modules.get("django.apps"), "apps", None), "ready", False):
-        logger.warning(
-            "Django's ORM is not fenced unless handlers take `tx: tenure.django.Connection`"
-        )
+    driver = _select_other(route, database, configured, settings)
+    if not getattr(getattr(sys.modules.get("django.apps"), "apps", None), "ready", False):
+        return driver
+
+    from . import django
+
+    logger.warning("Django's ORM is not fenced unless handlers take `tx: tenure.django.Connection`")
+    return django.with_cleanup(driver)
+
+
+def _select_other(route: Route, database: object, configured: object, settings: Settings) -> Driver:
+    package = package_of(route)
+    is_async = route.handler.is_async
     if database is not None and package in (None, "sqlite3"):
         raise TypeError(
             "database= is for handlers that take a psycopg, asyncpg, SQLAlchemy or Django "

@@ -135,6 +135,8 @@ class Driver(NamedTuple):
     """Makes the user's pool replace its connections, without disturbing those in use."""
     after_user_code: Callback = nothing
     """Runs on a lane after decoders, a `before` step or commit callbacks."""
+    after_handlers: Callback = nothing
+    """Runs on a lane after handlers, also if they have failed."""
     after_lane: Callback = nothing
     """Runs on a lane when it ends."""
     close: Callback = nothing

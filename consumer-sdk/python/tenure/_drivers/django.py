@@ -321,7 +321,17 @@ def _describe_read(alias: str, fenced: str) -> str:
 
 
 def _release_connections() -> None:
-    _release(connections.all(initialized_only=True))
+    _release(_outside_transactions())
+
+
+def _close_connections() -> None:
+    for each in _outside_transactions():
+        each.close()
+
+
+def _outside_transactions() -> list[Any]:
+    """Async code shares one thread with the rest of the application, or with a test."""
+    return [each for each in connections.all(initialized_only=True) if not each.in_atomic_block]
 
 
 def _release(databases: Iterable[Any]) -> None:
@@ -343,6 +353,13 @@ async def _where_the_orm_runs(function: Callable[[], None]) -> None:
     except RuntimeError:
         return function()
     await sync_to_async(function)()
+
+
+def with_cleanup(other: Driver) -> Driver:
+    """Renews Django's connections for handlers that use the ORM without its `tx`."""
+    release = partial(_where_the_orm_runs, _release_connections)
+    close = partial(_where_the_orm_runs, _close_connections)
+    return other._replace(after_user_code=release, after_handlers=release, after_lane=close)
 
 
 def driver(alias: object) -> Driver:

@@ -3,6 +3,8 @@
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 use tenure::prelude::*;
+use tenure_harness::pipeline::Pipeline;
+use tenure_harness::proxy::Proxy;
 use tenure_harness::servers::{MariaDb, free_port, require, unique_name};
 
 use crate::drill::{bill_in_mysql, bill_with_sqlx};
@@ -125,11 +127,7 @@ fn mariadb_user_without_privileges_works_after_the_printed_sql() {
 fn variables_take_over_a_kafka_group_mirror_the_offsets_and_label_the_member() {
     let Some(pipeline) = bills_pipeline(2) else { return };
     pipeline.produce(0, &["1", "2", "3"]);
-    let plain: BaseConsumer =
-        pipeline.kafka.client_config().set("group.id", &pipeline.name).create().unwrap();
-    let mut offsets = TopicPartitionList::new();
-    offsets.add_partition_offset(&pipeline.name, 0, Offset::Offset(2)).unwrap();
-    eventually(|| plain.commit(&offsets, CommitMode::Sync), Result::is_ok).unwrap();
+    let (plain, offsets) = commit_two_records(&pipeline);
 
     let variables = [
         ("TENURE_SUCCEEDS", &*pipeline.name),
@@ -145,4 +143,42 @@ fn variables_take_over_a_kafka_group_mirror_the_offsets_and_label_the_member() {
 
     let labels = pipeline.cluster.describe(&pipeline.name).unwrap().members.remove(0).labels;
     assert!(format!("{labels:?}").contains("1.4.2"), "{labels:?}");
+}
+
+/// Commits an offset of partition 0 for the Kafka group with the pipeline's name.
+fn commit_two_records(pipeline: &Pipeline) -> (BaseConsumer, TopicPartitionList) {
+    let plain: BaseConsumer =
+        pipeline.kafka.client_config().set("group.id", &pipeline.name).create().unwrap();
+    let mut offsets = TopicPartitionList::new();
+    offsets.add_partition_offset(&pipeline.name, 0, Offset::Offset(2)).unwrap();
+    eventually(|| plain.commit(&offsets, CommitMode::Sync), Result::is_ok).unwrap();
+    (plain, offsets)
+}
+
+#[test]
+fn service_that_waits_for_its_servers_still_takes_over_the_kafka_group() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.produce(0, &["1", "2", "3"]);
+    drop(commit_two_records(&pipeline));
+    let proxies = [(); 2].map(|()| Proxy::to_port(free_port()));
+    let [kafka, node] = proxies.each_ref().map(|proxy| proxy.address().to_string());
+    let variables = [
+        ("KAFKA_BOOTSTRAP", &*kafka),
+        ("TENURE_COORDINATORS", &node),
+        ("TENURE_STARTUP_TIMEOUT", "1ms"),
+        ("TENURE_SUCCEEDS", &pipeline.name),
+        ("TENURE_SETTLING_PERIOD", "1s"),
+    ];
+    let service = || pipeline.service(&variables).on(&*pipeline.name, bill);
+
+    let _running = start(service().wait_for_servers());
+    assert!(
+        start(service().wait_for_servers().schema("CREATE TABEL")).error().contains("syntax error")
+    );
+    assert!(start(service()).error().contains("TENURE_STARTUP_TIMEOUT"));
+
+    let port = |address: &str| address.rsplit(':').next().unwrap().parse().unwrap();
+    proxies[0].redirect(port(pipeline.kafka.bootstrap()));
+    proxies[1].redirect(port(&pipeline.cluster.addresses()[0]));
+    pipeline.db.reaches(BILLS, "3");
 }

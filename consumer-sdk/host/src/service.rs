@@ -137,6 +137,11 @@ impl Plan {
         self.settings.shares_http_listen = true;
     }
 
+    /// As [`Service::wait_for_servers`].
+    pub const fn wait_for_servers(&mut self) {
+        self.settings.startup_timeout = Duration::MAX;
+    }
+
     /// Ends the service with [`Outcome::Stalled`] if [`Host::take`] is not called for one lease TTL.
     ///
     /// Otherwise Rust's threads keep renewing the lease while the other language is paused.

@@ -32,7 +32,11 @@ pub(crate) fn start(pool: u64, input: &mut Reader<'_>) -> Result<Host> {
         plan.limit_calls(count, &topics)?;
     }
 
-    Ok(plan.start(read_task(input)?)?)
+    let task = read_task(input)?;
+    if matches!(task, Task::Run) && input.flag() {
+        plan.wait_for_servers();
+    }
+    Ok(plan.start(task)?)
 }
 
 fn add_topic(plan: &mut Plan, input: &mut Reader<'_>) {

@@ -58,7 +58,10 @@ impl Plan {
         self.0.add_output(topic);
     }
 
-    fn run(&mut self, shares_address: bool) -> PyResult<Host> {
+    fn run(&mut self, shares_address: bool, waits_for_servers: bool) -> PyResult<Host> {
+        if waits_for_servers {
+            self.0.wait_for_servers();
+        }
         if shares_address {
             self.0.share_http_listen();
         }

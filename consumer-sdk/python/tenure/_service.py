@@ -2,8 +2,11 @@
 
 import asyncio
 import logging
+import math
 import os
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
@@ -28,6 +31,8 @@ if TYPE_CHECKING:
     from ._typing import BatchDecorator, Decorator, Result, Value
 
 STARTUP_POLL_SECONDS = 0.02
+# How long `in_background` waits for the startup checks.
+STARTUP_GRACE_SECONDS = 5.0
 
 Handler = TypeVar("Handler", bound=Callable[..., object])
 Wrapper = TypeVar("Wrapper", bound=Middleware)
@@ -355,23 +360,11 @@ class Service:
         """Runs in the current event loop until it is cancelled or stopped. Handles no signals."""
         self._require_stopped()
         self._running_in = os.getpid()
-        await self._serve(shares_address=False)
+        await self._serve(shares_address=False, waits_for_servers=False)
 
     async def __aenter__(self) -> Self:
         """Starts the service in the background. Returns after the startup checks, or raises."""
-        self._require_stopped()
-        self._running_in = os.getpid()
-        task = self._task = asyncio.create_task(self._serve(shares_address=True), name="tenure")
-
-        try:
-            while not task.done() and not (self._host and self._host.has_started()):
-                await asyncio.wait([task], timeout=STARTUP_POLL_SECONDS)
-        except BaseException:
-            await self.__aexit__()
-            raise
-
-        if task.done():
-            task.result()
+        await self._launch(waits_for_servers=False)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -383,6 +376,20 @@ class Service:
         if not task.done():
             self.stop()
         await task
+
+    @asynccontextmanager
+    async def in_background(self) -> AsyncIterator[Self]:
+        """Like `async with service`, but the block also begins while a server is unreachable.
+
+        It begins after the startup checks, or after 5 seconds. The service then keeps waiting,
+        without the limit of `startup_timeout`, and is not `ready`. A wrong setting raises `Error`.
+        If that is found only later, it is logged, and raised at the end of the block.
+        """
+        await self._launch(waits_for_servers=True)
+        try:
+            yield self
+        finally:
+            await self.__aexit__()
 
     @property
     def ready(self) -> bool:
@@ -469,9 +476,28 @@ class Service:
         if self._running_in is not None:
             raise Error("a running service cannot be used after fork(): fork before it starts")
 
-    async def _serve(self, shares_address: bool) -> None:
+    async def _launch(self, waits_for_servers: bool) -> None:
+        self._require_stopped()
+        self._running_in = os.getpid()
+        serving = self._serve(shares_address=True, waits_for_servers=waits_for_servers)
+        task = self._task = asyncio.create_task(serving, name="tenure")
+        deadline = time.monotonic() + (STARTUP_GRACE_SECONDS if waits_for_servers else math.inf)
+
         try:
-            await self._perform(partial(self._start, shares_address))
+            while not task.done() and time.monotonic() < deadline:
+                if self._host and self._host.has_started():
+                    break
+                await asyncio.wait([task], timeout=STARTUP_POLL_SECONDS)
+        except BaseException:
+            await self.__aexit__()
+            raise
+
+        if task.done():
+            task.result()
+
+    async def _serve(self, shares_address: bool, waits_for_servers: bool) -> None:
+        try:
+            await self._perform(partial(self._start, shares_address, waits_for_servers))
         except Exception as error:
             # Nothing may ever await the task.
             text = f"the service has stopped: {summarize(error)}"
@@ -481,8 +507,8 @@ class Service:
         finally:
             self._running_in, self._host, self._is_stopping = None, None, False
 
-    def _start(self, shares_address: bool, plan: Plan) -> Host:
-        self._host = plan.run(shares_address)
+    def _start(self, shares_address: bool, waits_for_servers: bool, plan: Plan) -> Host:
+        self._host = plan.run(shares_address, waits_for_servers)
         if self._is_stopping:
             self._host.stop()
         return self._host

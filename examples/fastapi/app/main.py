@@ -18,7 +18,7 @@ logging.basicConfig(level=logging.INFO)
 
 @asynccontextmanager
 async def lifespan(_app: FastAPI) -> AsyncIterator[None]:
-    async with service:
+    async with service.in_background():
         yield
     await engine.dispose()
 

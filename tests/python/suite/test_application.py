@@ -44,6 +44,23 @@ def store_one(stack, url):
     assert Drill(url).send("orders", 1).run(storing(stack)).committed == 1
 
 
+def test_background_block_begins_without_a_coordinator_but_not_with_a_wrong_setting(db):
+    topic = Topic()
+    settings = topic.settings(coordinators=free_address(), startup_timeout="1ms")
+    service = storing(stacks.ASYNCPG, db.url, topic.name, **settings)
+
+    async def serve(seconds):
+        async with service.in_background():
+            assert not service.ready
+            await asyncio.sleep(seconds)
+
+    asyncio.run(serve(0))
+
+    service.schema("CREATE TABEL")
+    with pytest.raises(tenure.Error, match="syntax error"):
+        asyncio.run(serve(TIMEOUT / 2))
+
+
 def test_block_starts_after_the_checks_and_reports_readiness_and_metrics(db, caplog):
     topic = Topic()
     topic.produce([1])

@@ -104,7 +104,8 @@ def _view_class(base: Any) -> Any:
 
     def get_factory(self: Any) -> Any:
         factory: Any = vars(self)["cursor_factory"]
-        return _noting_class(factory) if inspect.isclass(factory) else factory
+        is_class = inspect.isclass(factory)
+        return _noting_class(factory) if is_class else factory
 
     def set_factory(self: Any, factory: object) -> None:
         vars(self)["cursor_factory"] = factory

@@ -1,4 +1,4 @@
-//! The tasks of a service beside its partitions.
+//! The tasks of a service beside its partitions, and its start beside an application.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::Service;
 use crate::home::{Home, Transaction};
 use crate::relay::{Driver, Output};
 use crate::worker::Worker;
@@ -18,6 +19,17 @@ use crate::worker::{backlog, unserved};
 
 /// How long a shutdown waits for the relays. What they leave is sent after a takeover.
 const HANDOVER_MAX: Duration = Duration::from_secs(5);
+
+impl<X: Transaction, S> Service<X, S> {
+    /// Waits for unreachable servers at startup without the limit of `TENURE_STARTUP_TIMEOUT`, and is not ready meanwhile.
+    ///
+    /// Use it in a web application that must start during an outage. A wrong setting still ends the service with an error, as
+    /// does a new `schema` script that gets no lock for 30 seconds.
+    pub const fn wait_for_servers(mut self) -> Self {
+        self.plan.settings.startup_timeout = Duration::MAX;
+        self
+    }
+}
 
 /// Relays the outbox, finds due records, and reports what the service waits for. Dropping it cancels that.
 pub(super) struct Background {

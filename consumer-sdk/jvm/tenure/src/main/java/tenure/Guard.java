@@ -39,8 +39,9 @@ final class Guard {
   private static final Set<String> HARMLESS =
       Set.of("close", "isClosed", "toString", "getAutoCommit", "getWarnings", "clearWarnings");
 
-/** The methods whose first argument can be a statement. */
-private static final Set<String> SENDING = Set.of("prepareStatement", "prepareCall", "execute", "executeQuery", "executeUpdate");
+  /** The methods whose first argument can be a statement. */
+  private static final Set<String> SENDING =
+      Set.of("prepareStatement", "prepareCall", "execute", "executeQuery", "executeUpdate");
 
   private final BaseConnection physical;
   private final Connection pooled;
@@ -146,7 +147,9 @@ private static final Set<String> SENDING = Set.of("prepareStatement", "prepareCa
     if (proxy == guarded && name.startsWith("set") && !name.equals("setSavepoint")) {
       hasChangedConnection = true;
     }
-if (SENDING.contains(name) && arguments.length > 0 && arguments[0] instanceof String sql) { noteStatement(sql); }
+    if (SENDING.contains(name) && arguments.length > 0 && arguments[0] instanceof String sql) {
+      noteStatement(sql);
+    }
 
     Object result = watch(target, method, arguments);
     return result != null && WRAPPED.contains(method.getReturnType())
@@ -175,10 +178,12 @@ if (SENDING.contains(name) && arguments.length > 0 && arguments[0] instanceof St
     }
   }
 
-/** Rust warns of session-level advisory locks. Other statements are not worth the native call. */
-private static void noteStatement(String sql) {
-if (sql.contains("advisory_lock") || sql.contains("ADVISORY_LOCK")) { Native.call(Native.Operation.NOTE_STATEMENT, 0, new WireWriter().text(sql)); }
-}
+  /** Rust warns of session-level advisory locks. Other statements are not worth the native call. */
+  private static void noteStatement(String sql) {
+    if (sql.contains("advisory_lock") || sql.contains("ADVISORY_LOCK")) {
+      Native.call(Native.Operation.NOTE_STATEMENT, 0, new WireWriter().text(sql));
+    }
+  }
 
   private static boolean endsTransaction(String name, Object[] arguments) {
     return name.equals("commit")

@@ -9,6 +9,9 @@ import org.jspecify.annotations.Nullable;
 final class Member {
   private static final long START_POLL_MS = 20;
 
+  /** How long the caller waits for the checks of a service that waits for its servers. */
+  private static final long START_GRACE_NANOS = TimeUnit.SECONDS.toNanos(5);
+
   private final Plan plan;
   private final CountDownLatch hasEnded = new CountDownLatch(1);
   private volatile Task task;
@@ -17,7 +20,7 @@ final class Member {
 
   private Member(Plan plan) {
     this.plan = plan;
-    task = Task.start(plan, plan.request("run"));
+    task = Task.start(plan, plan.request("run").flag(plan.waitsForServers));
   }
 
   static Member start(Plan plan, CompletableFuture<@Nullable Void> ended) {
@@ -48,10 +51,12 @@ final class Member {
 
   /** An interrupt stops the service, and this waits for its end. */
   void awaitStart() {
+    long started = System.nanoTime();
     try {
       boolean isOver = false;
       while (!isOver && !task.status().hasStarted()) {
         isOver = hasEnded.await(START_POLL_MS, TimeUnit.MILLISECONDS);
+        isOver |= plan.waitsForServers && System.nanoTime() - started >= START_GRACE_NANOS;
       }
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
@@ -92,7 +97,7 @@ final class Member {
     try {
       while (task.serve().wasStalled() && !isStopping) {
         Log.LOGGER.info("the application has resumed; joining group {} again", plan.group);
-        task = Task.start(plan, plan.request("run"));
+        task = Task.start(plan, plan.request("run").flag(plan.waitsForServers));
         if (isStopping) {
           task.stop();
         }

@@ -24,7 +24,7 @@ final class Native {
     NOTE_PENDING_CALLBACKS,
     NOTE_FAILED_CALLBACK,
     IS_OUTAGE,
-NOTE_STATEMENT
+    NOTE_STATEMENT
   }
 
   private Native() {}

@@ -28,6 +28,7 @@ final class Plan {
   final List<Map.Entry<Integer, List<String>>> limits = new ArrayList<>();
   Transactions transactions;
   ThreadFactory threads = Plan::daemon;
+  boolean waitsForServers;
 
   Plan(String group, DataSource dataSource) {
     this.group = group;

@@ -171,6 +171,18 @@ public final class Service implements AutoCloseable {
   }
 
   /**
+   * Waits for unreachable servers at startup without the limit of {@code startup-timeout}, and is
+   * not ready meanwhile. Use it in a web application that must start during an outage.
+   *
+   * <p>{@link #start} then returns after at most 5 seconds. A wrong setting still ends the service;
+   * if that is found only later, {@link #ended} and {@link #failure} report it.
+   */
+  public Service waitForServers() {
+    changeable().waitsForServers = true;
+    return this;
+  }
+
+  /**
    * Runs until SIGTERM, SIGINT or {@link #close}. Handler errors and later outages are retried.
    *
    * <p>After a signal, the JVM exits with status 143 or 130.

@@ -1,8 +1,11 @@
 package tenure;
 
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.kafka.common.serialization.StringDeserializer;
@@ -22,6 +25,25 @@ class SettingsTest extends Fixture {
 
     pool.setMaximumPoolSize(1);
     assertContains(refusal(service(Fixture::bill)), "enlarge the pool");
+  }
+
+  @Test
+  void serviceThatWaitsForItsServersStartsWithoutThemButFailsOnAWrongSetting() throws Exception {
+    Broker.create(name);
+    try (ServerSocket silent = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"))) {
+      Service service =
+          service(Fixture::bill)
+              .set("coordinators", "127.0.0.1:" + silent.getLocalPort())
+              .set("startup-timeout", "1ms")
+              .waitForServers()
+              .start();
+
+      assertFalse(service.isReady());
+      assertTrue(service.failure().isEmpty());
+    }
+
+    Service wrong = service(Fixture::bill).schema("CREATE TABEL").waitForServers();
+    assertContains(assertThrows(TenureException.class, wrong::run).getMessage(), "syntax error");
   }
 
   @Test

@@ -46,6 +46,8 @@ pub mod lease;
 pub mod metrics;
 pub mod offsets;
 #[doc(hidden)]
+pub mod opinion;
+#[doc(hidden)]
 pub mod partition;
 mod predecessor;
 pub mod report;

@@ -1,5 +1,8 @@
 //! What a member reports about its work, for `tenure why`, the web UI and the coordinator's metrics.
 
+#[doc(hidden)]
+pub mod times;
+
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,8 +11,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_model::limits::NAME_BYTES_MAX;
 use tenure_model::{NextOffset, PartitionIndex, TopicName};
+use tenure_platform::processor;
 use tenure_proto::v1;
 use tokio::time::Instant;
+
+use self::times::HandlerTimes;
 
 /// The period over which rates are reported.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
@@ -47,6 +53,11 @@ struct Figures {
     recent_lost_callbacks: Rate,
     /// The longest first.
     slow_calls: Vec<v1::SlowCall>,
+    handled_count: u64,
+    /// Set until the session has it.
+    handlers: Option<v1::HandlerReport>,
+    /// The processor time of the process at the last such report.
+    processor_time: Option<(Instant, Duration)>,
 }
 
 /// Counts records over the last [`RATE_WINDOW`].
@@ -188,6 +199,7 @@ impl Reporter {
 
         let mut figures = self.0.lock();
         figures.recent_handled.add(count, Instant::now());
+        figures.handled_count += count;
         figures.first_deferral_at = None;
         if let Some(deferrals) = &mut figures.deferrals {
             deferrals.in_a_row = 0;
@@ -275,6 +287,29 @@ impl Reporter {
             table: truncate(&lock.table),
             transaction_ms: lock.transaction_age.map(millis),
         });
+    }
+
+    /// Sets the handler times, and measures the load of the process since the last call.
+    #[doc(hidden)]
+    pub fn set_handler_times(&self, times: &HandlerTimes) {
+        let used = processor::used();
+        let cpu_percent_max = processor::percent_max();
+
+        let mut figures = self.0.lock();
+        let earlier = figures.processor_time.replace((Instant::now(), used));
+        let percent = earlier.and_then(|(at, then)| {
+            (millis(used.saturating_sub(then)) * 100).checked_div(millis(at.elapsed()))
+        });
+        figures.handlers = Some(v1::HandlerReport {
+            times: times.to_wire(),
+            handled: figures.handled_count,
+            cpu_percent: percent.and_then(|percent| percent.try_into().ok()).unwrap_or(0),
+            cpu_percent_max,
+        });
+    }
+
+    pub(crate) fn take_handlers(&self) -> Option<v1::HandlerReport> {
+        self.0.lock().handlers.take()
     }
 
     pub(crate) fn to_wire(&self) -> v1::WorkReport {

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use tenure_core::State;
-use tenure_model::{GroupId, Partition, TopicId};
+use tenure_core::opinion::{Finding, Outcome, Trial, Verdict};
+use tenure_model::{GroupId, MemberId, Partition, TopicId};
 
 /// Characters of a topic id.
 const TOPIC_ID_CHARS: usize = 22;
@@ -29,4 +30,62 @@ pub(crate) fn with_topic_names(state: &State, group: &GroupId, text: &str) -> St
         name().unwrap_or(Cow::Borrowed(part))
     });
     named.collect()
+}
+
+/// A finding about `member` in one sentence.
+pub(crate) fn finding_text(
+    state: &State,
+    group: &GroupId,
+    member: &MemberId,
+    finding: &Finding,
+) -> String {
+    let subject = |trial: &Trial| {
+        let name = partition_name(state, group, trial.partition);
+        trial.record.map_or_else(|| name.clone(), |record| format!("offset {record} of {name}"))
+    };
+
+    match finding {
+        Finding::TrialStarted(trial) => {
+            let fault = if trial.record.is_some() { "keeps failing" } else { "is slow" };
+            format!("{} {fault} on {member}, and is tried on {}", subject(trial), trial.witness)
+        }
+        Finding::TrialEnded(trial, outcome) => {
+            outcome_text(trial, *outcome, &subject(trial), member)
+        }
+        Finding::Drained(Verdict { evidence, .. }) => {
+            let proof = outcome_text(evidence, Outcome::Succeeded, &subject(evidence), member);
+            format!("{member} is drained: {proof}")
+        }
+        Finding::Retested => format!("{member} gets partitions again, and is tested"),
+        Finding::Cleared => format!("the verdict on {member} has ended"),
+    }
+}
+
+fn outcome_text(trial: &Trial, outcome: Outcome, subject: &str, lender: &MemberId) -> String {
+    let witness = &trial.witness;
+    match (outcome, trial.record) {
+        (Outcome::Succeeded, Some(_)) => {
+            format!("{witness} handled {subject}, which failed on {lender}")
+        }
+        (Outcome::Succeeded, None) => {
+            format!("{witness} handles {subject} much faster than {lender}")
+        }
+        (Outcome::Recovered, _) => format!("{subject} was passed before {witness} tried it"),
+        (Outcome::Failed, Some(_)) => format!("{subject} fails on both {lender} and {witness}"),
+        (Outcome::Failed, None) => {
+            format!("the trial of {subject} on {witness} does not show that {lender} is slow")
+        }
+        (Outcome::Rejected, _) => {
+            format!("{witness} would reject {subject}, which fails on {lender}")
+        }
+        (Outcome::Postponed, _) => {
+            format!("{witness} would postpone {subject}, which fails on {lender}")
+        }
+        (Outcome::Ignored, _) => {
+            format!("{witness} would ignore {subject}, so it is left to {lender}")
+        }
+        (Outcome::Abandoned, _) => {
+            format!("the trial of {subject} on {witness} ended without a result")
+        }
+    }
 }

@@ -209,6 +209,7 @@ const fn takes_space(command: &Command) -> bool {
         | Command::AcknowledgePrepared(_)
         | Command::RevokeUnreported { .. }
         | Command::RecordObservations { .. }
+        | Command::RecordFindings { .. }
         | Command::RetryPartitions(_)
         | Command::AnnounceStop { .. }
         | Command::FenceForgotten { .. }
@@ -239,7 +240,9 @@ fn weight(command: &Command) -> usize {
     };
     match command {
         Command::JoinGroup(join) => {
-            1024 + (join.topics.len() + join.labels.len()) * MEMBER + reports(&join.report)
+            1024 + (join.topics.len() + join.labels.len()) * MEMBER
+                + reports(&join.report)
+                + join.selection.as_ref().map_or(0, String::len)
         }
         Command::LeaveGroup(leave) => {
             leave.partitions.iter().map(|release| LINE + release.failure.error.len()).sum()
@@ -258,6 +261,7 @@ fn weight(command: &Command) -> usize {
         }
         Command::RevokeUnreported { grants } => grants.len() * MEMBER,
         Command::RecordObservations { observations } => observations.len() * MEMBER,
+        Command::RecordFindings { findings } => findings.len() * 2 * MEMBER,
         Command::RetryPartitions(retry) => retry.grants.len() * LINE,
         Command::RebalanceGroup(rebalance) => rebalance.changes.len() * MEMBER,
         Command::ResetOffsets(reset) => reset.partitions.len() * LINE,

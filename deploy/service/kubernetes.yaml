@@ -6,8 +6,8 @@ metadata:
   labels: {app: billing}
 spec:
   replicas: 3
-  # A release that exits soon after it joins must not replace the next pod.
-  minReadySeconds: 10
+  # A release whose handlers keep failing becomes unready within this time, before it replaces an old pod.
+  minReadySeconds: 60
   strategy:
     # An old pod stops only after its replacement has passed the startup checks and joined the group.
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
@@ -70,8 +70,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Use plain /ready if a Service routes requests to these pods; see docs/operate/health.md.
           readinessProbe:
-            httpGet: {path: /ready, port: http}
+            httpGet: {path: "/ready?work", port: http}
             periodSeconds: 2
           resources:
             requests: {cpu: 250m, memory: 256Mi}
@@ -97,5 +98,6 @@ metadata:
   labels: {app: billing}
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app: billing}

@@ -8,6 +8,7 @@ mod deadline;
 mod faults;
 mod isolation;
 mod local;
+mod opinions;
 mod queued;
 mod records;
 mod runs;
@@ -22,6 +23,8 @@ use tenure_harness::pipeline::driver::Language::{Java, Python, Rust};
 
 groups! { $
     faults: scenario::each_record_has_one_effect_through_errors_and_faults;
+    opinions: opinions::failing_member_is_drained_and_each_record_has_one_effect;
+    verdict_time: opinions::failing_member_of_three_is_drained_within_45_s;
     runs: runs::run_survives_a_fault_at_each_point;
     runs_behind_a_pooler: runs::run_survives_a_fault_at_each_point_behind_a_pooler;
     local: local::local_service_survives_a_lost_response_a_kill_and_a_stale_owner;
@@ -71,8 +74,8 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
-        full [bounds];
+        [faults, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
+        full [verdict_time, bounds];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds];
     sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1, interruptions], full [runs, local, slow, batches, timeouts, partitions, counters];
@@ -83,8 +86,8 @@ drivers! {
     rusqlite_shared(Rust, Sqlite): [faults];
 
     psycopg(Python, Postgres):
-        [faults, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions],
-        full [takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
+        [faults, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions],
+        full [verdict_time, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
     psycopg_shared(Python, Postgres): [faults, abandoned], full [shared_timeouts, latin1, partitions, bounds];
     psycopg_async(Python, Postgres): [faults, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds];
     psycopg_queued(Python, Postgres): [faults, pooler, latin1], full [abandoned, partitions, counters, bounds];
@@ -114,6 +117,6 @@ drivers! {
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters];
     spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters];
-    spring_kafka_listener(Java, Postgres): [faults];
+    spring_kafka_listener(Java, Postgres): [faults, opinions], full [verdict_time];
     spring_tenure_listener(Java, Postgres): [faults];
 }

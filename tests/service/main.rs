@@ -19,6 +19,7 @@ mod local;
 mod members;
 mod messages;
 mod operating;
+mod opinions;
 mod outages;
 mod pool;
 mod publish;

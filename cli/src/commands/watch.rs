@@ -28,6 +28,9 @@ pub(crate) struct WatchArgs {
     /// First revision to print. 0 prints new changes only.
     #[arg(long, default_value_t = 0)]
     pub(crate) from: u64,
+    /// Also print trials and verdicts. Implied by the default output format.
+    #[arg(long)]
+    pub(crate) findings: bool,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }
@@ -42,6 +45,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 struct Follower {
     group: String,
     output: Output,
+    findings: bool,
     /// First revision that was not seen whole; 0: whatever comes.
     from: u64,
     /// Incarnation of the cluster that `from` is of; 0: not known.
@@ -67,6 +71,7 @@ pub(crate) async fn run(args: &WatchArgs) -> Result<(), Failure> {
     let mut follower = Follower {
         group: args.group.clone().unwrap_or_default(),
         output: args.query.output,
+        findings: args.findings || args.query.output == Output::Table,
         from: args.from,
         incarnation: 0,
         last: None,
@@ -120,7 +125,12 @@ impl Follower {
             Err(problem) => return Over::Broken(problem),
         };
         let (group, incarnation) = (self.group.clone(), self.incarnation);
-        let request = v1::WatchRequest { group, from_revision: self.from, incarnation };
+        let request = v1::WatchRequest {
+            group,
+            from_revision: self.from,
+            incarnation,
+            findings: self.findings,
+        };
         let opened = timeout(patience, async { Ownership::new(channel).watch(request).await });
         let mut stream = match opened.await {
             Ok(Ok(answer)) => answer.into_inner(),

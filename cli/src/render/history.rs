@@ -26,6 +26,9 @@ pub(crate) fn change_json(part: &v1::RevisionChanges, change: &v1::Change) -> Va
     if let Some(cause) = cause(change.cause()) {
         json["cause"] = json!(cause);
     }
+    if let Some(finding) = &change.finding {
+        json["finding"] = finding_json(finding);
+    }
     if let Some(operated) = &change.operated
         && let (Value::Object(to), Value::Object(operated)) = (&mut json, operated_json(operated))
     {
@@ -51,6 +54,7 @@ pub(crate) fn change_text(part: &v1::RevisionChanges, change: &v1::Change) -> St
     if let Some(cause) = cause(change.cause()) {
         words.push(format!("({cause})"));
     }
+    words.extend(change.finding.as_ref().map(|finding| finding.cause.clone()));
     if let Some(operated) = &change.operated {
         words.push(operated.action.clone());
         words.extend((!operated.subject.is_empty()).then(|| operated.subject.clone()));
@@ -59,6 +63,20 @@ pub(crate) fn change_text(part: &v1::RevisionChanges, change: &v1::Change) -> St
         words.push(format!("by {}: {}", or_dash(&operated.actor), or_dash(&operated.reason)));
     }
     words.join("  ")
+}
+
+fn finding_json(finding: &v1::Finding) -> Value {
+    let outcome = Some(finding.outcome()).filter(|found| *found != v1::TrialOutcome::Unspecified);
+    json!({
+        "kind": word(finding.kind().as_str_name(), "FINDING_KIND_"),
+        "member": finding.member,
+        "topic": finding.topic,
+        "index": finding.partition.as_ref().map(|partition| partition.index),
+        "offset": finding.offset,
+        "witness": finding.witness,
+        "outcome": outcome.map(|found| word(found.as_str_name(), "TRIAL_OUTCOME_")),
+        "cause": finding.cause,
+    })
 }
 
 fn operated_json(operated: &v1::Operated) -> Value {
@@ -148,9 +166,10 @@ fn records(grant: &v1::GrantRecord) -> String {
 /// Why a grant ended, and who wanted it.
 fn end_text(end: &v1::GrantEnd) -> Option<String> {
     let cause = cause(end.cause())?;
-    Some(match &end.operated {
-        Some(by) => format!("{cause}: {} by {}: {}", by.action, by.actor, by.reason),
-        None => cause,
+    Some(match (&end.operated, &end.finding) {
+        (Some(by), _) => format!("{cause}: {} by {}: {}", by.action, by.actor, by.reason),
+        (None, Some(finding)) => finding.cause.clone(),
+        (None, None) => cause,
     })
 }
 
@@ -170,6 +189,7 @@ pub(crate) fn grant_json(grant: &v1::GrantRecord) -> Value {
             "time": time(end.time_unix_ms),
             "cause": cause(end.cause()),
             "operated": end.operated.as_ref().map(operated_json),
+            "finding": end.finding.as_ref().map(finding_json),
         })),
     })
 }

@@ -230,6 +230,9 @@ pub(crate) fn summary_json(group: &v1::GroupSummary) -> Value {
         "deferrals": group.deferrals.as_ref().map(|deferrals| json!({
             "last_minute": deferrals.last_minute,
             "handled_last_minute": group.handled_last_minute,
+            "handler_us": group.handler_us,
+            "failing_members": group.failing_members,
+            "slow_members": group.slow_members,
             "in_a_row": deferrals.in_a_row,
             "first_ago_ms": deferrals.first_ago_ms,
             "last_reason": deferrals.last_reason,
@@ -264,6 +267,7 @@ pub(crate) fn member_json(member: &v1::MemberInfo) -> Value {
         "draining": member.draining,
         "owned": member.owned,
         "records_per_second": member.records_per_second,
+        "handler_us": member.handler_us,
         "joined_at_unix_ms": member.joined_at_unix_ms,
         "joined_at": time(member.joined_at_unix_ms),
         "lease_remaining_ms": member.lease_remaining_ms,

@@ -76,7 +76,7 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         &self.sharing
     }
 
-    fn deadline(&self, _entry: &Entry) -> Option<Duration> {
+    fn own_deadline(&self) -> Option<Duration> {
         self.deadline
     }
 

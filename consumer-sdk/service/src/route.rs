@@ -5,6 +5,7 @@ pub(crate) mod condition;
 pub(crate) mod delivery;
 pub(crate) mod rejection;
 pub(crate) mod router;
+pub(crate) mod selection;
 pub(crate) mod selector;
 pub(crate) mod sharing;
 pub(crate) mod table;
@@ -63,6 +64,11 @@ pub trait Route<X>: Send + Sync + 'static {
 
     /// The deadline of the handler of `entry`, if it differs from the service's.
     fn deadline(&self, _entry: &Entry) -> Option<Duration> {
+        self.own_deadline()
+    }
+
+    /// The same for a route that has one handler.
+    fn own_deadline(&self) -> Option<Duration> {
         None
     }
 

@@ -102,6 +102,9 @@ pub struct Settings {
     pub dead_letters_in_a_row: u32,
     /// `TENURE_REPORT_REASONS`: whether the reasons of rejections, which may quote records, reach the coordinator. Default `on`.
     pub report_reasons: bool,
+    /// `TENURE_SECOND_OPINION`: whether the coordinator may try this member's failing or slow partitions on others, and
+    /// theirs on this one. Default `on`.
+    pub second_opinion: bool,
     /// `TENURE_ATTEMPTS_MAX`: a record that is deferred at this attempt becomes a dead letter. Default 25.
     pub attempts_max: u32,
     /// `TENURE_STARTUP_TIMEOUT`: how long the startup checks wait for an unreachable server. Default 30 s.
@@ -154,6 +157,7 @@ impl Settings {
             has_idle_timeout: false,
             dead_letters_in_a_row: 10,
             report_reasons: true,
+            second_opinion: true,
             attempts_max: 25,
             startup_timeout: Duration::from_secs(30),
             shutdown_timeout: Duration::from_secs(20),

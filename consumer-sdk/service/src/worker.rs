@@ -7,6 +7,7 @@ mod before;
 mod blame;
 mod commit;
 mod due;
+pub(crate) mod loans;
 mod locks;
 mod monitor;
 pub(crate) mod orphans;
@@ -14,6 +15,7 @@ mod permits;
 mod replays;
 mod series;
 mod skips;
+mod timing;
 pub(crate) mod unserved;
 mod watchdog;
 mod work;
@@ -27,7 +29,7 @@ use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
-use tenure_sdk::sink::{BoxError, CallLimits, SinkError};
+use tenure_sdk::sink::{BoxError, CallLimits, SinkError, causes};
 use tenure_sdk::source::Record;
 use tenure_sdk::{HandlerError, Limits, Owned};
 use tokio::time::timeout;
@@ -35,10 +37,12 @@ use tokio::time::timeout;
 use self::admission::Admission;
 use self::batch::Cutter;
 use self::before::Ending;
+use self::loans::Loans;
 use self::monitor::Monitor;
 use self::permits::Permits;
 use self::replays::LastLetters;
 pub(crate) use self::series::Series;
+use self::timing::Timed;
 use crate::dialect::Dialect;
 use crate::gauge::Gauge;
 use crate::home::Work;
@@ -53,9 +57,6 @@ use crate::stored::deferred::Deferred;
 use crate::stored::deferred_table::DeferredTable;
 use crate::stored::letter_table::LetterTable;
 use crate::stored::retried::Retried;
-
-/// Pause before a decoder that failed is called again.
-const DECODER_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long after a batch, and how often from then on, an idle partition checks whether it has passed a marker.
 const GAP_CHECKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
@@ -105,6 +106,7 @@ pub(crate) struct Owner<'a, X: Transaction> {
     pub(crate) last_letter: Option<NextOffset>,
     /// Whether the next write skips the wait for other partitions.
     pub(crate) is_urgent: bool,
+    pub(crate) loans: Loans,
 }
 
 impl<X: Transaction> Worker<X> {
@@ -219,7 +221,8 @@ impl<X: Transaction> Worker<X> {
 
         let mut subscriptions = self.subscriptions.lock();
         Ok(Arc::clone(subscriptions.entry(selected).or_insert_with_key(|selected| {
-            let route = self.routes.combine(selected);
+            let timing = Arc::clone(&self.monitor.timing);
+            let route = Arc::new(Timed { route: self.routes.combine(selected), timing });
             Arc::new(Subscription { permits: route.concurrency().map(Permits::new), route })
         })))
     }
@@ -241,7 +244,9 @@ impl<X: Transaction> Worker<X> {
             committed,
             last_letter: self.last_letter(&grant).await?,
             is_urgent: true,
+            loans: Loans::new(input.terms(), &grant.topic),
         };
+        self.monitor.timing.begin(&grant, !owner.loans.terms.loans.is_empty());
 
         let _counted = self.count_partition(&topic);
         let mut limits = self.limits(false);
@@ -250,15 +255,16 @@ impl<X: Transaction> Worker<X> {
         let mut turn_records = due::FIRST_TURN_RECORDS;
         let mut suspect_count = if input.follows_lost_owners() { self.limits.records } else { 0 };
         loop {
+            let is_on_trial = owner.loans.terms.awaits_trial(owner.committed);
             // A crash rolls back its batch, so only a batch of one record shows the cause.
-            if suspect_count > 0 {
+            if suspect_count > 0 || is_on_trial {
                 limits.records = 1;
             }
 
             // The random choice keeps either kind of backlog from starving the other.
             let fetched = tokio::select! {
                 fetched = timeout(idle_max, input.next_batch(&limits)) => Some(fetched),
-                Some(()) = OptionFuture::from(due.as_ref().map(|due| due.notified())) => None,
+                Some(()) = OptionFuture::from(due.as_ref().map(|due| due.notified())), if !is_on_trial => None,
             };
             let Some(fetched) = fetched else {
                 let ending = input.ended().map(drop).boxed().shared();
@@ -331,7 +337,10 @@ impl<X: Transaction> Owner<'_, X> {
     ) -> Result<(), BoxError> {
         let grant = Arc::new(self.grant.clone());
         let attempts_max = self.worker.attempts_max;
-        let deliver = |record| Delivery::new(record, &grant, Origin::Topic, attempts_max);
+        let deliver = |record: Record| {
+            let is_trial = self.loans.terms.trial_of(record.offset).is_some();
+            Delivery::with_trial(record, &grant, Origin::Topic, attempts_max, is_trial)
+        };
         self.deliver(records.into_iter().map(deliver).collect(), next, ending).await
     }
 
@@ -368,7 +377,7 @@ impl<X: Transaction> Owner<'_, X> {
         undecoded.map_or(Ok(()), Err)
     }
 
-    /// Decodes up to the first error that is not the record's fault.
+    /// Decodes up to the first record that the partition cannot pass.
     async fn decode(&mut self, records: Vec<Arc<Delivery>>) -> (Vec<Item>, Option<BoxError>) {
         let mut items = Vec::with_capacity(records.len());
 
@@ -379,8 +388,11 @@ impl<X: Transaction> Owner<'_, X> {
                 items.push(match decoded {
                     Ok(value) => Item::Accepted(Entry { record, value, before: None }),
                     Err(error) => match Fate::of(&error, &self.worker.home, &record) {
-                        Some(fate) => Item::Settled { fate: self.keeping(fate, &record), record },
-                        None => return (items, Some(decoder_pause(&record, &error))),
+                        Some(fate) => match self.loans.permit(&record, &fate) {
+                            Ok(()) => Item::Settled { fate: self.keeping(fate, &record), record },
+                            Err(objection) => return (items, Some(objection.into())),
+                        },
+                        None => return (items, Some(decoder_failure(&record, &error))),
                     },
                 });
             }
@@ -400,11 +412,16 @@ impl<X: Transaction> Owner<'_, X> {
     }
 }
 
-fn decoder_pause(record: &Record, error: &BoxError) -> BoxError {
+fn decoder_failure(record: &Record, error: &BoxError) -> BoxError {
     let offset = record.offset;
-    let error = rejection::describe(&**error);
+    let text = rejection::describe(&**error);
     let advice = "if the record is invalid, reject it in the decoder";
-    let cause = format!("the decoder failed at offset {offset}: {error}; {advice}");
-    tracing::warn!(topic = %record.topic, partition = %record.partition.index, "{cause}");
-    HandlerError::pause_for(DECODER_PAUSE, cause).into()
+    let cause = format!("the decoder failed at offset {offset}: {text}; {advice}");
+
+    match causes(&**error).find_map(|link| link.downcast_ref()) {
+        Some(HandlerError::PauseFor { length, .. }) => {
+            HandlerError::pause_for(*length, cause).into()
+        }
+        Some(HandlerError::FailedAt { .. }) | None => HandlerError::failed_at(record, cause).into(),
+    }
 }

@@ -387,6 +387,24 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
+    /// Sets how long a planned move waits for a handler, if that exceeds the cluster's `drain_deadline_ms`. At most two days.
+    ///
+    /// A pause, a fence and an offset reset keep the cluster's deadline, and a lost member is replaced as usual.
+    /// It has no effect until the cluster is at feature level 6.
+    #[must_use]
+    pub fn drain_time(mut self, time: Duration) -> Self {
+        self.draft.member.extensions.drain = time;
+        self
+    }
+
+    /// Takes part in second opinions. The handler must observe [`Input::terms`](super::Input::terms).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn second_opinion(mut self, selection: String) -> Self {
+        self.draft.member.extensions.selection = Some(selection);
+        self
+    }
+
     /// Sets the measure by which members are balanced. Default: their number of partitions.
     ///
     /// If members differ in this setting, the most recently joined member's applies to the group.

@@ -77,6 +77,8 @@ pub(super) async fn serve(
             journal: Mutex::default(),
             log: Mutex::default(),
             source_error: Mutex::default(),
+            terms: Mutex::default(),
+            objection: Mutex::default(),
         }),
     };
     driver.run().await;
@@ -321,6 +323,7 @@ impl Driver {
     fn begin(&mut self, step: Step) {
         let (scope, mut tools) = (Arc::clone(&self.scope), std::mem::take(&mut self.tools));
         if let Step::Run(run) = &step {
+            self.machine.keep_failing_records(scope.terms.lock().has_second_opinion);
             let parts = &scope.running.parts;
             parts.counters.add_handler_retries(usize::from(run.is_retry));
             parts.grants.note_unread(&scope.grant, None);
@@ -411,6 +414,7 @@ impl Driver {
         let fault = truncation.or_else(|| self.machine.fault().cloned());
 
         let mut status = scope.status(committed, fault);
+        status.objection = scope.objection.lock().take();
         // An aborted or failed handler may have left a commit in flight.
         status.is_final = end.may_commit()
             && failure.error.is_empty()

@@ -13,6 +13,7 @@ use super::parts::Parts;
 use super::scope::Scope;
 use crate::journal::Journal;
 use crate::offsets::Tracker;
+use crate::opinion::Terms;
 use crate::partition::{End, LostCause, Phase, Ramp};
 use crate::source::{Record, RecordStream};
 
@@ -228,6 +229,13 @@ impl Input {
     #[must_use]
     pub const fn follows_lost_owners(&self) -> bool {
         self.follows_lost_owners
+    }
+
+    /// The terms of the grant, for a consumer that takes part in second opinions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn terms(&self) -> Arc<Terms> {
+        Arc::clone(&self.scope.terms.lock())
     }
 
     /// Reports the handler's activity, so that a partition that loads state is not reported as stalled. It applies

@@ -22,6 +22,7 @@ use super::owned::{AnyHandler, any_handler};
 use super::{Consumer, ConsumerError, Member, Owned, Stopped};
 use crate::coordinator::{Coordinator, OffsetMark};
 use crate::grant::Grant;
+use crate::opinion::Terms;
 use crate::partition::PendingReset;
 use crate::session::machine::Act;
 use crate::session::{CallError, EndCause, SessionEvent};
@@ -146,6 +147,7 @@ impl Coordinator for LocalCoordinator {
             | Act::Status { .. }
             | Act::SetupError { .. }
             | Act::Work(_)
+            | Act::Handlers(_)
             | Act::RefusedWrite { .. } => {}
         }
     }
@@ -171,9 +173,13 @@ impl Coordinator for LocalCoordinator {
         &self,
         grant: &Grant,
         _deadline: Duration,
-    ) -> Result<(Verified, Option<PendingReset>), CallError> {
+    ) -> Result<(Verified, Option<PendingReset>, Terms), CallError> {
         let is_new = self.grants.lock().has_appeared(grant.partition);
-        Ok((Verified::new(None, grant.home_initialised).starting_at_earliest(is_new), None))
+        Ok((
+            Verified::new(None, grant.home_initialised).starting_at_earliest(is_new),
+            None,
+            Terms::default(),
+        ))
     }
 
     async fn advance_reset(

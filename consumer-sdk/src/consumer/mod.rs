@@ -295,7 +295,8 @@ impl Member {
             }
             self.session.topics = subscription.names();
             self.extensions.has_patterns = subscription.has_patterns();
-            let (session, events) = Session::start_with(self.session.clone(), self.extensions);
+            let (session, events) =
+                Session::start_with(self.session.clone(), self.extensions.clone());
             let coordinator = Arc::new(SessionCoordinator::new(session));
             self.run_on(coordinator, events, handler, subscription).await
         })
@@ -375,6 +376,15 @@ impl Readiness {
     #[must_use]
     pub fn is_refused(&self) -> bool {
         self.setups.iter().any(|setup| setup.is_refused())
+    }
+
+    /// Whether the coordinator has found that a consumer fails records which another member has handled, or would ignore.
+    /// Only a `Service` is judged in this way. It does not affect [`Readiness::is_ready`].
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        let mut running =
+            self.coordinators.iter().filter_map(|each| each.borrow().as_ref()?.upgrade());
+        running.any(|coordinator| coordinator.is_failing())
     }
 
     fn is_in_group(&self) -> bool {

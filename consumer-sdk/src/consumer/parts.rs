@@ -88,6 +88,9 @@ impl Running {
                 reported = Some(report.clone());
                 self.coordinator.act(Act::Work(Box::new(report)));
             }
+            if let Some(handlers) = self.parts.reporter.take_handlers() {
+                self.coordinator.act(Act::Handlers(handlers));
+            }
             tokio::time::sleep(REPORT_INTERVAL).await;
         }
     }

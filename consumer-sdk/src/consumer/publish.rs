@@ -35,6 +35,7 @@ pub(super) async fn publish(
             parked_count: grants.unread(Unread::Parked),
             frozen_count: grants.unread(Unread::Frozen),
             is_ready,
+            is_failing: coordinator.as_ref().is_some_and(|found| found.is_failing()),
             unconfirmed: coordinator.map_or(Duration::ZERO, |found| found.unconfirmed_for()),
             stalled_max: grants.still_max(),
             lags: grants.lags(),

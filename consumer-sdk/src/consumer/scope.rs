@@ -11,6 +11,7 @@ use super::parts::Running;
 use crate::grant::Grant;
 use crate::journal::Journal;
 use crate::offsets::Tracker;
+use crate::opinion::{Objection, Terms};
 use crate::partition::{Continuity, End, LostCause, Phase};
 use crate::session::machine::Act;
 use crate::source::SourceError;
@@ -29,6 +30,10 @@ pub(super) struct Scope {
     pub(super) log: Mutex<LogState>,
     /// Why the source ended the current run.
     pub(super) source_error: Mutex<Option<String>>,
+    /// As of the last verification.
+    pub(super) terms: Mutex<Arc<Terms>>,
+    /// Set if the last run has ended with one.
+    pub(super) objection: Mutex<Option<Box<Objection>>>,
 }
 
 impl Scope {

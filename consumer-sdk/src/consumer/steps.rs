@@ -19,6 +19,7 @@ use super::scope::Scope;
 use super::tools::Tools;
 use crate::grant::Grant;
 use crate::journal::Journal;
+use crate::opinion::Objection;
 use crate::partition::{Blame, DeadLetter, HandlerEnd, Input, LostCause, Run, Step, StepError};
 use crate::sink::Verified;
 use crate::source::Record;
@@ -54,8 +55,9 @@ impl Scope {
                 Ok(Input::Registered)
             }
             Step::Verify => {
-                let (verified, reset) =
+                let (verified, reset, terms) =
                     self.running.coordinator.verify(grant, VERIFY_CALL_MAX).await?;
+                *self.terms.lock() = Arc::new(terms);
                 if verified.fence_holds() {
                     return Ok(Input::FenceHolds);
                 }
@@ -142,6 +144,7 @@ impl Scope {
         run: Run,
         mut tools: Tools,
     ) -> HandlerEnd {
+        *self.objection.lock() = None;
         let (scope, state) = (Arc::clone(self), tools.state.take());
         let mut owned = self.owned(run, tools);
         // The calls themselves are inside the task, so that their panics are contained too.
@@ -174,6 +177,8 @@ impl Scope {
             }
         };
 
+        let raised = result.as_ref().ok().and_then(|returned| returned.as_ref().err());
+        let raised = raised.and_then(|error| error.downcast_ref::<Objection>()).cloned();
         let end = handler_end(result, journal.failure(), &self.running.parts.sinks());
         if let Some(error) = self.source_error.lock().take()
             && !matches!(end, HandlerEnd::Lost { .. })
@@ -184,7 +189,15 @@ impl Scope {
             let reason = MISMATCH.to_owned();
             return HandlerEnd::Paused { length: MISMATCH_PAUSE, reason };
         }
-        end
+        self.object(end, raised, &journal)
+    }
+
+    /// Turns the end of a run into a release if the terms of a loan require that.
+    fn object(&self, end: HandlerEnd, raised: Option<Objection>, journal: &Journal) -> HandlerEnd {
+        let after =
+            self.terms.lock().objection_after(&end, journal.last_delivery(), self.committed());
+        let Some(objection) = raised.or(after) else { return end };
+        self.objection.lock().insert(Box::new(objection)).to_end()
     }
 
     /// Waits until the handler must be aborted.

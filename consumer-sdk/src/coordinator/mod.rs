@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::batcher::{Queued, send_batches};
 use crate::grant::Grant;
+use crate::opinion::Terms;
 use crate::partition::PendingReset;
 use crate::session::machine::Act;
 use crate::session::{CallError, OffsetCommit, SessionHandle, Verdict};
@@ -30,6 +31,11 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
     fn abandon(&self);
 
     fn is_ready(&self) -> bool;
+
+    /// Whether the coordinator has found that the member fails records through its own fault.
+    fn is_failing(&self) -> bool {
+        false
+    }
 
     /// The time since the member's lease ended.
     fn unconfirmed_for(&self) -> Duration {
@@ -60,7 +66,7 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
         &self,
         grant: &Grant,
         deadline: Duration,
-    ) -> Result<(Verified, Option<PendingReset>), CallError>;
+    ) -> Result<(Verified, Option<PendingReset>, Terms), CallError>;
 
     /// Says that an offset is about to move as an operator wants it, or without `found` that it has.
     async fn advance_reset(
@@ -170,6 +176,10 @@ impl Coordinator for SessionCoordinator {
         self.session.is_ready()
     }
 
+    fn is_failing(&self) -> bool {
+        self.session.is_failing()
+    }
+
     fn unconfirmed_for(&self) -> Duration {
         self.session.unconfirmed_for()
     }
@@ -196,9 +206,9 @@ impl Coordinator for SessionCoordinator {
         &self,
         grant: &Grant,
         deadline: Duration,
-    ) -> Result<(Verified, Option<PendingReset>), CallError> {
+    ) -> Result<(Verified, Option<PendingReset>, Terms), CallError> {
         let part = (grant.partition, grant.epoch);
-        let Verdict { ok, position, shift, follows_lost_owners } =
+        let Verdict { ok, position, shift, follows_lost_owners, terms } =
             queue(&self.verifies, grant, part, deadline).await?;
         let verified = Verified::new(ok.next_offset, ok.home_initialised)
             .starting_at_earliest(ok.starts_at_earliest)
@@ -206,7 +216,7 @@ impl Coordinator for SessionCoordinator {
             .with_position(position)
             .with_shift(shift)
             .after_lost_owners(follows_lost_owners);
-        Ok((verified, ok.reset))
+        Ok((verified, ok.reset, terms))
     }
 
     async fn advance_reset(

@@ -73,6 +73,7 @@ pub struct Machine {
     step_fault: Option<Fault>,
     /// For the next run.
     ramp: Ramp,
+    keeps_failing_records: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +126,13 @@ impl Machine {
             stall: Stall::new(seed.rotate_left(48)),
             step_fault: None,
             ramp: Ramp::NONE,
+            keeps_failing_records: false,
         }
+    }
+
+    /// Sets whether the coordinator tries a failing record on another member, so that a release would only disturb that.
+    pub const fn keep_failing_records(&mut self, keeps: bool) {
+        self.keeps_failing_records = keeps;
     }
 
     /// Handles one input.
@@ -512,8 +519,9 @@ impl Machine {
             }
             HandlerEnd::Outage { error, record, retry_after } => {
                 let lasted = self.stall.sink_failed(&error, record, position, now);
+                let is_kept = self.keeps_failing_records && record.is_some();
                 // A sink that requests a pause is reachable, and another owner would not observe the pause.
-                if lasted >= self.settings.acquire_deadline && retry_after.is_none() {
+                if lasted >= self.settings.acquire_deadline && retry_after.is_none() && !is_kept {
                     return self.release(LostCause::Sink(error.clone()), error, out);
                 }
 

@@ -158,7 +158,7 @@ pub struct Run {
 /// One batch that a handler was given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    pub(super) first: NextOffset,
+    pub(crate) first: NextOffset,
     pub(super) len: usize,
     pub(super) previous_end: NextOffset,
 }

@@ -23,6 +23,7 @@ use super::nodes::Nodes;
 use super::secret::Secret;
 use super::wire;
 use crate::backoff::Backoff;
+use crate::opinion::Terms;
 use crate::partition::PendingReset;
 
 /// Longest wait for one attempt, so that a node that went silent does not use up the whole deadline.
@@ -110,6 +111,7 @@ pub(crate) struct Verdict {
     /// Set if the pending reset is relative to the home's offset.
     pub(crate) shift: Option<i64>,
     pub(crate) follows_lost_owners: bool,
+    pub(crate) terms: Terms,
 }
 
 /// A committed offset.
@@ -368,7 +370,8 @@ impl CoordinatorClient {
                 .await?;
             same_count(part.len(), response.verdicts.len())?;
             for verdict in response.verdicts {
-                verdicts.push(wire::verify_verdict(verdict).map_err(malformed)?);
+                verdicts
+                    .push(wire::verify_verdict(verdict, &response.selections).map_err(malformed)?);
             }
         }
         Ok(verdicts)

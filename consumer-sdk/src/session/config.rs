@@ -57,11 +57,13 @@ pub struct SessionConfig {
 pub(super) const PATTERNS_LEVEL: u32 = 5;
 
 /// Settings that only a consumer gives its session. [`SessionConfig`] cannot gain fields.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Extensions {
     pub(crate) continue_for: Duration,
     pub(crate) silence_max: Duration,
     pub(crate) hands_over: bool,
+    pub(crate) selection: Option<String>,
+    pub(crate) drain: Duration,
     /// Whether it may join without a topic.
     pub(crate) has_patterns: bool,
 }

@@ -118,10 +118,11 @@ impl Prepared {
             contact: Arc::default(),
             continue_for: extensions.continue_for,
             may_drop_topics: false.into(),
+            is_failing: false.into(),
         });
         let client = CoordinatorClient::by(config.coordinators.clone(), transport.clone());
         let handle = SessionHandle::new(orders, Arc::clone(&view), client.clone());
-        let driver = match check(&config, extensions) {
+        let driver = match check(&config, &extensions) {
             Ok(()) => {
                 let told = events.clone();
                 let driver =
@@ -138,7 +139,7 @@ impl Prepared {
     }
 }
 
-fn check(config: &SessionConfig, extensions: Extensions) -> Result<(), String> {
+fn check(config: &SessionConfig, extensions: &Extensions) -> Result<(), String> {
     if config.coordinators.is_empty() {
         return Err("no coordinator is set: specify the host:port of at least one node".to_owned());
     }
@@ -280,6 +281,8 @@ impl Driver {
             continue_for: extensions.continue_for,
             silence_max: extensions.silence_max,
             hands_over: extensions.hands_over,
+            selection: extensions.selection,
+            drain: extensions.drain,
             weight: config.weight,
             labels: config.labels.clone(),
             secret: Secret::of_this_process(),
@@ -319,6 +322,11 @@ impl Driver {
             contact.set_displaced(machine.is_displaced());
             contact.permit(machine.may_continue(), machine.may_hand_over());
             self.view.may_drop_topics.store(machine.may_drop_topics(), Ordering::Relaxed);
+            if !self.view.is_failing.swap(machine.is_failing(), Ordering::Relaxed)
+                && machine.is_failing()
+            {
+                tracing::error!(group = %self.config.group, "this member fails records that other members do not; see `tenure why`");
+            }
             for output in outputs {
                 self.apply(output);
             }

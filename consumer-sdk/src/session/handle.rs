@@ -43,6 +43,7 @@ pub(super) struct View {
     pub(super) contact: Arc<Contact>,
     pub(super) continue_for: Duration,
     pub(super) may_drop_topics: AtomicBool,
+    pub(super) is_failing: AtomicBool,
 }
 
 /// State behind a [`View`].
@@ -120,6 +121,10 @@ impl SessionHandle {
     /// Whether the coordinator accepts deleted topics and an empty subscription.
     pub(crate) fn may_drop_topics(&self) -> bool {
         self.view.may_drop_topics.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_failing(&self) -> bool {
+        self.view.is_failing.load(Ordering::Relaxed)
     }
 
     /// Id of the present membership.

@@ -78,6 +78,10 @@ pub struct Settings {
     pub silence_max: Duration,
     /// Whether the member prepares and announces its shutdown, if the coordinator supports that.
     pub hands_over: bool,
+    /// What the member's handlers select, if it takes part in second opinions.
+    pub selection: Option<String>,
+    /// How long a planned move waits for it; zero: the cluster's drain deadline.
+    pub drain: Duration,
     /// Share of partitions relative to others.
     pub weight: u32,
     /// What people and tools tell members by.
@@ -209,6 +213,8 @@ pub enum Act {
     },
     /// The figures of the member's work have changed.
     Work(Box<v1::WorkReport>),
+    /// The handler times have been measured again.
+    Handlers(v1::HandlerReport),
     /// A sink has refused a write or a registration. The grant may have ended already.
     RefusedWrite {
         /// The partition.
@@ -347,6 +353,9 @@ struct Agreed {
     may_continue: bool,
     may_hand_over: bool,
     is_replaced_early: bool,
+    /// The join was made at a feature level that has second opinions and declared drains.
+    has_opinions: bool,
+    is_failing: bool,
     /// The feature level at which the member has last repeated its join.
     asked_at_level: u32,
 }
@@ -464,6 +473,12 @@ impl Machine {
     #[must_use]
     pub const fn may_continue(&self) -> bool {
         self.agreed.may_continue
+    }
+
+    /// Whether the coordinator has found that the member fails records through its own fault.
+    #[must_use]
+    pub const fn is_failing(&self) -> bool {
+        self.agreed.is_failing
     }
 
     /// Whether sinks have refused its last grants, and the coordinator has not answered since.

@@ -10,6 +10,7 @@ use tenure_proto::v1;
 
 use super::client::{CommittedOffset, OffsetCommit, Refused, Verdict, VerifyOk};
 use super::event::{Phase, ReleaseReason};
+use crate::opinion::Terms;
 use crate::partition::{Fault, FaultKind, PendingReset};
 use crate::source::TopicInfo;
 
@@ -118,10 +119,12 @@ pub(super) fn grant(partition: Partition, epoch: Epoch) -> v1::GrantRef {
 
 pub(super) fn verify_verdict(
     wire: v1::VerifyVerdict,
+    selections: &[v1::Selection],
 ) -> Result<Result<Verdict, Refused>, Malformed> {
     if let Some(error) = wire.error {
         return Ok(Err(refused(&error)));
     }
+    let terms = Terms::from_wire(&wire, selections)?;
     let shift = wire.reset.as_ref().and_then(|reset| reset.shift);
     let ok = VerifyOk {
         next_offset: optional_offset("verdict.next_offset", wire.next_offset)?,
@@ -131,7 +134,7 @@ pub(super) fn verify_verdict(
         fence_holds: wire.fence_holds,
     };
     let position = wire.position.map(log_position).transpose()?;
-    Ok(Ok(Verdict { ok, position, shift, follows_lost_owners: wire.follows_lost_owners }))
+    Ok(Ok(Verdict { ok, position, shift, follows_lost_owners: wire.follows_lost_owners, terms }))
 }
 
 fn log_position(wire: v1::LogPosition) -> Result<(NextOffset, i32), Malformed> {

@@ -18,6 +18,7 @@ use crate::consumer::{Consumer, ConsumerError, Owned, Preparation, Stopped};
 use crate::coordinator::{Coordinator, OffsetMark};
 use crate::grant::{Grant, GrantToken, Resource};
 use crate::lease::{Lease, LeaseCheck};
+use crate::opinion::Terms;
 use crate::partition::PendingReset;
 use crate::session::machine::{Act, Status};
 use crate::session::{CallError, EndCause, LostCause, Preparing, Progress, Refused, SessionEvent};
@@ -430,7 +431,7 @@ impl Coordinator for MemorySession {
                 coordinator
                     .note(format!("setup of {member}: {}", error.as_deref().unwrap_or("ok")));
             }
-            Act::Work(_) => {}
+            Act::Work(_) | Act::Handlers(_) => {}
             Act::RefusedWrite { partition, epoch, .. } => {
                 coordinator.note(format!("sink refused {} {epoch}", partition.index));
             }
@@ -458,7 +459,7 @@ impl Coordinator for MemorySession {
         &self,
         grant: &Grant,
         deadline: Duration,
-    ) -> Result<(Verified, Option<PendingReset>), CallError> {
+    ) -> Result<(Verified, Option<PendingReset>, Terms), CallError> {
         self.coordinator.answering(deadline).await?;
         let Grant { partition, epoch, .. } = *grant;
         let checked = self.coordinator.check(&grant.member, partition, epoch);
@@ -470,6 +471,7 @@ impl Coordinator for MemorySession {
         Ok((
             Verified::new(held.committed, held.initialised).with_position(held.position),
             held.reset.clone(),
+            Terms::default(),
         ))
     }
 

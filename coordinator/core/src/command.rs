@@ -14,6 +14,7 @@ use crate::fault::{Fault, LogPosition, Observation};
 use crate::home_offset::HomeOffset;
 use crate::intent::{IntentId, Scope};
 use crate::lineage::ClusterId;
+use crate::opinion::{Finding, Objection};
 
 /// What the log says of the entry that a command came in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -101,6 +102,8 @@ pub enum Command {
     AnnounceStop { group: GroupId, member: MemberId },
     /// An operator fences a group, which is created if necessary, and draws an epoch for its forgotten partitions.
     FenceForgotten { operator: OperatorContext, group: GroupId },
+    /// The Raft leader starts and ends trials and verdicts.
+    RecordFindings { findings: Vec<(GroupId, MemberId, Finding)> },
 }
 
 /// Join of one member.
@@ -140,6 +143,12 @@ pub struct JoinGroup {
     /// The last membership of the same process. From feature level 4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follows: Option<MemberId>,
+    /// It takes part in second opinions; see [`crate::opinion::Standing::selection`]. From feature level 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selection: Option<String>,
+    /// How long a planned move waits for its release. From feature level 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_ms: Option<u64>,
 }
 
 /// A topic as one member sees it.
@@ -252,6 +261,9 @@ pub struct Release {
     /// The offset that a sink has committed, from feature level 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home_offset: Option<HomeOffset>,
+    /// From feature level 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub objection: Option<Objection>,
 }
 
 /// What went wrong with a partition at its owner.
@@ -487,6 +499,7 @@ impl Command {
             | Self::RaiseFeatureLevel { .. }
             | Self::IdentifyCluster { .. }
             | Self::RecordObservations { .. }
+            | Self::RecordFindings { .. }
             | Self::MarkDigest
             | Self::CompareDigest { .. } => None,
         }

@@ -215,16 +215,61 @@ impl Group {
     /// Where only the lease protects, a drain outlasts the lease of an owner that never heard of it.
     fn drain_length_ms(&self, partition: Partition, settings: &ClusterSettings) -> u64 {
         let owner = self.partitions.get(&partition).and_then(|state| state.ownership.owner());
-        let ttl_ms =
-            owner.and_then(|owner| self.members.get(owner)).map_or(0, |owner| owner.ttl_ms);
-        match self.settings.takeover {
+        let owner = owner.and_then(|owner| self.members.get(owner));
+        let ttl_ms = owner.map_or(0, |owner| owner.ttl_ms);
+        let usual_ms = match self.settings.takeover {
             Takeover::Fence => settings.drain_deadline_ms,
             Takeover::Lease => settings.drain_deadline_ms.max(settings.drain_least_ms(ttl_ms)),
+        };
+
+        let declared_ms = owner.and_then(|owner| {
+            // A suspended owner with a long lease must not delay a move for longer than any other.
+            let may_be_lost = owner.silent_until.is_some() && ttl_ms > usual_ms;
+            owner.drain_ms.filter(|_| !may_be_lost && !self.must_stop(partition))
+        });
+        usual_ms.max(declared_ms.unwrap_or(0))
+    }
+
+    /// Whether a partition is revoked to stop its owner, and not merely to move it.
+    fn must_stop(&self, partition: Partition) -> bool {
+        let is_faulty = self.partitions.get(&partition).is_some_and(|state| {
+            state.pending_reset().is_some() || state.is_backing_off() || state.is_stopped()
+        });
+        is_faulty || self.is_fenced() || self.paused_by(partition).is_some()
+    }
+
+    /// Limits the drain of a member that has declared its own time to what a new revocation would allow.
+    fn shorten_drain(&mut self, partition: Partition, timing: Timing<'_>) {
+        let owner = self.partitions.get(&partition).and_then(|state| state.ownership.owner());
+        let declared_ms = owner.and_then(|owner| self.members.get(owner)?.drain_ms);
+        let drain = Deadline::Drain(partition);
+
+        if let Some(end) = declared_ms.and(self.deadlines.end(&drain)) {
+            let new_end = timing.now.after(self.length_ms(&drain, timing));
+            self.deadlines.set(drain, end.min(new_end));
         }
     }
 }
 
 impl State {
+    /// Restores the cluster's drain deadline where `event` has turned a planned move into a stop.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "other events stop no owner")]
+    pub(crate) fn shorten_drains(&mut self, event: &Event) {
+        let (id, only) = match event {
+            Event::IntentSet { group, .. } | Event::MemberSilenced { group, .. } => (group, None),
+            Event::OffsetResetChanged { group, partition, .. }
+            | Event::PartitionBackedOff { group, partition, .. } => (group, Some(*partition)),
+            _ => return,
+        };
+
+        self.change_group(id, |group, timing| {
+            for partition in only.map_or_else(|| group.revoking().collect(), |one| vec![one]) {
+                group.shorten_drain(partition, timing);
+            }
+            Ok(())
+        });
+    }
+
     /// When the first deadline of the cluster ends.
     #[must_use]
     pub fn first_deadline(&self) -> Option<ClusterTime> {

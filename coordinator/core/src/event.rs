@@ -17,6 +17,7 @@ use crate::home_offset::HomeOffset;
 use crate::intent::{Intent, IntentId};
 use crate::lineage::ClusterId;
 use crate::loss::Loss;
+use crate::opinion::Finding;
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
 
@@ -101,6 +102,12 @@ pub enum Event {
     MemberStopping {
         group: GroupId,
         member: MemberId,
+    },
+    /// A trial of one of the member's partitions, or a verdict on it, has started or ended.
+    MemberJudged {
+        group: GroupId,
+        member: MemberId,
+        finding: Finding,
     },
     TopicGrown {
         group: GroupId,
@@ -311,6 +318,9 @@ pub enum Event {
     SettingsChanged {
         settings: ClusterSettings,
     },
+    OpinionsSwitched {
+        are_off: bool,
+    },
     EpochFloorRaised {
         floor: Epoch,
     },
@@ -352,6 +362,8 @@ pub struct MemberJoined {
     pub labels: BTreeMap<LabelName, String>,
     pub continues: bool,
     pub silence_max_ms: Option<u64>,
+    pub selection: Option<String>,
+    pub drain_ms: Option<u64>,
 }
 
 /// Why a partition became free.
@@ -478,6 +490,7 @@ impl Event {
             | Self::MemberHeard { group, .. }
             | Self::MemberDrained { group, .. }
             | Self::MemberStopping { group, .. }
+            | Self::MemberJudged { group, .. }
             | Self::GroupConfigured { group, .. }
             | Self::ForgottenFenced { group, .. }
             | Self::LossRecorded { group, .. }
@@ -520,6 +533,7 @@ impl Event {
             | Self::ClusterIdentified { .. }
             | Self::ClusterRestored { .. }
             | Self::SettingsChanged { .. }
+            | Self::OpinionsSwitched { .. }
             | Self::EpochFloorRaised { .. }
             | Self::FeatureLevelRaised { .. } => None,
             Self::OperatorActed { group, .. } => group.as_ref(),
@@ -592,6 +606,8 @@ impl Event {
             Self::GroupCreated { .. }
             | Self::MemberReplaced { .. }
             | Self::MemberStopping { .. }
+            | Self::MemberJudged { .. }
+            | Self::OpinionsSwitched { .. }
             | Self::GroupConfigured { .. }
             | Self::ForgottenFenced { .. }
             | Self::LossRecorded { .. }
@@ -663,6 +679,9 @@ impl Event {
             }
             Self::MemberStopping { member, .. } => {
                 ChangeKind::MemberDrained { member: member.clone(), draining: true }
+            }
+            Self::MemberJudged { member, finding, .. } => {
+                ChangeKind::Judged { member: member.clone(), finding: Box::new(finding.clone()) }
             }
             Self::GroupRemoved { .. } => ChangeKind::GroupRemoved,
             Self::OperatorActed { request, action, .. } => {

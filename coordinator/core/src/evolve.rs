@@ -17,9 +17,11 @@ use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, Timing};
 use crate::event::MemberJoined;
 use crate::fault::LogPosition;
+use crate::history::PastFinding;
 use crate::intent::IntentId;
 use crate::level::Rule;
 use crate::lineage::Lineage;
+use crate::opinion::{FINDINGS_MAX, Finding, Standing};
 use crate::records::{LabelSetId, Records};
 use crate::shared_map::SharedSet;
 use crate::state::{
@@ -83,6 +85,7 @@ impl State {
             Event::MemberReplaced { group, from, to } => {
                 self.change_group(group, |group, _| {
                     group.replace_member(from, to);
+                    group.inherit_loans(from, to);
                     Ok(())
                 });
             }
@@ -98,6 +101,7 @@ impl State {
             Event::MemberStopping { group, member } => {
                 self.change_member(group, member, |member| member.draining = true);
             }
+            Event::MemberJudged { group, member, finding } => self.judge(group, member, finding),
             Event::TopicGrown { group, topic, topic_id, partition_count } => {
                 self.change_group(group, |group, _| {
                     group.grow_topic(topic, *topic_id, *partition_count);
@@ -399,12 +403,27 @@ impl State {
                 self.lineage = Some(Lineage::new(*id, self.incarnation))
             }
             Event::SettingsChanged { settings } => self.settings = *settings,
+            Event::OpinionsSwitched { are_off } => self.has_opinions_off = *are_off,
             Event::EpochFloorRaised { floor } => {
                 self.epoch_counter = self.epoch_counter.max(floor.get());
             }
             Event::FeatureLevelRaised { level } => self.level = *level,
             Event::OperatorActed { .. } => self.remember(event),
         }
+        self.shorten_drains(event);
+    }
+
+    fn judge(&mut self, group: &GroupId, member: &MemberId, finding: &Finding) {
+        let past =
+            PastFinding { at: self.moment(), member: member.clone(), finding: finding.clone() };
+        self.change_group(group, |group, _| {
+            group.apply_finding(member, finding);
+            if group.findings.len() >= FINDINGS_MAX {
+                group.findings.pop_front();
+            }
+            group.findings.push_back(Arc::new(past));
+            Ok(())
+        });
     }
 
     fn add_member(&mut self, joined: &MemberJoined) {
@@ -431,6 +450,8 @@ impl State {
             disputed_topics: BTreeMap::new(),
             continues: joined.continues,
             silence_max_ms: joined.silence_max_ms,
+            standing: joined.selection.as_deref().map(Standing::new),
+            drain_ms: joined.drain_ms,
         };
         self.change_group(&joined.group, |group, timing| {
             let before = group.retention();
@@ -457,6 +478,10 @@ impl State {
             member.weight = joined.weight;
             member.continues = joined.continues;
             member.silence_max_ms = joined.silence_max_ms;
+            member.drain_ms = joined.drain_ms;
+            if member.standing.is_none() {
+                member.standing = joined.selection.as_deref().map(Standing::new);
+            }
         });
     }
 

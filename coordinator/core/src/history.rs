@@ -11,6 +11,7 @@ use tenure_model::{Epoch, GroupId, Index, MemberId, Partition, RequestId, Timest
 
 use crate::State;
 use crate::event::{Event, FreeCause, OperatorAction};
+use crate::opinion::Finding;
 use crate::records::{LabelSetId, Records};
 use crate::state::{Ownership, PartitionState};
 
@@ -113,6 +114,15 @@ pub enum ChangeKind {
     MemberDrained { member: MemberId, draining: bool },
     GroupRemoved,
     Operated { request: RequestId, action: OperatorAction },
+    Judged { member: MemberId, finding: Box<Finding> },
+}
+
+/// A finding in the history of its group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PastFinding {
+    pub at: Moment,
+    pub member: MemberId,
+    pub finding: Finding,
 }
 
 impl State {
@@ -174,6 +184,7 @@ impl State {
                 | ChangeKind::MemberExpired { .. }
                 | ChangeKind::MemberDrained { .. }
                 | ChangeKind::GroupRemoved
+                | ChangeKind::Judged { .. }
                 | ChangeKind::Operated { .. } => {}
             }
         }
@@ -345,6 +356,7 @@ impl ChangeKind {
             | Self::MemberExpired { .. }
             | Self::MemberDrained { .. }
             | Self::GroupRemoved
+            | Self::Judged { .. }
             | Self::Operated { .. } => None,
         }
     }

@@ -16,7 +16,7 @@ use crate::decide::Decided;
 use crate::{Event, Rejection, Reply, State};
 
 /// The highest level whose rules this build knows.
-pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 6 } else { 5 });
+pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 7 } else { 6 });
 
 /// A rule that is not what it was at the first level.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +52,9 @@ pub(crate) enum Rule {
     Patterns,
     /// Each group has its own request IDs.
     GroupRequests,
+    /// A partition can be tried on another member, and a member can be drained as a result. A member may declare how long
+    /// a planned move waits for it.
+    SecondOpinions,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -74,8 +77,9 @@ impl Rule {
             | Self::Continuity => FeatureLevel(3),
             Self::Rejoins | Self::ForgottenFences => FeatureLevel(4),
             Self::Patterns | Self::GroupRequests => FeatureLevel(5),
+            Self::SecondOpinions => FeatureLevel(6),
             #[cfg(feature = "next-level")]
-            Self::KeptMetadata => FeatureLevel(6),
+            Self::KeptMetadata => FeatureLevel(7),
         }
     }
 }

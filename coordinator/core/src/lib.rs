@@ -23,6 +23,7 @@ pub mod legacy;
 pub mod level;
 pub mod lineage;
 pub mod loss;
+pub mod opinion;
 pub mod records;
 pub mod rejection;
 pub mod reply;

@@ -17,11 +17,12 @@ use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, Deadlines, Timing};
 use crate::event::{FreeCause, OperatorAction};
 use crate::fault::{Divergence, Fault, LogPosition};
-use crate::history::{Changes, Moment, PastGrants};
+use crate::history::{Changes, Moment, PastFinding, PastGrants};
 use crate::home_offset::HomeOffset;
 use crate::intent::{Intent, IntentId, Selector};
 use crate::lineage::Lineage;
 use crate::loss::Loss;
+use crate::opinion::Standing;
 use crate::records::{LabelSetId, LabelSets, Labels, Records};
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
@@ -57,6 +58,9 @@ pub struct State {
     /// Set once, from feature level 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Lineage>,
+    /// The cluster setting [`crate::opinion::SETTING`] is 0. From feature level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_opinions_off: bool,
     /// The first deadline of each group that has any. Follows from the groups.
     #[serde(skip)]
     pub first_deadlines: BTreeSet<(ClusterTime, GroupId)>,
@@ -107,6 +111,9 @@ pub struct Group {
     /// The patterns with which it has run, oldest first; at most `PATTERNS_MAX`. From feature level 5.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub patterns: VecDeque<PatternId>,
+    /// Its last trials and verdicts, oldest first. From feature level 6.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub findings: VecDeque<Arc<PastFinding>>,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,
@@ -184,6 +191,12 @@ pub struct Member {
     /// How long it may be silent while another member could replace it. From feature level 4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silence_max_ms: Option<u64>,
+    /// Set if it takes part in second opinions. From feature level 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standing: Option<Arc<Standing>>,
+    /// How long a planned move waits for its release, if that exceeds the cluster's setting. From feature level 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_ms: Option<u64>,
 }
 
 /// A static member whose place is kept.
@@ -387,6 +400,7 @@ impl State {
             groups: found.map(|found| (group.clone(), Arc::clone(found))).into_iter().collect(),
             operations: VecDeque::new(),
             changes: Changes::default(),
+            has_opinions_off: self.has_opinions_off,
             lineage: self.lineage.clone(),
             first_deadlines: first_deadline.map(|end| (end, group.clone())).into_iter().collect(),
             sizes: self.sizes,

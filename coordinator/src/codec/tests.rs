@@ -48,6 +48,7 @@ fn release() -> Release {
         },
         position: None,
         home_offset: None,
+        objection: None,
     }
 }
 
@@ -84,6 +85,8 @@ pub(super) fn commands() -> Vec<Command> {
             runs_at_once: false,
             silence_max_ms: None,
             follows: None,
+            selection: None,
+            drain_ms: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash([7; 32]),
@@ -185,6 +188,8 @@ pub(super) fn commands() -> Vec<Command> {
             runs_at_once: false,
             silence_max_ms: None,
             follows: None,
+            selection: None,
+            drain_ms: None,
             continues: false,
             weight: 3,
             secret: tenure_model::SecretHash([7; 32]),
@@ -359,6 +364,8 @@ pub(super) fn busy_commands() -> Vec<Command> {
             runs_at_once: false,
             silence_max_ms: None,
             follows: None,
+            selection: None,
+            drain_ms: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash([7; 32]),
@@ -418,6 +425,8 @@ pub(super) fn busy_commands() -> Vec<Command> {
         runs_at_once: false,
         silence_max_ms: None,
         follows: None,
+        selection: None,
+        drain_ms: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash([7; 32]),

@@ -7,6 +7,7 @@
 
 mod crashes;
 mod faults;
+mod opinions;
 mod patterns;
 mod rejoins;
 mod scenarios;
@@ -135,6 +136,7 @@ fn newest_transcripts() -> Vec<(&'static str, String)> {
         ("walk", play(NEWEST, walk(NEWEST))),
         ("faults", play(NEWEST, faults::commands())),
         ("rejoins", rejoins::transcript(NEWEST)),
+        ("opinions", opinions::transcript(NEWEST)),
         ("patterns", patterns::transcript(NEWEST)),
         ("crashes-one-partition", crashes::transcript(NEWEST, 1)),
         ("crashes-two-partitions", crashes::transcript(NEWEST, 2)),
@@ -294,6 +296,8 @@ impl Dice {
                 runs_at_once: false,
                 silence_max_ms: None,
                 follows: None,
+                selection: None,
+                drain_ms: None,
                 continues: false,
                 weight: 1,
                 secret: tenure_model::SecretHash([7; 32]),
@@ -421,6 +425,7 @@ impl Dice {
             failure,
             position: None,
             home_offset: None,
+            objection: None,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tenure_core::{State, opinion};
 use tenure_model::{ClusterSettings, Index};
 use tenure_proto::v1;
 use tonic::{Request, Response, Status};
@@ -141,7 +142,8 @@ impl Services {
             wire.cluster_id = lineage.map(|lineage| lineage.cluster_id.to_string());
             let regression = machine.state().epoch_regression();
             wire.epoch_seen = regression.map_or(0, |(_, _, epoch)| epoch.get());
-            wire.settings = settings_to_wire(&machine.state().settings);
+            let state = machine.state();
+            wire.settings = settings_to_wire(state, &state.settings, state.has_opinions_off);
         });
         wire.certificate_expires_unix_ms = expires;
         wire.health = Some(v1::NodeHealth {
@@ -226,8 +228,13 @@ fn changed(
     Ok(Response::new(v1::ClusterChangeResponse { index: index.0 }))
 }
 
-pub(super) fn settings_to_wire(settings: &ClusterSettings) -> Vec<v1::Setting> {
-    let settings = settings.values();
+pub(super) fn settings_to_wire(
+    state: &State,
+    settings: &ClusterSettings,
+    has_opinions_off: bool,
+) -> Vec<v1::Setting> {
+    let switch = (opinion::SETTING, u64::from(!has_opinions_off));
+    let settings = settings.values().chain(state.supports_opinions().then_some(switch));
     settings.map(|(name, value)| v1::Setting { name: name.to_owned(), value }).collect()
 }
 

@@ -23,7 +23,6 @@ use super::cluster::settings_to_wire;
 use super::{Services, validate};
 use crate::access::Call;
 use crate::error::{CallError, unexpected};
-use crate::leader::health::Concern;
 use crate::leader::planner_input::{self, Limits, Rebalance};
 use crate::session::join::check_labels;
 use crate::views::dry_run::{contradictions, wanted, would_happen};
@@ -183,7 +182,7 @@ impl v1::operator_server::Operator for Services {
     ) -> Result<Response<v1::ChangeSettingsResponse>, Status> {
         let wire = request.get_ref();
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), None)?;
-        at_most("changes", wire.changes.len(), self.settings().values().count())?;
+        at_most("changes", wire.changes.len(), self.settings().values().count() + 1)?;
         if wire.changes.is_empty() {
             return Err(Malformed::new("changes", "is empty: name at least one setting").into());
         }
@@ -191,24 +190,28 @@ impl v1::operator_server::Operator for Services {
         let changes: Vec<(String, u64)> = changes.collect();
         self.at_leader().await?;
         self.linearize().await?;
-        let mut settings = self.settings();
-        let refused =
-            |error: SettingsError| CallError::new(ErrorCode::InvalidArgument, error.to_string());
-        for (name, value) in &changes {
-            settings.set(name, *value).map_err(refused)?;
-        }
+        let after = |changes: &[(String, u64)]| {
+            let changed = self.0.raft.with_machine(|machine| {
+                let state = machine.state();
+                let (settings, are_off) = state.changed_settings(changes)?;
+                Ok(settings_to_wire(state, &settings, are_off))
+            });
+            changed.map_err(|error: SettingsError| {
+                CallError::new(ErrorCode::InvalidArgument, error.to_string())
+            })
+        };
+        let mut settings = after(&changes)?;
         let named: Vec<String> =
             changes.iter().map(|(name, value)| format!("{name}={value}")).collect();
         Call::of(&request)?.describe("change-settings", named.join(" "), "");
-        let mut settings = settings.validate().map_err(refused)?;
         let (request_id, mut index) = (operator.request.to_string(), 0);
         if !dry_run {
             let command = Command::ChangeSettings { operator, changes };
             let verdict = self.0.proposer.propose(command).await?;
             verdict.result().map_err(CallError::from)?;
-            (settings, index) = (self.settings(), verdict.index.0);
+            settings = after(&[])?;
+            index = verdict.index.0;
         }
-        let settings = settings_to_wire(&settings);
         Ok(Response::new(v1::ChangeSettingsResponse { request_id, settings, index }))
     }
 
@@ -275,8 +278,7 @@ impl Services {
         self.at_leader().await?;
         self.linearize().await?;
         let mut measured = self.0.driver.measured(group).await;
-        // A rebalance ends the probation.
-        measured.concerns.retain(|_, concern| !matches!(concern, Concern::Probation { .. }));
+        measured.health.concerns.retain(|_, concern| !concern.ends_with_rebalance());
         let id = group.clone();
         let planned = self.look(move |state| {
             let found = state.group(&id)?;

@@ -134,7 +134,7 @@ impl v1::ownership_server::Ownership for Services {
             text => Some(name("group", text)?),
         };
         let (from, seen) = (Index(wire.from_revision), Incarnation(wire.incarnation));
-        Ok(Response::new(self.open_watch(call.clone(), group, from, seen).await?))
+        Ok(Response::new(self.open_watch(call.clone(), group, from, seen, wire.findings).await?))
     }
 
     async fn history(

@@ -46,6 +46,7 @@ impl Services {
         group: Option<GroupId>,
         from: Index,
         seen: Incarnation,
+        with_findings: bool,
     ) -> Result<WatchStream, CallError> {
         let place = self.0.watches.take(call.address()).map_err(|TooMany { of, count }| {
             let problem = format!(
@@ -74,7 +75,7 @@ impl Services {
                     let before = Moment { revision: state.applied, time: state.now };
                     return Err(Forgotten { before });
                 }
-                page(state, cursor, group.as_ref())
+                page(state, cursor, group.as_ref(), with_findings)
             })?;
             for revision in &mut page.revisions {
                 let is_seen =

@@ -6,6 +6,7 @@ use tenure_model::{ClusterTime, Index, MemberId};
 use tenure_proto::v1;
 use tenure_proto::v1::session_down::Down;
 
+use super::concern::Concern;
 use super::leases::Answer;
 use super::member_status::Phase;
 use super::messages::Output;
@@ -49,7 +50,10 @@ impl Leader {
         {
             self.unreported.forget(&session.member);
             let as_held = version.0;
-            let answer = v1::HeartbeatAnswer { as_held, ..heartbeat_answer(sequence, state) };
+            let answer = v1::HeartbeatAnswer {
+                as_held,
+                ..self.heartbeat_answer(&session.member, sequence, state)
+            };
             out.push(Output::Send { session: id, down: Down::HeartbeatAnswer(answer) });
             return;
         }
@@ -72,7 +76,10 @@ impl Leader {
                 self.unreported.follow(&member, &named_grants(status), state, heard);
             }
             let assignment = Some(assignment);
-            let answer = v1::HeartbeatAnswer { assignment, ..heartbeat_answer(sequence, state) };
+            let answer = v1::HeartbeatAnswer {
+                assignment,
+                ..self.heartbeat_answer(&member, sequence, state)
+            };
             out.push(Output::Send { session: id, down: Down::HeartbeatAnswer(answer) });
         }
     }
@@ -112,13 +119,21 @@ impl Leader {
             may_hand_over: state.supports_continuity()
                 && record.is_some_and(|record| record.prepares),
             silence_max_ms: record.and_then(|record| record.silence_max_ms).unwrap_or(0),
+            feature_level: if state.supports_opinions() { state.level.0 } else { 0 },
         }
     }
-}
 
-fn heartbeat_answer(sequence: u64, state: &State) -> v1::HeartbeatAnswer {
-    let feature_level = if state.supports_continuity() { state.level.0 } else { 0 };
-    v1::HeartbeatAnswer { sequence, feature_level, ..Default::default() }
+    fn heartbeat_answer(
+        &self,
+        to: &MemberRef,
+        sequence: u64,
+        state: &State,
+    ) -> v1::HeartbeatAnswer {
+        let feature_level = if state.supports_continuity() { state.level.0 } else { 0 };
+        let is_failing =
+            self.health.concern(to, state, self.time).is_some_and(Concern::halts_rollout);
+        v1::HeartbeatAnswer { sequence, feature_level, is_failing, ..Default::default() }
+    }
 }
 
 /// Whether `version` is the newest of what `named` owns, and it has nothing to prepare for: what remains of that deadline

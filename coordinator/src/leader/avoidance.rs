@@ -1,34 +1,79 @@
-//! Keeps partitions away from unhealthy members, as long as the healthy ones can take them.
+//! Keeps partitions away from unhealthy members, as long as healthier ones can take them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tenure_core::state::Group;
+use tenure_core::opinion::Stage;
+use tenure_core::state::{Group, Member};
 use tenure_model::{MemberId, Partition, TopicId, TopicName};
 use tenure_planner::Input;
 
-use super::health::{Concern, Concerns};
+use super::concern::{Concern, Concerns, Grade, Judgement, Loses, SUBSTITUTIONS_MAX};
 
-/// How many running members one healthy member substitutes for. Beyond that, overloading it is the greater risk.
-const SUBSTITUTIONS_MAX: usize = 3;
-
-/// Changes the input of a plan so that unhealthy members get no new partitions, and those that cannot work at all lose theirs.
-pub(super) fn apply(input: &mut Input, group: &Group, concerns: &Concerns) {
-    if concerns.is_empty() || group.is_fenced() {
+/// Changes the input of a plan so that it follows the judgement and the loans of the group.
+pub(super) fn apply(input: &mut Input, group: &Group, judgement: &Judgement) {
+    if group.is_fenced() {
         return;
     }
 
-    let mut avoided = Concerns::new();
-    for (name, concern, topics) in covered_topics(input, group, concerns) {
+    let is_held = |at: &&Partition| {
+        group
+            .partitions
+            .get(at)
+            .is_some_and(|state| state.runs() || state.failed_acquires.is_none())
+    };
+    input.frozen.extend(judgement.failing.iter().filter(is_held));
+    follow_loans(input, group);
+    if !judgement.concerns.is_empty() {
+        follow_concerns(input, group, &judgement.concerns);
+    }
+    if input.loads.is_some() {
+        spare(input, &judgement.behind);
+    }
+}
+
+/// Leaves trials and returns undisturbed, and keeps lent partitions from members that would not observe their terms.
+fn follow_loans(input: &mut Input, group: &Group) {
+    let outsiders = group.members.iter().filter(|(_, member)| member.standing.is_none());
+    let outsiders = Vec::from_iter(outsiders.map(|(name, _)| name));
+
+    for (name, lender) in group.members.iter().filter(|(_, member)| !member.draining) {
+        for (&partition, loan) in lender.loans() {
+            let Some(state) = group.partitions.get(&partition) else { continue };
+            let is_returning = input.current.get(&partition) == Some(name)
+                && !lender.owned.contains(&partition)
+                && loan.stage == Stage::Returned;
+            let is_on_trial = matches!(loan.stage, Stage::OnTrial { .. });
+            if (is_on_trial || is_returning) && state.failed_acquires.is_none() {
+                input.frozen.insert(partition);
+            }
+
+            for outsider in &outsiders {
+                input.avoid.entry(partition).or_default().insert((*outsider).clone());
+            }
+        }
+    }
+}
+
+fn follow_concerns(input: &mut Input, group: &Group, concerns: &Concerns) {
+    let mut avoided = BTreeMap::new();
+    for Covered { name, concern, topics, has_room } in covered_topics(input, group, concerns) {
         let Some(member) = input.members.get_mut(&name) else { continue };
-        if topics == *member.topics {
+        let (_, loses) = concern.effect();
+
+        // If no healthier member reads one of its topics, it still gets the partitions of that one.
+        if has_room && topics == *member.topics {
             member.cordoned = true;
-            member.draining |= matches!(concern, Concern::Crashed | Concern::CutOff);
-            avoided.insert(name, concern);
-        } else if matches!(concern, Concern::Probation { .. } | Concern::Crashed | Concern::CutOff)
-        {
-            // It is needed for a topic that no healthy member reads, and gets only that.
+            member.draining |= loses == Loses::All;
+            avoided.insert(name.clone(), loses);
+        } else if loses == Loses::All || matches!(concern, Concern::Probation { .. }) {
             member.topics = Arc::new(&*member.topics - &topics);
+        } else if concern.is_about_handlers() {
+            withhold(input, group, &name, &topics);
+        }
+
+        if loses == Loses::Lent {
+            drain(input, group, &name, &topics);
         }
     }
 
@@ -36,7 +81,7 @@ pub(super) fn apply(input: &mut Input, group: &Group, concerns: &Concerns) {
     for (partition, planned) in input.current.iter() {
         let is_bound = input.pins.contains_key(&partition) || input.frozen.contains(&partition);
         let holder = match avoided.get(planned) {
-            Some(concern) if !is_bound => holder(group, partition, planned, *concern),
+            Some(loses) if !is_bound => holder(group, partition, planned, *loses),
             Some(_) | None => Some(planned),
         };
         current.extend(holder.map(|holder| (partition, holder.clone())));
@@ -44,41 +89,97 @@ pub(super) fn apply(input: &mut Input, group: &Group, concerns: &Concerns) {
     input.current = current.into_iter().collect();
 }
 
+/// Gives a member no further partitions of `topics`.
+fn withhold(input: &mut Input, group: &Group, name: &MemberId, topics: &BTreeSet<TopicName>) {
+    for (&partition, state) in &group.partitions {
+        if state.ownership.owner() != Some(name) && is_of(group, partition, topics) {
+            input.avoid.entry(partition).or_default().insert(name.clone());
+        }
+    }
+}
+
+/// Moves the lent partitions of `topics`. Unlike an operator's drain, this leaves those that no other member can take.
+fn drain(input: &mut Input, group: &Group, name: &MemberId, topics: &BTreeSet<TopicName>) {
+    let member = &group.members[name];
+    for &partition in member.owned.iter().filter(|at| is_of(group, **at, topics)) {
+        if member.loan(partition).is_some_and(|loan| loan.stage != Stage::Returned) {
+            input.avoid.entry(partition).or_default().insert(name.clone());
+        } else {
+            input.frozen.insert(partition);
+        }
+    }
+}
+
+/// Gives no load to members with a backlog, which look idle because they commit little. Each topic that needs new owners
+/// keeps a member that can take it.
+fn spare(input: &mut Input, behind: &BTreeSet<MemberId>) {
+    if behind.is_empty() {
+        return;
+    }
+
+    let keeps = |name: &MemberId| input.members.get(name).is_some_and(|member| !member.draining);
+    let kept_count = input.current.iter().filter(|(_, name)| keeps(name)).count();
+    let is_settled = input.avoid.is_empty()
+        && (kept_count + input.paused.len()) as u64 >= partition_count(input);
+
+    let mut covered = BTreeSet::new();
+    for (name, member) in &input.members {
+        let is_open = !member.draining && !member.cordoned && member.partitions_max.is_none();
+        if is_open && !behind.contains(name) {
+            covered.extend(member.topics.iter().cloned());
+        }
+    }
+
+    for (_, member) in input.members.iter_mut().filter(|(name, _)| behind.contains(*name)) {
+        member.cordoned |= is_settled || member.topics.is_subset(&covered);
+    }
+}
+
 /// The member with which a partition stays although the target gives it to the unhealthy member `planned`.
 fn holder<'a>(
     group: &'a Group,
     partition: Partition,
     planned: &MemberId,
-    concern: Concern,
+    loses: Loses,
 ) -> Option<&'a MemberId> {
     let state = group.partitions.get(&partition)?;
     let owner = state.ownership.owner()?;
-    let cannot_acquire = owner == planned && concern == Concern::Unavailable && !state.runs();
+    let cannot_acquire = owner == planned && loses == Loses::Unacquired && !state.runs();
     (!cannot_acquire).then_some(owner)
 }
 
-/// The unhealthy members, each with those of its topics that others can take over.
-fn covered_topics(
-    input: &Input,
-    group: &Group,
-    concerns: &Concerns,
-) -> Vec<(MemberId, Concern, BTreeSet<TopicName>)> {
-    let mut verdicts = BTreeMap::new();
+/// An unhealthy member, with those of its topics that others can take over.
+struct Covered {
+    name: MemberId,
+    concern: Concern,
+    topics: BTreeSet<TopicName>,
+    /// Whether the caps of the others admit all partitions.
+    has_room: bool,
+}
+
+fn covered_topics(input: &Input, group: &Group, concerns: &Concerns) -> Vec<Covered> {
+    let mut known = BTreeMap::new();
     let mut covered = Vec::new();
     for (name, &concern) in concerns {
         let Some(member) = input.members.get(name) else { continue };
-        let is_down = is_down(concern);
 
         let mut topics = BTreeSet::new();
+        let mut has_room = true;
         for topic in member.topics.iter().filter(|topic| !is_resource(group, topic)) {
-            if *verdicts
-                .entry((topic, is_down))
-                .or_insert_with(|| has_substitutes(input, concerns, topic, is_down))
-            {
+            let find = || capacity_of_substitutes(input, group, concerns, topic, concern);
+            let Some(capacity) = *known.entry((topic, concern.effect().0)).or_insert_with(find)
+            else {
+                continue;
+            };
+
+            // Trials fill the others up to their caps, which a plan must not undo.
+            let fits = capacity >= partition_count(input);
+            if fits || concern.is_about_handlers() {
                 topics.insert(topic.clone());
+                has_room &= fits;
             }
         }
-        covered.push((name.clone(), concern, topics));
+        covered.push(Covered { name: name.clone(), concern, topics, has_room });
     }
     covered
 }
@@ -89,28 +190,39 @@ fn is_resource(group: &Group, name: &TopicName) -> bool {
     group.topics.get(&id).is_some_and(|topic| topic.is_resource(id))
 }
 
-/// Whether enough other members read `topic`. Any running member is better than one that is down.
-fn has_substitutes(input: &Input, concerns: &Concerns, topic: &TopicName, for_down: bool) -> bool {
-    let (mut substitutes, mut unhealthy, mut capacity) = (0, 0, 0);
+fn is_of(group: &Group, partition: Partition, topics: &BTreeSet<TopicName>) -> bool {
+    group.topics.get(&partition.topic_id).is_some_and(|topic| topics.contains(&topic.name))
+}
+
+/// How many partitions the readers of `topic` that are healthier than `concern` may own. `None` if they are too few.
+fn capacity_of_substitutes(
+    input: &Input,
+    group: &Group,
+    concerns: &Concerns,
+    topic: &TopicName,
+    concern: Concern,
+) -> Option<u64> {
+    let (own_grade, loses) = concern.effect();
+    let is_able = |member: &Member| loses != Loses::Lent || member.standing.is_some();
+
+    let mut capacities = Vec::new();
+    let mut unhealthy_count = 0;
     for (name, member) in &input.members {
         if member.draining || member.cordoned || !member.topics.contains(topic) {
             continue;
         }
-        match concerns.get(name) {
-            Some(concern) if is_down(*concern) => {}
-            Some(_) if !for_down => unhealthy += 1,
-            Some(_) | None => {
-                substitutes += 1;
-                capacity += u64::from(member.partitions_max.unwrap_or(u32::MAX));
-            }
+
+        let grade = concerns.get(name).map_or(Grade::Healthy, |other| other.effect().0);
+        if grade >= own_grade {
+            unhealthy_count += usize::from(grade != Grade::Down);
+        } else if is_able(&group.members[name]) {
+            capacities.push(u64::from(member.partitions_max.unwrap_or(u32::MAX)));
         }
     }
 
-    let partition_count: u64 =
-        input.topics.values().map(|topic| u64::from(topic.partition_count)).sum();
-    capacity >= partition_count && unhealthy <= substitutes * SUBSTITUTIONS_MAX
+    (unhealthy_count <= capacities.len() * SUBSTITUTIONS_MAX).then(|| capacities.iter().sum())
 }
 
-const fn is_down(concern: Concern) -> bool {
-    matches!(concern, Concern::Disconnected | Concern::Crashed)
+fn partition_count(input: &Input) -> u64 {
+    input.topics.values().map(|topic| u64::from(topic.partition_count)).sum()
 }

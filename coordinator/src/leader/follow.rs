@@ -9,7 +9,7 @@ use tenure_proto::v1::session_down::Down;
 use super::Leader;
 use super::leases::Answer;
 use super::messages::Output;
-use crate::naming::{partition_name, with_topic_names};
+use crate::naming::{finding_text, partition_name, with_topic_names};
 
 /// Grants of one entry that are logged one by one; a whole group's are said as a count.
 const GRANTS_LOGGED_MAX: usize = 32;
@@ -49,6 +49,9 @@ impl Leader {
             if let Event::BisectionChanged { group, bisection: Some(bisection) } = event {
                 let (on_trial, withheld) = (bisection.on_trial.len(), bisection.withheld.len());
                 tracing::warn!(%group, on_trial, withheld, "searching for the partition that crashes members");
+            }
+            if let Event::MemberJudged { group, member, finding } = event {
+                tracing::warn!(%group, %member, "{}", finding_text(state, group, member, finding));
             }
             if let Event::TargetInstalled { group, changes, .. } = event {
                 self.note_moves(group, changes.len());

@@ -21,11 +21,11 @@ use super::planner_input::Measured;
 impl Leader {
     /// What the partitions of a group do; empty where that does not matter, or is not known yet.
     pub fn measured(&self, id: &GroupId, state: &State) -> Measured {
-        let concerns = self.health.concerns(id, self.time);
+        let health = self.health.judgement(id, state, self.time);
         let (Some(load), Ok(group)) = (self.loads.groups.get(id), state.group(id)) else {
-            return Measured { concerns, ..Measured::default() };
+            return Measured { health, ..Measured::default() };
         };
-        Measured { loads: load.meter.loads(group.members.len()), moves_max: None, concerns }
+        Measured { loads: load.meter.loads(group.members.len()), moves_max: None, health }
     }
 
     /// Records per second of each member of a group that is even by them, over the last window.
@@ -78,7 +78,7 @@ impl Leader {
                 }) {
                     meter.forget(held.partition);
                 }
-                meter.hear(held.partition, held.position);
+                meter.hear(held.partition, held.progress());
             }
         }
         for (id, GroupLoad { meter, moves_left, is_held_up }) in &mut self.loads.groups {
@@ -105,8 +105,8 @@ impl Leader {
             }
             *moves_left = Some(budget);
             let moves_max = Some(u32::try_from(budget).unwrap_or(u32::MAX));
-            let concerns = self.health.concerns(id, self.time);
-            let measured = Measured { loads, moves_max, concerns };
+            let health = self.health.judgement(id, state, self.time);
+            let measured = Measured { loads, moves_max, health };
             out.push(Output::Plan { group: id.clone(), partial: false, measured });
         }
     }

@@ -10,7 +10,8 @@ use tenure_model::{Epoch, GroupId, MemberId, NextOffset, Partition};
 use tenure_proto::v1;
 
 use super::breaks::BreakCounts;
-use super::health::Concern;
+use super::concern::{Concern, Opinion};
+use super::handler_times::{HandlerReport, Slowness};
 use super::reported_ends::ReportedEnd;
 use super::waits::Waits;
 use crate::naming::partition_name;
@@ -87,6 +88,11 @@ impl Held {
         self.committed.map_or(self.position, NextOffset::get)
     }
 
+    /// The records that wait; 0 if the end is unknown.
+    pub fn lag(&self) -> u64 {
+        self.end_offset.unwrap_or(0).saturating_sub(self.progress())
+    }
+
     /// The end of the partition, unless the owner has lost its source since it learned that.
     pub fn current_end(&self) -> Option<u64> {
         self.end_offset.filter(|_| self.fault != Some(Fault::Source))
@@ -115,6 +121,10 @@ pub struct MemberStatus {
     pub setup_error: String,
     /// Why plans prefer other members, if they do.
     pub concern: Option<Concern>,
+    /// One for each of its partitions that fails at a record, if it takes part in second opinions.
+    pub opinions: BTreeMap<Partition, Opinion>,
+    pub handlers: Option<Arc<HandlerReport>>,
+    pub slowness: Option<Slowness>,
     pub breaks: BreakCounts,
     /// Set while it is behind the ends of its partitions.
     pub backlog: Option<Backlog>,

@@ -15,10 +15,11 @@ mod avoidance;
 pub mod breaks;
 pub mod clock;
 mod closures;
-mod cut_off;
+pub mod concern;
 mod explanation;
 mod follow;
-pub mod health;
+pub mod handler_times;
+mod health;
 pub mod leases;
 mod loads;
 pub mod member_status;
@@ -40,7 +41,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tenure_core::command::MemberRef;
-use tenure_core::fault::Fault;
 use tenure_core::{Command, Rejection, Reply, State};
 use tenure_model::{
     ClusterTime, Epoch, ErrorCode, GroupId, Index, MemberId, Partition, Takeover, Term, Tick,
@@ -49,7 +49,6 @@ use tenure_model::{
 use self::breaks::Breaks;
 use self::clock::LeaderClock;
 use self::closures::Closures;
-use self::cut_off::Access;
 use self::health::Health;
 use self::leases::{Answer, LeaseId, Leases, Notice};
 use self::member_status::{MemberStatus, Statuses, Vanished};
@@ -259,9 +258,7 @@ impl Leader {
             members.insert(named.member.clone(), status);
         }
         for (id, members) in &mut statuses.members {
-            for (member, concern) in self.health.concerns(id, self.time) {
-                members.entry(member).and_modify(|status| status.concern = Some(concern));
-            }
+            self.health.explain(id, members, state, self.time);
             for (member, rate) in self.rates(id, state) {
                 members.entry(member).and_modify(|status| status.records_per_second = Some(rate));
             }
@@ -427,6 +424,7 @@ impl Leader {
             setup_error,
             checkpoints,
             work,
+            handlers,
         } = heartbeat;
         let Some(session) = self.sessions.get(id) else { return };
         let heard = self.clock.at_receipt(receipt);
@@ -442,15 +440,11 @@ impl Leader {
             status.report_stalled(&session.member, state);
         }
 
-        let has_outage = status.held.iter().any(|held| held.fault.is_some_and(Fault::is_outage));
-        let access = Access {
-            check_fails: !setup_error.is_empty(),
-            source_fails: status.held.iter().any(|held| held.fault == Some(Fault::Source)),
-        };
-        self.health.reported(&session.member, has_outage, access, self.time);
-        self.observations.add(&session.member, &status.held, checkpoints, state);
         status.setup_error = setup_error;
         status.work = work;
+        status.handlers = handlers.or(status.handlers.take());
+        self.health.reported(&session.member, status, state, self.time);
+        self.observations.add(&session.member, &status.held, checkpoints, state);
 
         let waiting = Waiting { is_join: false, heartbeat: Some((sequence, named)), heard };
         self.waiting.add(id, waiting);
@@ -531,6 +525,7 @@ impl Leader {
             }
         }
         self.propose_observations(state, now, out);
+        self.propose_findings(state, now, out);
 
         let mut plans = self.rebalance_delay.take_due(self.time, &state.settings);
         plans.extend(
@@ -538,7 +533,7 @@ impl Leader {
         );
         for (group, partial) in plans {
             let measured = self.measured(&group, state);
-            self.health.plan_started(&group, &measured.concerns);
+            self.health.plan_started(&group, &measured.health);
             out.push(Output::Plan { group, partial, measured });
         }
         self.look_at_loads(state, out);
@@ -556,6 +551,21 @@ impl Leader {
         }
         self.pending.begin(kind);
         let command = Command::RecordObservations { observations };
+        out.push(Output::Propose(Proposal { kind, members: Vec::new(), command }));
+    }
+
+    fn propose_findings(&mut self, state: &State, now: Tick, out: &mut Vec<Output>) {
+        let kind = ProposalKind::RecordFindings;
+        if !self.pending.is_free(kind, now) {
+            return;
+        }
+
+        let findings = self.health.findings(state, self.time);
+        if findings.is_empty() {
+            return self.pending.end(kind);
+        }
+        self.pending.begin(kind);
+        let command = Command::RecordFindings { findings };
         out.push(Output::Propose(Proposal { kind, members: Vec::new(), command }));
     }
 
@@ -584,6 +594,7 @@ impl Leader {
             | ProposalKind::MarkHeard
             | ProposalKind::Expire
             | ProposalKind::Reserve
+            | ProposalKind::RecordFindings
             | ProposalKind::RecordObservations
             | ProposalKind::EndDue => {}
         }
@@ -603,6 +614,7 @@ impl Leader {
                 ProposalKind::Expire
                 | ProposalKind::Reserve
                 | ProposalKind::RecordObservations
+                | ProposalKind::RecordFindings
                 | ProposalKind::Found
                 | ProposalKind::EndDue
                 | ProposalKind::RevokeUnreported => {}

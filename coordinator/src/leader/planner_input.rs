@@ -10,7 +10,7 @@ use tenure_core::{Command, State};
 use tenure_model::{GroupId, LoadSettings, LoadUnit, MemberId, Partition, Timestamp, TopicName};
 use tenure_planner::{Evenness, Input, Loads, Member, Owners, Topic};
 
-use super::health::Concerns;
+use super::concern::Judgement;
 use super::{avoidance, explanation};
 
 /// From this many consecutive failures of a handler on, only one in so many moves its partition.
@@ -24,8 +24,7 @@ pub struct Measured {
     /// Set: the plan is for nothing else. No more partitions than this move then, and none that has moved lately. Not set:
     /// nobody is relieved, only what has no owner is given away by load, and a new member gets its share.
     pub moves_max: Option<u32>,
-    /// Members that get no new partitions while others can take them.
-    pub concerns: Concerns,
+    pub health: Judgement,
 }
 
 /// The loads by which a plan of `group` is made; nothing where all partitions count alike. `current` is who is meant to
@@ -54,7 +53,7 @@ fn loads(group: &Group, measured: Measured, current: &Owners, now: Timestamp) ->
 
 /// What a plan of `group` is made from; it stays close to the last target and to who owns what.
 pub fn input(id: &GroupId, group: &Group, mut measured: Measured, now: Timestamp) -> Input {
-    let concerns = std::mem::take(&mut measured.concerns);
+    let health = std::mem::take(&mut measured.health);
     let cordoned = group.members.keys().filter(|name| group.cordoned_by(name).is_some());
     let cordoned: BTreeSet<&MemberId> = cordoned.collect();
     let knows_racks = group.topics.values().any(|topic| !topic.racks.is_empty());
@@ -138,7 +137,7 @@ pub fn input(id: &GroupId, group: &Group, mut measured: Measured, now: Timestamp
             LoadUnit::Records => 0,
         },
     };
-    avoidance::apply(&mut input, group, &concerns);
+    avoidance::apply(&mut input, group, &health);
     input
 }
 
@@ -342,6 +341,8 @@ mod tests {
             runs_at_once: false,
             silence_max_ms: None,
             follows: None,
+            selection: None,
+            drain_ms: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),

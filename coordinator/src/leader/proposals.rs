@@ -33,6 +33,7 @@ pub enum ProposalKind {
     EndDue,
     RevokeUnreported,
     RecordObservations,
+    RecordFindings,
 }
 
 /// A command that is due.

@@ -9,6 +9,7 @@ use tenure_core::queries::Assignment;
 use tenure_model::{ClusterTime, Epoch, Index, NextOffset, Partition, Tick};
 use tenure_proto::v1;
 
+use super::handler_times::HandlerReport;
 use super::leases::LeaseId;
 use super::member_status::{Held, MemberStatus, Phase};
 
@@ -29,6 +30,8 @@ pub struct Heartbeat {
     pub setup_error: String,
     pub checkpoints: Vec<Checkpoint>,
     pub work: Option<Arc<v1::WorkReport>>,
+    /// `None` if unchanged.
+    pub handlers: Option<Arc<HandlerReport>>,
 }
 
 /// An offset that a member committed in a sink under a grant.

@@ -63,6 +63,8 @@ pub(super) fn member(old: old::Member) -> Converted<Member> {
         prepares: old.prepares,
         runs_at_once: false,
         silence_max_ms: None,
+        standing: None,
+        drain_ms: None,
         continues: false,
         weight: old.weight.max(1),
         secret: NO_SECRET,

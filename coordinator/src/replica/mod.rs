@@ -236,6 +236,8 @@ mod tests {
             runs_at_once: false,
             silence_max_ms: None,
             follows: None,
+            selection: None,
+            drain_ms: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),

@@ -53,6 +53,10 @@ pub fn add_continuity(state: &State, wire: &v1::Join, mut join: JoinGroup) -> Jo
     if !state.supports_rejoins() {
         (join.follows, join.silence_max_ms) = (None, None);
     }
+    if !state.supports_opinions() {
+        join.selection = None;
+        join.drain_ms = None;
+    }
     join
 }
 

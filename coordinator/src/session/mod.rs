@@ -2,6 +2,7 @@
 //!
 //! [`join`] decides about the first message, and [`Session`] about all later ones.
 
+mod handlers;
 pub mod join;
 mod open;
 mod racks;

@@ -169,6 +169,7 @@ impl Session {
             validate::text("heartbeat.setup_error", &beat.setup_error, ERROR_TEXT_BYTES_MAX)?;
         let checkpoints = validate::checkpoints(&beat.checkpoints)?;
         let work = beat.work.take().map(validate::work).transpose()?;
+        let handlers = beat.handlers.take().map(super::handlers::report).transpose()?;
         let report = validate::report(beat)?;
         Ok(Received::Heartbeat(Heartbeat {
             session,
@@ -179,6 +180,7 @@ impl Session {
             setup_error,
             checkpoints,
             work,
+            handlers,
         }))
     }
 

@@ -11,10 +11,10 @@ use tenure_core::command::{
 use tenure_core::fault::{Divergence, Fault, LogPosition, Observation};
 use tenure_core::home_offset::HomeOffset;
 use tenure_model::limits::{
-    ERROR_TEXT_BYTES_MAX, LABELS_MAX, NAME_BYTES_MAX, PATTERNS_MAX, RACK_SETS_MAX,
+    DRAIN_MS_MAX, ERROR_TEXT_BYTES_MAX, LABELS_MAX, NAME_BYTES_MAX, PATTERNS_MAX, RACK_SETS_MAX,
     REASON_BYTES_MAX, REPLICA_RACKS_MAX, REQUEST_PARTITIONS_MAX, RETURNING_WITHIN_MS_MAX,
-    SECRET_BYTES, SILENCE_MS_MIN, SUBSCRIPTION_TOPICS_MAX, TOPIC_PARTITIONS_MAX, TOPICS_MAX,
-    WEIGHT_MAX,
+    SECRET_BYTES, SELECTION_BYTES_MAX, SILENCE_MS_MIN, SUBSCRIPTION_TOPICS_MAX,
+    TOPIC_PARTITIONS_MAX, TOPICS_MAX, WEIGHT_MAX,
 };
 use tenure_model::{
     Epoch, Index, LabelName, LeaseSettings, MemberEpoch, Partition, ReplicaRacks, SecretHash,
@@ -25,6 +25,7 @@ use tenure_proto::convert::{
 };
 use tenure_proto::v1;
 
+use super::handlers::objection;
 use crate::leader::member_status::{Held, Hindrance, Phase};
 use crate::leader::sessions::{Checkpoint, Report};
 
@@ -68,6 +69,10 @@ pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malfo
             text => Some(name("join.follows", text)?),
         },
         continues: false,
+        selection: (wire.selection.as_deref())
+            .map(|given| text("join.selection", given, SELECTION_BYTES_MAX))
+            .transpose()?,
+        drain_ms: (wire.drain_ms != 0).then_some(wire.drain_ms.min(DRAIN_MS_MAX)),
         weight: wire.weight.max(1),
         secret: secret("join.secret", &wire.secret)?,
         labels: labels("join.labels", &wire.labels)?,
@@ -344,6 +349,11 @@ fn releases(field: &'static str, wire: &[v1::Released]) -> Result<Vec<Release>, 
                 reason: release_reason(field, released.reason)?,
                 position: released.position.map(|wire| position(field, wire)).transpose()?,
                 home_offset: home_offset(field, released)?,
+                objection: released
+                    .objection
+                    .as_ref()
+                    .map(|wire| objection(field, wire))
+                    .transpose()?,
                 failure: Failure {
                     fault: fault(field, released.fault)?,
                     error: text(field, &released.error, ERROR_TEXT_BYTES_MAX)?,

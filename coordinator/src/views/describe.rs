@@ -21,6 +21,8 @@ use super::heard::{self, Heard, held_by};
 use super::history::operated;
 use super::lag::Lags;
 use super::wire::{count, fault_to_wire, label, labels_to_wire};
+use crate::leader::concern::Concern;
+use crate::leader::handler_times::HandlerTime;
 use crate::leader::member_status::{Held, Phase};
 use crate::naming::with_topic_names;
 
@@ -44,6 +46,8 @@ fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1
     let owned: usize = group.members.values().map(|member| member.owned.len()).sum();
     let paused = group.paused_count();
     let unwanted = group.idle_resource_count() + group.deleted_count();
+    let concerns = || heard.members(id).filter_map(|status| status.concern);
+    let times = heard.members(id).filter_map(|status| Some(status.handlers.as_ref()?.total()));
     v1::GroupSummary {
         group: id.to_string(),
         group_epoch: group.epoch.0,
@@ -75,6 +79,9 @@ fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1
         outbox: known.outbox(),
         deferred: known.deferred(),
         unserved_rows: known.unserved_rows(),
+        handler_us: times.sum::<HandlerTime>().record_us(),
+        failing_members: count(concerns().filter(|concern| concern.halts_rollout()).count()),
+        slow_members: count(concerns().filter(|concern| *concern == Concern::Slow).count()),
     }
 }
 
@@ -282,6 +289,7 @@ fn member_info(
         diagnosis: None,
         records_per_second: status.and_then(|status| status.records_per_second),
         dead_letters: status.and_then(|status| status.work.as_ref()?.dead_letters.clone()),
+        handler_us: status.and_then(|status| status.handlers.as_ref()?.total().record_us()),
     }
 }
 

@@ -20,6 +20,7 @@ use super::wire::count;
 use crate::naming::{partition_name, with_topic_names};
 
 mod backlog;
+mod bottleneck;
 mod commands;
 mod connection;
 mod deferrals;
@@ -27,6 +28,7 @@ mod failures;
 mod former_owner;
 mod legacy;
 mod members;
+mod opinions;
 mod owned;
 mod problem;
 mod progress;

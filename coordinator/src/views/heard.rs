@@ -81,8 +81,12 @@ impl Heard<'_> {
 
     /// The work reports of a group's members.
     pub(super) fn work(&self, group: &GroupId) -> impl Iterator<Item = &v1::WorkReport> {
+        self.members(group).filter_map(|status| status.work.as_deref())
+    }
+
+    pub(super) fn members(&self, group: &GroupId) -> impl Iterator<Item = &MemberStatus> {
         let members = self.statuses.and_then(|statuses| statuses.members.get(group));
-        members.into_iter().flatten().filter_map(|(_, status)| status.work.as_deref())
+        members.into_iter().flat_map(|members| members.values())
     }
 
     /// Targets of a group that were refused one after the other.

@@ -10,6 +10,7 @@ use tenure_model::{Epoch, GroupId, Index, MemberId, NextOffset, Partition, Reque
 use tenure_proto::convert::partition_to_wire;
 use tenure_proto::v1;
 
+use super::findings;
 use super::operations::operation_to_wire;
 use super::wire::labels_to_wire;
 
@@ -43,6 +44,7 @@ pub(crate) fn page(
     state: &State,
     cursor: Cursor,
     group: Option<&GroupId>,
+    with_findings: bool,
 ) -> Result<Page, Forgotten> {
     let mut page = Page {
         revisions: Vec::new(),
@@ -53,15 +55,18 @@ pub(crate) fn page(
     if cursor.revision == page.next.revision {
         page.next.position = cursor.position;
     }
-    let was_told = |change: &&Change| {
+    let was_told = |(change, _): &(&Change, Option<u32>)| {
         change.at.revision == cursor.revision && change.position < cursor.position
     };
     let mut told = 0;
-    for (looked, change) in state.changes.since(cursor.revision)?.skip_while(was_told).enumerate() {
-        let is_wanted = match (group, &change.group) {
-            (Some(wanted), Some(found)) => wanted == found,
-            (None, _) | (_, None) => true,
-        };
+    let changes = numbered(state.changes.since(cursor.revision)?, with_findings);
+    for (looked, (change, position)) in changes.skip_while(was_told).enumerate() {
+        let is_wanted = position.is_some()
+            && match (group, &change.group) {
+                (Some(wanted), Some(found)) => wanted == found,
+                (None, _) | (_, None) => true,
+            };
+        let to_wire = || change_to_wire(state, change, position.unwrap_or(0));
         // A page ends within a revision only before a change that is wanted: what follows is told.
         let is_full = (looked >= PAGE_LOOKS_MAX && change.position == 0)
             || (told >= WATCH_MESSAGE_CHANGES_MAX && is_wanted);
@@ -73,11 +78,11 @@ pub(crate) fn page(
             page.revisions.last_mut().filter(|last| last.revision == change.at.revision.0);
         match of_revision {
             Some(last) if is_full => last.last_of_revision = false,
-            Some(last) if is_wanted => last.changes.push(change_to_wire(state, change)),
+            Some(last) if is_wanted => last.changes.push(to_wire()),
             None if is_wanted && !is_full => page.revisions.push(v1::RevisionChanges {
                 revision: change.at.revision.0,
                 time_unix_ms: change.at.time.0,
-                changes: vec![change_to_wire(state, change)],
+                changes: vec![to_wire()],
                 last_of_revision: true,
             }),
             Some(_) | None => {}
@@ -90,9 +95,26 @@ pub(crate) fn page(
     Ok(page)
 }
 
-fn change_to_wire(state: &State, change: &Change) -> v1::Change {
+/// Adds the position under which a watcher sees each change. One that has not requested findings sees no gaps for them.
+fn numbered<'a>(
+    changes: impl Iterator<Item = &'a Change>,
+    with_findings: bool,
+) -> impl Iterator<Item = (&'a Change, Option<u32>)> {
+    let mut hidden_count = 0;
+    changes.map(move |change| {
+        if change.position == 0 {
+            hidden_count = 0;
+        }
+
+        let is_hidden = !with_findings && matches!(change.kind, ChangeKind::Judged { .. });
+        hidden_count += u32::from(is_hidden);
+        (change, (!is_hidden).then(|| change.position - hidden_count))
+    })
+}
+
+fn change_to_wire(state: &State, change: &Change, position: u32) -> v1::Change {
     let mut wire = v1::Change {
-        position: change.position,
+        position,
         group: change.group.as_ref().map_or_else(String::new, ToString::to_string),
         ..v1::Change::default()
     };
@@ -126,6 +148,11 @@ fn change_to_wire(state: &State, change: &Change) -> v1::Change {
         }
         ChangeKind::MemberDrained { member, draining: false } => {
             set(v1::ChangeKind::MemberUndrained, Some(member));
+        }
+        ChangeKind::Judged { member, finding } => {
+            set(v1::ChangeKind::Judged, Some(member));
+            let to_wire = |group| findings::to_wire(state, group, change.at, member, finding);
+            wire.finding = change.group.as_ref().map(to_wire);
         }
         ChangeKind::GroupRemoved => set(v1::ChangeKind::GroupRemoved, None),
         ChangeKind::Operated { request, action } => {
@@ -290,6 +317,7 @@ fn grant_to_wire(
             revision: ended.revision.0,
             time_unix_ms: ended.time.0,
             cause: cause_to_wire(cause).into(),
+            finding: findings::ended_by(state, group, partition, grant),
             operated: ended_by(state, group, partition, grant)
                 .map(|operation| operation_to_wire(state, operation)),
         }),

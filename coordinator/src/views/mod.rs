@@ -4,6 +4,7 @@ mod crashes;
 pub(crate) mod describe;
 mod diagnosis;
 pub(crate) mod dry_run;
+mod findings;
 pub(crate) mod heard;
 pub(crate) mod history;
 pub(crate) mod lag;

@@ -1,7 +1,11 @@
 //! The response to `Ownership.Verify`.
 
+use std::collections::BTreeSet;
+
+use tenure_core::opinion::{Stage, Verdict};
+use tenure_core::state::{Group, Member};
 use tenure_core::{Rejection, State};
-use tenure_model::{Epoch, ErrorCode, GroupId, Home, MemberId, Partition};
+use tenure_model::{Epoch, ErrorCode, GroupId, Home, MemberId, NextOffset, Partition};
 use tenure_proto::convert::offset_target_to_wire;
 use tenure_proto::v1;
 
@@ -18,6 +22,14 @@ pub fn verify(
 ) -> Result<v1::VerifyResponse, Rejection> {
     let known = state.group(group)?;
     let home = known.settings.home;
+    let caller = known.members.get(member);
+    let own = caller.and_then(|caller| caller.standing.as_ref());
+    let lenders = known.members.iter();
+    let lenders =
+        Vec::from_iter(lenders.filter(|(name, one)| {
+            own.is_some() && *name != member && one.loans().next().is_some()
+        }));
+
     let verdicts = grants.iter().map(|(partition, epoch)| {
         match state.check_owner(group, member, *partition, *epoch) {
             // The reset or the fence for which it was granted has been withdrawn.
@@ -46,6 +58,9 @@ pub fn verify(
                 fence_holds: known.is_fenced() || found.only_registers(),
                 position: found.position.as_deref().map(position_to_wire),
                 follows_lost_owners: follows_lost_owners(known, found, state.now),
+                loans: loans(known, &lenders, *partition),
+                has_second_opinion: own.is_some() && !state.has_opinions_off,
+                is_retest: caller.is_some_and(|caller| is_retest(caller, *partition)),
             },
             Err(rejection) => v1::VerifyVerdict {
                 error: Some(CallError::from(rejection).named(state, group).to_wire()),
@@ -53,5 +68,29 @@ pub fn verify(
             },
         }
     });
-    Ok(v1::VerifyResponse { verdicts: verdicts.collect(), index: state.applied.0 })
+    let verdicts = Vec::from_iter(verdicts);
+
+    let named = verdicts.iter().flat_map(|verdict| &verdict.loans);
+    let named = BTreeSet::from_iter(named.map(|loan| loan.lender.as_str()));
+    let selections = lenders.iter().filter_map(|(name, lender)| {
+        let text = &lender.standing.as_ref()?.selection;
+        let is_needed = named.contains(name.as_str()) && *text != own?.selection;
+        is_needed.then(|| v1::Selection { member: name.to_string(), text: text.clone() })
+    });
+    Ok(v1::VerifyResponse { selections: selections.collect(), verdicts, index: state.applied.0 })
+}
+
+fn loans(group: &Group, lenders: &[(&MemberId, &Member)], partition: Partition) -> Vec<v1::Loan> {
+    let binding = lenders.iter().filter(|(_, lender)| group.is_bound_by(lender, partition));
+    let to_wire = |(name, lender): &(&MemberId, &Member)| v1::Loan {
+        lender: name.to_string(),
+        offset: lender.loan(partition).and_then(|loan| loan.record).map(NextOffset::get),
+    };
+    binding.map(to_wire).collect()
+}
+
+/// A record that has come back from its witness may be rejected as usual.
+fn is_retest(owner: &Member, partition: Partition) -> bool {
+    owner.verdict().is_some_and(Verdict::is_failure)
+        && owner.loan(partition).is_none_or(|loan| loan.stage != Stage::Returned)
 }

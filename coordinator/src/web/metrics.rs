@@ -147,7 +147,7 @@ fn of_events(
 /// A fact about each group; nothing where it is not known.
 type OfGroup = (&'static str, &'static str, fn(&v1::GroupSummary) -> Option<f64>);
 
-const OF_GROUPS: [OfGroup; 19] = [
+const OF_GROUPS: [OfGroup; 23] = [
     (
         "tenure_group_healthy",
         "1 while there is evidence that all partitions make progress",
@@ -185,6 +185,18 @@ const OF_GROUPS: [OfGroup; 19] = [
         "How long the oldest deferred row has been due",
         |group| Some(seconds(group.deferred.as_ref()?.oldest_ms)),
     ),
+    ("tenure_group_handled_per_second", "Records that handlers commit per second", |group| {
+        Some(number(group.handled_last_minute) / 60.0)
+    }),
+    ("tenure_group_handler_seconds", "Mean time of the handlers for a record", |group| {
+        Some(number(group.handler_us?) / 1e6)
+    }),
+    ("tenure_group_failing_members", "Members that fail where another member does not", |group| {
+        Some(group.failing_members.into())
+    }),
+    ("tenure_group_slow_members", "Members that are drained because they are slow", |group| {
+        Some(group.slow_members.into())
+    }),
     ("tenure_group_members", "Members of a group", |group| Some(group.members.into())),
     ("tenure_group_partitions", "Partitions of a group", |group| Some(group.partitions.into())),
     (

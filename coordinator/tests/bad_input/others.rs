@@ -67,6 +67,7 @@ async fn malformed_questions_about_the_past_and_the_future_change_nothing() {
         group: group.into(),
         from_revision,
         incarnation: 0,
+        findings: false,
     };
     for (what, code, request) in [
         ("watch, odd group", "INVALID_ARGUMENT", watch("a b", 0)),

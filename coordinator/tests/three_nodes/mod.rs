@@ -349,6 +349,8 @@ fn large_join(number: u32) -> Command {
         runs_at_once: false,
         silence_max_ms: None,
         follows: None,
+        selection: None,
+        drain_ms: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

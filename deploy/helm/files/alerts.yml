@@ -99,6 +99,13 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has a problem."
           next: Run `tenure why {{ $labels.group }}`, which names the cause and the next step.
+      - alert: TenureMemberFailing
+        # The range covers the retests between two drains.
+        expr: max by (group) (max_over_time(tenure_group_failing_members[5m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "A member of {{ $labels.group }} fails records that others do not. Its rollout has halted."
+          next: Run `tenure why {{ $labels.group }}`, which names the member and its labels.
       - alert: TenureGroupHalted
         expr: max by (group) (tenure_group_halted) > 0
         labels: {severity: page}

@@ -133,3 +133,12 @@ pub const HEARTBEATS_PER_SILENCE: u32 = 6;
 /// Default number of watches that one node serves.
 #[deprecated = "the node setting `limits.watches_max` decides"]
 pub const WATCHES_MAX: usize = 1_000;
+
+/// Largest description of the records that a member selects, in bytes.
+pub const SELECTION_BYTES_MAX: usize = 16 * 1024;
+
+/// Longest drain that a member may declare, in milliseconds: two days.
+pub const DRAIN_MS_MAX: u64 = 2 * 86_400_000;
+
+/// Topics, and likewise partitions, whose handler times a heartbeat reports.
+pub const HANDLER_TIMES_MAX: usize = 64;

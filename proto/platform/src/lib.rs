@@ -5,6 +5,7 @@ mod linux;
 #[cfg(target_os = "macos")]
 mod macos;
 pub mod process;
+pub mod processor;
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("Tenure supports Linux and macOS; on Windows, use WSL 2");
 

@@ -154,6 +154,15 @@ tests:
       - *silent
       - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureNodeProblem"}', value: 1}]}
 
+  - name: failing member
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_failing_members{group="billing"}', values: 0x30 1x28 0x1}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureMemberFailing"}', value: 1}]}
+
   - name: halted group
     interval: 1m
     input_series:

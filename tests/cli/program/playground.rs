@@ -45,7 +45,7 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
         .filter_map(|line| line.strip_prefix("  "))
         .filter(|line| !line.starts_with(' '))
         .collect();
-    assert_eq!(suggested.len(), 6, "{lines:?}");
+    assert_eq!(suggested.len(), 7, "{lines:?}");
     let run = |line: &str| {
         let output = Command::new("sh").args(["-ec", line]).current_dir(folder.path()).output();
         let output = output.unwrap();
@@ -62,7 +62,11 @@ fn playground_names_commands_that_work_and_leaves_nothing_behind() {
             until("cause", || run(line).contains("is drained: it gets no partitions"));
         }
     }
-    for event in ["w2 nothing", "keeps storing orders without a coordinator"] {
+    for event in [
+        "w2 nothing",
+        "keeps storing orders without a coordinator",
+        "version 2 of archivers is drained",
+    ] {
         until(event, || playground.lines().iter().any(|line| line.contains(event)));
     }
 

@@ -288,6 +288,8 @@ impl Driver {
             runs_at_once: false,
             silence_max_ms: None,
             follows: None,
+            selection: None,
+            drain_ms: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),
@@ -394,6 +396,7 @@ impl Driver {
                     failure: Failure::default(),
                     position: None,
                     home_offset: None,
+                    objection: None,
                 }],
             }),
         })

@@ -3,6 +3,7 @@
 //! Real are the state machine, the leader, the planner, the session code of both ends, the samples and the verdict. There is
 //! one node with default settings, and the members behave like a default `Service`. Time advances in fixed steps.
 
+pub mod health;
 mod node;
 mod process;
 mod truth;

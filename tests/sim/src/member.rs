@@ -211,6 +211,8 @@ impl World {
             client: String::new(),
             rejoin: true,
             prepares: self.plan.is_warm,
+            selection: None,
+            drain: Duration::ZERO,
             continue_for: if continues { CONTINUE_FOR } else { Duration::ZERO },
             silence_max: if member.is_multiple_of(2) { SILENCE_MAX } else { Duration::ZERO },
             hands_over,

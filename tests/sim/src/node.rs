@@ -303,7 +303,7 @@ impl World {
             }
             Output::Plan { group, partial, mut measured } => {
                 if self.plan.without == Some(Protection::Probation) {
-                    measured.concerns.clear();
+                    measured.health.concerns.clear();
                 }
                 let state = self.nodes[node].machine.state();
                 let question = planner_input::question(state, &group, measured);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::LeaseSettings;
-use tenure_sdk::consumer::{Consumer, Limits, Owned};
+use tenure_sdk::consumer::{Consumer, ConsumerBuilder, Limits, Owned};
 use tenure_sdk::sink::BoxError;
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 use tokio::task::JoinSet;
@@ -23,6 +23,7 @@ const CONTINUE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 /// Runs in this process until it is dropped.
 pub(super) struct Archiver {
     pub(super) database: PathBuf,
+    pub(super) sink: SqliteSink,
     counts: Arc<Counts>,
     _task: JoinSet<()>,
 }
@@ -47,14 +48,8 @@ impl Archiver {
         sink.migrate().await?;
         sink.with_connection(|connection| connection.execute_batch(SCHEMA)).await?;
 
-        let source = Arc::new(KafkaSource::new(KafkaSettings::new(orders.bootstrap.as_str()))?);
-        let topics = vec![orders.topic.clone()];
-        let consumer = Consumer::builder(GROUP.parse()?, topics, source, coordinators)
-            .client("archiver")
-            .lease(LeaseSettings::for_ttl(TTL_MS))
-            .continue_for(CONTINUE_FOR)
-            .home(sink)
-            .build()?;
+        let builder = release(1, sink.clone(), orders, coordinators)?;
+        let consumer = builder.client("archiver").lease(LeaseSettings::for_ttl(TTL_MS)).build()?;
 
         let (counts, mut task) = (Arc::<Counts>::default(), JoinSet::new());
         let shared = Arc::clone(&counts);
@@ -64,7 +59,7 @@ impl Archiver {
                 tracing::error!(%error, "the archiver has stopped");
             }
         });
-        Ok(Self { database, counts, _task: task })
+        Ok(Self { database, sink, counts, _task: task })
     }
 
     pub(super) fn stored(&self) -> u64 {
@@ -79,6 +74,22 @@ impl Archiver {
     pub(super) fn is_unconfirmed(&self) -> bool {
         self.counts.is_unconfirmed.load(Ordering::Relaxed)
     }
+}
+
+/// A member of the group. No handler of it passes a record without storing it, so it can take part in second opinions.
+pub(super) fn release(
+    version: u8,
+    sink: SqliteSink,
+    orders: &Orders,
+    coordinators: Vec<String>,
+) -> Result<ConsumerBuilder<SqliteSink>, BoxError> {
+    let source = Arc::new(KafkaSource::new(KafkaSettings::new(orders.bootstrap.as_str()))?);
+    let builder =
+        Consumer::builder(GROUP.parse()?, vec![orders.topic.clone()], source, coordinators)
+            .label("version".parse()?, version.to_string())
+            .second_opinion(String::new())
+            .continue_for(CONTINUE_FOR);
+    Ok(builder.home(sink))
 }
 
 async fn archive(owned: Owned<SqliteSink>, counts: Arc<Counts>) -> Result<(), BoxError> {

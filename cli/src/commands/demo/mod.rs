@@ -3,6 +3,7 @@
 
 mod archiver;
 mod audit;
+mod bad_release;
 mod cluster;
 mod ledger;
 mod orders;

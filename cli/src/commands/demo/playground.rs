@@ -9,6 +9,7 @@ use tenure_model::TopicName;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::archiver;
+use super::bad_release::BadRelease;
 use super::ledger::Ledger;
 use super::now_us;
 use super::orders::Production;
@@ -83,6 +84,8 @@ async fn play(
 ) -> Result<(), String> {
     story.orders.add_topics(topics, PARTITIONS)?;
     *production = Some(story.open(ROUND).await?);
+    let mut releases = signal(SignalKind::user_defined1()).map_err(|error| error.to_string())?;
+    let mut bad_release: Option<BadRelease> = None;
     line(suggestions(story, topics));
 
     let (mut told, mut was_unconfirmed) = (String::new(), false);
@@ -92,7 +95,18 @@ async fn play(
             story.say(continuity(story, was_unconfirmed));
         }
 
-        match tokio::time::timeout(QUIET, story.events.recv()).await {
+        if let Some(running) = &mut bad_release {
+            running.report(story);
+        }
+
+        let event = tokio::select! {
+            event = tokio::time::timeout(QUIET, story.events.recv()) => event,
+            _ = releases.recv() => {
+                bad_release = toggle(bad_release, story).await?;
+                continue;
+            }
+        };
+        match event {
             Ok(Some((process, event))) => note(story, &process, &event),
             Ok(None) => return Err("all processes are gone".to_owned()),
             Err(_quiet) => {
@@ -104,6 +118,19 @@ async fn play(
             }
         }
     }
+}
+
+/// Starts the bad release, or rolls it back.
+async fn toggle(running: Option<BadRelease>, story: &Story) -> Result<Option<BadRelease>, String> {
+    let Some(running) = running else {
+        let started = BadRelease::start(story);
+        return started
+            .map(Some)
+            .map_err(|error| format!("the bad release did not start: {error}"));
+    };
+
+    running.stop(story).await;
+    Ok(None)
 }
 
 fn note(story: &mut Story, process: &str, event: &Value) {
@@ -178,6 +205,8 @@ Open http://{address}/ in a browser, and try in another terminal:
       makes another node the raft leader; no consumer loses a partition
   kill -STOP {nodes}; sleep {sleep}; kill -CONT {nodes}
       suspends all coordinators; {GROUP} waits, but {archivers} has its offsets in SQLite and continues
+  kill -USR1 {playground}
+      starts a bad release of {archivers}, which is drained after about 30 s; repeat it to roll back
   export TENURE_COORDINATORS={coordinators} KAFKA_BOOTSTRAP={kafka}
       connects your own service and commands to the playground
 
@@ -185,6 +214,7 @@ Read orders, and publish to {topics}. For other topics, start the playground wit
 The embedded Kafka is a mock: a reset to a time goes to the end of the log, and a kill can repeat published records.
 Events are printed below. Ctrl-C stops all processes and removes their data.
 ",
+playground = std::process::id(),
         sleep = 3 * seconds,
         nodes = Vec::from_iter(story.cluster.processes().iter().map(i32::to_string)).join(" "),
         archivers = archiver::GROUP,

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use axum::routing::get;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tenure_sdk::consumer::Readiness;
@@ -35,6 +35,12 @@ impl Status {
     pub fn is_ready(&self) -> bool {
         self.0.get().is_some_and(Readiness::is_ready)
     }
+
+    /// Whether the coordinator has found that this member fails records through its own fault. `/ready?work` then fails.
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        self.0.get().is_some_and(Readiness::is_failing)
+    }
 }
 
 /// Returns the content of `/metrics`. Metrics are recorded from the first call of this or of [`maintain_metrics`].
@@ -55,12 +61,19 @@ pub(crate) fn router<S>(readiness: SharedReadiness) -> Router<S> {
     router.with_state(readiness)
 }
 
-async fn ready(State(readiness): State<SharedReadiness>) -> (StatusCode, &'static str) {
+async fn ready(State(readiness): State<SharedReadiness>, uri: Uri) -> (StatusCode, &'static str) {
     // `/metrics` may never be requested.
     maintain_metrics();
 
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    let asks_for_work = parameters.any(|each| each.split('=').next() == Some("work"));
+
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     match readiness.get().map(Readiness::is_ready) {
+        Some(true) if asks_for_work && readiness.get().is_some_and(Readiness::is_failing) => (
+            unavailable,
+            "not ready: this member fails records that others do not; see `tenure why`\n",
+        ),
         Some(true) => (StatusCode::OK, "ready\n"),
         Some(false) if readiness.get().is_some_and(Readiness::is_refused) => {
             (unavailable, "not ready: a login or a certificate keeps being refused; see the log\n")

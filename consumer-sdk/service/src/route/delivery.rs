@@ -21,6 +21,7 @@ pub struct Delivery {
     pub(crate) origin: Origin,
     /// Whether another deferral would exceed the limit of attempts.
     pub(crate) is_last_attempt: bool,
+    is_trial: bool,
 }
 
 /// Where a record was read.
@@ -49,12 +50,23 @@ impl Delivery {
         origin: Origin,
         attempts_max: u32,
     ) -> Arc<Self> {
+        Self::with_trial(record, grant, origin, attempts_max, false)
+    }
+
+    pub(crate) fn with_trial(
+        record: Record,
+        grant: &Arc<Grant>,
+        origin: Origin,
+        attempts_max: u32,
+        is_trial: bool,
+    ) -> Arc<Self> {
         Arc::new(Self {
             record,
             grant: AssertUnwindSafe(Arc::clone(grant)),
             callbacks: AssertUnwindSafe(Mutex::default()),
             origin,
             is_last_attempt: origin.earlier_attempts().saturating_add(1) >= attempts_max,
+            is_trial,
         })
     }
 
@@ -62,6 +74,12 @@ impl Delivery {
     #[must_use]
     pub fn grant(&self) -> &Arc<Grant> {
         &self.grant
+    }
+
+    /// Whether the record keeps failing on another member, and has one attempt here. No error handler may absorb a failure.
+    #[must_use]
+    pub const fn is_trial(&self) -> bool {
+        self.is_trial
     }
 
     /// One more than the number of deferrals.

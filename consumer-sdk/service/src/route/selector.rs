@@ -33,6 +33,13 @@ impl Selector {
         }
     }
 
+    pub(crate) fn as_str(&self) -> &str {
+        match self {
+            Self::Name(name) => name.as_str(),
+            Self::Pattern(pattern) => pattern.as_str(),
+        }
+    }
+
     fn matches(&self, topic: &TopicName) -> bool {
         matches!(self, Self::Pattern(pattern) if pattern.is_match(topic.as_str().as_bytes()))
     }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tenure_sdk::model::TopicName;
 
 use crate::route::selector::{Selector, select};
-use crate::route::{Route, router};
+use crate::route::{Route, router, selection};
 
 /// A topic's name or a pattern, with its handler.
 pub(crate) type Added<X> = (String, Arc<dyn Route<X>>);
@@ -70,6 +71,18 @@ impl<X: Send + 'static> Routes<X> {
                 !select(&alone, &outputs, topic).is_empty()
             }))
         })
+    }
+
+    /// Describes the records that the handlers select, for other members.
+    pub(crate) fn selection(&self) -> String {
+        let conditions = self.handlers.iter().map(|route| route.conditions());
+        selection::describe(self.selectors.iter().map(Selector::as_str).zip(conditions))
+    }
+
+    /// The longest time that a call may take, where `default` is the service's deadline.
+    pub(crate) fn deadline_max(&self, default: Duration) -> Duration {
+        let each = self.handlers.iter().map(|route| route.own_deadline().unwrap_or(default));
+        each.max().unwrap_or(default)
     }
 
     pub(crate) fn has_before_step(&self) -> bool {

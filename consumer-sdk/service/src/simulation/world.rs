@@ -149,6 +149,7 @@ impl World {
         };
         let subscription = worker.topic(&grant.topic)?;
         let mut owner = Owner {
+            loans: Default::default(),
             worker,
             topic: Arc::clone(&subscription),
             grant,

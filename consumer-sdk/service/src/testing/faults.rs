@@ -335,6 +335,7 @@ where
         // The log names the grant's topic.
         claim.grant.topic = record.topic.clone();
         Ok(Owner {
+            loans: Default::default(),
             worker: self.worker,
             topic: self.worker.topic(&record.topic)?,
             grant: &claim.grant,

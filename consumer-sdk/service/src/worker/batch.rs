@@ -9,6 +9,9 @@ use tenure_sdk::model::NextOffset;
 /// until each partition's turn.
 const BATCHES_IN_FLIGHT: usize = 16;
 
+/// During a retest, this many rejections count as failures. Their retries take about a minute, which allows for a trial.
+const RETEST_DOUBTS: u8 = 14;
+
 /// The limits of a batch that shares transactions with those of `competitor_count` partitions, its own included.
 pub(crate) fn shared_limits(limits: Limits, competitor_count: usize) -> Limits {
     let divisor = competitor_count.div_ceil(BATCHES_IN_FLIGHT).clamp(1, BATCHES_IN_FLIGHT);
@@ -47,6 +50,8 @@ pub(crate) enum Cut {
     Write { count: usize, streak: u32 },
     /// Nothing: the first record would be a dead letter after `streak` others.
     Stop { streak: u32 },
+    /// Nothing: the first record was rejected during a retest, before any was handled.
+    Doubt,
 }
 
 /// Cuts one partition's records into transactions. It outlives a restart of the partition at the same offset.
@@ -66,14 +71,37 @@ pub(crate) struct Cutter {
     count_max: Option<usize>,
     /// Records before this offset were in a transaction whose handler met an outage.
     suspects_end: NextOffset,
+    /// How many further rejections count as failures. `None` outside of a retest.
+    doubts: Option<u8>,
 }
 
 impl Cutter {
     /// Starts a batch. What `earlier` knows holds only if the offset has not moved since.
     pub(crate) fn at(committed: NextOffset, earlier: Option<Self>) -> Self {
-        let new = Self { committed, streak: 0, count_max: None, suspects_end: NextOffset::ZERO };
+        let new = Self {
+            committed,
+            streak: 0,
+            count_max: None,
+            suspects_end: NextOffset::ZERO,
+            doubts: None,
+        };
         let earlier = earlier.filter(|earlier| earlier.committed == committed);
         Self { count_max: None, ..earlier.unwrap_or(new) }
+    }
+
+    /// A member that was drained for its failures must not store a new streak of dead letters at each retest.
+    pub(crate) fn retesting(self, is_retest: bool) -> Self {
+        Self { doubts: is_retest.then(|| self.doubts.unwrap_or(RETEST_DOUBTS)), ..self }
+    }
+
+    /// A rejection has counted as a failure.
+    pub(crate) fn doubted(&mut self) {
+        self.doubts = self.doubts.map(|doubts| doubts.saturating_sub(1));
+    }
+
+    /// A handler has committed a record.
+    pub(crate) fn trust(&mut self) {
+        self.doubts = self.doubts.map(|_| 0);
     }
 
     /// `are_rejected` has an item for each uncommitted record, in order. `None` neither extends nor ends a streak.
@@ -87,10 +115,11 @@ impl Cutter {
         let mut streak = self.streak;
 
         for is_rejected in are_rejected.take(count_max) {
-            match (is_rejected, streak < streak_max, count) {
+            match (is_rejected, streak < streak_max && self.doubts.unwrap_or(0) == 0, count) {
                 (None, ..) => {}
                 (Some(false), ..) => streak = 0,
                 (Some(true), true, _) => streak += 1,
+                (Some(true), false, 0) if streak < streak_max => return Cut::Doubt,
                 (Some(true), false, 0) => return Cut::Stop { streak },
                 (Some(true), false, _) => break,
             }
@@ -183,6 +212,23 @@ mod tests {
         let cutter = Cutter::at(offset(0), None);
         assert_eq!(cut(&cutter, "-----"), Cut::Write { count: 5, streak: 0 });
         assert_eq!(cut(&cutter, "x-x-x"), Cut::Write { count: 4, streak: 2 });
+    }
+
+    #[test]
+    fn retest_stores_no_dead_letter_until_a_record_is_handled_or_the_doubts_are_used_up() {
+        let mut cutter = Cutter::at(offset(0), None).retesting(true);
+        assert_eq!(cut(&cutter, "-.x"), Cut::Write { count: 2, streak: 0 });
+        assert_eq!(cut(&cutter.retesting(false), "x"), Cut::Write { count: 1, streak: 1 });
+
+        let mut trusted = cutter;
+        trusted.trust();
+        for _ in 0..RETEST_DOUBTS {
+            assert_eq!(cut(&cutter, "x"), Cut::Doubt);
+            cutter.doubted();
+        }
+        for cutter in [trusted, cutter] {
+            assert_eq!(cut(&cutter.retesting(true), "x"), Cut::Write { count: 1, streak: 1 });
+        }
     }
 
     #[test]

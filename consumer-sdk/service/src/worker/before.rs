@@ -122,7 +122,7 @@ impl<H: Home> Round<'_, '_, H> {
     }
 
     async fn step<'p>(&'p self, entry: &Entry, mut permit: Permit<'p>) -> Result<Value, BoxError> {
-        for pause in QUICK_RETRIES {
+        for pause in QUICK_RETRIES.into_iter().filter(|_| !entry.record.is_trial()) {
             let result = self.route.before(entry).await;
             if !self.has_failed(entry, &result) {
                 return result;

@@ -42,12 +42,21 @@ impl<X: Transaction> Owner<'_, X> {
         let mut series = Series::default();
 
         while let Some(first) = items.first() {
+            if let Some(fate) = first.fate().filter(|_| first.record().is_trial()) {
+                self.loans.permit(first.record(), fate)?;
+            }
+
             let candidates = &items[..joinable(items.iter().map(|item| self.need(item)))];
             let streak_max = self.worker.dead_letters_in_a_row;
             let (count, streak) = match cutter.cut(candidates.iter().map(is_rejected), streak_max) {
                 Cut::Write { count, streak } => (count, streak),
                 Cut::Stop { streak } => {
-                    return Err(stop(first, streak, &self.worker.monitor).into());
+                    return Err(stop(first, Some(streak), &self.worker.monitor).into());
+                }
+                Cut::Doubt => {
+                    cutter.doubted();
+                    self.keep(cutter);
+                    return Err(stop(first, None, &self.worker.monitor).into());
                 }
             };
             let count = self.prepare_deferrals(&items[..count]).await?;
@@ -61,6 +70,9 @@ impl<X: Transaction> Owner<'_, X> {
             match self.write(&items[..count], work, next, &mut series, ending).await {
                 Ok(()) => {
                     cutter.committed(next, streak);
+                    if items[..count].iter().any(|item| item.fate().is_none()) {
+                        cutter.trust();
+                    }
                     self.keep(cutter);
                     self.after_commit(&items[..count]).await;
                     items = &mut items[count..];
@@ -73,7 +85,7 @@ impl<X: Transaction> Owner<'_, X> {
                     }
                 }
                 Err(Failure::InHandler(error)) => {
-                    let is_named = cutter.met_outage(count, next);
+                    let is_named = cutter.met_outage(count, next) || first.record().is_trial();
                     self.keep(cutter);
                     let named = |error| HandlerError::failed_at(first.record(), error).into();
                     return Err(if is_named { named(error) } else { error });
@@ -273,7 +285,8 @@ impl<X: Transaction> Owner<'_, X> {
     }
 
     fn cutter(&self) -> Cutter {
-        Cutter::at(self.committed, self.worker.cutters.lock().get(&self.grant.partition).copied())
+        let earlier = self.worker.cutters.lock().get(&self.grant.partition).copied();
+        Cutter::at(self.committed, earlier).retesting(self.loans.terms.is_retest)
     }
 
     fn keep(&self, cutter: Cutter) {
@@ -311,19 +324,22 @@ fn is_rejected(item: &Item) -> Option<bool> {
     }
 }
 
-fn stop(item: &Item, streak: u32, monitor: &Monitor) -> HandlerError {
+/// `streak` is `None` for a rejection during a retest.
+fn stop(item: &Item, streak: Option<u32>, monitor: &Monitor) -> HandlerError {
     let reason = if let Some(Fate::Letter(reason)) = item.fate() { reason } else { "" };
     let reason = monitor.reported(reason).unwrap_or_else(|| {
         tracing::warn!(offset = %item.record().offset, reason, "record was rejected");
         "see the service's log"
     });
 
-    let message = if streak == 0 {
-        format!("rejected, and the service keeps no dead letters: {reason}")
-    } else {
-        format!(
+    let message = match streak {
+        None => format!(
+            "rejected by a member that has failed before, so it waits for a second opinion: {reason}"
+        ),
+        Some(0) => format!("rejected, and the service keeps no dead letters: {reason}"),
+        Some(streak) => format!(
             "stopped after {streak} dead letters in a row; fix the cause or raise TENURE_DEAD_LETTERS_IN_A_ROW: {reason}"
-        )
+        ),
     };
     HandlerError::failed_at(item.record(), message)
 }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::locks;
 use super::skips::Skips;
+use super::timing::Timing;
 use crate::calls::Calls;
 use crate::home::Home;
 use crate::route::Item;
@@ -34,6 +35,7 @@ pub(crate) struct Monitor {
     group: GroupId,
     pub(crate) reporter: Reporter,
     pub(super) skips: Skips,
+    pub(super) timing: Arc<Timing>,
     reports_reasons: bool,
     batches: Mutex<HashMap<(Partition, Epoch), Batch>>,
     /// When the database last reported that no lock blocks this process.
@@ -70,6 +72,7 @@ impl Monitor {
             group: group.clone(),
             reporter,
             skips: Skips::new(reports_reasons),
+            timing: Arc::default(),
             reports_reasons,
             batches,
             unblocked_at,
@@ -129,7 +132,11 @@ impl Monitor {
 
     /// Never returns. A query that hangs does not hold up the other figures.
     pub(crate) async fn run(&self, home: &impl Home, inspector: Inspector) {
-        tokio::join!(self.report_batches(home), self.report_locks(home, inspector));
+        tokio::join!(
+            self.report_batches(home),
+            self.report_locks(home, inspector),
+            self.timing.report(&self.group, &self.reporter)
+        );
     }
 
     async fn report_batches(&self, home: &impl Home) {

@@ -74,6 +74,7 @@ impl Release {
             position: self.status.position(),
             committed: self.status.committed.map(NextOffset::get),
             committed_is_final: self.status.is_final,
+            objection: self.status.objection.as_ref().map(|objection| objection.to_wire()),
         }
     }
 }
@@ -351,6 +352,7 @@ impl Machine {
             }
             Act::SetupError { error } => self.reports.set_setup_error(error),
             Act::Work(report) => self.reports.work = Some(*report),
+            Act::Handlers(report) => self.reports.set_handlers(report),
             Act::RefusedWrite { partition, epoch, seen_epoch } => {
                 self.was_refused = true;
                 self.reports.add_refused_write(partition, epoch, seen_epoch)

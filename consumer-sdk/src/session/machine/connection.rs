@@ -37,6 +37,9 @@ const CONTINUITY_LEVEL: u32 = 3;
 /// The feature level from which a member may be replaced before its lease expires.
 const SILENCE_LEVEL: u32 = 4;
 
+/// The feature level from which a member may take part in second opinions and declare its drain.
+const OPINIONS_LEVEL: u32 = 6;
+
 /// State of the connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Connection {
@@ -255,6 +258,10 @@ impl Machine {
             (!settings.continue_for.is_zero() && !agreed.may_continue, CONTINUITY_LEVEL),
             (settings.hands_over && !agreed.may_hand_over, CONTINUITY_LEVEL),
             (self.silence_max_ms() > 0 && !agreed.is_replaced_early, SILENCE_LEVEL),
+            (
+                (settings.selection.is_some() || !settings.drain.is_zero()) && !agreed.has_opinions,
+                OPINIONS_LEVEL,
+            ),
         ];
         let is_possible_now = requests.into_iter().any(|(was_ignored, needed)| {
             was_ignored && agreed.asked_at_level < needed && needed <= level
@@ -356,6 +363,8 @@ impl Machine {
             hands_over: self.settings.hands_over,
             follows: self.follows.as_ref().map_or_else(String::new, ToString::to_string),
             silence_max_ms: self.silence_max_ms(),
+            selection: self.settings.selection.clone(),
+            drain_ms: u64::try_from(self.settings.drain.as_millis()).unwrap_or(u64::MAX),
             awaits_topics: self.settings.topics.is_empty(),
         };
         out.push(Output::Send(v1::SessionUp { up: Some(v1::session_up::Up::Join(join)) }));
@@ -431,6 +440,7 @@ impl Machine {
         self.agreed.may_continue = joined.may_continue && !self.settings.continue_for.is_zero();
         self.agreed.may_hand_over = joined.may_hand_over && self.settings.hands_over;
         self.agreed.is_replaced_early = joined.silence_max_ms > 0;
+        self.agreed.has_opinions = joined.feature_level >= OPINIONS_LEVEL;
         self.addresses.redirects = 0;
         self.addresses.nodes.heard();
         if !joined.node_address.is_empty() {
@@ -451,6 +461,7 @@ impl Machine {
             knows_as_listed: false,
         });
         self.grants.begin_stream();
+        self.reports.has_sent_handlers = false;
         if let Some(assignment) = assignment {
             self.assigned(assignment, Some(sent), now, out);
         }
@@ -492,6 +503,7 @@ impl Machine {
         for (partition, epoch, token) in signed {
             self.grants.sign(partition, epoch, token, out);
         }
+        self.agreed.is_failing = answer.is_failing;
         self.feature_level = answer.feature_level;
         self.follow_level(answer.feature_level, now, out);
         Ok(())

@@ -4,6 +4,7 @@ use tenure_model::{Epoch, NextOffset, Partition, limits};
 use tenure_proto::convert::partition_to_wire;
 use tenure_proto::v1;
 
+use crate::opinion::Objection;
 use crate::partition::Fault;
 use crate::session::wire;
 use crate::source::Hindrance;
@@ -22,13 +23,22 @@ pub struct Status {
     pub is_final: bool,
     /// Why the source delivers nothing.
     pub hindrance: Option<Hindrance>,
+    /// Why the grant returns to its lender.
+    pub objection: Option<Box<Objection>>,
 }
 
 impl Status {
     /// A status without a leader epoch.
     #[must_use]
     pub const fn new(committed: Option<NextOffset>, fault: Option<Fault>) -> Self {
-        Self { committed, leader_epoch: None, fault, is_final: false, hindrance: None }
+        Self {
+            committed,
+            leader_epoch: None,
+            fault,
+            is_final: false,
+            hindrance: None,
+            objection: None,
+        }
     }
 
     pub(super) fn unavailable(&self) -> Option<&str> {
@@ -58,6 +68,9 @@ impl Status {
 pub(super) struct Reports {
     setup_error: String,
     pub(super) work: Option<v1::WorkReport>,
+    handlers: Option<v1::HandlerReport>,
+    /// Whether the current stream has carried them.
+    pub(super) has_sent_handlers: bool,
     /// Each with the sequence of the last heartbeat that carried it.
     refused_writes: Vec<(v1::RefusedWrite, Option<u64>)>,
 }
@@ -65,6 +78,11 @@ pub(super) struct Reports {
 impl Reports {
     pub(super) fn set_setup_error(&mut self, error: Option<String>) {
         self.setup_error = wire::error_text(error.unwrap_or_default());
+    }
+
+    pub(super) fn set_handlers(&mut self, report: v1::HandlerReport) {
+        self.has_sent_handlers &= self.handlers.as_ref() == Some(&report);
+        self.handlers = Some(report);
     }
 
     pub(super) fn add_refused_write(
@@ -86,6 +104,9 @@ impl Reports {
     pub(super) fn attach_to(&mut self, heartbeat: &mut v1::Heartbeat) {
         heartbeat.setup_error.clone_from(&self.setup_error);
         heartbeat.work.clone_from(&self.work);
+        if !std::mem::replace(&mut self.has_sent_handlers, true) {
+            heartbeat.handlers.clone_from(&self.handlers);
+        }
         for (write, sequence) in &mut self.refused_writes {
             heartbeat.refused_writes.push(write.clone());
             *sequence = Some(heartbeat.sequence);

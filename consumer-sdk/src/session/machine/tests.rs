@@ -48,6 +48,8 @@ pub(super) fn settings(seed: u64) -> Settings {
         continue_for: std::time::Duration::ZERO,
         silence_max: std::time::Duration::ZERO,
         hands_over: false,
+        selection: None,
+        drain: Duration::ZERO,
         weight: 1,
         labels: std::collections::BTreeMap::new(),
         secret: crate::session::Secret::new([7; 32]),
@@ -77,6 +79,7 @@ pub(super) fn joined(member_epoch: u64, assignment: v1::Assignment) -> Input {
             may_continue: true,
             may_hand_over: true,
             silence_max_ms: 0,
+            feature_level: 0,
         })),
     })
 }

@@ -8,6 +8,7 @@ use crate::command::OperatorContext;
 use crate::event::OperatorAction;
 use crate::level::Rule;
 use crate::lineage::ClusterId;
+use crate::opinion::SETTING;
 use crate::{Event, Rejection, Reply, State};
 
 impl State {
@@ -47,14 +48,38 @@ impl State {
             return decided;
         }
         check_operator(operator)?;
-        let mut settings = self.settings;
-        for (name, value) in changes {
-            settings.set(name, *value).map_err(|error| refused(&error))?;
-        }
-        let settings = settings.validate().map_err(|error| refused(&error))?;
+        let (settings, are_off) =
+            self.changed_settings(changes).map_err(|error| refused(&error))?;
+
         let changed = (settings != self.settings).then_some(Event::SettingsChanged { settings });
-        let events = changed.into_iter().collect();
+        let switched =
+            (are_off != self.has_opinions_off).then_some(Event::OpinionsSwitched { are_off });
+        let events = changed.into_iter().chain(switched).collect();
         Ok(acted(operator, wish, GroupEpoch(0), Vec::new(), events))
+    }
+
+    /// The settings after `changes`, and whether second opinions are then off.
+    ///
+    /// # Errors
+    ///
+    /// A setting is unknown at this feature level, is out of range, or contradicts another.
+    pub fn changed_settings(
+        &self,
+        changes: &[(String, u64)],
+    ) -> Result<(ClusterSettings, bool), SettingsError> {
+        let mut settings = self.settings;
+        let mut are_off = self.has_opinions_off;
+
+        for &(ref name, value) in changes {
+            match (name == SETTING && self.supports_opinions(), value) {
+                (false, _) => settings.set(name, value)?,
+                (true, 0 | 1) => are_off = value == 0,
+                (true, _) => {
+                    return Err(SettingsError::Range { name: SETTING, value, least: 0, most: 1 });
+                }
+            }
+        }
+        Ok((settings.validate()?, are_off))
     }
 }
 

@@ -40,6 +40,9 @@ impl State {
         if !self.keeps_home_offsets(group) {
             release.home_offset = None;
         }
+        if !self.supports_opinions() {
+            release.objection = None;
+        }
         if !self.follows(Rule::SuspectRecords)
             && let Some(fault @ Fault::SinkAt { .. }) = &mut release.failure.fault
         {

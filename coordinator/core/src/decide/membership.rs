@@ -26,6 +26,9 @@ impl State {
         if join.follows.is_some() || join.silence_max_ms.is_some() {
             self.require(Rule::Rejoins)?;
         }
+        if join.selection.is_some() || join.drain_ms.is_some() {
+            self.require(Rule::SecondOpinions)?;
+        }
         let existing = self.groups.get(&join.group).map(AsRef::as_ref);
         let mut draft = Draft::default();
         let settings = || {
@@ -455,6 +458,8 @@ fn record_of(join: &JoinGroup, member_epoch: MemberEpoch) -> MemberJoined {
         labels: join.labels.clone(),
         continues,
         silence_max_ms: join.silence_max_ms.filter(|ms| continues && *ms < join.ttl_ms),
+        selection: join.selection.clone(),
+        drain_ms: join.drain_ms,
     }
 }
 
@@ -533,6 +538,8 @@ fn rejoin(join: &JoinGroup, member: &Member, draft: &mut Draft) -> Result<Member
         || record.prepares != member.prepares
         || record.continues != member.continues
         || record.silence_max_ms != member.silence_max_ms
+        || record.drain_ms != member.drain_ms
+        || (record.selection.is_some() && member.standing.is_none())
         || record.runs_at_once != member.runs_at_once;
     if plans_differ || rest_differs {
         draft.push(Event::MemberUpdated(Box::new(record.clone())));

@@ -10,6 +10,7 @@ mod losses;
 pub(crate) mod membership;
 mod offsets;
 mod operator;
+mod opinions;
 pub(crate) mod ownership;
 mod patterns;
 mod prepare;
@@ -19,9 +20,9 @@ mod resets;
 mod target;
 mod topic_identity;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_model::{GroupEpoch, GroupId};
+use tenure_model::{GroupEpoch, GroupId, MemberId, Partition};
 
 use crate::{Command, Context, Event, Rejection, Reply, State};
 
@@ -76,6 +77,7 @@ impl State {
                 self.delete_topic(operator, group, topic)
             }
             Command::RecordObservations { observations } => self.record_observations(observations),
+            Command::RecordFindings { findings } => self.record_findings(findings),
             Command::RetryPartitions(retry) => self.retry_partitions(retry),
             Command::AnnounceStop { group, member } => self.announce_stop(group, member),
             Command::FenceForgotten { operator, group } => self.fence_forgotten(operator, group),
@@ -101,6 +103,8 @@ fn check_limit(what: &str, count: usize, limit: usize) -> Verdict {
 pub(crate) struct Draft {
     events: Vec<Event>,
     replan: BTreeSet<GroupId>,
+    /// Lines of the target that were set without a plan.
+    moves: BTreeMap<GroupId, BTreeMap<Partition, MemberId>>,
 }
 
 impl Draft {
@@ -121,6 +125,16 @@ impl Draft {
 
     /// The events, with each group epoch raised at most once.
     pub(crate) fn finish(mut self, state: &State) -> Vec<Event> {
+        // A plan in progress must not undo these moves, and a new one would move other partitions for balance.
+        for group in self.moves.into_keys().filter(|group| !self.replan.contains(group)) {
+            let found = &state.groups[&group];
+            let group_epoch = GroupEpoch(found.epoch.0 + 1);
+            self.events.push(Event::GroupEpochRaised { group: group.clone(), group_epoch });
+            if found.target_epoch == found.epoch {
+                self.events.push(Event::TargetConfirmed { group, group_epoch });
+            }
+        }
+
         for group in self.replan {
             let current = state.groups.get(&group).map_or(GroupEpoch(0), |group| group.epoch);
             self.events

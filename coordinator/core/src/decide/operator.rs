@@ -8,6 +8,7 @@ use tenure_model::{Epoch, GroupEpoch, GroupId, MemberId, Partition};
 
 use super::intents::set_intent;
 use super::membership::free_all;
+use super::opinions::clear_verdicts;
 use super::ownership::find_partition;
 use super::target::{check_candidate, check_changes, check_room};
 use super::{Decided, Draft, Verdict, check_limit};
@@ -135,6 +136,7 @@ impl State {
             .collect();
         let group_epoch = GroupEpoch(group.epoch.0 + 1);
         let mut draft = Draft::default();
+        clear_verdicts(id, group, &mut draft);
         if *lift_pins {
             let pins = group.pins().map(|(partition, _)| IntentId::Pin(partition)).collect();
             lift(id, group, &pins, &mut draft);

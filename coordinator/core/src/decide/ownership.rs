@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tenure_model::limits::{ERROR_TEXT_BYTES_MAX, REQUEST_PARTITIONS_MAX};
 use tenure_model::{Epoch, GroupId, Home, MemberId, Partition};
 
+use super::opinions::object;
 use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{
     AcknowledgeAcquired, Failure, GrantRef, OffsetCommit, Release, ReleasePartitions, ReleaseReason,
@@ -86,7 +87,10 @@ impl State {
                 }
                 let grant = GrantRef { group: id.clone(), partition, epoch };
                 let cause = FreeCause::Released(reason_that_counts(group, state, release.reason));
-                let failure = counts_as_failed(release.reason, &state.ownership)
+                let objection = release.objection.as_ref();
+                let is_excused = objection
+                    .is_some_and(|made| object((id, group), member, partition, made, draft));
+                let failure = (counts_as_failed(release.reason, &state.ownership) && !is_excused)
                     .then(|| self.failure_of(id, release));
                 self.record_release(&grant, release, draft);
                 free(&grant, member, cause, failure, draft);

@@ -501,6 +501,7 @@ fn releases(words: &[&str]) -> Vec<Release> {
                     failure: Failure::of("sink is away"),
                     position: None,
                     home_offset: None,
+                    objection: None,
                 });
                 continue;
             }
@@ -590,6 +591,8 @@ fn join(name: &str, words: &[&str]) -> JoinGroup {
         runs_at_once: false,
         silence_max_ms: None,
         follows: None,
+        selection: None,
+        drain_ms: None,
         continues: false,
         weight: 1,
         secret: SecretHash::default(),
@@ -627,6 +630,7 @@ fn join(name: &str, words: &[&str]) -> JoinGroup {
             "prepares" => join.prepares = value == "yes",
             "continues" => join.continues = value == "yes",
             "follows" => join.follows = Some(member(value)),
+            "drain" => join.drain_ms = Some(value.parse().unwrap()),
             "silence" => join.silence_max_ms = Some(value.parse().unwrap()),
             "runs" => join.runs_at_once = value == "at-once",
             "sees" => join.report.push(report(value)),

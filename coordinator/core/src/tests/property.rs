@@ -514,6 +514,7 @@ fn release(partition: Partition, epoch: Epoch, reason: ReleaseReason) -> Release
         failure: Failure::default(),
         position: None,
         home_offset: None,
+        objection: None,
     }
 }
 

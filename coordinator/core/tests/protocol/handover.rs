@@ -266,6 +266,8 @@ impl Situation {
                 runs_at_once: false,
                 silence_max_ms: None,
                 follows: None,
+                selection: None,
+                drain_ms: None,
                 continues: false,
                 weight: 1,
                 secret: tenure_model::SecretHash::default(),

@@ -101,6 +101,7 @@ fn failures() -> Vec<Command> {
         },
         position: Some(LogPosition { next_offset: failed, leader_epoch: 1 }),
         home_offset: None,
+        objection: None,
     };
     let operator = OperatorContext {
         request: "r".parse().unwrap(),

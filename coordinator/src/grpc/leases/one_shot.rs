@@ -169,6 +169,7 @@ fn first_heartbeat(
         setup_error: String::new(),
         checkpoints: Vec::new(),
         work: None,
+        handlers: None,
     }
 }
 

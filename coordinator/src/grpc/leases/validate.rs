@@ -71,6 +71,8 @@ pub(super) fn acquire(
         runs_at_once: true,
         silence_max_ms: None,
         follows: None,
+        selection: None,
+        drain_ms: None,
         continues: false,
         weight: 1,
         secret: secret("secret", &wire.secret)?,

@@ -34,7 +34,7 @@ fn rig(from: u64, lengths: Lengths) -> Rig {
         _place: None,
     };
     let shared = Arc::clone(&state);
-    let read = move |cursor: Cursor| page(&shared.lock().unwrap(), cursor, None);
+    let read = move |cursor: Cursor| page(&shared.lock().unwrap(), cursor, None, false);
     tokio::spawn(watch.run(read, Cursor { revision: Index(from), position: 0 }));
     Rig { state, news, closing, has_majority, stream: ReceiverStream::new(stream) }
 }

@@ -29,6 +29,8 @@ fn record(silent_until: Option<ClusterTime>) -> Member {
         prepares: false,
         runs_at_once: false,
         silence_max_ms: None,
+        standing: None,
+        drain_ms: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

@@ -47,6 +47,7 @@ fn successor(rig: &mut Rig) -> String {
         failure,
         position: None,
         home_offset: None,
+        objection: None,
     };
     rig.apply(&Command::ReleasePartitions(ReleasePartitions {
         group: group(),
@@ -93,7 +94,7 @@ fn group_is_planned_again_when_an_avoided_member_recovers() {
     rig.step(vec![Input::Heartbeat(heartbeat(&rig, session))]);
     rig.pass_to(3_500);
     assert_eq!(rig.plans.len(), 1);
-    assert_eq!(rig.plans[0].concerns, [(member("ann").member, Concern::Unavailable)].into());
+    assert_eq!(rig.plans[0].health.concerns, [(member("ann").member, Concern::Unavailable)].into());
 }
 
 /// Ann cannot read her partition. Bob and Cec report a failing check in the seconds of `others_fail`. Returns the member

@@ -100,6 +100,7 @@ fn acquire_all(rig: &mut Rig) {
             failure,
             position: None,
             home_offset: None,
+            objection: None,
         };
         let release = ReleasePartitions { group: group(), member, partitions: vec![release] };
         assert!(rig.apply(&Command::ReleasePartitions(release)).result.is_ok());

@@ -142,6 +142,8 @@ impl Rig {
                 runs_at_once: false,
                 silence_max_ms: shape.silence_max_ms,
                 follows: None,
+                selection: None,
+                drain_ms: None,
                 continues: shape.continues,
                 weight: 1,
                 secret: tenure_model::SecretHash::default(),
@@ -513,6 +515,7 @@ fn machine_looks_at_the_whole_state_where_changes_are_missing() {
             failure: tenure_core::command::Failure::default(),
             position: None,
             home_offset: None,
+            objection: None,
         }],
     };
     rig.apply(&Command::ReleasePartitions(released));

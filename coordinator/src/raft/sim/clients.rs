@@ -73,6 +73,8 @@ pub(super) fn prepare() -> Vec<Command> {
         runs_at_once: false,
         silence_max_ms: None,
         follows: None,
+        selection: None,
+        drain_ms: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

@@ -1,19 +1,18 @@
 //! Members that are behind the ends of their partitions.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use tenure_model::MemberId;
 
+use super::bottleneck::{self, Bottleneck};
 use super::progress::connection_limit;
 use super::{Diagnosis, Known, Problem, seconds};
-use crate::leader::member_status::{Backlog, Growth, Held};
+use crate::leader::member_status::{Backlog, Growth, Held, MemberStatus};
 use crate::naming::partition_name;
 
 /// A backlog that takes longer than this to clear needs attention.
 const CATCH_UP_MS_MAX: u64 = 3_600_000;
-
-/// A partition with this share of its owner's lag is hot.
-const HOT_PERCENT: u64 = 80;
 
 impl Known<'_> {
     pub(super) fn of_backlog(&self, member: &MemberId) -> Option<Diagnosis> {
@@ -24,21 +23,13 @@ impl Known<'_> {
         let who = self.who(member);
         let mut cause = format!("{who} is {records} records behind, most on {name}; {trend}");
 
-        let held = self.group.partitions.get(&largest).and_then(|found| self.held(largest, found));
-        let largest_lag = held.as_ref().map_or(0, lag);
-        let mut advice = if problem != Problem::Lagging {
-            "wait".to_owned()
-        } else if largest_lag.saturating_mul(100) >= records.saturating_mul(HOT_PERCENT) {
-            cause += &format!("; {name} is a hot partition");
-            format!(
-                "speed up the handler of {member}, or spread the keys over more partitions: more members cannot share one partition"
-            )
-        } else {
-            let (limit, raise) =
-                connection_limit(status.work.as_ref().and_then(|work| work.slow_batches));
-            cause += &limit;
-            format!("check the handler and the sinks of {member}, or add members{raise}")
-        };
+        let mut advice = "wait".to_owned();
+        if problem == Problem::Lagging {
+            let evidence;
+            (evidence, advice) =
+                self.explain(bottleneck::find(status, largest, records), member, status, &name);
+            cause += &evidence;
+        }
 
         if status.work.as_ref().is_some_and(|work| work.waits_for_commits) {
             cause += "; it commits each message separately, and mostly waits for those commits";
@@ -54,17 +45,56 @@ impl Known<'_> {
         })
     }
 
+    /// The end of the cause, and the advice. `name` is the partition with the largest lag.
+    fn explain(
+        &self,
+        bottleneck: Bottleneck,
+        member: &MemberId,
+        status: &MemberStatus,
+        name: &str,
+    ) -> (String, String) {
+        let (limit, raise) =
+            connection_limit(status.work.as_ref().and_then(|work| work.slow_batches));
+        match bottleneck {
+            Bottleneck::SlowMember(slowness) => (
+                format!("; this member is slow: a record takes {}, against {} on other members", duration(slowness.own_us), duration(slowness.typical_us)),
+                format!("check its release, its host and its limits; {} moves its partitions", self.change("drain", Some(member.as_str()), &[])),
+            ),
+            Bottleneck::HotPartition => (
+                format!("; {name} is a hot partition"),
+                format!("speed up the handler of {member}, or spread the keys over more partitions: more members cannot share one partition"),
+            ),
+            Bottleneck::Processor { percent } => (
+                format!("; its process is full: it uses {percent}% of a processor"),
+                "add members, or reduce the processor time of the handler".to_owned(),
+            ),
+            Bottleneck::BeforeSteps { record_us } => (
+                format!("; its `before` steps wait: a record takes {}", duration(record_us)),
+                "raise their concurrency, or add members; steps of one key never overlap".to_owned(),
+            ),
+            Bottleneck::Handlers { record_us } => (
+                format!("; its handlers wait: a record takes {}, and its partitions already run in parallel", duration(record_us)),
+                "move slow calls to a `before` step, use a batch handler, or add partitions: more members would not help".to_owned(),
+            ),
+            Bottleneck::OutsideHandlers { occupied_percent } => (
+                format!("; {name} is in a handler only {occupied_percent}% of the time{limit}"),
+                "if the database and Kafka keep up, the process is full: raise TENURE_CONNECTIONS_MAX, or add members".to_owned(),
+            ),
+            Bottleneck::Unknown => (limit, format!("check the handler and the sinks of {member}, or add members{raise}")),
+        }
+    }
+
     /// A member's backlog is also that of its partitions with more than half of an even share.
     pub(super) fn of_share(&self, member: &MemberId, held: &Held) -> Option<Diagnosis> {
         let status = self.heard.status(self.id, member)?;
         let has_share =
-            lag(held).saturating_mul(2 * status.held.len() as u64) > status.backlog?.records;
+            held.lag().saturating_mul(2 * status.held.len() as u64) > status.backlog?.records;
         has_share.then(|| self.of_backlog(member))?
     }
 }
 
-fn lag(held: &Held) -> u64 {
-    held.end_offset.unwrap_or(0).saturating_sub(held.progress())
+fn duration(micros: u64) -> String {
+    format!("{:.1?}", Duration::from_micros(micros))
 }
 
 fn trend(lag: u64, growth: Option<Growth>) -> (Problem, String) {

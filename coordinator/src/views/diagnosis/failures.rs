@@ -9,6 +9,7 @@ use tenure_core::fault::{Divergence, Fault};
 use tenure_core::state::{FailedAcquires, PartitionState};
 use tenure_model::{NextOffset, Partition};
 
+use super::opinions::Blame;
 use super::{Diagnosis, Known, Problem, is_sink_unreachable};
 
 impl Known<'_> {
@@ -60,52 +61,45 @@ impl Known<'_> {
         error: &str,
         retry: &str,
     ) -> Diagnosis {
-        let record = match fault {
-            Fault::Handler { record } => record.map(|record| (record, true)),
-            Fault::SinkAt { record } => Some((record, self.do_others_advance(partition))),
-            Fault::Sink | Fault::Source | Fault::LogDiverged(_) => None,
-        };
-        let may_skip = record.is_some_and(|(_, may_skip)| may_skip);
-
         let (problem, what, fix) = match fault {
             Fault::LogDiverged(divergence) => return self.of_divergence(name, divergence),
-            Fault::Sink => (
-                Problem::SinkUnreachable,
-                "a sink is unavailable".to_owned(),
-                "fix the sink".to_owned(),
-            ),
+            Fault::Sink => {
+                (Problem::SinkUnreachable, "a sink is unavailable".to_owned(), "fix the sink")
+            }
             Fault::SinkAt { record } => (
                 Problem::SinkUnreachable,
                 format!("the record at offset {record} keeps failing, or a sink is unavailable"),
-                match may_skip {
-                    true => format!(
-                        "fix the sink or the handler; other partitions advance, so if the record is at fault, skip it with {}",
-                        self.skip(name, record)
-                    ),
-                    false => "fix the sink or the handler".to_owned(),
-                },
+                "fix the sink or the handler",
             ),
             Fault::Source => (
                 Problem::SourceUnreachable,
                 "its source is unavailable".to_owned(),
-                "fix the brokers or the consumer's access to them".to_owned(),
+                "fix the brokers or the consumer's access to them",
             ),
             Fault::Handler { record } => (
                 Problem::HandlerFails,
                 format!("its handler failed{}", at_offset(record)),
-                self.fix_handler(name, record),
+                fix_handler(record),
             ),
         };
         let cause = format!("{name} is not running: {what}: {error}");
-        Diagnosis { record, ..Diagnosis::new(problem, cause, format!("{fix}; {retry}")) }
-    }
 
-    pub(super) fn fix_handler(&self, name: &str, record: Option<NextOffset>) -> String {
-        let Some(record) = record else { return "fix the cause of the error".to_owned() };
-        format!(
-            "fix the handler or what it calls; if the record is at fault, skip it with {}",
-            self.skip(name, record)
-        )
+        let (record, is_plausible) = match fault {
+            Fault::Handler { record: Some(record) } => (record, true),
+            Fault::SinkAt { record } => (record, self.do_others_advance(partition)),
+            Fault::Handler { record: None }
+            | Fault::Sink
+            | Fault::Source
+            | Fault::LogDiverged(_) => {
+                return Diagnosis::new(problem, cause, format!("{fix}; {retry}"));
+            }
+        };
+        let Blame { evidence, fix, may_skip } =
+            self.blame(name, partition, record, fix, is_plausible);
+        Diagnosis {
+            record: Some((record, may_skip)),
+            ..Diagnosis::new(problem, cause + &evidence, format!("{fix}; {retry}"))
+        }
     }
 
     pub(super) fn skip(&self, name: &str, record: NextOffset) -> String {
@@ -136,4 +130,8 @@ impl Known<'_> {
 
 pub(super) fn at_offset(offset: Option<NextOffset>) -> String {
     offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default()
+}
+
+pub(super) const fn fix_handler(record: Option<NextOffset>) -> &'static str {
+    if record.is_some() { "fix the handler or what it calls" } else { "fix the cause of the error" }
 }

@@ -6,7 +6,7 @@ use tenure_core::state::Member;
 use tenure_model::{MemberId, TopicId};
 
 use super::{Diagnosis, Known, Problem, seconds};
-use crate::leader::health::Concern;
+use crate::leader::concern::Concern;
 
 /// How the `setup_error` of every release begins when the member reaches no broker.
 const KAFKA_IS_LOST: &str = "Kafka does not respond";
@@ -53,6 +53,9 @@ impl Known<'_> {
                     "nothing: it leaves automatically",
                 ),
             });
+        }
+        if let Some(verdict) = self.of_verdict(name, member) {
+            return Some(verdict);
         }
         if let Some(selector) = group.cordoned_by(name) {
             let cordon = IntentId::Cordon(selector);

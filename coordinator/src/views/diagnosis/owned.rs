@@ -5,7 +5,7 @@ use tenure_core::fault::{Divergence, Fault};
 use tenure_core::state::PartitionState;
 use tenure_model::{MemberId, Partition};
 
-use super::failures::at_offset;
+use super::failures::{at_offset, fix_handler};
 use super::{Diagnosis, Known, Problem, seconds};
 use crate::leader::member_status::{Held, Hindrance, Phase};
 use crate::views::heard::{fault, held_by};
@@ -68,10 +68,16 @@ impl Known<'_> {
                 let record =
                     if let Some(Fault::Handler { record }) = fault { record } else { None };
                 let resume = self.change("resume", Some(name), &[]);
+                let fix = fix_handler(record);
+                let blame =
+                    record.map(|record| self.blame(name, held.partition, record, fix, true));
                 let diagnosis = Diagnosis::new(
                     Problem::Parked,
                     format!("{name} is parked by {owner}{}{error}", at_offset(record)),
-                    format!("{}; {resume} retries it", self.fix_handler(name, record)),
+                    format!(
+                        "{}; {resume} retries it",
+                        blame.as_ref().map_or(fix, |blame| &blame.fix)
+                    ),
                 );
                 Some(Diagnosis { record: record.map(|record| (record, true)), ..diagnosis })
             }
@@ -134,11 +140,18 @@ impl Known<'_> {
     ) -> Diagnosis {
         let next_owner = self.group.target.get(&partition).filter(|next| *next != owner);
         let waits = next_owner.map(|next| format!(", {next} waits for it")).unwrap_or_default();
-        Diagnosis::new(
-            Problem::Releasing,
-            format!("{name} is being revoked from {owner}{}{waits}", phase(held)),
-            self.wait_for(&Deadline::Drain(partition)),
-        )
+        let mut cause = format!("{name} is being revoked from {owner}{}{waits}", phase(held));
+        let mut next = self.wait_for(&Deadline::Drain(partition));
+
+        if let Some(call) = self.running_call(name, owner) {
+            cause += &format!(
+                "; the move waits for the call at offset {}, which has run for {}",
+                call.offset,
+                seconds(call.running_ms)
+            );
+            next += &format!("; {} cancels the call sooner", self.change("pause", Some(name), &[]));
+        }
+        Diagnosis::new(Problem::Releasing, cause, next)
     }
 
     fn of_acquiring(

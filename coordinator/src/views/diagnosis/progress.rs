@@ -1,7 +1,7 @@
 //! Partitions without evidence of progress, and what members know about the cause.
 
 use tenure_core::state::PartitionState;
-use tenure_model::Partition;
+use tenure_model::{MemberId, Partition};
 use tenure_proto::v1;
 
 use super::{Diagnosis, Known, Problem, seconds};
@@ -48,7 +48,11 @@ impl Known<'_> {
         let named = self.of_lock(&stuck).or_else(|| of_transaction(&stuck, held?));
         let named = named.or_else(|| self.of_silence(&stuck, found));
         let named = named.or_else(|| self.of_slow_handler(name, &stuck, found, false));
-        if let Some(named) = named.or_else(|| self.of_pool(&stuck, found)) {
+        if let Some(mut named) = named.or_else(|| self.of_pool(&stuck, found)) {
+            if let Some(moving) = diagnosis.filter(|found| found.problem == Problem::Releasing) {
+                named.cause += &format!("; {}", moving.cause);
+                named.next += &format!("; for the move, {}", moving.next);
+            }
             return Some(named);
         }
         Some(match diagnosis {
@@ -135,6 +139,12 @@ impl Known<'_> {
         found: &PartitionState,
     ) -> Option<Held> {
         held_by(self.heard.report(self.id, found.ownership.owner()?)?, partition, found)
+    }
+
+    /// The slow call that `owner` is running for the partition `name`.
+    pub(super) fn running_call(&self, name: &str, owner: &MemberId) -> Option<&v1::SlowCall> {
+        let work = self.heard.status(self.id, owner)?.work.as_ref()?;
+        work.slow_calls.iter().find(|call| name_of(call) == name)
     }
 
     fn waited_ms(&self, partition: Partition, found: &PartitionState, held: Option<&Held>) -> u64 {
@@ -273,7 +283,6 @@ impl Known<'_> {
 
 /// The records and the age of the call of the partition `name`, or else of the longest call, behind which it may wait.
 fn describe_call(calls: &[v1::SlowCall], name: &str) -> Option<String> {
-    let name_of = |call: &v1::SlowCall| format!("{}/{}", call.topic, call.partition);
     let call = calls.iter().find(|call| name_of(call) == name).or(calls.first())?;
 
     let records = match call.records {
@@ -282,6 +291,10 @@ fn describe_call(calls: &[v1::SlowCall], name: &str) -> Option<String> {
     };
     let age = seconds(call.running_ms);
     Some(format!("{records} offset {} of {} in {age}", call.offset, name_of(call)))
+}
+
+fn name_of(call: &v1::SlowCall) -> String {
+    format!("{}/{}", call.topic, call.partition)
 }
 
 /// What to add to a cause and to its next step if handlers occupy all connections.

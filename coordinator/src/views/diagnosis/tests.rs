@@ -7,6 +7,7 @@ use tenure_core::event::FreeCause;
 use tenure_core::fault::{Divergence, Fault};
 use tenure_core::history::{Moment, PastGrants};
 use tenure_core::intent::{Scope, Selector};
+use tenure_core::opinion::{Standing, Trial, Verdict};
 use tenure_core::records::{LabelSetId, Records};
 use tenure_core::shared_map::SharedSet;
 use tenure_core::state::{Absence, FailedAcquires, Halt, Preparation};
@@ -18,7 +19,7 @@ use tenure_model::{
 use super::super::describe::{describe_group, list_groups};
 use super::*;
 use crate::leader::breaks::BreakCounts;
-use crate::leader::health::Concern;
+use crate::leader::concern::Concern;
 use crate::leader::member_status::{
     Backlog, Growth, Held, Hindrance, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses,
     Vanished,
@@ -60,6 +61,8 @@ fn member() -> Member {
         prepares: false,
         runs_at_once: false,
         silence_max_ms: None,
+        standing: None,
+        drain_ms: None,
         continues: false,
         weight: 1,
         secret: SecretHash([0; 32]),
@@ -175,6 +178,12 @@ impl Scene {
         self.group.partitions.insert(Partition { topic_id, ..partition() }, found);
     }
 
+    fn judge(&mut self, record: Option<NextOffset>) {
+        let evidence = Trial { partition: partition(), record, witness: name("bob") };
+        let verdict = Some(Verdict { evidence, count: 1, until: Some(ClusterTime(300_000)) });
+        self.ann().standing = Some(Arc::new(Standing { verdict, ..Standing::default() }));
+    }
+
     fn move_to_bob(&mut self) {
         self.group.members.insert(name("bob"), member());
         self.group.target.insert(partition(), name("bob"));
@@ -278,6 +287,16 @@ fn failure(sink: Option<&str>, seen_epoch: Option<Epoch>) -> Failure {
 type Case = (fn(&mut Scene), Problem, &'static str);
 
 const CASES: &[Case] = &[
+    (
+        |scene| scene.judge(Some(NextOffset::new(41).unwrap())),
+        Problem::MemberFails,
+        "most recently bob at offset 41 of orders/0",
+    ),
+    (
+        |scene| scene.judge(None),
+        Problem::MemberSlow,
+        "bob handled orders/0 at least three times as fast",
+    ),
     (
         |scene| {
             scene.wait(0);

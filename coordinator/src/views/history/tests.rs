@@ -39,7 +39,7 @@ fn pages(state: &State, from: u64, wanted: Option<&str>) -> Vec<(u64, Vec<u32>, 
     let mut cursor = Cursor { revision: Index(from), position: 0 };
     let mut parts = Vec::new();
     loop {
-        let page = page(state, cursor, wanted.as_ref()).unwrap();
+        let page = page(state, cursor, wanted.as_ref(), false).unwrap();
         let count: usize = page.revisions.iter().map(|part| part.changes.len()).sum();
         assert!(count <= WATCH_MESSAGE_CHANGES_MAX);
         parts.extend(page.revisions.iter().map(|part| {
@@ -98,7 +98,7 @@ fn watcher_of_one_group_is_not_held_up_by_the_changes_of_others() {
     changes.push(granted("g", others + 1, 0));
     let state = state(changes, others + 1);
     let first =
-        page(&state, Cursor { revision: Index(1), position: 0 }, Some(&group("g"))).unwrap();
+        page(&state, Cursor { revision: Index(1), position: 0 }, Some(&group("g")), false).unwrap();
     assert_eq!((first.revisions.len(), first.is_last), (0, false), "looks are bounded");
     assert_eq!(pages(&state, 1, Some("g")), [(others + 1, vec![0], true)]);
 }
@@ -108,9 +108,9 @@ fn change_that_is_forgotten_is_said_to_be() {
     let mut state = state(vec![granted("g", 5, 0)], 6);
     state.changes.compacted = Index(4);
     let at = |revision| Cursor { revision: Index(revision), position: 0 };
-    assert_eq!(page(&state, at(4), None).unwrap_err().before.revision, Index(4));
-    assert_eq!(page(&state, at(5), None).unwrap().revisions.len(), 1);
-    let ahead = page(&state, at(100), None).unwrap();
+    assert_eq!(page(&state, at(4), None, false).unwrap_err().before.revision, Index(4));
+    assert_eq!(page(&state, at(5), None, false).unwrap().revisions.len(), 1);
+    let ahead = page(&state, at(100), None, false).unwrap();
     assert_eq!((ahead.next, ahead.is_last), (at(100), true), "what is not there yet is waited for");
 }
 
@@ -134,7 +134,7 @@ fn operation_is_told_to_every_watcher_with_its_actor_while_it_is_remembered() {
     }));
     let told = |state: &State| {
         let start = Cursor { revision: Index(1), position: 0 };
-        let page = page(state, start, Some(&group("g"))).unwrap();
+        let page = page(state, start, Some(&group("g")), false).unwrap();
         page.revisions[0].changes[0].operated.clone().unwrap()
     };
     let operated = told(&state);

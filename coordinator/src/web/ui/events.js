@@ -60,7 +60,7 @@ export class EventLog {
    */
   async #read(group, from_revision, signal) {
     this.#events = [];
-    for await (const { revision, compacted } of watch({ group, from_revision }, signal)) {
+    for await (const { revision, compacted } of watch({ group, from_revision, findings: true }, signal)) {
       if (compacted) this.#compacted = compacted.list_from;
       if (compacted) refresh();
       if (!revision) continue;
@@ -76,7 +76,8 @@ export class EventLog {
 
 /** @param {Change} change */
 function describe(change) {
-  const { kind, member, operated, cause } = change;
+  const { kind, member, operated, cause, finding } = change;
+  if (finding) return finding.cause;
   if (operated) {
     const { action, subject, target, actor, reason } = operated;
     return `${capitalize(words(action))} ${subject} ${target && `to ${target}`} by ${actor}: ${reason}`;

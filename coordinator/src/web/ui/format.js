@@ -112,6 +112,7 @@ export function grantLines({ epoch, granted_unix_ms, end, first_offset: first, n
   );
   if (end?.operated)
     lines.push(`${capitalize(words(end.operated.action))} by ${end.operated.actor}: ${end.operated.reason}`);
+  if (end?.finding) lines.push(end.finding.cause);
 
   if (first !== undefined && next === undefined) lines.push(`Offsets from ${first}`);
   if (first !== undefined && next !== undefined)

@@ -134,7 +134,7 @@ export interface Grant {
   granted_unix_ms: number;
   first_offset?: number;
   next_offset?: number;
-  end?: { time_unix_ms: number; cause: string; operated?: Operated };
+  end?: { time_unix_ms: number; cause: string; operated?: Operated; finding?: Finding };
 }
 
 export interface FoundPartition {
@@ -207,6 +207,11 @@ export interface Change {
   member: string;
   cause: string;
   operated?: Operated;
+  finding?: Finding;
+}
+
+export interface Finding {
+  cause: string;
 }
 
 export interface WatchMessage {

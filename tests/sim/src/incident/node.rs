@@ -81,8 +81,25 @@ impl Node {
             OperatorContext { request, reason: "maintenance".into(), actor: "ops".into() };
         let change =
             ChangeIntent { operator, group: group(), id, lift: false, most: None, lasts_ms: None };
-        self.apply(&Command::ChangeIntent(change)).expect("the group exists");
+        self.command(&Command::ChangeIntent(change));
+    }
+
+    pub(super) fn command(&mut self, command: &Command) {
+        self.apply(command).expect("the operator's command is valid");
         self.run();
+    }
+
+    /// Starts a new term, which knows only the state.
+    pub(super) fn elect(&mut self) {
+        let foundation = Foundation { settings: self.state.settings, first_epoch: Epoch::FIRST };
+        let term = Term(self.leader.term.0 + 1);
+        self.leader = Leader::new(term, &self.state, String::new(), foundation, tick(self.now_ms));
+        self.observer = Observer::default();
+
+        self.sessions.clear();
+        for queue in self.streams.values_mut() {
+            *queue = VecDeque::from([machine::Input::Disconnected { error: None }]);
+        }
     }
 
     pub(super) fn open(&mut self) -> u64 {
@@ -135,7 +152,7 @@ impl Node {
         let Admission::Propose(command, joining) =
             join::admit(&self.state, join, Incarnation(wire.incarnation))?
         else {
-            unreachable!("no member is static")
+            unreachable!("static members leave in order")
         };
         let member = joining.decided(self.apply(&command).as_ref())?;
 
@@ -181,7 +198,7 @@ impl Node {
                 self.sessions.remove(&stream);
             }
             Output::LetGo { session: SessionId(stream) } => drop(self.sessions.remove(&stream)),
-            Output::PlaceAnswered(_) => unreachable!("no member is static"),
+            Output::PlaceAnswered(_) => unreachable!("static members leave in order"),
             Output::Propose(Proposal { kind, members, command }) => {
                 let outcome = Some(self.apply(&command));
                 self.inputs.push(Input::ProposalEnded { kind, members, outcome });

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tenure_model::{
-    Epoch, GroupSettings, Home, LeaseSettings, NextOffset, Partition, ReplicaRacks, SinkSetting,
-    TopicId, TopicName,
+    Epoch, GroupSettings, Home, LeaseSettings, MemberId, NextOffset, Partition, ReplicaRacks,
+    SinkSetting, TopicId, TopicName,
 };
 use tenure_proto::v1;
 use tenure_sdk::session::machine::{Act, Input, Machine, Output, Settings, Status};
@@ -103,31 +103,13 @@ impl Process {
 
     fn start(&self) -> Running {
         let topic = TopicName::new("t").expect("a name");
-        let sinks = vec![SinkSetting { name: "sink".to_owned(), enforces_epoch: true }];
         let mut secret = [self.boot; 32];
         secret[..size_of::<usize>()].copy_from_slice(&self.place.to_le_bytes());
 
-        let machine = Machine::new(Settings {
-            coordinators: vec!["node:1".to_owned()],
-            group: group(),
-            member: format!("m{}-{}", self.place, self.boot).parse().expect("a name"),
-            instance: None,
-            returning_within: None,
-            topics: vec![topic.clone()],
-            settings: GroupSettings { home: Home::Sink, sinks, ..GroupSettings::default() },
-            lease: LeaseSettings::default(),
-            partitions_max: None,
-            client: String::new(),
-            rejoin: true,
-            prepares: false,
-            continue_for: Duration::from_secs(3_600),
-            silence_max: Duration::from_secs(3),
-            hands_over: false,
-            weight: 1,
-            labels: BTreeMap::new(),
-            secret: Secret::new(secret),
-            seed: self.incident.seed.wrapping_add(self.place as u64),
-        });
+        let member = format!("m{}-{}", self.place, self.boot).parse().expect("a name");
+        let settings =
+            service_settings(member, secret, self.incident.seed.wrapping_add(self.place as u64));
+        let machine = Machine::new(Settings { topics: vec![topic.clone()], ..settings });
 
         let (topic_id, racks) = (TopicId::from_bits(1), ReplicaRacks::default());
         let topics = vec![TopicInfo { topic, topic_id, partition_count: PARTITION_COUNT, racks }];
@@ -276,6 +258,34 @@ impl Running {
 
     fn act(&mut self, act: Act) {
         self.inputs.push_back(Input::Act(act));
+    }
+}
+
+/// The settings of a default `Service`, without its topics.
+pub(super) fn service_settings(member: MemberId, secret: [u8; 32], seed: u64) -> Settings {
+    let sinks = vec![SinkSetting { name: "sink".to_owned(), enforces_epoch: true }];
+    Settings {
+        coordinators: vec!["node:1".to_owned()],
+        group: group(),
+        member,
+        instance: None,
+        returning_within: None,
+        topics: Vec::new(),
+        settings: GroupSettings { home: Home::Sink, sinks, ..GroupSettings::default() },
+        lease: LeaseSettings::default(),
+        partitions_max: None,
+        client: String::new(),
+        rejoin: true,
+        prepares: false,
+        continue_for: Duration::from_secs(3_600),
+        silence_max: Duration::from_secs(3),
+        hands_over: false,
+        selection: None,
+        drain: Duration::ZERO,
+        weight: 1,
+        labels: BTreeMap::new(),
+        secret: Secret::new(secret),
+        seed,
     }
 }
 

@@ -33,6 +33,9 @@ use crate::worker::orphans::Orphans;
 const RETRIES: Backoff =
     Backoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
 
+/// How long a move waits beyond the deadline of a call, for its commit and callbacks.
+const COMMIT_ALLOWANCE: Duration = Duration::from_secs(10);
+
 /// Memory for the fetched records of all partitions.
 const READ_AHEAD_BYTES: usize = 32 * 1024 * 1024;
 
@@ -127,6 +130,11 @@ impl<X: Transaction> Plan<X> {
         let mut builder = builder(&settings, topics, source)?.hand_over(X::Home::DIALECT.is_some());
         for (name, selects) in routes.named_patterns() {
             builder = builder.topics_where_named(name, selects);
+        }
+        let call_max = routes.deadline_max(settings.deadline()).saturating_add(COMMIT_ALLOWANCE);
+        builder = builder.drain_time(call_max.max(settings.shutdown_timeout));
+        if settings.second_opinion {
+            builder = builder.second_opinion(routes.selection());
         }
         if !routes.has_before_step() {
             builder = builder.continue_by_default(CONTINUE_FOR);

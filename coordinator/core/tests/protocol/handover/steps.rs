@@ -63,6 +63,7 @@ impl Handover {
             failure: Failure::default(),
             position: None,
             home_offset: None,
+            objection: None,
         };
         let command =
             ReleasePartitions { group: group(), member: member(owner), partitions: vec![release] };

@@ -21,6 +21,7 @@ final class Attempt {
   private boolean hasPreamble;
 
   private boolean isPrepared;
+  private boolean isTrial;
   private volatile boolean isCommitted;
 
   private Attempt(Transaction transaction) throws SQLException {
@@ -55,6 +56,10 @@ final class Attempt {
 
   boolean isCommitted() {
     return isCommitted;
+  }
+
+  boolean isTrial() {
+    return isTrial;
   }
 
   void afterCommit(Runnable callback) {
@@ -93,6 +98,7 @@ final class Attempt {
       Call call, BatchHandler<@Nullable Object> handler, List<Message<@Nullable Object>> messages)
       throws Exception {
     HANDLING.set(this);
+    isTrial = call.entries().get(0).isTrial();
     try {
       transaction.beforeHandler(guard.connection());
       handler.handle(messages, guard.connection());

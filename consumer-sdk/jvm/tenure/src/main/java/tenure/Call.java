@@ -37,6 +37,7 @@ record Call(
   record Entry(
       RawRecord record,
       int attempt,
+      boolean isTrial,
       String resource,
       long epoch,
       @Nullable String token,
@@ -126,6 +127,7 @@ record Call(
     return new Entry(
         Records.read(in),
         in.integer(),
+        in.flag(),
         in.text(),
         in.wide(),
         in.optionalText(),

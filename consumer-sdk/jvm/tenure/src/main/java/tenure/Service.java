@@ -320,6 +320,17 @@ public final class Service implements AutoCloseable {
   }
 
   /**
+   * Returns whether the running handler gives a second opinion on a record that fails on another
+   * member. A framework must then pass every failure to Tenure, and throw {@link Skip} for a record
+   * that it would drop.
+   *
+   * @throws TenureException unless a handler runs on this thread
+   */
+  public static boolean isTrial() {
+    return Attempt.current().isTrial();
+  }
+
+  /**
    * Logs and counts a commit callback of a {@link Transaction} that has failed. Call it on the
    * thread that commits.
    */

@@ -1,0 +1,122 @@
+//! The description of a service's conditions that members exchange through the coordinator.
+//!
+//! It is a JSON array with one object for each handler. A member assumes that a description which it cannot read selects
+//! every record, so a later release may extend the format.
+
+use std::hash::{DefaultHasher, Hasher};
+
+use serde::{Deserialize, Serialize};
+use tenure_sdk::model::TopicName;
+use tenure_sdk::model::limits::SELECTION_BYTES_MAX;
+use tenure_sdk::source::Record;
+
+use crate::route::condition::Condition;
+use crate::route::selector::{Selector, select};
+
+/// The conditions of another member's handlers for one topic.
+#[derive(Debug)]
+pub(crate) struct Selection(Vec<Vec<Condition>>);
+
+#[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(deny_unknown_fields)]
+struct Handler {
+    /// A name or a pattern.
+    topic: String,
+    /// The values are hexadecimal.
+    headers: Vec<(String, Vec<String>)>,
+    fields: Vec<(String, Vec<String>)>,
+}
+
+/// Describes handlers by their topics and conditions.
+pub(crate) fn describe<'a>(handlers: impl Iterator<Item = (&'a str, &'a [Condition])>) -> String {
+    let mut handlers = Vec::from_iter(handlers.map(|(topic, all)| Handler::new(topic, all)));
+    handlers.sort();
+    let text = serde_json::to_string(&handlers).expect("strings can be serialized");
+    if text.len() <= SELECTION_BYTES_MAX {
+        return text;
+    }
+
+    // Members with equal handlers still recognize each other.
+    let mut hasher = DefaultHasher::new();
+    hasher.write(text.as_bytes());
+    format!("digest {:016x}", hasher.finish())
+}
+
+impl Selection {
+    pub(crate) fn parse(text: &str, topic: &TopicName) -> Self {
+        Self(conditions_of(text, topic).unwrap_or_else(|| vec![Vec::new()]))
+    }
+
+    pub(crate) fn selects(&self, record: &Record) -> bool {
+        self.0.iter().any(|all| all.iter().all(|condition| condition.holds(record) == Ok(true)))
+    }
+}
+
+fn conditions_of(text: &str, topic: &TopicName) -> Option<Vec<Vec<Condition>>> {
+    let handlers: Vec<Handler> = serde_json::from_str(text).ok()?;
+    let selectors = handlers.iter().map(|handler| Selector::parse(&handler.topic).ok());
+    let selectors = selectors.collect::<Option<Vec<_>>>()?;
+
+    select(&selectors, &[], topic).into_iter().map(|at| handlers[at].conditions()).collect()
+}
+
+impl Handler {
+    fn new(topic: &str, conditions: &[Condition]) -> Self {
+        let mut handler = Self { topic: topic.to_owned(), headers: Vec::new(), fields: Vec::new() };
+        for condition in conditions.iter().cloned() {
+            match condition {
+                Condition::Header(name, values) => {
+                    handler.headers.push((name, values.iter().map(hex::encode).collect()));
+                }
+                Condition::Field(path, values) => handler.fields.push((path, values)),
+            }
+        }
+        handler
+    }
+
+    fn conditions(&self) -> Option<Vec<Condition>> {
+        let mut conditions = Vec::new();
+        for (name, values) in &self.headers {
+            let values = values.iter().map(hex::decode).collect::<Result<_, _>>().ok()?;
+            conditions.push(Condition::Header(name.clone(), values));
+        }
+
+        let fields = self.fields.iter().cloned();
+        conditions.extend(fields.map(|(path, values)| Condition::Field(path, values)));
+        Some(conditions)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members of different releases read this text.
+    const TEXT: &str = r#"[{"topic":"^ord","headers":[["type",["ff00"]]],"fields":[["a.b",["1"]]]},{"topic":"refunds","headers":[],"fields":[]}]"#;
+
+    fn parse(text: &str, topic: &str) -> Vec<Vec<Condition>> {
+        Selection::parse(text, &topic.parse().unwrap()).0
+    }
+
+    #[test]
+    fn description_has_the_conditions_of_each_topic() {
+        let header = Condition::Header("type".into(), vec![vec![0xff, 0]]);
+        let conditions = [header, Condition::Field("a.b".into(), vec!["1".into()])];
+        assert_eq!(describe([("refunds", &[][..]), ("^ord", &conditions)].into_iter()), TEXT);
+
+        assert_eq!(parse(TEXT, "orders"), [conditions]);
+        assert_eq!(parse(TEXT, "refunds"), [[]]);
+        assert!(parse(TEXT, "other").is_empty());
+    }
+
+    #[test]
+    fn oversized_or_unknown_description_selects_every_record() {
+        let large = [Condition::Field("a".into(), vec!["x".repeat(SELECTION_BYTES_MAX)])];
+        let digest = describe([("orders", &large[..])].into_iter());
+        assert!(digest.len() < 100);
+
+        for text in [digest, TEXT.replace("\"fields\"", "\"keys\":[],\"fields\"")] {
+            assert_eq!(parse(&text, "orders"), [[]]);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Measures handlers and `before` steps, for the coordinator and the metrics.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tenure_sdk::grant::Grant;
+use tenure_sdk::model::{GroupId, Partition};
+use tenure_sdk::report::Reporter;
+use tenure_sdk::report::times::{HandlerTimes, STEP, Spent};
+use tenure_sdk::sink::BoxError;
+use tokio::time::{Instant, sleep};
+
+use crate::route::delivery::Delivery;
+use crate::route::sharing::Sharing;
+use crate::route::{Entry, Route, Value};
+
+#[derive(Default)]
+pub(super) struct Timing {
+    /// Locked before `times`.
+    grants: Mutex<HashMap<Partition, Grant>>,
+    times: Mutex<HandlerTimes>,
+}
+
+/// A route whose successful calls are measured.
+pub(super) struct Timed<X> {
+    pub(super) route: Arc<dyn Route<X>>,
+    pub(super) timing: Arc<Timing>,
+}
+
+impl Timing {
+    pub(super) fn begin(&self, grant: &Grant, is_lent: bool) {
+        self.grants.lock().insert(grant.partition, grant.clone());
+        self.times.lock().begin(grant.partition, grant.epoch, is_lent);
+    }
+
+    /// Never returns.
+    pub(super) async fn report(&self, group: &GroupId, reporter: &Reporter) {
+        loop {
+            sleep(STEP).await;
+            self.advance(group, reporter);
+        }
+    }
+
+    fn advance(&self, group: &GroupId, reporter: &Reporter) {
+        let mut grants = self.grants.lock();
+        let names = grants.values().map(|grant| (grant.partition.topic_id, grant.topic.clone()));
+        let names: HashMap<_, _> = names.collect();
+        grants.retain(|_, grant| grant.lease.is_live());
+
+        let mut times = self.times.lock();
+        let counts = times.advance(|partition| grants.contains_key(partition));
+        reporter.set_handler_times(&times);
+        let sums = times.by_topic();
+        drop((times, grants));
+
+        for (topic_id, name) in names {
+            let labels = [("group", group.to_string()), ("topic", name.to_string())];
+            let sum = sums.get(&topic_id).copied().unwrap_or_default();
+            let mean = sum.total().div_f64(sum.records.max(1) as f64);
+            metrics::gauge!("tenure_consumer_handler_seconds", &labels).set(mean);
+            metrics::counter!("tenure_consumer_handler_records_total", &labels)
+                .increment(counts.get(&topic_id).copied().unwrap_or(0));
+        }
+    }
+
+    /// Divides the time of a call evenly among its records.
+    fn note_call(&self, partitions: &[Partition], elapsed: Duration) {
+        let mut times = self.times.lock();
+        for run in partitions.chunk_by(PartialEq::eq) {
+            let handler = elapsed.mul_f64(run.len() as f64 / partitions.len() as f64);
+            times.add(run[0], Spent { records: run.len() as u64, handler, ..Spent::default() });
+        }
+    }
+}
+
+impl<X: Send + 'static> Route<X> for Timed<X> {
+    fn decode<'a>(
+        &'a self,
+        records: &'a [Arc<Delivery>],
+    ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
+        self.route.decode(records)
+    }
+
+    fn concurrency(&self) -> Option<usize> {
+        self.route.concurrency()
+    }
+
+    fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
+        let partition = entry.record.partition;
+        let started = Instant::now();
+        let step = self.route.before(entry);
+
+        Box::pin(async move {
+            let value = step.await?;
+            let spent = Spent { before: started.elapsed(), ..Spent::default() };
+            self.timing.times.lock().add(partition, spent);
+            Ok(value)
+        })
+    }
+
+    fn takes_batches(&self) -> bool {
+        self.route.takes_batches()
+    }
+
+    fn sharing(&self, entry: &Entry) -> &Sharing {
+        self.route.sharing(entry)
+    }
+
+    fn deadline(&self, entry: &Entry) -> Option<Duration> {
+        self.route.deadline(entry)
+    }
+
+    fn handle<'a>(
+        &'a self,
+        transaction: &'a mut X,
+        entries: Vec<Entry>,
+    ) -> BoxFuture<'a, Result<(), BoxError>> {
+        let partitions = Vec::from_iter(entries.iter().map(|entry| entry.record.partition));
+        let started = Instant::now();
+        let call = self.route.handle(transaction, entries);
+
+        Box::pin(async move {
+            call.await?;
+            self.timing.note_call(&partitions, started.elapsed());
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,266 @@
+//! Bad releases, bad hosts, and what resembles them. A failure prints its script.
+
+use tenure_core::opinion::{Finding, Outcome};
+use tenure_harness::tier;
+use tenure_sim::incident::health::{Facts, Kind, Script, Twist};
+
+fn seeds(full: usize) -> impl Iterator<Item = u64> {
+    let first = tier::seed();
+    (0..tier::seed_count(full) as u64).map(move |at| first.wrapping_add(at))
+}
+
+/// Plays a script, and checks what holds in every incident.
+#[track_caller]
+fn check(script: Script, holds: impl Fn(&Facts) -> bool) -> Facts {
+    let facts = script.play();
+    let unowned_ms_max = if matches!(script.twist, Twist::WitnessDies | Twist::Static) {
+        10_000
+    } else if matches!(script.kind, Kind::Fix | Kind::Rollback) || facts.old_stopped_count > 0 {
+        1_000
+    } else if script.twist == Twist::CoPartitioned {
+        500
+    } else {
+        0
+    };
+
+    let is_safe =
+        facts.lost_count == 0 && facts.unowned_ms <= unowned_ms_max && !facts.involves_old_member;
+    let mut shown = facts.clone();
+    shown.diagnoses.dedup_by_key(|each| (each.problem.clone(), each.skip_offset));
+    assert!(is_safe && holds(&facts), "{script:?}\n{shown:?}");
+    facts
+}
+
+#[track_caller]
+fn busy(kind: Kind, twist: Twist, seconds: u64, holds: impl Fn(&Facts) -> bool) {
+    for seed in seeds(20) {
+        check(Script::busy(kind, twist, seed, seconds), |facts| {
+            !facts.blames_innocent && holds(facts)
+        });
+    }
+}
+
+fn is_drained_within(facts: &Facts, seconds: u64) -> bool {
+    facts.drained_after_ms.is_some_and(|ms| ms <= seconds * 1_000)
+}
+
+fn has_outcome(facts: &Facts, wanted: Outcome) -> bool {
+    facts
+        .findings
+        .iter()
+        .any(|(.., found)| matches!(found, Finding::TrialEnded(_, outcome) if *outcome == wanted))
+}
+
+fn says(facts: &Facts, text: &str) -> bool {
+    facts.diagnoses.iter().any(|each| each.cause.contains(text) || each.next.contains(text))
+}
+
+fn offers_skip(facts: &Facts) -> bool {
+    says(facts, "offsets skip") || facts.diagnoses.iter().any(|each| each.skip_offset.is_some())
+}
+
+#[test]
+fn bad_release_is_drained_within_45_s_and_stops_no_old_pod() {
+    for kind in [Kind::Release, Kind::MissingColumn, Kind::RejectingRelease] {
+        busy(kind, Twist::Nothing, 240, |facts| {
+            is_drained_within(facts, 45)
+                && facts.verdict_count == 2
+                && facts.old_stopped_count + facts.stalled_count == 0
+                && facts.letter_count <= 30
+                && says(facts, "m03 has version=2, and m00 has version=1")
+                && !offers_skip(facts)
+        });
+    }
+}
+
+#[test]
+fn bad_release_is_found_amid_records_that_recover() {
+    let scripts =
+        seeds(100).map(|seed| Script::busy(Kind::NoisyRelease, Twist::Nothing, seed, 260));
+    let all = Vec::from_iter(scripts.map(|script| check(script, |_| true)));
+
+    let completed = all.iter().filter(|facts| facts.old_stopped_count == 3).count();
+    println!("{completed} of {} bad rollouts completed", all.len());
+    assert!(completed <= all.len().div_ceil(20), "{completed} of {}", all.len());
+}
+
+#[test]
+fn release_that_fails_some_records_loses_none() {
+    busy(Kind::PartialRelease, Twist::Nothing, 150, |facts| has_outcome(facts, Outcome::Succeeded));
+}
+
+#[test]
+fn record_that_the_old_release_would_skip_stays_and_halts_the_rollout() {
+    busy(Kind::OldSkips, Twist::Nothing, 120, |facts| {
+        has_outcome(facts, Outcome::Ignored)
+            && facts.old_stopped_count + facts.verdict_count == 0
+            && says(facts, "would ignore this record")
+            && !offers_skip(facts)
+    });
+}
+
+#[test]
+fn new_type_of_record_returns_its_partition_to_the_drained_member() {
+    for seed in seeds(20) {
+        for (kind, seconds) in [(Kind::NewType, 110), (Kind::SlowNewType, 230)] {
+            let script = Script { share: 6, ..Script::busy(kind, Twist::Nothing, seed, seconds) };
+            check(script, |facts| facts.verdict_count == 1 && has_outcome(facts, Outcome::Ignored));
+        }
+    }
+}
+
+#[test]
+fn fix_and_rollback_complete() {
+    for (kind, seconds) in [(Kind::Fix, 320), (Kind::Rollback, 120), (Kind::FixedPoison, 240)] {
+        busy(kind, Twist::Nothing, seconds, |facts| {
+            facts.is_rolled_out && facts.stalled_count == 0
+        });
+    }
+}
+
+#[test]
+fn bad_host_is_drained_in_every_kind_of_group() {
+    for twist in [
+        Twist::Nothing,
+        Twist::CoPartitioned,
+        Twist::Batches,
+        Twist::BalancedByLoad,
+        Twist::OldMember,
+    ] {
+        busy(Kind::Host, twist, 80, |facts| {
+            is_drained_within(facts, 45) && facts.stalled_count == 0
+        });
+    }
+    for twist in [Twist::Election, Twist::ElectionInTrial] {
+        busy(Kind::Host, twist, 100, |facts| {
+            is_drained_within(facts, 70) && facts.verdict_count == 1
+        });
+    }
+}
+
+#[test]
+fn verdict_needs_two_successful_trials_with_a_retry_between_them() {
+    for twist in [Twist::Nothing, Twist::CoPartitioned] {
+        busy(Kind::Host, twist, 45, |facts| {
+            let before = facts
+                .findings
+                .iter()
+                .take_while(|(.., found)| !matches!(found, Finding::Drained(_)));
+            let ended = before.filter(|(.., found)| matches!(found, Finding::TrialEnded(..)));
+            let times = Vec::from_iter(ended.map(|(at_ms, ..)| *at_ms));
+            facts.verdict_count == 1 && times[times.len() - 1] - times[0] >= 13_000
+        });
+    }
+}
+
+#[test]
+fn trial_whose_witness_hangs_or_dies_is_abandoned_and_repeated() {
+    for twist in [Twist::WitnessHangs, Twist::WitnessDies] {
+        busy(Kind::Host, twist, 130, |facts| {
+            has_outcome(facts, Outcome::Abandoned)
+                && is_drained_within(facts, 120)
+                && facts.stalled_count == 0
+        });
+    }
+    busy(Kind::OldSkips, Twist::WitnessDies, 100, |facts| has_outcome(facts, Outcome::Ignored));
+}
+
+#[test]
+fn drained_member_keeps_what_is_pinned_or_fits_nowhere_else() {
+    for twist in [Twist::Pin, Twist::Capped] {
+        busy(Kind::Host, twist, 80, |facts| {
+            facts.verdict_count == 1
+                && facts.stalled_count == 1
+                && says(facts, "the member is at fault")
+        });
+    }
+}
+
+#[test]
+fn recovered_member_and_static_successor_get_their_share() {
+    busy(Kind::HealingHost, Twist::Nothing, 470, |facts| {
+        facts.shares == [3, 3, 3] && matches!(facts.findings.last(), Some((.., Finding::Cleared)))
+    });
+    for (kind, twist) in [(Kind::Host, Twist::Static), (Kind::HealingHost, Twist::SwitchedOff)] {
+        busy(kind, twist, 110, |facts| {
+            facts.verdict_count == 1 && facts.shares == [3, 3, 3] && facts.stalled_count == 0
+        });
+    }
+}
+
+#[test]
+fn members_and_nodes_of_0_1_5_take_no_part() {
+    for twist in [Twist::OldVictim, Twist::OldNodes] {
+        busy(Kind::Host, twist, 50, |facts| {
+            facts.findings.is_empty() && facts.move_count == 0 && says(facts, "no second opinion")
+        });
+    }
+}
+
+#[test]
+fn poison_record_costs_two_moves_for_each_term() {
+    for seed in seeds(60) {
+        let script = Script { end_ms: 200_000, ..Script::draw(Kind::Poison, seed) };
+        let term_count = 1 + usize::from(script.twist == Twist::Election);
+        check(script, |facts| facts.move_count <= 2 * term_count && facts.verdict_count == 0);
+    }
+
+    busy(Kind::Poison, Twist::Nothing, 60, |facts| {
+        let mut offers = facts.diagnoses.iter().filter(|each| each.skip_offset.is_some());
+        facts.move_count == 2
+            && offers_skip(facts)
+            && offers.all(|each| each.cause.contains("the record is the likely cause"))
+    });
+    busy(Kind::Garbage, Twist::Nothing, 80, |facts| {
+        facts.letter_count == 20 && facts.move_count == 4
+    });
+}
+
+#[test]
+fn shared_outage_and_back_off_move_nothing() {
+    for seed in seeds(20) {
+        let script =
+            Script { length_ms: 60_000, ..Script::busy(Kind::Outage, Twist::Nothing, seed, 90) };
+        check(script, |facts| {
+            facts.move_count == 0 && says(facts, "the outage is shared") && !offers_skip(facts)
+        });
+    }
+    busy(Kind::Backoff, Twist::Nothing, 90, |facts| facts.move_count == 0);
+}
+
+#[test]
+fn at_most_one_percent_of_transient_incidents_cause_a_verdict() {
+    let kinds = [Kind::Outage, Kind::ShortOutages, Kind::Flaky, Kind::LateRows];
+    let scripts =
+        Vec::from_iter(seeds(100).flat_map(|seed| kinds.map(|kind| Script::draw(kind, seed))));
+
+    let blaming =
+        Vec::from_iter(scripts.iter().filter(|script| check(**script, |_| true).blames_innocent));
+    println!("{} of {} incidents had a verdict", blaming.len(), scripts.len());
+    assert!(blaming.len() * 100 <= scripts.len(), "of {}: {blaming:?}", scripts.len());
+}
+
+#[test]
+fn slow_host_is_drained_and_stays_ready() {
+    busy(Kind::SlowHost, Twist::Nothing, 190, |facts| {
+        is_drained_within(facts, 150) && facts.is_rolled_out && says(facts, "this member is slow")
+    });
+    busy(Kind::SlowHost, Twist::BalancedByLoad, 420, |facts| facts.guilty_share_max == 3);
+}
+
+#[test]
+fn expensive_partition_and_slow_database_drain_nobody() {
+    busy(Kind::ExpensivePartition, Twist::Nothing, 200, |facts| {
+        facts.move_count <= 2 && says(facts, "hot partition")
+    });
+    busy(Kind::Burst, Twist::Nothing, 200, |facts| facts.move_count <= 2);
+    for seed in seeds(20) {
+        let script = Script {
+            length_ms: 70_000,
+            ..Script::busy(Kind::SlowDatabase, Twist::Nothing, seed, 170)
+        };
+        check(script, |facts| {
+            facts.move_count == 0 && says(facts, "its handlers wait") && !says(facts, "add members")
+        });
+    }
+}

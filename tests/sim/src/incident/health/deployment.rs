@@ -1,0 +1,91 @@
+//! The supplied Deployment: one surplus pod, none unavailable, and `/ready?work` as the readiness probe.
+
+use tenure_model::MemberId;
+
+use super::replica::Replica;
+use super::script::{Process, Script};
+use super::truth::Truth;
+
+const MIN_READY_MS: u64 = 60_000;
+const POD_START_MS: u64 = 8_000;
+
+/// The time that a probe needs to reach its failure threshold.
+const PROBE_MS: u64 = 6_000;
+
+pub(super) struct Deployment {
+    script: Script,
+    /// By process number, also those that have ended.
+    pub(super) replicas: Vec<Replica>,
+    pods: Vec<Pod>,
+    /// When the pod that is being created starts.
+    start_at_ms: Option<u64>,
+}
+
+struct Pod {
+    process: Process,
+    available_at_ms: u64,
+    probe_passed_ms: u64,
+}
+
+impl Deployment {
+    pub(super) const fn new(script: Script) -> Self {
+        Self { script, replicas: Vec::new(), pods: Vec::new(), start_at_ms: None }
+    }
+
+    pub(super) fn replica(&mut self, name: &MemberId) -> &mut Replica {
+        self.replicas.iter_mut().find(|replica| replica.name == *name).expect("no member rejoins")
+    }
+
+    pub(super) fn roll(&mut self, truth: &mut Truth, now_ms: u64) {
+        let Script { member_count, victim, .. } = self.script;
+        let release = self.script.release_at(now_ms);
+        while self.replicas.len() < member_count {
+            self.start(release, 0, truth);
+        }
+        if self.script.restarts_victim_at(now_ms) {
+            self.replicas[victim].stop();
+        }
+        self.probe(truth, now_ms);
+
+        // Kubernetes stops unavailable old pods first, and counts only available new ones.
+        let is_available = |pod: &Pod| pod.available_at_ms <= now_ms;
+        let (new, old): (Vec<&Pod>, Vec<&Pod>) =
+            self.pods.iter().partition(|pod| pod.process.release == release);
+        let serving_count = old.len() + new.iter().filter(|pod| is_available(pod)).count();
+        let oldest = old.iter().min_by_key(|pod| is_available(pod)).map(|pod| pod.process);
+        truth.facts.is_rolled_out = old.is_empty() && serving_count == member_count;
+
+        if let Some(oldest) = oldest.filter(|_| serving_count > member_count) {
+            truth.facts.old_stopped_count += usize::from(oldest.release == 1);
+            self.replicas[oldest.number].stop();
+        } else if self.pods.len() < member_count + usize::from(oldest.is_some())
+            && *self.start_at_ms.get_or_insert(now_ms + POD_START_MS) <= now_ms
+        {
+            self.start_at_ms = None;
+            self.start(release, now_ms + MIN_READY_MS, truth);
+        }
+    }
+
+    fn probe(&mut self, truth: &mut Truth, now_ms: u64) {
+        self.pods.retain(|pod| self.replicas[pod.process.number].is_running());
+        truth.running.retain(|process| self.replicas[process.number].is_running());
+
+        for pod in &mut self.pods {
+            if !self.replicas[pod.process.number].is_failing() {
+                pod.probe_passed_ms = now_ms;
+            } else if now_ms - pod.probe_passed_ms >= PROBE_MS {
+                pod.available_at_ms = now_ms + MIN_READY_MS;
+            }
+        }
+    }
+
+    fn start(&mut self, release: u8, available_at_ms: u64, truth: &mut Truth) {
+        let process = Process { number: self.replicas.len(), release };
+        let replica = Replica::new(self.script, process);
+        truth.started.insert(replica.name.clone(), process);
+        truth.running.insert(process);
+
+        self.replicas.push(replica);
+        self.pods.push(Pod { process, available_at_ms, probe_passed_ms: truth.now_ms });
+    }
+}

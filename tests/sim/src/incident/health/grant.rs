@@ -1,0 +1,267 @@
+//! One grant: the SDK's partition machine, and a model of the worker of `Service`.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_coordinator::parts::verify;
+use tenure_model::{NextOffset, Partition};
+use tenure_sdk::Backoff;
+use tenure_sdk::opinion::{Objection, Outcome, Terms};
+use tenure_sdk::partition::{
+    Continuity, Delivery, HandlerEnd, Input, Machine, Now, Output, RetryPolicy, Settings, Step,
+};
+use tenure_sdk::report::times::{HandlerTimes, Spent};
+use tenure_sdk::session::Progress;
+use tenure_sdk::session::machine::{Act, Granted, Status};
+
+use super::script::{Attempt, Process, Record, STEP_MS, Twist};
+use super::truth::Truth;
+use crate::incident::node::{Node, group};
+use crate::incident::tick;
+
+const STREAK_MAX: u32 = 10;
+
+/// What the grants of a process share.
+pub(super) struct Shared {
+    process: Process,
+    pub(super) acts: Vec<Act>,
+    pub(super) times: HandlerTimes,
+    pub(super) handled: u64,
+    /// Consecutive dead letters, and the offset after them.
+    streaks: BTreeMap<Partition, (u32, usize)>,
+}
+
+pub(super) struct Grant {
+    pub(super) inputs: VecDeque<Input>,
+    pub(super) is_released: bool,
+    granted: Granted,
+    machine: Machine,
+    terms: Terms,
+    objection: Option<Objection>,
+    /// Set while the handler runs.
+    singly_before: Option<NextOffset>,
+    /// When the handler finished its last record, or had none.
+    free_since_ms: u64,
+    hangs: bool,
+}
+
+impl Shared {
+    pub(super) fn new(process: Process) -> Self {
+        let (acts, times, streaks) = Default::default();
+        Self { process, acts, times, handled: 0, streaks }
+    }
+}
+
+impl Grant {
+    pub(super) fn new(granted: Granted, seed: u64, hangs: bool) -> Self {
+        let backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
+        let settings = Settings {
+            sinks: vec!["sink".to_owned()],
+            acquire_deadline: Duration::from_secs(30),
+            lost_grace: Duration::from_secs(1),
+            on_error: RetryPolicy { retries: u32::MAX, backoff, ..RetryPolicy::default() },
+        };
+
+        Self {
+            inputs: VecDeque::new(),
+            is_released: false,
+            machine: Machine::new(Arc::new(settings), seed ^ granted.epoch.get()),
+            granted,
+            terms: Terms::default(),
+            objection: None,
+            singly_before: None,
+            free_since_ms: 0,
+            hangs,
+        }
+    }
+
+    pub(super) fn step(&mut self, shared: &mut Shared, node: &Node, truth: &mut Truth) {
+        let now = Now { at: tick(truth.now_ms), lease_is_live: true, continuity: Continuity::Off };
+        if self.singly_before.is_some() && !self.hangs {
+            self.work(shared, truth);
+        }
+        if self.machine.next_wake().is_some_and(|wake| wake <= now.at) {
+            self.inputs.push_back(Input::Tick);
+        }
+
+        let has_news = !self.inputs.is_empty();
+        while let Some(input) = self.inputs.pop_front() {
+            for output in self.machine.handle(input, now) {
+                self.perform(output, shared, node, truth);
+            }
+        }
+        if has_news || truth.now_ms.is_multiple_of(2_000) {
+            self.report(shared, truth);
+        }
+    }
+
+    fn perform(&mut self, output: Output, shared: &mut Shared, node: &Node, truth: &mut Truth) {
+        let Granted { partition, epoch, .. } = self.granted;
+        let position = offset(truth.log(partition).committed);
+
+        match output {
+            Output::Begin(Step::Register { .. }) => self.inputs.push_back(Input::Registered),
+            Output::Begin(Step::Verify) => {
+                let response =
+                    verify(node.state(), &group(), &self.granted.member, &[(partition, epoch)]);
+                let response = response.expect("the group exists");
+                self.terms = Terms::from_wire(&response.verdicts[0], &response.selections)
+                    .expect("they are well-formed");
+                self.inputs.push_back(Input::Verified { reset: None });
+            }
+            Output::Begin(Step::ReadOffset) => {
+                self.inputs.push_back(Input::OffsetRead(Some(position)))
+            }
+            Output::Begin(Step::Open { .. }) => self.inputs.push_back(Input::Opened),
+            Output::Begin(Step::Settle) => self.inputs.push_back(Input::Settled),
+            Output::Begin(Step::Run(run)) => {
+                self.machine.keep_failing_records(self.terms.has_second_opinion);
+                shared.times.begin(partition, epoch, !self.terms.loans.is_empty());
+                self.singly_before = Some(run.singly_before);
+                self.free_since_ms = truth.now_ms;
+            }
+            Output::Report { phase, error } => {
+                shared.acts.push(Act::Phase { partition, epoch, phase, position, error })
+            }
+            Output::Acquired { resume } => {
+                truth.acquired(shared.process, partition);
+                shared.acts.push(Act::Acquired {
+                    partition,
+                    epoch,
+                    home_initialised: true,
+                    resume,
+                });
+            }
+            Output::End(_) => self.inputs.push_back(Input::HandlerEnded {
+                how: HandlerEnd::Returned,
+                position,
+                last: None,
+            }),
+            Output::Release { end, failure } => {
+                self.is_released = true;
+                self.report(shared, truth);
+                shared.acts.push(Act::Release {
+                    partition,
+                    epoch,
+                    next_offset: None,
+                    reason: end.reason(),
+                    failure,
+                });
+            }
+            other => unreachable!("no incident causes {other:?}"),
+        }
+    }
+
+    fn report(&self, shared: &mut Shared, truth: &mut Truth) {
+        let Granted { partition, epoch, .. } = self.granted;
+        let log = truth.log(partition);
+        let position = offset(log.committed);
+        let end = offset(log.records.len());
+
+        let mut status = Status::new(Some(position), self.machine.fault().cloned());
+        status.objection = self.objection.clone().map(Box::new);
+        let progress = Progress { position, end_offset: Some(end), is_idle: position == end };
+        shared.acts.push(Act::Status { partition, epoch, status });
+        shared.acts.push(Act::Progress { partition, epoch, progress });
+    }
+
+    /// Attempts the records for which the handler has had time.
+    fn work(&mut self, shared: &mut Shared, truth: &mut Truth) {
+        let partition = self.granted.partition;
+        loop {
+            let log = &truth.logs[&partition];
+            let first = log.committed;
+            let Some(&record) = log.records.get(first) else { return };
+            let cost_ms = truth.script.cost_ms(shared.process, record, truth.now_ms);
+            let end_ms = self.free_since_ms.max(record.arrival_ms - STEP_MS) + cost_ms;
+            if end_ms > truth.now_ms {
+                return;
+            }
+            self.free_since_ms = end_ms;
+
+            let is_batch = truth.script.twist == Twist::Batches
+                && self.singly_before <= Some(offset(first))
+                && !self.terms.awaits_trial(offset(first));
+            let count = if is_batch { log.records.len() - first } else { 1 };
+            match self.attempt(record, first, shared, truth) {
+                Ok(attempt) => {
+                    truth.commit(shared.process, partition, attempt);
+                    self.inputs
+                        .push_back(Input::Progress { committed: offset(first + 1), idle_at: None });
+                    if attempt == Attempt::Handled {
+                        let handler = Duration::from_millis(cost_ms);
+                        shared
+                            .times
+                            .add(partition, Spent { records: 1, handler, ..Spent::default() });
+                        shared.handled += 1;
+                    }
+                }
+                Err(end) => return self.end_run(end, first, count),
+            }
+        }
+    }
+
+    /// Returns what commits, or else how the handler's run ends.
+    fn attempt(
+        &mut self,
+        record: Record,
+        at: usize,
+        shared: &mut Shared,
+        truth: &mut Truth,
+    ) -> Result<Attempt, HandlerEnd> {
+        let attempt = truth.attempt(shared.process, record);
+        self.objection = self.objection_to(attempt, offset(at));
+        if let Some(objection) = &self.objection {
+            return Err(objection.to_end());
+        }
+
+        let known = shared.streaks.get(&record.partition).filter(|(_, next)| *next == at);
+        let first_streak = if self.terms.is_retest { STREAK_MAX } else { 0 };
+        let streak = known.map_or(first_streak, |(streak, _)| *streak);
+
+        let error = "failed".to_owned();
+        let end = match attempt {
+            Attempt::Failed => HandlerEnd::Failed { error, record: None },
+            Attempt::Rejected if streak >= STREAK_MAX => {
+                HandlerEnd::Failed { error, record: Some(offset(at)) }
+            }
+            Attempt::DatabaseError => {
+                HandlerEnd::Outage { error, record: Some(offset(at)), retry_after: None }
+            }
+            Attempt::Paused => HandlerEnd::Paused { length: Duration::from_secs(3), reason: error },
+            Attempt::Handled | Attempt::Rejected | Attempt::Skipped | Attempt::Unselected => {
+                let streak = if attempt == Attempt::Rejected { streak + 1 } else { 0 };
+                shared.streaks.insert(record.partition, (streak, at + 1));
+                return Ok(attempt);
+            }
+        };
+        truth.failed(shared.process, record.partition);
+        Err(end)
+    }
+
+    fn objection_to(&self, attempt: Attempt, record: NextOffset) -> Option<Objection> {
+        let trial = self.terms.trial_of(record);
+        let selecting = self.terms.loans.iter().find(|loan| loan.selection.is_some());
+        match attempt {
+            Attempt::Unselected => Some(trial.or(selecting)?.object(record, Outcome::Ignored, "")),
+            Attempt::Skipped => Some(trial?.object(record, Outcome::Ignored, "")),
+            Attempt::Rejected => Some(trial?.object(record, Outcome::Rejected, "")),
+            _ => None,
+        }
+    }
+
+    fn end_run(&mut self, end: HandlerEnd, first: usize, count: usize) {
+        let last = Delivery::new(offset(first), count, offset(first));
+        let after = self.terms.objection_after(&end, last, Some(offset(first)));
+        self.objection = self.objection.take().or(after);
+        self.singly_before = None;
+
+        let how = self.objection.as_ref().map_or(end, Objection::to_end);
+        self.inputs.push_back(Input::HandlerEnded { how, position: offset(first + count), last });
+    }
+}
+
+fn offset(value: usize) -> NextOffset {
+    NextOffset::new(value as u64).expect("a run is short")
+}

@@ -18,6 +18,7 @@ mod skips;
 mod timing;
 pub(crate) mod unserved;
 mod watchdog;
+mod window;
 mod work;
 
 use std::collections::HashMap;
@@ -107,6 +108,8 @@ pub(crate) struct Owner<'a, X: Transaction> {
     /// Whether the next write skips the wait for other partitions.
     pub(crate) is_urgent: bool,
     pub(crate) loans: Loans,
+    /// Whether no other partition can need the permits of its `before` step.
+    pub(crate) is_only_partition: bool,
 }
 
 impl<X: Transaction> Worker<X> {
@@ -245,6 +248,7 @@ impl<X: Transaction> Worker<X> {
             last_letter: self.last_letter(&grant).await?,
             is_urgent: true,
             loans: Loans::new(input.terms(), &grant.topic),
+            is_only_partition: false,
         };
         self.monitor.timing.begin(&grant, !owner.loans.terms.loans.is_empty());
 
@@ -266,6 +270,7 @@ impl<X: Transaction> Worker<X> {
                 fetched = timeout(idle_max, input.next_batch(&limits)) => Some(fetched),
                 Some(()) = OptionFuture::from(due.as_ref().map(|due| due.notified())), if !is_on_trial => None,
             };
+            owner.is_only_partition = topic.permits.is_some() && input.is_only_partition();
             let Some(fetched) = fetched else {
                 let ending = input.ended().map(drop).boxed().shared();
                 if input.ending().is_some() {
@@ -356,23 +361,14 @@ impl<X: Transaction> Owner<'_, X> {
             decoded = self.decode(records) => decoded,
             () = ending.clone() => return Ok(()),
         };
-        let mut rest = items.as_mut_slice();
 
-        while !rest.is_empty() && ending.peek().is_none() {
-            let (finished_count, failure) = match &self.topic.permits {
-                Some(permits) => {
-                    self.grant.check_owner().await?;
-                    before::run_round(&self.worker.home, &*self.topic.route, permits, rest, ending)
-                        .await
-                }
-                None => (rest.len(), None),
-            };
-
-            let finished;
-            (finished, rest) = rest.split_at_mut(finished_count);
-            let batch_end = (rest.is_empty() && undecoded.is_none()).then_some(next);
-            self.commit(finished, batch_end, ending).await?;
-            failure.map_or(Ok(()), Err)?;
+        let batch_end = undecoded.is_none().then_some(next);
+        match &Arc::clone(&self.topic).permits {
+            _ if ending.peek().is_some() => {}
+            Some(permits) => {
+                Box::pin(self.step_and_commit(permits, &mut items, batch_end, ending)).await?
+            }
+            None => self.commit(&mut items, batch_end, ending).await.map(drop)?,
         }
         undecoded.map_or(Ok(()), Err)
     }

@@ -231,6 +231,13 @@ impl Input {
         self.follows_lost_owners
     }
 
+    /// Whether the topic has no other partition, and the consumer has no pattern.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_only_partition(&self) -> bool {
+        self.scope.running.topics.is_undivided(&self.scope.grant.topic)
+    }
+
     /// The terms of the grant, for a consumer that takes part in second opinions.
     #[doc(hidden)]
     #[must_use]

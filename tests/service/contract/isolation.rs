@@ -111,16 +111,12 @@ fn hang_step(driver: Driver, duration: Duration) -> Option<Duration> {
     let worker = driver.start(&pipeline, &[STEPS, LONG_LEASE]);
     wait_for_owners(&pipeline, 4, 1);
 
-    // The only running partition of a topic may take all of its concurrency, so another must have started.
-    pipeline.submit(1, &Script::default());
-    pipeline.db.reaches("SELECT count(*) FROM handled", "1");
-
     worker.close_gate("endpoint");
     (0..40).for_each(|_| pipeline.submit(0, &Script::at(Before).gate("endpoint")));
     worker.reaches("endpoint");
     let count =
         pace(20, until(duration), |number| pipeline.submit(1 + number % 3, &Script::default()));
-    pipeline.db.reaches("SELECT count(*) FROM handled", &(count + 1).to_string());
+    pipeline.db.reaches("SELECT count(*) FROM handled", &count.to_string());
     worker.open_gate("endpoint");
 
     pipeline.audit();

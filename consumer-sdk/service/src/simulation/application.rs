@@ -5,17 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, ready};
+use parking_lot::Mutex;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::Record;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::database::{Effect, SqlError};
 use super::driver::Tx;
 use super::locks::Mode;
-use crate::reject;
 use crate::route::delivery::Delivery;
 use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
+use crate::{reject, retry_after};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -25,6 +26,11 @@ pub(super) enum Kind {
     Slow(Duration),
     Undecodable,
     RejectedBefore,
+    DeferredBefore,
+    SlowBefore(Duration),
+    FailsBefore {
+        times: usize,
+    },
     RejectedByHandler,
     /// Its statement always fails with this SQLSTATE.
     Fails(&'static str),
@@ -33,15 +39,32 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// The model stores a deferred record like a letter.
     pub(super) const fn is_dead_letter(self) -> bool {
-        matches!(self, Self::Undecodable | Self::RejectedBefore | Self::RejectedByHandler)
+        matches!(
+            self,
+            Self::Undecodable
+                | Self::RejectedBefore
+                | Self::DeferredBefore
+                | Self::RejectedByHandler
+        )
     }
 }
 
 /// The kind of a topic's record, by partition and offset.
 pub(super) type Kinds = Arc<dyn Fn(u32, u64) -> Kind + Send + Sync>;
 
+/// One call of the `before` step.
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) offset: u64,
+    pub(super) start: Instant,
+    pub(super) end: Instant,
+    pub(super) fails: bool,
+}
+
 pub(super) struct Application {
+    pub(super) steps: Arc<Mutex<Vec<Step>>>,
     pub(super) kinds: Kinds,
     pub(super) concurrency: Option<usize>,
     pub(super) sharing: Sharing,
@@ -65,7 +88,13 @@ impl Application {
             Kind::Fails(code) => return Err(code.into()),
             Kind::HangsInHandler => pending().await,
             Kind::RejectedByHandler => return Ok(false),
-            Kind::Plain | Kind::Undecodable | Kind::RejectedBefore | Kind::HangsBefore => {}
+            Kind::Plain
+            | Kind::Undecodable
+            | Kind::RejectedBefore
+            | Kind::DeferredBefore
+            | Kind::SlowBefore(_)
+            | Kind::FailsBefore { .. }
+            | Kind::HangsBefore => {}
         }
         Ok(true)
     }
@@ -86,8 +115,24 @@ impl Route<Tx> for Application {
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
         let kind = self.kind(&entry.record);
+        let offset = entry.record.offset.get();
+        let usual = Duration::from_millis(if kind == Kind::HangsBefore { 20_000 } else { 20 });
+        let duration = if let Kind::SlowBefore(duration) = kind { duration } else { usual };
+
+        let mut steps = self.steps.lock();
+        let earlier_count = || steps.iter().filter(|step| step.offset == offset).count();
+        let fails = matches!(kind, Kind::FailsBefore { times } if earlier_count() < times);
+        let start = Instant::now();
+        steps.push(Step { offset, start, end: start + duration, fails });
+
         Box::pin(async move {
-            sleep(Duration::from_millis(if kind == Kind::HangsBefore { 20_000 } else { 20 })).await;
+            sleep(duration).await;
+            if fails {
+                return Err("the provider is down".into());
+            }
+            if kind == Kind::DeferredBefore {
+                return Err(retry_after(Duration::from_secs(3600)).into());
+            }
             valid_if(kind != Kind::RejectedBefore)
         })
     }

@@ -230,7 +230,11 @@ impl Transaction {
             fence.sequence += 2 * u64::from(fence.sequence == sequence);
         } else if text.contains("FROM tenure_fence WHERE resource") {
             return Ok(self.row(quoted[0]));
-        } else if text.starts_with("INSERT INTO tenure_dead_letter") {
+        } else if text.contains("has_table_privilege") {
+            return Ok(Some(Columns::new()));
+        } else if text.starts_with("INSERT INTO tenure_dead_letter")
+            || text.starts_with("INSERT INTO tenure_deferred")
+        {
             // The literals are the group and the ID.
             let id = quoted[1].to_owned();
             self.effects.push(Effect { id, is_dead_letter: true });

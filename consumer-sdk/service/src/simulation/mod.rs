@@ -8,4 +8,5 @@ mod database;
 mod driver;
 mod locks;
 mod scenarios;
+mod steps;
 mod world;

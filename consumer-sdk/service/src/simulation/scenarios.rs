@@ -16,7 +16,7 @@ use super::world::{Progress, Topic, World};
 const DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// Runs a scenario whose handlers have a transaction for each message, and then one whose handlers share.
-fn in_both_modes(scenario: impl AsyncFn(u64, bool)) {
+pub(super) fn in_both_modes(scenario: impl AsyncFn(u64, bool)) {
     for shares in [false, true] {
         println!("shares={shares}");
         simulate(async |seed| scenario(seed, shares).await);
@@ -36,7 +36,7 @@ fn simulate(scenario: impl AsyncFn(u64)) {
 }
 
 /// A number below `limit` that depends only on `input`.
-fn draw(input: impl Hash, limit: u32) -> u32 {
+pub(super) fn draw(input: impl Hash, limit: u32) -> u32 {
     let mut hasher = DefaultHasher::new();
     input.hash(&mut hasher);
     u32::try_from(hasher.finish() % u64::from(limit)).unwrap()
@@ -48,7 +48,7 @@ fn stream(name: &'static str, partition_count: u32, interval_ms: u64, seconds: u
     Topic { interval, ..backlog(name, partition_count, seconds * 1000 / interval_ms) }
 }
 
-fn backlog(name: &'static str, partition_count: u32, record_count: u64) -> Topic {
+pub(super) fn backlog(name: &'static str, partition_count: u32, record_count: u64) -> Topic {
     let kinds = Arc::new(|_, _| Kind::Plain);
     Topic {
         name,
@@ -57,12 +57,13 @@ fn backlog(name: &'static str, partition_count: u32, record_count: u64) -> Topic
         interval: Duration::ZERO,
         kinds,
         concurrency: None,
+        key_count: 0,
         shares: true,
         takes_batches: false,
     }
 }
 
-fn start(
+pub(super) fn start(
     seed: u64,
     shares: bool,
     process_count: usize,
@@ -82,7 +83,10 @@ fn with_a_deadline(scenario: impl AsyncFn(u64, &dyn Fn(Topic) -> Topic)) {
     }
 }
 
-fn with(topic: Topic, kinds: impl Fn(u32, u64) -> Kind + Send + Sync + 'static) -> Topic {
+pub(super) fn with(
+    topic: Topic,
+    kinds: impl Fn(u32, u64) -> Kind + Send + Sync + 'static,
+) -> Topic {
     Topic { kinds: Arc::new(kinds), ..topic }
 }
 
@@ -91,7 +95,7 @@ fn counters(seed: u64, topic: Topic) -> Topic {
     with(topic, move |index, offset| Kind::Counter(draw((seed, name, index, offset), 100)))
 }
 
-async fn pass(seconds: u64) {
+pub(super) async fn pass(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
 
@@ -102,20 +106,20 @@ async fn hold(world: &World, lock: &str, seconds: u64) {
 }
 
 #[track_caller]
-fn assert_within(partitions: &[Progress], limit: Duration) {
+pub(super) fn assert_within(partitions: &[Progress], limit: Duration) {
     let slowest = partitions.iter().max_by_key(|partition| partition.delay_max).unwrap();
     println!("{slowest:?}");
     assert!(slowest.delay_max <= limit);
 }
 
 #[track_caller]
-fn assert_committed(partitions: &[Progress], offset: u64) {
+pub(super) fn assert_committed(partitions: &[Progress], offset: u64) {
     assert!(partitions.iter().all(|partition| partition.committed == offset), "{partitions:?}");
 }
 
 /// Checks that the scenario caused its fault. A control skips this, because it must fail on the outcome.
 #[track_caller]
-fn assert_occurred(fault: &str, count: usize) {
+pub(super) fn assert_occurred(fault: &str, count: usize) {
     assert!(count > 0 || Protection::is_any_removed(), "no {fault}");
 }
 

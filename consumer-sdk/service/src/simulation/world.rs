@@ -5,16 +5,17 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::future::{BoxFuture, FutureExt, Shared};
 use parking_lot::Mutex;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::lease::{Lease, LeaseCheck};
 use tenure_sdk::model::{Clock, Epoch, NextOffset, Partition, PartitionIndex, Tick, TopicId};
 use tenure_sdk::sink::{BoxError, ErrorClass, FencedSink, FencedWriter, Verified, describe};
 use tenure_sdk::source::Record;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::application::{Application, Kinds};
+use super::application::{Application, Kinds, Step};
 use super::controls::Protection;
 use super::database::Database;
 use super::driver::{Pool, Tx};
@@ -38,6 +39,8 @@ pub(super) struct Topic {
     pub(super) interval: Duration,
     pub(super) kinds: Kinds,
     pub(super) concurrency: Option<usize>,
+    /// Records take their keys in turn. With 0, they have none.
+    pub(super) key_count: u64,
     pub(super) shares: bool,
     pub(super) takes_batches: bool,
 }
@@ -48,6 +51,9 @@ pub(super) struct World {
     workers: Vec<Worker<Tx>>,
     started: Instant,
     last_epoch: Mutex<u64>,
+    pub(super) steps: Arc<Mutex<Vec<Step>>>,
+    /// Revokes the newest grant of each partition. It closes when the owner has stopped.
+    revocations: Mutex<BTreeMap<Partition, watch::Sender<bool>>>,
     /// The last error of each partition.
     errors: Mutex<BTreeMap<(&'static str, u32), String>>,
 }
@@ -81,6 +87,7 @@ impl World {
             settings.dead_letters_in_a_row = u32::MAX;
         }
 
+        let steps = Arc::default();
         let workers = (0..process_count).map(|_| {
             let routes = topics.iter().cloned().map(
                 |Topic { name, kinds, concurrency, shares, takes_batches, .. }| {
@@ -88,7 +95,12 @@ impl World {
                     let sharing = Sharing::new(Some(shares), takes_batches, &settings);
                     (
                         name.to_owned(),
-                        Arc::new(Application { kinds, concurrency, sharing }) as Arc<dyn Route<Tx>>,
+                        Arc::new(Application {
+                            steps: Arc::clone(&steps),
+                            kinds,
+                            concurrency,
+                            sharing,
+                        }) as Arc<dyn Route<Tx>>,
                     )
                 },
             );
@@ -99,7 +111,16 @@ impl World {
 
         let (workers, started) = (workers.collect(), Instant::now());
         let (last_epoch, errors) = (Mutex::new(0), Mutex::default());
-        let world = Arc::new(Self { database, topics, workers, started, last_epoch, errors });
+        let world = Arc::new(Self {
+            database,
+            topics,
+            workers,
+            started,
+            last_epoch,
+            steps,
+            revocations: Mutex::default(),
+            errors,
+        });
         for topic in &world.topics {
             for index in 0..topic.partition_count {
                 world.grant(topic.name, index, index as usize % process_count);
@@ -122,14 +143,44 @@ impl World {
             resource: Resource::of_partition(&self.workers[process].group, partition),
             ..placeholder()
         };
-        tokio::spawn(Arc::clone(self).own(name, process, grant));
+        let (revocation, revoked) = watch::channel(false);
+        self.revocations.lock().insert(partition, revocation);
+        tokio::spawn(Arc::clone(self).own(name, process, grant, revoked));
     }
 
-    async fn own(self: Arc<Self>, name: &'static str, process: usize, mut grant: Grant) {
+    /// Moves a partition once its owner has stopped.
+    pub(super) async fn hand_over(
+        self: &Arc<Self>,
+        name: &'static str,
+        index: u32,
+        process: usize,
+    ) {
+        let revocation = self.revocations.lock().remove(&partition(name, index)).unwrap();
+        revocation.send_replace(true);
+        revocation.closed().await;
+        self.grant(name, index, process);
+    }
+
+    async fn own(
+        self: Arc<Self>,
+        name: &'static str,
+        process: usize,
+        mut grant: Grant,
+        mut revoked: watch::Receiver<bool>,
+    ) {
+        let revoked = &mut revoked;
+        let ending = async move {
+            if revoked.wait_for(|is_revoked| *is_revoked).await.is_err() {
+                pending::<()>().await;
+            }
+        };
+        let ending = ending.boxed().shared();
+
         loop {
             grant.lease = Lease::new(Arc::clone(&self) as _, Tick(u64::MAX), LeaseCheck::On);
             let worker = &self.workers[process];
-            let Err(error) = Box::pin(self.run(self.topic(name), worker, &grant)).await else {
+            let Err(error) = Box::pin(self.run(self.topic(name), worker, &grant, &ending)).await
+            else {
                 return;
             };
             if ErrorClass::of(&*error, |_| None) == ErrorClass::Fenced {
@@ -141,7 +192,13 @@ impl World {
         }
     }
 
-    async fn run(&self, topic: &Topic, worker: &Worker<Tx>, grant: &Grant) -> Result<(), BoxError> {
+    async fn run(
+        &self,
+        topic: &Topic,
+        worker: &Worker<Tx>,
+        grant: &Grant,
+        ending: &Shared<BoxFuture<'_, ()>>,
+    ) -> Result<(), BoxError> {
         let mut writer = worker.home.register(grant).await?.writer;
         let committed = match writer.resume(&Verified::without_coordinator(false)).await? {
             Some(committed) => committed,
@@ -150,6 +207,7 @@ impl World {
         let subscription = worker.topic(&grant.topic)?;
         let mut owner = Owner {
             loans: Default::default(),
+            is_only_partition: topic.partition_count == 1 || Protection::PermitShare.is_removed(),
             worker,
             topic: Arc::clone(&subscription),
             grant,
@@ -159,23 +217,26 @@ impl World {
             is_urgent: true,
         };
 
-        let is_counted =
-            !Protection::Batching.is_removed() && !Protection::PermitShare.is_removed();
+        let is_counted = !Protection::Batching.is_removed();
         let _counted = is_counted.then(|| worker.count_partition(&subscription));
-        let ending = pending().boxed().shared();
         let index = grant.partition.index.get();
-        while owner.committed.get() < topic.record_count {
+        while owner.committed.get() < topic.record_count && ending.peek().is_none() {
             let first = owner.committed.get();
             sleep_until(self.arrival(topic, index, first)).await;
 
             let has_arrived = |offset: &u64| self.arrival(topic, index, *offset) <= Instant::now();
             let mut offsets = (first..topic.record_count).take_while(has_arrived);
             let batch = offsets.by_ref().take(worker.limits(false).records);
-            let records: Vec<_> = batch.map(|offset| record(topic.name, index, offset)).collect();
+            let key = |offset: u64| {
+                Some(offset.checked_rem(topic.key_count)?.to_string().into_bytes().into())
+            };
+            let records: Vec<_> = batch
+                .map(|offset| Record { key: key(offset), ..record(topic.name, index, offset) })
+                .collect();
             owner.is_urgent = offsets.next().is_some();
 
             let next = records.last().unwrap().next();
-            owner.process(records, next, &ending).await?;
+            owner.process(records, next, ending).await?;
         }
         Ok(())
     }

@@ -335,6 +335,7 @@ where
         // The log names the grant's topic.
         claim.grant.topic = record.topic.clone();
         Ok(Owner {
+            is_only_partition: true,
             loans: Default::default(),
             worker: self.worker,
             topic: self.worker.topic(&record.topic)?,

@@ -1,5 +1,6 @@
 //! Commits a batch with its dead letters and deferred records.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -31,13 +32,13 @@ enum Failure {
 impl<X: Transaction> Owner<'_, X> {
     /// Writes `items` in as few transactions as their handlers allow.
     ///
-    /// `batch_end` is the offset after the last item, if markers or a gap may follow it.
+    /// `batch_end` is the offset after the last item, if markers or a gap may follow it. After `Break`, no later record may commit.
     pub(super) async fn commit(
         &mut self,
         mut items: &mut [Item],
         batch_end: Option<NextOffset>,
         ending: &Ending<'_>,
-    ) -> Result<(), BoxError> {
+    ) -> Result<ControlFlow<()>, BoxError> {
         let mut cutter = self.cutter();
         let mut series = Series::default();
 
@@ -90,7 +91,8 @@ impl<X: Transaction> Owner<'_, X> {
                     let named = |error| HandlerError::failed_at(first.record(), error).into();
                     return Err(if is_named { named(error) } else { error });
                 }
-                Err(Failure::Ended | Failure::Gone) => break,
+                Err(Failure::Ended) => return Ok(ControlFlow::Break(())),
+                Err(Failure::Gone) => break,
                 Err(Failure::Other(error)) => return Err(error),
             }
 
@@ -101,7 +103,7 @@ impl<X: Transaction> Owner<'_, X> {
             }
             self.grant.lease.check().map_err(SinkError::from)?;
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
     /// The offset after the first transaction of `rest`, if that can be in one run with the transaction of `first`.

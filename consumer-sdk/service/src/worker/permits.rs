@@ -9,6 +9,7 @@ use crate::gauge::{Entered, Gauge};
 const HELD_PER_FREE: usize = 3;
 
 pub(crate) struct Permits {
+    pub(crate) count: usize,
     free: Semaphore,
     released: Notify,
     /// The topic's partitions in this process.
@@ -19,6 +20,7 @@ pub(crate) struct Permits {
 pub(crate) struct Share<'a> {
     permits: &'a Permits,
     held: Gauge,
+    is_only: bool,
     /// Lets one step wait at a time, so that partitions take turns.
     turn: Mutex<()>,
 }
@@ -31,21 +33,24 @@ pub(crate) struct Permit<'a> {
 impl Permits {
     pub(crate) fn new(count: usize) -> Self {
         let free = Semaphore::new(count.min(Semaphore::MAX_PERMITS));
-        Self { free, released: Notify::new(), partitions: Gauge::default() }
+        Self { count, free, released: Notify::new(), partitions: Gauge::default() }
     }
 
-    pub(crate) fn share(&self) -> Share<'_> {
-        Share { permits: self, held: Gauge::default(), turn: Mutex::new(()) }
+    /// `is_only` is whether the topic has no other partition that this process could get.
+    pub(crate) fn share(&self, is_only: bool) -> Share<'_> {
+        Share { permits: self, is_only, held: Gauge::default(), turn: Mutex::new(()) }
     }
 }
 
 impl Share<'_> {
     pub(crate) async fn acquire(&self) -> Permit<'_> {
-        let Permits { free, released, partitions } = self.permits;
+        let Permits { free, released, partitions, .. } = self.permits;
         let _turn = self.turn.lock().await;
         loop {
             let next_release = released.notified();
-            if may_queue(self.held.current(), free.available_permits(), partitions.current()) {
+            if self.is_only
+                || may_queue(self.held.current(), free.available_permits(), partitions.current())
+            {
                 break;
             }
             next_release.await;
@@ -64,7 +69,8 @@ impl Drop for Permit<'_> {
 }
 
 const fn may_queue(held: usize, free: usize, partition_count: usize) -> bool {
-    held == 0 || partition_count <= 1 || held < free.saturating_mul(HELD_PER_FREE)
+    // The last permit goes to a partition that has none, which may not have started yet.
+    held == 0 || (free > 1 && (partition_count <= 1 || held < free.saturating_mul(HELD_PER_FREE)))
 }
 
 #[cfg(test)]
@@ -80,9 +86,10 @@ mod tests {
     #[test]
     fn partition_leaves_a_quarter_of_the_free_permits_unless_it_is_the_only_one() {
         let permits = Permits::new(16);
-        let shares = [(); 3].map(|()| permits.share());
+        let shares = [(); 3].map(|()| permits.share(false));
         let _first = permits.partitions.enter();
-        assert_eq!(take_all(&shares[0]).len(), 16);
+        assert_eq!(take_all(&permits.share(true)).len(), 16);
+        assert_eq!(take_all(&shares[0]).len(), 15);
 
         let _second = permits.partitions.enter();
         let held = shares.each_ref().map(take_all);

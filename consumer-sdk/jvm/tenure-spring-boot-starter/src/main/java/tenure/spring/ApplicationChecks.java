@@ -1,26 +1,18 @@
 package tenure.spring;
 
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.Set;
-import org.apache.kafka.clients.producer.ProducerConfig;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
-import org.springframework.kafka.core.DefaultKafkaProducerFactory;
-import org.springframework.kafka.core.KafkaTemplate;
-import org.springframework.kafka.core.RoutingKafkaTemplate;
+import org.springframework.kafka.listener.MessageListenerContainer;
 import tenure.spring.internal.container.ListenerContainer;
 import tenure.spring.internal.container.ListenerNames;
 import tenure.spring.internal.container.ListenerRegistry;
-import tenure.spring.internal.container.Sends;
 import tenure.spring.internal.group.Endpoint;
 import tenure.spring.internal.group.Group;
-import tenure.spring.internal.kafka.KafkaClient;
-import tenure.spring.internal.kafka.Serializers;
 import tenure.spring.internal.support.Findings;
 
 /** The checks that concern more than one listener or group. */
@@ -50,8 +42,17 @@ final class ApplicationChecks {
     if (!listeners.isEmpty()) {
       checkKafkaProperties(listeners);
     }
+    if (!properties.listenerGroups().isEmpty()) {
+      checkRemainingContainers();
+    }
+    findings.warnIf(
+        listeners.stream().anyMatch(each -> each.kind() == Endpoint.Kind.KAFKA_LISTENER),
+        "listeners on Tenure have no meters kafka.consumer.* or spring.kafka.listener, and publish"
+            + " no consumer events; move alerts to tenure.consumer.* and tenure.listener");
+
     for (var group : groups) {
-      findings.about("group " + group.name).check(() -> checkProducers(group));
+      var ofGroup = findings.about("group " + group.name);
+      ofGroup.check(() -> new PublishingChecks(context, group, ofGroup).run());
     }
   }
 
@@ -73,6 +74,29 @@ final class ApplicationChecks {
         }
       }
     }
+  }
+
+  private void checkRemainingContainers() {
+    var stays = "it stays on Spring Kafka, without a fence; to move it, ";
+    for (var listener :
+        ListenerRegistry.of(context).map(ListenerRegistry::listeners).orElse(List.of())) {
+      findings
+          .about("@KafkaListener " + listener.method())
+          .warnIf(!listener.isOnTenure(), stays + "add its group to tenure.listener-groups");
+    }
+    for (var name : context.getBeanNamesForType(MessageListenerContainer.class, true, false)) {
+      findings.about("container bean " + name).warn(stays + "make it a @KafkaListener");
+    }
+
+    context
+        .getBeansOfType(KafkaListenerEndpointRegistry.class)
+        .forEach(
+            (name, registry) ->
+                findings
+                    .about("registry " + name)
+                    .warnIf(
+                        !(registry instanceof ListenerRegistry),
+                        stays + "use Spring Kafka's default registry"));
   }
 
   private void checkNames(List<String> names) {
@@ -131,64 +155,5 @@ final class ApplicationChecks {
       findings.warn(
           "spring.kafka.retry.topic does not apply to @TenureListener; throw RetryAfter instead");
     }
-  }
-
-  private void checkProducers(Group group) {
-    var declaring =
-        group.endpoints.stream()
-            .map(Endpoint::description)
-            .filter(each -> !each.publishes().isEmpty())
-            .map(Endpoint.Description::kind)
-            .toList();
-    if (declaring.contains(Endpoint.Kind.TENURE_LISTENER)) {
-      checkTenureTemplate(group);
-    }
-    if (declaring.contains(Endpoint.Kind.KAFKA_LISTENER)) {
-      checkKafkaTemplates(group);
-    }
-  }
-
-  /** Only a send shows which of several templates a listener uses. */
-  private void checkKafkaTemplates(Group group) {
-    var brokers = KafkaClient.brokers(group.clientProperties);
-    var refusals = new ArrayList<Optional<String>>();
-    for (KafkaTemplate<?, ?> template : context.getBeanProvider(KafkaTemplate.class)) {
-      refusals.add(
-          !(template instanceof RoutingKafkaTemplate)
-                  && template.getProducerFactory()
-                      instanceof DefaultKafkaProducerFactory<?, ?> factory
-              ? Sends.refusal(
-                  factory.getConfigurationProperties(), factory.transactionCapable(), brokers)
-              : Optional.empty());
-    }
-
-    if (!refusals.isEmpty() && refusals.stream().allMatch(Optional::isPresent)) {
-      findings.refuse(
-          "group " + group.name + " cannot use KafkaTemplate: " + refusals.get(0).orElseThrow());
-    }
-  }
-
-  /** A service publishes with the client properties of its listeners. */
-  private void checkTenureTemplate(Group group) {
-    var producer = Serializers.factory(context).getConfigurationProperties();
-    var brokers = ProducerConfig.BOOTSTRAP_SERVERS_CONFIG;
-    if (!KafkaClient.brokers(producer).equals(KafkaClient.brokers(group.clientProperties))) {
-      findings.refuse(
-          "group "
-              + group.name
-              + " can publish only to the brokers that it reads from; give the producer and the"
-              + " consumer the same bootstrap-servers");
-    }
-
-    producer.forEach(
-        (name, value) -> {
-          if (ProducerConfig.configNames().contains(name)
-              && !name.equals(brokers)
-              && !name.endsWith(".serializer")
-              && !name.startsWith("ssl.")
-              && !value.equals(group.clientProperties.get(name))) {
-            findings.warn("the producer property " + name + " does not apply to TenureTemplate");
-          }
-        });
   }
 }

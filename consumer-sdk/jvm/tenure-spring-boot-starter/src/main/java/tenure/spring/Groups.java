@@ -8,6 +8,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
 import java.util.function.Supplier;
+import org.springframework.beans.factory.DisposableBean;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.util.function.SingletonSupplier;
@@ -28,7 +29,7 @@ import tenure.spring.internal.support.Report;
  * <p>They are checked as the first step of the application's start, when Spring Kafka has
  * registered its containers.
  */
-final class Groups implements Services.Source, SmartLifecycle {
+final class Groups implements Services.Source, SmartLifecycle, DisposableBean {
   /** The containers of {@link TenureListener}s, which are not in Spring Kafka's registry. */
   private record OwnContainers(List<ListenerContainer> containers, Findings findings) {}
 
@@ -45,6 +46,9 @@ final class Groups implements Services.Source, SmartLifecycle {
   private final Map<String, CheckedGroup> groups = new TreeMap<>();
 
   private volatile boolean isChecked;
+
+  /** The registry may be destroyed before this bean. */
+  private volatile List<ListenerContainer> lastChecked = List.of();
 
   Groups(
       ConfigurableApplicationContext context,
@@ -92,6 +96,11 @@ final class Groups implements Services.Source, SmartLifecycle {
   public void stop() {}
 
   @Override
+  public void destroy() {
+    lastChecked.forEach(ListenerContainer::release);
+  }
+
+  @Override
   public boolean isRunning() {
     return isChecked;
   }
@@ -115,13 +124,17 @@ final class Groups implements Services.Source, SmartLifecycle {
   private List<Group> form(Findings findings) {
     findings.addAll(own.get().findings());
 
+    var containers = containers();
+
     var endpoints = new HashMap<String, List<Endpoint>>();
-    for (var container : containers()) {
+    for (var container : containers) {
       findings.addAll(container.findings());
       endpoints
           .computeIfAbsent(container.description().group(), any -> new ArrayList<>())
           .add(container);
     }
+
+    lastChecked = containers;
 
     var checked = update(endpoints);
     checked.forEach(each -> findings.addAll(each.findings()));

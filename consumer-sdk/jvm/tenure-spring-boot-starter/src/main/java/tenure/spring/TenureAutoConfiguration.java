@@ -36,13 +36,13 @@ public final class TenureAutoConfiguration {
 
   @Bean
   @ConditionalOnProperty(name = "tenure.checks", matchIfMissing = true)
-  static FenceChecks tenureFenceChecks() {
-    return new FenceChecks();
+  static FenceChecks tenureFenceChecks(ConfigurableApplicationContext context) {
+    return new FenceChecks(Usage.isEvident(context));
   }
 
   @Bean
-  static TransactionEnds tenureTransactionEnds() {
-    return new TransactionEnds();
+  static TransactionEnds tenureTransactionEnds(ConfigurableApplicationContext context) {
+    return new TransactionEnds(Usage.isEvident(context));
   }
 
   @Bean

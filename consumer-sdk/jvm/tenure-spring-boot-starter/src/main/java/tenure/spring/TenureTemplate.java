@@ -1,25 +1,20 @@
 package tenure.spring;
 
-import java.sql.Connection;
-import java.sql.SQLException;
-import java.util.ArrayList;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.header.internals.RecordHeaders;
 import org.jspecify.annotations.Nullable;
-import org.postgresql.core.BaseConnection;
-import org.postgresql.core.TransactionState;
 import org.springframework.context.ApplicationContext;
 import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.function.SingletonSupplier;
-import tenure.Header;
 import tenure.OutputRecord;
 import tenure.Service;
+import tenure.spring.internal.kafka.Records;
 import tenure.spring.internal.kafka.Serializers;
 import tenure.spring.internal.support.Tracing;
 import tenure.spring.internal.transaction.Database;
@@ -99,40 +94,21 @@ public final class TenureTemplate {
         .send(
             topic,
             headers,
-            () -> {
-              var copies = new ArrayList<Header>();
-              headers.forEach(header -> copies.add(new Header(header.key(), header.value())));
-              store(outbox, new OutputRecord(topic, key, value, copies), hasEnded);
-            });
+            () -> store(outbox, Records.output(topic, key, value, headers), hasEnded));
   }
 
   private static void store(Outbox outbox, OutputRecord record, boolean hasEnded) {
     ConnectionCallback<Boolean> publish =
         connection -> {
           if (hasEnded) {
-            storeAndCommit(outbox, connection, record);
+            TransactionEnds.commitAfterEnd(
+                connection, () -> outbox.service().publish(connection, record));
           } else {
             outbox.service().publish(connection, record);
           }
           return true;
         };
     outbox.jdbc().execute(publish);
-  }
-
-  /** Uses the ended transaction's connection, because waiting for a second one can deadlock. */
-  private static void storeAndCommit(Outbox outbox, Connection connection, OutputRecord record)
-      throws SQLException {
-    // An earlier callback may have left a failed statement.
-    if (connection.unwrap(BaseConnection.class).getTransactionState() == TransactionState.FAILED) {
-      connection.rollback();
-    }
-
-    outbox.service().publish(connection, record);
-
-    // Hibernate has already restored the pool's autocommit.
-    if (!connection.getAutoCommit()) {
-      connection.commit();
-    }
   }
 
   /** One group sends all records of a topic, which keeps them in order. */

@@ -10,6 +10,7 @@ import io.micrometer.observation.ObservationHandler;
 import io.micrometer.observation.ObservationRegistry;
 import io.micrometer.observation.transport.ReceiverContext;
 import io.micrometer.observation.transport.SenderContext;
+import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
@@ -19,6 +20,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
+import java.util.regex.MatchResult;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -203,6 +206,9 @@ class ApplicationTest extends World {
                   .tag("group", name)
                   .functionCounters();
           assertThat(delivered).singleElement().matches(counter -> counter.count() == 2);
+          assertThat(metersOfTheGuide())
+              .isNotEmpty()
+              .allMatch(meter -> meters.find(meter).tag("group", name).meter() != null);
           assertThat(meters.find("tenure.consumer.ready").tag("group", name).gauges()).hasSize(1);
           assertThat(
                   meters
@@ -351,6 +357,15 @@ class ApplicationTest extends World {
   }
 
   /** Its types differ between Spring Boot 3 and 4. */
+  private static List<String> metersOfTheGuide() throws IOException {
+    var guide = Files.readString(Path.of("../docs/develop/spring.md"));
+    return Pattern.compile("tenure\\.consumer\\.[a-z.]+")
+        .matcher(guide)
+        .results()
+        .map(MatchResult::group)
+        .toList();
+  }
+
   private static String health(ApplicationContext context) {
     var indicator = context.getBean("tenureHealthIndicator");
     return new SpelExpressionParser()

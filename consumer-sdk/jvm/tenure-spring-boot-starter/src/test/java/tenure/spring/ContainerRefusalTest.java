@@ -167,7 +167,7 @@ class ContainerRefusalTest extends World {
             "ConsumerRebalanceListener",
             each -> each.getContainerProperties().setConsumerRebalanceListener(rebalances)),
         change(
-            "has a transaction manager",
+            "kafkaAwareTransactionManager cannot apply",
             each -> each.getContainerProperties().setKafkaAwareTransactionManager(transactions)));
   }
 
@@ -191,15 +191,18 @@ class ContainerRefusalTest extends World {
   static class Enabled {}
 
   @Test
-  void templateForOtherBrokersIsRefused() {
+  void templateForOtherBrokersIsOnlyReported() {
     var context = child(Enabled.class, OtherBrokers.class);
     context.registerBean(
         "kafkaListenerContainerFactory",
         ConcurrentKafkaListenerContainerFactory.class,
         KafkaBeans::factory);
 
-    assertThatThrownBy(() -> refresh(context, "tenure.listener-groups=*", "tenure.publishes=out"))
-        .hasStackTraceContaining("the same bootstrap-servers");
+    refresh(
+        context, "tenure.listener-groups=*", "tenure.publishes=out", "tenure.auto-startup=false");
+
+    awaitLog(
+        "bean kafkaTemplate: if a @KafkaListener uses it for a declared topic, the send fails");
   }
 
   private static Arguments change(String advice, Change change) {

@@ -52,7 +52,7 @@ public final class ContractWorker implements Driver {
     var target = usesJpa ? Jpa.manager(this, pool) : jdbc(pool);
     manager =
         (PlatformTransactionManager)
-            new FenceChecks().postProcessAfterInitialization(target, "manager");
+            new FenceChecks(true).postProcessAfterInitialization(target, "manager");
     var database = new Database(manager);
     return worker
         .subscribe(new Service(group, pool))

@@ -47,7 +47,15 @@ final class Servers {
 
   static void createTopic(String name, int partitionCount)
       throws ExecutionException, InterruptedException {
-    ADMIN.createTopics(List.of(new NewTopic(name, partitionCount, (short) 1))).all().get();
+    createTopic(name, partitionCount, Map.of());
+  }
+
+  static void createTopic(String name, int partitionCount, Map<String, String> settings)
+      throws ExecutionException, InterruptedException {
+    ADMIN
+        .createTopics(List.of(new NewTopic(name, partitionCount, (short) 1).configs(settings)))
+        .all()
+        .get();
 
     // The broker lists a partition before it serves it. If it refuses a producer's first batch and
     // accepts the second, the first is lost (KAFKA-15591).

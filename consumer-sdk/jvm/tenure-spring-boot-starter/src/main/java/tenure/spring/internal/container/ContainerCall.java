@@ -42,14 +42,13 @@ public final class ContainerCall {
 
   private static final ThreadLocal<ContainerCall> CURRENT = new ThreadLocal<>();
 
-  final Sends sends;
-
   private final ListenerContainer container;
   private final List<Input> inputs;
   private final List<ConsumerRecord<Object, Object>> records;
   private final FencedTransaction transaction = FencedTransaction.required();
   private final CallAcknowledgment acknowledgment;
   private final Delivery delivery;
+  private final Sends sends;
   private boolean needsAcknowledgment;
 
   /** False if interceptors or the filter have dropped all records. */
@@ -79,6 +78,7 @@ public final class ContainerCall {
     transaction.separate(container.listener().separation());
 
     CURRENT.set(this);
+    sends.enter(transaction);
     OtherConnections.enter(description.name());
     KafkaUtils.setConsumerGroupId(description.group());
     try {
@@ -89,6 +89,7 @@ public final class ContainerCall {
     } finally {
       acknowledgment.end();
       CURRENT.remove();
+      Sends.leave();
       KafkaUtils.clearConsumerGroupId();
     }
   }

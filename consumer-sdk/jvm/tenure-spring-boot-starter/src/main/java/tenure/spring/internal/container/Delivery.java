@@ -35,6 +35,7 @@ final class Delivery {
   private final ListenerContainer container;
   private final CallAcknowledgment acknowledgment;
   private List<ConsumerRecord<Object, Object>> records;
+  private boolean hasBegun;
 
   Delivery(
       ListenerContainer container,
@@ -56,6 +57,17 @@ final class Delivery {
   }
 
   void run() {
+    var consumed = container.consumerInterceptors().onConsume(records);
+    if (consumed.isEmpty()) {
+      return;
+    }
+    if (consumed.size() > records.size()) {
+      FencedTransaction.required()
+          .refuse("a ConsumerInterceptor cannot add records; split the record in the listener");
+    }
+
+    records = consumed;
+    hasBegun = true;
     interceptor().ifPresent(each -> each.setupThreadState(CONSUMER));
     records.forEach(this::addHeaders);
 
@@ -74,6 +86,10 @@ final class Delivery {
 
   /** Follows the error handler, which may still need the interceptor's context. */
   void end() {
+    if (!hasBegun) {
+      return;
+    }
+
     if (!container.takesBatches()) {
       container.recordInterceptor().ifPresent(each -> each.afterRecord(records.get(0), CONSUMER));
     }

@@ -1,19 +1,12 @@
 package tenure.spring.internal.container;
 
-import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.Arrays;
-import java.util.Collection;
-import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
-import java.util.Optional;
 import java.util.Set;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
-import java.util.stream.Stream;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.springframework.kafka.listener.CommonErrorHandler;
 import org.springframework.kafka.listener.CommonMixedErrorHandler;
@@ -21,8 +14,6 @@ import org.springframework.kafka.listener.FailedRecordProcessor;
 import org.springframework.kafka.support.TopicPartitionOffset;
 import org.springframework.util.ClassUtils;
 import tenure.spring.internal.support.Findings;
-import tenure.spring.internal.support.PrivateField;
-import tenure.spring.internal.support.Proxies;
 
 /** The application's {@code CommonErrorHandler}, which other containers may use too. */
 final class ErrorHandler {
@@ -40,7 +31,7 @@ final class ErrorHandler {
     this.handler = handler;
     entryPoint = HandlerCall.EntryPoint.of(takesBatches, handler.seeksAfterHandling());
 
-    var parts = partsOf(handler);
+    var parts = Delegates.find(handler, CommonErrorHandler.class);
     for (var part : parts) {
       if (part instanceof FailedRecordProcessor processor) {
         trackers.add(new FailureTracker(processor, takesBatches, findings));
@@ -123,47 +114,5 @@ final class ErrorHandler {
     var parameters =
         ClassUtils.getMethod(CommonErrorHandler.class, name, (Class<?>[]) null).getParameterTypes();
     return ClassUtils.getMethod(type, name, parameters).getDeclaringClass();
-  }
-
-  /** Finds the handler's delegates by their type, so also those of the application's wrappers. */
-  private static List<CommonErrorHandler> partsOf(CommonErrorHandler handler) {
-    var parts = new ArrayList<CommonErrorHandler>();
-    var seen = Collections.newSetFromMap(new IdentityHashMap<>());
-    var pending = new ArrayDeque<Object>(List.of(handler));
-
-    while (!pending.isEmpty()) {
-      var next = Proxies.target(pending.remove(), Object.class);
-      if (!seen.add(next)) {
-        continue;
-      }
-      if (next instanceof CommonErrorHandler part) {
-        parts.add(part);
-      }
-      contentsOf(next).filter(Objects::nonNull).forEach(pending::add);
-    }
-    return parts;
-  }
-
-  /** Stops at any other object, through which the search would reach the whole application. */
-  private static Stream<?> contentsOf(Object holder) {
-    var isLambda = holder.getClass().isSynthetic();
-    if (holder instanceof CommonErrorHandler || isLambda) {
-      return PrivateField.valuesOf(holder).stream();
-    }
-    if (holder instanceof Object[] elements) {
-      return Arrays.stream(elements);
-    }
-
-    // The collection of another library may load its elements from a server.
-    if (!holder.getClass().getName().startsWith("java.util.")) {
-      return Stream.empty();
-    }
-    if (holder instanceof Map<?, ?> map) {
-      return Arrays.stream(map.values().toArray());
-    }
-    if (holder instanceof Collection<?> elements) {
-      return Arrays.stream(elements.toArray());
-    }
-    return holder instanceof Optional<?> optional ? optional.stream() : Stream.empty();
   }
 }

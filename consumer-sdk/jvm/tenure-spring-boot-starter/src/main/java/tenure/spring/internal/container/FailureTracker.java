@@ -16,6 +16,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.kafka.KafkaException.Level;
+import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.listener.BackOffHandler;
 import org.springframework.kafka.listener.CommonErrorHandler;
 import org.springframework.kafka.listener.ContainerPausingBackOffHandler;
@@ -27,6 +28,7 @@ import org.springframework.kafka.listener.ListenerExecutionFailedException;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.listener.RecoveryStrategy;
 import org.springframework.kafka.listener.SeekUtils;
+import tenure.spring.internal.kafka.ProducerParts;
 import tenure.spring.internal.support.Findings;
 import tenure.spring.internal.support.PrivateField;
 import tenure.spring.internal.support.Proxies;
@@ -76,6 +78,10 @@ final class FailureTracker {
               PrivateField.DESTINATION_RESOLVER.require(recoverer);
     } else {
       destinations = null;
+      findings.warnIf(
+          !Delegates.find(recoverer, KafkaTemplate.class).stream().allMatch(Producers::isInstalled),
+          "its recoverer has a KafkaTemplate whose sends bypass the outbox, and can repeat; make"
+              + " that template a bean");
     }
   }
 
@@ -117,7 +123,7 @@ final class FailureTracker {
   /** The templates of a recoverer are often not beans. */
   @SuppressWarnings("unchecked") // It is the type of Spring Kafka's field.
   private static void divertTemplates(Object recoverer) {
-    Producers.checkVersion();
+    ProducerParts.checkVersion();
 
     var own =
         (Function<Object, @Nullable Object>) PrivateField.TEMPLATE_RESOLVER.require(recoverer);

@@ -21,6 +21,7 @@ import org.springframework.transaction.config.TransactionManagementConfigUtils;
 import tenure.spring.TenureProperties;
 import tenure.spring.internal.group.Endpoint;
 import tenure.spring.internal.group.MethodChecks;
+import tenure.spring.internal.kafka.ProducerParts;
 import tenure.spring.internal.support.Findings;
 import tenure.spring.internal.support.PrivateField;
 import tenure.spring.internal.transaction.FencedTransaction;
@@ -69,9 +70,18 @@ final class KafkaMethod implements Listener {
         "it needs the proxy of its transaction manager; remove tenure.checks=false");
     findings.check(EndpointHooks::checkVersion);
     if (!properties.publishes().isEmpty()) {
-      findings.check(Producers::checkVersion);
+      findings.check(ProducerParts::checkVersion);
     }
-    ContainerChecks.check(container, findings);
+
+    ContainerChecks.check(container, context.getEnvironment(), findings);
+    findings.refuseIf(
+        container.getContainerProperties().getTopicPartitions() != null,
+        "Tenure assigns the partitions; replace topicPartitions with topics");
+    findings.refuseIf(container.getGroupId() == null, "it has no group; set groupId");
+    findings.warnIf(
+        container.getCommonErrorHandler() == null,
+        "without an error handler, a failing record stops its partition, whereas Spring Kafka drops"
+            + " it after ten attempts; add a DefaultErrorHandler, or throw Reject");
 
     // With Tenure's default, a new group would handle records that it skips under Spring Kafka.
     var consumerProperties = container.consumerProperties();

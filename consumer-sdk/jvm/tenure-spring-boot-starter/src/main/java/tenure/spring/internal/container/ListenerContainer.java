@@ -36,6 +36,7 @@ import tenure.spring.TenureProperties;
 import tenure.spring.internal.group.Endpoint;
 import tenure.spring.internal.group.Outputs;
 import tenure.spring.internal.group.Services;
+import tenure.spring.internal.kafka.ConsumerInterceptors;
 import tenure.spring.internal.kafka.Deserializers;
 import tenure.spring.internal.kafka.KafkaGroups;
 import tenure.spring.internal.kafka.Records;
@@ -72,7 +73,7 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
   private final Set<String> discovered = ConcurrentHashMap.newKeySet();
 
   /** The topics that a warning has named. */
-  private final Set<String> undeclared = ConcurrentHashMap.newKeySet();
+  private final Set<String> warnedTopics = ConcurrentHashMap.newKeySet();
 
   // The inherited state needs a lock, which a thread holds while it waits for the listeners to
   // stop.
@@ -86,6 +87,7 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
       Description description,
       Findings findings,
       Optional<Deserializers> deserializers,
+      ConsumerInterceptors interceptors,
       Retries retries,
       Tracing tracing) {}
 
@@ -193,7 +195,7 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
       } else {
         subscribe(
             outputs,
-            topic.before(message -> step.get().prepare(new Input(message, message.value(), null))),
+            topic.before(message -> prepare(step.get(), message)),
             message ->
                 new Input(message, message.value().value(), message.value().result().prepared()));
       }
@@ -225,6 +227,15 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
     return setup.get().retries();
   }
 
+  ConsumerInterceptors consumerInterceptors() {
+    return setup.get().interceptors();
+  }
+
+  /** Releases the interceptors, once the container will not run again. */
+  public void release() {
+    consumerInterceptors().close();
+  }
+
   Tracing tracing() {
     return setup.get().tracing();
   }
@@ -237,13 +248,14 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
     return Optional.ofNullable(getBatchInterceptor());
   }
 
-  void warnOfUndeclared(String topic) {
-    if (undeclared.size() < WARNINGS_MAX && undeclared.add(topic)) {
+  /** Warns once for each topic. */
+  void warnOfDirectSend(String topic, String reason) {
+    if (warnedTopics.size() < WARNINGS_MAX && warnedTopics.add(topic)) {
       LOG.warn(
-          "{} sends to {}, which is not in tenure.publishes; such a record is sent at once, and"
-              + " again with each retry",
+          "{} sends a record directly to {}, so it can repeat or overtake stored ones: {}",
           description().name(),
-          topic);
+          topic,
+          reason);
     }
   }
 
@@ -364,14 +376,29 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
     }
   }
 
+  /** A step has its own copy of the record, which must look as the listener's will. */
+  private Input prepare(Listener.Step step, Message<ConsumerRecord<Object, Object>> message)
+      throws Exception {
+    var records = consumerInterceptors().onConsume(List.of(message.value()));
+    return records.isEmpty()
+        ? new Input(message, message.value(), Input.Unprepared.FILTERED)
+        : step.prepare(new Input(message, records.get(0), null));
+  }
+
   private <T> void subscribe(Outputs outputs, Topic<T> topic, Function<Message<T>, Input> input) {
     BatchHandler<T> handler =
         (messages, tx) -> {
           var inputs = messages.stream().map(input).toList();
+          var records = inputs.stream().map(Input::record).toList();
           if (outputs.isManaged()) {
-            checkActive(inputs.stream().map(Input::record).toList());
+            checkActive(records);
           }
           new ContainerCall(this, inputs, new Sends(this, outputs, tx)).run();
+
+          // The offset has already passed a dead letter or a deferred record.
+          if (outputs.isManaged() && messages.stream().allMatch(each -> each.attempt() == 1)) {
+            consumerInterceptors().reportCommit(records);
+          }
         };
 
     var service = outputs.service();
@@ -395,6 +422,10 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
   private Setup setUp() {
     var findings = new Findings().about(listener.subject());
     var description = listener.describe(this, findings);
+    findings.warnIf(
+        !consumerFactory.getPostProcessors().isEmpty(),
+        "the post-processors of its consumer factory do not run, because there is no Kafka"
+            + " consumer; use a ConsumerInterceptor");
     Tracing.detach(getContainerProperties().getMessageListener());
 
     var handler =
@@ -411,10 +442,14 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
             () ->
                 new Deserializers(
                     consumerFactory, description.consumerProperties(), passesFailures));
+    var interceptors =
+        new ConsumerInterceptors(description.consumerProperties(), description.group(), findings);
+
     return new Setup(
         description,
         findings,
         deserializers,
+        interceptors,
         new Retries(handler.orElse(null)),
         Tracing.of(context));
   }

@@ -49,10 +49,7 @@ public final class ListenerRegistry extends KafkaListenerEndpointRegistry {
   /** Returns the post-processor that installs the registry, if the property names a group. */
   public static BeanFactoryPostProcessor installer(ConfigurableApplicationContext context) {
     return beans -> {
-      var groups =
-          Binder.get(context.getEnvironment())
-              .bind("tenure.listener-groups", Bindable.listOf(String.class))
-              .orElse(List.of());
+      var groups = property(context, "tenure.listener-groups");
       if (!groups.isEmpty() && beans.containsBeanDefinition(NAME)) {
         install(context, beans, groups);
       }
@@ -82,7 +79,14 @@ public final class ListenerRegistry extends KafkaListenerEndpointRegistry {
     definition.setInstanceSupplier(() -> new ListenerRegistry(context, groups));
     // That bean then starts first, with all listeners of a group at once.
     definition.setDependsOn("tenureServices");
-    beans.addBeanPostProcessor(new Producers());
+    beans.addBeanPostProcessor(new Producers(property(context, "tenure.publishes")));
+  }
+
+  /** The bean of the properties does not exist yet. */
+  private static List<String> property(ConfigurableApplicationContext context, String name) {
+    return Binder.get(context.getEnvironment())
+        .bind(name, Bindable.listOf(String.class))
+        .orElse(List.of());
   }
 
   public List<ListenerContainer> containers() {

@@ -1,57 +1,73 @@
 package tenure.spring.internal.container;
 
 import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.util.List;
-import java.util.Map;
-import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.function.Supplier;
+import java.util.concurrent.ConcurrentHashMap;
+import org.aopalliance.intercept.MethodInterceptor;
 import org.apache.kafka.clients.producer.Callback;
+import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.Producer;
-import org.apache.kafka.clients.producer.ProducerConfig;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
-import org.apache.kafka.clients.producer.internals.ProducerInterceptors;
 import org.apache.kafka.common.TopicPartition;
-import org.apache.kafka.common.serialization.Serializer;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.springframework.aop.framework.Advised;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.core.ProducerFactory;
 import org.springframework.kafka.core.ProducerPostProcessor;
 import org.springframework.kafka.core.RoutingKafkaTemplate;
-import tenure.spring.internal.support.PrivateField;
+import tenure.spring.internal.kafka.ProducerParts;
+import tenure.spring.internal.support.Proxies;
 
-/** Wraps the application's producers, so that the running {@link ContainerCall} sees its sends. */
-final class Producers implements BeanPostProcessor {
+/**
+ * Wraps the application's producers, so that the running call's {@link Sends} see their records.
+ */
+public final class Producers implements BeanPostProcessor {
+  private static final Logger LOG = LoggerFactory.getLogger(Producers.class);
+
   /** It has no state, because a template with its own properties copies it to another factory. */
   private static final ProducerPostProcessor<Object, Object> DIVERSION = Producers::wrap;
 
-  private static final List<PrivateField> FIELDS =
-      List.of(
-          PrivateField.PRODUCER_CONFIG,
-          PrivateField.PRODUCER_INTERCEPTORS,
-          PrivateField.KEY_SERIALIZER,
-          PrivateField.VALUE_SERIALIZER);
+  /** The declared topics that no warning has named yet. */
+  private static final Set<String> UNWARNED = ConcurrentHashMap.newKeySet();
 
-  /** The parts of a {@code KafkaProducer} that turn a record into bytes. */
-  record Parts(
-      Map<String, Object> properties,
-      ProducerInterceptors<Object, Object> interceptors,
-      Serializer<Object> keys,
-      Serializer<Object> values) {}
+  private final boolean wrapsProducerBeans;
+
+  Producers(List<String> declared) {
+    wrapsProducerBeans = !declared.isEmpty();
+    UNWARNED.addAll(declared);
+  }
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
+    if (wrapsProducerBeans && bean instanceof Producer<?, ?> producer) {
+      return wrapBean(producer);
+    }
+
     install(bean);
     return bean;
   }
 
-  /** Throws {@link IllegalArgumentException} for an unknown version of Kafka's client. */
-  static void checkVersion() {
-    FIELDS.forEach(PrivateField::check);
+  /** Whether a listener's sends through a producer bean can be stored. */
+  public static boolean isWrapped(Object bean) {
+    var target = ProducerParts.unwrap(bean);
+    return (bean instanceof Advised && target.getClass() == KafkaProducer.class)
+        || (Proxy.isProxyClass(target.getClass())
+            && Proxy.getInvocationHandler(target) instanceof Diversion);
+  }
+
+  static boolean isInstalled(KafkaTemplate<?, ?> template) {
+    var factory = template instanceof RoutingKafkaTemplate ? null : template.getProducerFactory();
+    return factory != null && factory.getPostProcessors().stream().anyMatch(DIVERSION::equals);
   }
 
   /** Applies to the later producers of a template or a factory. Ignores any other object. */
@@ -77,23 +93,24 @@ final class Producers implements BeanPostProcessor {
 
   @SuppressWarnings("unchecked") // As above.
   private static Producer<Object, Object> wrap(Producer<Object, Object> producer) {
-    var parts = parts(producer);
-    InvocationHandler handler =
-        (proxy, method, arguments) -> {
-          var call = ContainerCall.current();
-          if (call.isEmpty() || !method.getName().equals("send")) {
-            return AopUtils.invokeJoinpointUsingReflection(producer, method, arguments);
-          }
+    return Proxies.implement(
+        Producer.class, new Diversion(producer, ProducerParts.of(producer).orElse(null), false));
+  }
 
-          var record = (ProducerRecord<Object, Object>) arguments[0];
-          if (!call.get().sends.store(producer, parts.orElse(null), record)) {
-            return AopUtils.invokeJoinpointUsingReflection(producer, method, arguments);
-          }
-          return complete(record, arguments.length > 1 ? (Callback) arguments[1] : null);
-        };
-    return (Producer<Object, Object>)
-        Proxy.newProxyInstance(
-            Producer.class.getClassLoader(), new Class<?>[] {Producer.class}, handler);
+  /** Leaves a subclass or a wrapper of the application, whose own {@code send} would be skipped. */
+  private static Object wrapBean(Producer<?, ?> bean) {
+    var target = ProducerParts.unwrap(bean);
+    var parts = ProducerParts.of(target);
+    if (target.getClass() != KafkaProducer.class || parts.isEmpty()) {
+      return bean;
+    }
+
+    var diversion = new Diversion(bean, parts.get(), true);
+    var factory = new ProxyFactory(bean);
+    factory.setProxyTargetClass(bean instanceof KafkaProducer);
+    factory.addAdvice(
+        (MethodInterceptor) call -> diversion.invoke(bean, call.getMethod(), call.getArguments()));
+    return factory.getProxy();
   }
 
   /** A stored record has neither a partition nor an offset yet. */
@@ -107,23 +124,34 @@ final class Producers implements BeanPostProcessor {
     return CompletableFuture.completedFuture(metadata);
   }
 
-  @SuppressWarnings("unchecked") // These are the types of Kafka's fields.
-  private static Optional<Parts> parts(Producer<Object, Object> producer) {
-    if (!FIELDS.stream().allMatch(field -> field.isIn(producer))) {
-      return Optional.empty();
+  private record Diversion(Producer<?, ?> producer, @Nullable ProducerParts parts, boolean isBean)
+      implements InvocationHandler {
+    @Override
+    @SuppressWarnings("unchecked") // It passes on keys and values of any type.
+    public @Nullable Object invoke(Object proxy, Method method, Object[] arguments)
+        throws Throwable {
+      if (method.getName().equals("send")
+          && arguments[0] instanceof ProducerRecord<?, ?> record
+          && store((ProducerRecord<Object, Object>) record)) {
+        return complete(record, arguments.length > 1 ? (Callback) arguments[1] : null);
+      }
+      return AopUtils.invokeJoinpointUsingReflection(producer, method, arguments);
     }
 
-    return Optional.of(
-        new Parts(
-            ((ProducerConfig) PrivateField.PRODUCER_CONFIG.require(producer)).originals(),
-            (ProducerInterceptors<Object, Object>)
-                PrivateField.PRODUCER_INTERCEPTORS.require(producer),
-            serializer(PrivateField.KEY_SERIALIZER.require(producer)),
-            serializer(PrivateField.VALUE_SERIALIZER.require(producer))));
-  }
+    private boolean store(ProducerRecord<Object, Object> record) {
+      var sends = Sends.current();
+      if (sends.isPresent()) {
+        return sends.get().store(producer, parts, isBean, record);
+      }
 
-  @SuppressWarnings("unchecked") // A serializer fails for a value of another type, as in Kafka.
-  private static Serializer<Object> serializer(Object held) {
-    return (Serializer<Object>) (held instanceof Serializer ? held : ((Supplier<?>) held).get());
+      if (UNWARNED.remove(record.topic())) {
+        LOG.warn(
+            "thread {} sends directly to {}, outside the call of a @KafkaListener; such a record"
+                + " can overtake stored ones, so use TenureTemplate if their order matters",
+            Thread.currentThread().getName(),
+            record.topic());
+      }
+      return false;
+    }
   }
 }

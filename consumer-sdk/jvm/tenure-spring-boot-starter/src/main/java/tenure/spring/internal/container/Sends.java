@@ -3,36 +3,66 @@ package tenure.spring.internal.container;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
-import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
+import java.util.function.Consumer;
 import org.apache.kafka.clients.producer.Producer;
-import org.apache.kafka.clients.producer.ProducerConfig;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.kafka.KafkaException;
-import tenure.Header;
 import tenure.OutputRecord;
 import tenure.Pause;
 import tenure.spring.internal.group.Endpoint;
 import tenure.spring.internal.group.Outputs;
-import tenure.spring.internal.kafka.KafkaClient;
+import tenure.spring.internal.kafka.ProducerParts;
+import tenure.spring.internal.kafka.Records;
+import tenure.spring.internal.support.Rejections;
 import tenure.spring.internal.transaction.FencedTransaction;
+import tenure.spring.internal.transaction.TransactionEnds;
 
-/** Stores what one call of a {@code @KafkaListener} sends, in its transaction. */
-public final class Sends {
+/**
+ * Stores what one call of a {@code @KafkaListener} sends to declared topics.
+ *
+ * <table>
+ *   <caption>What becomes of a send</caption>
+ *   <tr><th>Send<th>Stored<th>If the outbox cannot take it
+ *   <tr><td>Through a template<td>In the call's transaction<td>The attempt fails
+ *   <tr><td>Through a producer bean<td>In the call's transaction<td>It goes directly
+ *   <tr><td>From a commit callback<td>In a transaction of its own<td>It goes directly
+ * </table>
+ */
+final class Sends {
   private static final Logger LOG = LoggerFactory.getLogger(Sends.class);
+
+  private static final ThreadLocal<Sends> CURRENT = new ThreadLocal<>();
 
   /** How long a recovery waits for the service that declares its topic. */
   private static final Duration DECLARATION = Duration.ofSeconds(1);
 
+  private enum Phase {
+    LISTENER,
+    RECOVERY,
+    CALLBACKS
+  }
+
+  /** The outbox cannot take a record. The message has the reason and the remedy. */
+  private static final class Unstorable extends RuntimeException {
+    private static final long serialVersionUID = 1;
+
+    Unstorable(String reason) {
+      super(reason, null, false, false);
+    }
+  }
+
   private final ListenerContainer container;
   private final Outputs outputs;
-  private final Connection connection;
-  private boolean isRecovering;
+  private final Map<String, TopicLimits> limits = new HashMap<>();
+  private Connection connection;
+  private Phase phase = Phase.LISTENER;
   private @Nullable RuntimeException failure;
 
   Sends(ListenerContainer container, Outputs outputs, Connection connection) {
@@ -41,62 +71,54 @@ public final class Sends {
     this.connection = connection;
   }
 
-  /** Returns why the relay cannot send in place of a producer with these properties. */
-  public static Optional<String> refusal(
-      Map<String, Object> producer, boolean isTransactional, Set<String> brokers) {
-    if (!KafkaClient.brokers(producer).equals(brokers)) {
-      return Optional.of(
-          "a group can publish only to the brokers that it reads from; give the producer and the"
-              + " consumer the same bootstrap-servers");
+  static Optional<Sends> current() {
+    return Optional.ofNullable(CURRENT.get());
+  }
+
+  /** Takes this thread's sends until {@link #leave}, and again during the commit callbacks. */
+  void enter(FencedTransaction transaction) {
+    // A @TenureListener publishes with TenureTemplate.
+    if (container.description().kind() == Endpoint.Kind.TENURE_LISTENER) {
+      return;
     }
-    if (isTransactional) {
-      return Optional.of(
-          "the database's transaction replaces Kafka's; remove the producer's"
-              + " transaction-id-prefix");
-    }
-    if (producer.get(ProducerConfig.PARTITIONER_CLASS_CONFIG) != null
-        || Boolean.parseBoolean(
-            String.valueOf(producer.get(ProducerConfig.PARTITIONER_IGNORE_KEYS_CONFIG)))) {
-      return Optional.of("the key selects the partition; remove the producer's partitioner");
-    }
-    return Optional.empty();
+
+    CURRENT.set(this);
+    transaction.surroundCallbacks(
+        () -> {
+          phase = Phase.CALLBACKS;
+          connection = transaction.connection();
+          CURRENT.set(this);
+        },
+        Sends::leave);
+  }
+
+  static void leave() {
+    CURRENT.remove();
   }
 
   /** Returns false if the producer must send the record itself. */
   boolean store(
       Producer<?, ?> producer,
-      Producers.@Nullable Parts parts,
+      @Nullable ProducerParts parts,
+      boolean isBean,
       ProducerRecord<Object, Object> record) {
-    // A @TenureListener publishes with TenureTemplate.
-    if (container.description().kind() == Endpoint.Kind.TENURE_LISTENER) {
-      return false;
-    }
-
     var topic = record.topic();
-    if (!isRecovering && !outputs.declared().contains(topic)) {
-      container.warnOfUndeclared(topic);
+    var isDiverted =
+        phase == Phase.RECOVERY
+            ? !isBean || outputs.all().contains(topic)
+            : outputs.declared().contains(topic);
+    if (!isDiverted) {
+      if (phase != Phase.CALLBACKS) {
+        container.warnOfDirectSend(topic, "the topic is not in tenure.publishes");
+      }
       return false;
     }
 
-    try {
-      if (parts == null) {
-        throw refuse(topic, "its producer is not a KafkaProducer; use DefaultKafkaProducerFactory");
-      }
-      var isTransactional = parts.properties().get(ProducerConfig.TRANSACTIONAL_ID_CONFIG) != null;
-      var refusal = refusal(parts.properties(), isTransactional, outputs.brokers());
-      if (refusal.isPresent()) {
-        throw refuse(topic, refusal.get());
-      }
-      if (!outputs.all().contains(topic)) {
-        throw declare(producer, topic);
-      }
-
-      write(parts, topic, parts.interceptors().onSend(record));
-      return true;
-    } catch (RuntimeException error) {
-      failure = error;
-      throw error;
+    if (isBean || phase == Phase.CALLBACKS) {
+      return storeIfPossible(parts, record);
     }
+    storeOrFail(producer, parts, record);
+    return true;
   }
 
   /** Throws if a record was not stored. Spring's adapter swallows the failure of a reply. */
@@ -108,19 +130,86 @@ public final class Sends {
 
   /** The listener's sends have been rolled back, and the following ones are a recoverer's. */
   void beginRecovery() {
-    isRecovering = true;
+    phase = Phase.RECOVERY;
     failure = null;
   }
 
-  private void write(Producers.Parts parts, String topic, ProducerRecord<Object, Object> record) {
-    // A recoverer names the partition of the failed record by default.
-    if ((record.partition() != null && !isRecovering) || record.timestamp() != null) {
-      throw refuse(
-          topic,
+  private void storeOrFail(
+      Producer<?, ?> producer,
+      @Nullable ProducerParts parts,
+      ProducerRecord<Object, Object> record) {
+    try {
+      var usable = checkProducer(parts);
+      if (!outputs.all().contains(record.topic())) {
+        throw declare(producer, record.topic());
+      }
+
+      // A recoverer names the partition of the failed record by default.
+      var intercepted = usable.interceptors().onSend(record);
+      checkPosition(intercepted, phase == Phase.RECOVERY);
+      serialize(usable, intercepted, this::publish);
+    } catch (Unstorable reason) {
+      failure =
+          FencedTransaction.required()
+              .refusal("cannot publish to " + record.topic() + ": " + reason.getMessage());
+      throw failure;
+    } catch (RuntimeException error) {
+      failure = error;
+      throw error;
+    }
+  }
+
+  private boolean storeIfPossible(
+      @Nullable ProducerParts parts, ProducerRecord<Object, Object> record) {
+    try {
+      var usable = checkProducer(parts);
+      checkPosition(record, false);
+
+      // Interceptors and serializers add headers, and would do so again in a direct send.
+      var copy =
+          new ProducerRecord<>(
+              record.topic(),
+              null,
+              record.key(),
+              record.value(),
+              List.of(record.headers().toArray()));
+      var intercepted = usable.interceptors().onSend(copy);
+      checkPosition(intercepted, false);
+      serialize(
+          usable,
+          intercepted,
+          phase == Phase.CALLBACKS ? this::publishAfterCommit : this::publishWithinLimits);
+      return true;
+    } catch (Unstorable reason) {
+      container.warnOfDirectSend(record.topic(), String.valueOf(reason.getMessage()));
+      return false;
+    }
+  }
+
+  private ProducerParts checkProducer(@Nullable ProducerParts parts) {
+    if (parts == null) {
+      throw new Unstorable(
+          "its producer is not a KafkaProducer of a known version; use"
+              + " DefaultKafkaProducerFactory");
+    }
+
+    var obstacle = parts.settings().obstacle(outputs.brokers());
+    if (obstacle.isPresent()) {
+      throw new Unstorable(obstacle.get());
+    }
+    return parts;
+  }
+
+  private static void checkPosition(ProducerRecord<?, ?> record, boolean ignoresPartition) {
+    if ((record.partition() != null && !ignoresPartition) || record.timestamp() != null) {
+      throw new Unstorable(
           "it cannot have a partition or a timestamp; let the key select the partition, and put the"
               + " time in a header");
     }
+  }
 
+  private void serialize(
+      ProducerParts parts, ProducerRecord<Object, Object> record, Consumer<OutputRecord> store) {
     var headers = record.headers();
     byte[] key = parts.keys().serialize(record.topic(), headers, record.key());
     byte[] value = parts.values().serialize(record.topic(), headers, record.value());
@@ -130,11 +219,38 @@ public final class Sends {
         .send(
             record.topic(),
             headers,
-            () -> {
-              var copies = new ArrayList<Header>();
-              headers.forEach(header -> copies.add(new Header(header.key(), header.value())));
-              publish(new OutputRecord(record.topic(), key, value, copies));
-            });
+            () -> store.accept(Records.output(record.topic(), key, value, headers)));
+  }
+
+  /** The call will not repeat, so a record that the database fails to store must go directly. */
+  private void publishAfterCommit(OutputRecord record) {
+    try {
+      TransactionEnds.commitAfterEnd(connection, () -> publishWithinLimits(record));
+    } catch (SQLException | KafkaException error) {
+      throw new Unstorable(
+          "the database has failed after the commit, with " + Rejections.describe(error));
+    }
+  }
+
+  private void publishWithinLimits(OutputRecord record) {
+    if (!outputs.all().contains(record.topic())) {
+      throw new Unstorable(
+          "an interceptor has changed its topic; add " + record.topic() + " to tenure.publishes");
+    }
+
+    var violation = limits.computeIfAbsent(record.topic(), this::readLimits).violation(record);
+    if (violation.isPresent()) {
+      throw new Unstorable(violation.get());
+    }
+    publish(record);
+  }
+
+  private TopicLimits readLimits(String topic) {
+    try {
+      return TopicLimits.read(connection, container.description().group(), topic);
+    } catch (SQLException error) {
+      throw new KafkaException("cannot store a record for " + topic, error);
+    }
   }
 
   private void publish(OutputRecord record) {
@@ -147,7 +263,7 @@ public final class Sends {
 
   private RuntimeException declare(Producer<?, ?> producer, String topic) {
     if (!outputs.isManaged()) {
-      return refuse(topic, "the topic is not declared; add it to tenure.publishes");
+      return new Unstorable("the topic is not declared; add it to tenure.publishes");
     }
 
     // This creates the topic if a send would, and throws if it remains missing.
@@ -160,9 +276,5 @@ public final class Sends {
         topic);
     container.declare(topic);
     return new Pause(DECLARATION, "the service restarts to publish to " + topic);
-  }
-
-  private static RuntimeException refuse(String topic, String reason) {
-    return FencedTransaction.required().refusal("cannot publish to " + topic + ": " + reason);
   }
 }

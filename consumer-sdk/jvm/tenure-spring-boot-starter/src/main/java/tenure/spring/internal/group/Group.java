@@ -14,6 +14,7 @@ import java.util.TreeSet;
 import java.util.function.Function;
 import java.util.stream.LongStream;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
+import org.apache.kafka.clients.producer.ProducerConfig;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.Environment;
@@ -21,13 +22,17 @@ import org.springframework.core.task.VirtualThreadTaskExecutor;
 import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
 import tenure.Service;
+import tenure.spring.TenureProperties;
 import tenure.spring.internal.group.Endpoint.Description;
 import tenure.spring.internal.kafka.KafkaClient;
 import tenure.spring.internal.kafka.KafkaGroups;
+import tenure.spring.internal.kafka.ProducerSettings;
 import tenure.spring.internal.support.Findings;
 import tenure.spring.internal.transaction.Database;
+import tenure.spring.internal.transaction.FenceChecks;
 import tenure.spring.internal.transaction.FencedTransaction;
 import tenure.spring.internal.transaction.ListenerTransaction;
+import tenure.spring.internal.transaction.TransactionEnds;
 
 /** The listeners of one group, and the settings of their service. */
 public final class Group {
@@ -42,6 +47,7 @@ public final class Group {
   public final Map<String, Object> clientProperties;
 
   private final Findings findings;
+  private final ConfigurableApplicationContext context;
   private final Environment environment;
   private final List<Description> listeners;
   private final ListenerTransaction transaction;
@@ -57,16 +63,23 @@ public final class Group {
     this.findings = findings;
     this.name = name;
     this.endpoints = endpoints;
+    this.context = context;
     this.environment = context.getEnvironment();
     listeners = endpoints.stream().map(Endpoint::description).toList();
     checkTopics();
     checkAutoStartup();
 
+    // A group that does not start with the application is refused by its service, later.
+    var properties = context.getBean(TenureProperties.class);
+    var starts =
+        properties.autoStartup() && endpoints.stream().anyMatch(Endpoint::startsAutomatically);
+    var ofClient = starts ? findings : findings.tolerating();
+
     publishes = listeners.stream().flatMap(each -> each.publishes().stream()).distinct().toList();
     clientProperties =
         common(
             "Kafka client properties",
-            each -> KafkaClient.properties(each.consumerProperties(), environment));
+            each -> KafkaClient.properties(each.consumerProperties(), environment, ofClient));
     numbers(ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG)
         .filter(interval -> interval > POLL_INTERVAL_DEFAULT_MS)
         .max()
@@ -89,6 +102,13 @@ public final class Group {
             .orElseThrow();
     database = new Database(Database.manager(context, transaction.manager()));
     database.checkOverrides(findings);
+
+    // The declared type of a bean may have hidden its listeners while the manager was created.
+    TransactionEnds.watch(database.manager);
+    findings.warnIf(
+        properties.checks() && !FenceChecks.intercepts(database.manager),
+        "its transaction manager has no proxy, as with tenure.checks=false; set tenure.checks=true,"
+            + " and inject the manager into no BeanPostProcessor");
   }
 
   /**
@@ -109,6 +129,12 @@ public final class Group {
     var all = new HashSet<>(publishes);
     all.addAll(recoveryTopics);
     var brokers = KafkaClient.brokers(clientProperties);
+    if (!all.isEmpty()) {
+      ProducerSettings.codecs(context, brokers).stream()
+          .findFirst()
+          .ifPresent(codec -> service.kafka(Map.of(ProducerConfig.COMPRESSION_TYPE_CONFIG, codec)));
+    }
+
     var outputs = new Outputs(service, brokers, Set.copyOf(publishes), all, isManaged);
     included.forEach(endpoint -> endpoint.addTo(outputs));
     limitCalls(service, included);

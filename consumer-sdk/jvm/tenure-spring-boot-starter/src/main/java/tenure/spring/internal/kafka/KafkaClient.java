@@ -1,38 +1,31 @@
 package tenure.spring.internal.kafka;
 
-import java.security.GeneralSecurityException;
-import java.security.KeyStore;
-import java.security.cert.Certificate;
-import java.util.Base64;
-import java.util.Collections;
-import java.util.HashMap;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeMap;
+import org.apache.kafka.clients.CommonClientConfigs;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
-import org.apache.kafka.common.config.SslConfigs;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
+import org.apache.kafka.common.config.AbstractConfig;
+import org.apache.kafka.common.config.SaslConfigs;
+import org.apache.kafka.common.config.types.Password;
 import org.springframework.boot.ssl.SslBundle;
 import org.springframework.core.env.PropertyResolver;
+import tenure.spring.internal.support.Findings;
 
 /** Selects the consumer properties that configure Tenure's Kafka client. */
 public final class KafkaClient {
-  private static final Logger LOG = LoggerFactory.getLogger(KafkaClient.class);
+  private static final Set<String> TOKEN_SOURCES =
+      Set.of("tenure.oauth.token.command", "tenure.oauth.token.file");
 
-  /** The starter applies these itself. */
-  private static final Set<String> APPLIED =
+  /** How the application's Java clients get their tokens. */
+  private static final Set<String> JAVA_LOGIN =
       Set.of(
-          ConsumerConfig.KEY_DESERIALIZER_CLASS_CONFIG,
-          ConsumerConfig.VALUE_DESERIALIZER_CLASS_CONFIG,
-          ConsumerConfig.GROUP_ID_CONFIG,
-          ConsumerConfig.AUTO_OFFSET_RESET_CONFIG,
-          ConsumerConfig.MAX_POLL_RECORDS_CONFIG,
-          ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG);
-
-  /** Tenure's lease replaces these. */
-  private static final Set<String> TIMEOUTS =
-      Set.of(ConsumerConfig.SESSION_TIMEOUT_MS_CONFIG, ConsumerConfig.HEARTBEAT_INTERVAL_MS_CONFIG);
+          SaslConfigs.SASL_CLIENT_CALLBACK_HANDLER_CLASS,
+          SaslConfigs.SASL_LOGIN_CALLBACK_HANDLER_CLASS,
+          SaslConfigs.SASL_LOGIN_CLASS,
+          SaslConfigs.SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL);
 
   private KafkaClient() {}
 
@@ -42,96 +35,75 @@ public final class KafkaClient {
     return Set.copyOf(List.of(list.replaceAll("^\\[|]$|\\s", "").split(",", -1)));
   }
 
-  /** Properties that Kafka does not define are meant for the deserializers. */
+  /** Returns the properties for Tenure's client, and reports those that it treats differently. */
   public static Map<String, Object> properties(
-      Map<String, Object> consumer, PropertyResolver environment) {
-    var properties = new HashMap<>(consumer);
-    properties
-        .keySet()
-        .removeIf(
-            name ->
-                APPLIED.contains(name)
-                    || !(ConsumerConfig.configNames().contains(name)
-                        || name.startsWith("tenure.")));
-
-    for (var name : TIMEOUTS) {
-      if (properties.remove(name) != null) {
-        LOG.warn("{} does not apply to Tenure; see tenure.service.lease-ttl", name);
-      }
-    }
-
-    // Spring Boot always sets it, by default to a level that also returns aborted records.
-    if (!environment.containsProperty("spring.kafka.consumer.isolation-level")
-        && !environment.containsProperty("spring.kafka.consumer.properties.isolation.level")) {
-      properties.remove(ConsumerConfig.ISOLATION_LEVEL_CONFIG);
-    }
+      Map<String, Object> consumer, PropertyResolver environment, Findings findings) {
+    var properties = relevant(consumer);
+    replaceLogin(properties);
+    selectIsolation(properties, environment, findings);
 
     if (consumer.get(SslBundle.class.getName()) instanceof SslBundle bundle) {
-      properties.remove(SslConfigs.SSL_ENGINE_FACTORY_CLASS_CONFIG);
-      try {
-        addStores(properties, bundle);
-      } catch (GeneralSecurityException error) {
-        throw new IllegalArgumentException("cannot read the SSL bundle of spring.kafka", error);
-      }
+      KeyStores.addBundle(properties, bundle);
     }
+    findings.check(() -> KeyStores.convertTrustStore(properties));
+    findings.check(() -> KeyStores.convertKeyStore(properties));
+
+    properties.forEach(
+        (name, value) -> {
+          if (!name.startsWith("tenure.")) {
+            ClientProperties.CONSUMER.check(name, value, findings);
+          }
+        });
+    properties.keySet().removeIf(name -> !ClientProperties.isPassed(name));
     return properties;
   }
 
-  private static void addStores(Map<String, Object> properties, SslBundle bundle)
-      throws GeneralSecurityException {
-    var trusted = bundle.getStores().getTrustStore();
-    if (trusted != null) {
-      var certificates = new StringBuilder();
-      for (var alias : Collections.list(trusted.aliases())) {
-        certificates.append(pem(trusted.getCertificate(alias)));
-      }
-      properties.put(SslConfigs.SSL_TRUSTSTORE_TYPE_CONFIG, "PEM");
-      properties.put(SslConfigs.SSL_TRUSTSTORE_CERTIFICATES_CONFIG, certificates.toString());
-    }
+  /** Omits what is meant for the deserializers, and what the security protocol does not use. */
+  private static Map<String, Object> relevant(Map<String, Object> consumer) {
+    var protocol =
+        String.valueOf(consumer.get(CommonClientConfigs.SECURITY_PROTOCOL_CONFIG))
+            .toUpperCase(Locale.ROOT);
 
-    var keys = bundle.getStores().getKeyStore();
-    if (keys != null) {
-      var alias = bundle.getKey().getAlias() == null ? firstKey(keys) : bundle.getKey().getAlias();
-      var password =
-          bundle.getKey().getPassword() == null
-              ? bundle.getStores().getKeyStorePassword()
-              : bundle.getKey().getPassword();
-      var key = keys.getKey(alias, password == null ? null : password.toCharArray());
-      properties.put(SslConfigs.SSL_KEYSTORE_TYPE_CONFIG, "PEM");
-      properties.put(SslConfigs.SSL_KEYSTORE_KEY_CONFIG, pem("PRIVATE KEY", key.getEncoded()));
-      properties.put(
-          SslConfigs.SSL_KEYSTORE_CERTIFICATE_CHAIN_CONFIG, pem(keys.getCertificateChain(alias)));
-    }
-
-    var protocols = bundle.getOptions().getEnabledProtocols();
-    if (protocols != null) {
-      properties.put(SslConfigs.SSL_ENABLED_PROTOCOLS_CONFIG, String.join(",", protocols));
-    }
-    var ciphers = bundle.getOptions().getCiphers();
-    if (ciphers != null) {
-      properties.put(SslConfigs.SSL_CIPHER_SUITES_CONFIG, String.join(",", ciphers));
-    }
+    var properties = new TreeMap<String, Object>();
+    consumer.forEach(
+        (name, value) -> {
+          var isDefined =
+              ConsumerConfig.configNames().contains(name)
+                  || name.equals(AbstractConfig.CONFIG_PROVIDERS_CONFIG)
+                  || name.startsWith("tenure.");
+          var isUnused =
+              (name.startsWith("ssl.") && !protocol.contains("SSL"))
+                  || (name.startsWith("sasl.") && !protocol.contains("SASL"));
+          if (isDefined && !isUnused) {
+            properties.put(name, value instanceof Password password ? password.value() : value);
+          }
+        });
+    return properties;
   }
 
-  private static String firstKey(KeyStore keys) throws GeneralSecurityException {
-    for (var alias : Collections.list(keys.aliases())) {
-      if (keys.isKeyEntry(alias)) {
-        return alias;
-      }
+  /** Lets a token source replace the login, which the application's Java clients keep. */
+  private static void replaceLogin(Map<String, Object> properties) {
+    if (TOKEN_SOURCES.stream().noneMatch(properties::containsKey)) {
+      return;
     }
-    throw new GeneralSecurityException("the key store has no key");
+
+    // Amazon MSK accepts both mechanisms for IAM.
+    if (properties.replace(SaslConfigs.SASL_MECHANISM, "AWS_MSK_IAM", "OAUTHBEARER")) {
+      properties.remove(SaslConfigs.SASL_JAAS_CONFIG);
+    }
+    properties.keySet().removeAll(JAVA_LOGIN);
   }
 
-  private static String pem(Certificate... certificates) throws GeneralSecurityException {
-    var text = new StringBuilder();
-    for (var certificate : certificates) {
-      text.append(pem("CERTIFICATE", certificate.getEncoded()));
+  /** Spring Boot always sets the level, by default to one that also returns aborted records. */
+  private static void selectIsolation(
+      Map<String, Object> properties, PropertyResolver environment, Findings findings) {
+    if (!environment.containsProperty("spring.kafka.consumer.isolation-level")
+        && !environment.containsProperty("spring.kafka.consumer.properties.isolation.level")) {
+      var level = properties.remove(ConsumerConfig.ISOLATION_LEVEL_CONFIG);
+      findings.warnIf(
+          !"read_committed".equals(level),
+          "it skips the records of aborted Kafka transactions, and waits for open ones; set"
+              + " spring.kafka.consumer.isolation-level to choose");
     }
-    return text.toString();
-  }
-
-  private static String pem(String label, byte[] bytes) {
-    var body = Base64.getMimeEncoder(64, new byte[] {'\n'}).encodeToString(bytes);
-    return "-----BEGIN " + label + "-----\n" + body + "\n-----END " + label + "-----\n";
   }
 }

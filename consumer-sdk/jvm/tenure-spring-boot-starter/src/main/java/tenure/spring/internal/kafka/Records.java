@@ -6,6 +6,10 @@ import java.util.List;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.header.Headers;
+import org.jspecify.annotations.Nullable;
+import tenure.Header;
+import tenure.OutputRecord;
 
 /** Converts between the forms in which Kafka's client passes records. */
 public final class Records {
@@ -22,5 +26,12 @@ public final class Records {
       partitions.computeIfAbsent(partitionOf(record), any -> new ArrayList<>()).add(record);
     }
     return new ConsumerRecords<>(partitions);
+  }
+
+  public static OutputRecord output(
+      String topic, byte @Nullable [] key, byte @Nullable [] value, Headers headers) {
+    var copies = new ArrayList<Header>();
+    headers.forEach(header -> copies.add(new Header(header.key(), header.value())));
+    return new OutputRecord(topic, key, value, copies);
   }
 }

@@ -17,6 +17,7 @@ import org.springframework.kafka.support.converter.BatchMessageConverter;
 import org.springframework.kafka.support.converter.MessageConverter;
 import org.springframework.kafka.support.converter.RecordMessageConverter;
 import org.springframework.util.ObjectUtils;
+import tenure.spring.internal.container.ContainerChecks;
 import tenure.spring.internal.container.Listener;
 import tenure.spring.internal.container.ListenerContainer;
 import tenure.spring.internal.support.Findings;
@@ -108,6 +109,7 @@ final class ContainerSettings {
         ListenerContainer.replace(context, listener, factory.getConsumerFactory(), built);
     checkRefused(container, findings);
     checkIgnored(findings);
+    ContainerChecks.check(container, context.getEnvironment(), findings.tolerating());
 
     container.setCommonErrorHandler(null);
     container.getContainerProperties().setDeliveryAttemptHeader(false);
@@ -137,11 +139,9 @@ final class ContainerSettings {
         customizer.exists() && customizer.get(factory) != null,
         ignored("containerCustomizer", "use the attributes of the annotation"));
     findings.warnIf(
-        properties.getConsumerRebalanceListener() != null,
-        ignored("consumerRebalanceListener", "Tenure assigns the partitions"));
-    findings.warnIf(
-        properties.getKafkaAwareTransactionManager() != null,
-        ignored("kafkaAwareTransactionManager", "publish with TenureTemplate"));
+        properties.isDeliveryAttemptHeader(),
+        ignored(
+            "deliveryAttemptHeader", "throw RetryAfter, and read the attempt of a tenure.Message"));
   }
 
   private static String uncalled(String setting) {

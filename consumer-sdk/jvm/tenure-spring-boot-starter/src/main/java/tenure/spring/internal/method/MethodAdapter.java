@@ -253,12 +253,17 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
   }
 
   /** Converts a record that has passed the filter, and adds it to the call. */
+  @SuppressWarnings("unchecked") // The adapter passes on the records that it was given.
   private Message<?> accept(ConsumerRecord<?, ?> record) {
     var call = CURRENT.get();
     try {
       var message = convert(record);
+      var original =
+          Objects.requireNonNull(
+              call.inputs.get(position(record)), "a filter or an interceptor has added a record");
       var input =
-          Objects.requireNonNull(call.inputs.get(position(record)), "a filter has added a record");
+          new Input(
+              original.message(), (ConsumerRecord<Object, Object>) record, original.prepared());
       call.accepted.add(new Converted(call.completion.complete(input), message));
       return message;
     } catch (Exception error) {

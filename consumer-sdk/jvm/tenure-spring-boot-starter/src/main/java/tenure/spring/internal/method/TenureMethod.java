@@ -52,11 +52,6 @@ public final class TenureMethod implements Listener {
   private final MethodAdapter method;
   private final @Nullable MethodAdapter step;
 
-  /** Stands for the result of a {@code before} step that a filter has prevented. */
-  private enum Unprepared {
-    FILTERED
-  }
-
   /** Returns the listener's container, unless a refusal leaves nothing to build it from. */
   public static Optional<ListenerContainer> container(
       ConfigurableApplicationContext context, Found found, Findings all) {
@@ -194,7 +189,7 @@ public final class TenureMethod implements Listener {
   private @Nullable Object runStep(Input input, boolean isFiltered) throws Exception {
     var before = Objects.requireNonNull(step);
     if (isFiltered && before.discards(input.record())) {
-      return Unprepared.FILTERED;
+      return Input.Unprepared.FILTERED;
     }
     return tracing.receive(
         description.name() + " before",
@@ -205,7 +200,7 @@ public final class TenureMethod implements Listener {
 
   /** Ahead of the transaction, a filter may discard a record that it accepts in its turn. */
   private Input complete(Input accepted) throws Exception {
-    return Unprepared.FILTERED.equals(accepted.prepared())
+    return Input.Unprepared.FILTERED.equals(accepted.prepared())
         ? accepted.with(runStep(accepted, false))
         : accepted;
   }

@@ -14,24 +14,31 @@ public final class Findings {
 
   private final String subject;
   private final List<Finding> found;
+  private final boolean canRefuse;
 
   /** Begins an empty collection, with the application as its subject. */
   public Findings() {
-    this("the application", new ArrayList<>());
+    this("the application", new ArrayList<>(), true);
   }
 
-  private Findings(String subject, List<Finding> found) {
+  private Findings(String subject, List<Finding> found, boolean canRefuse) {
     this.subject = subject;
     this.found = found;
+    this.canRefuse = canRefuse;
   }
 
   /** Returns a view that adds findings with another subject to the same collection. */
   public Findings about(String other) {
-    return new Findings(other, found);
+    return new Findings(other, found, canRefuse);
+  }
+
+  /** Returns a view whose refusals are listed as differences, and so do not prevent the start. */
+  public Findings tolerating() {
+    return new Findings(subject, found, false);
   }
 
   public void refuse(String reason) {
-    found.add(new Finding(subject, true, reason, null));
+    found.add(new Finding(subject, canRefuse, reason, null));
   }
 
   public void refuseIf(boolean isRefused, String reason) {
@@ -56,7 +63,8 @@ public final class Findings {
     try {
       return Optional.of(create.get());
     } catch (IllegalArgumentException error) {
-      found.add(new Finding(subject, true, String.valueOf(error.getMessage()), error.getCause()));
+      found.add(
+          new Finding(subject, canRefuse, String.valueOf(error.getMessage()), error.getCause()));
       return Optional.empty();
     }
   }

@@ -11,6 +11,7 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.Stream;
 import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.clients.producer.ProducerConfig;
 import org.apache.kafka.clients.producer.internals.ProducerInterceptors;
 import org.jspecify.annotations.Nullable;
@@ -20,6 +21,7 @@ import org.springframework.kafka.config.AbstractKafkaListenerEndpoint;
 import org.springframework.kafka.config.MethodKafkaListenerEndpoint;
 import org.springframework.kafka.core.ConsumerFactory;
 import org.springframework.kafka.core.DefaultKafkaConsumerFactory;
+import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.listener.AbstractMessageListenerContainer;
 import org.springframework.kafka.listener.BackOffHandler;
@@ -106,6 +108,12 @@ public enum PrivateField {
       KafkaProducer.class, "keySerializer|keySerializerPlugin", Object.class, "publishing"),
   VALUE_SERIALIZER(
       KafkaProducer.class, "valueSerializer|valueSerializerPlugin", Object.class, "publishing"),
+
+  PRODUCER_DELEGATE(
+      DefaultKafkaProducerFactory.class.getName() + "$CloseSafeProducer",
+      "delegate",
+      Producer.class,
+      "a Producer bean from a factory"),
 
   MANAGER_INITIALIZER(Owners.JPA_MANAGER, "entityManagerInitializer", Consumer.class, "JPA"),
   FACTORY_INITIALIZER(Owners.JPA_FACTORY, "entityManagerInitializer", Consumer.class, "JPA"),

@@ -25,10 +25,17 @@ import tenure.spring.internal.support.Proxies;
 /** Wraps the beans through which a listener could leave its transaction unnoticed. */
 public final class FenceChecks implements BeanPostProcessor {
   private final OtherConnections connections = new OtherConnections();
+  private final boolean isEnabled;
+
+  public FenceChecks(boolean isEnabled) {
+    this.isEnabled = isEnabled;
+  }
 
   @Override
   public Object postProcessBeforeInitialization(Object bean, String name) {
-    if (bean instanceof ThreadPoolTaskExecutor executor && PrivateField.TASK_DECORATOR.exists()) {
+    if (isEnabled
+        && bean instanceof ThreadPoolTaskExecutor executor
+        && PrivateField.TASK_DECORATOR.exists()) {
       var own = (TaskDecorator) PrivateField.TASK_DECORATOR.get(executor);
       executor.setTaskDecorator(
           task -> OtherConnections.propagate(own == null ? task : own.decorate(task)));
@@ -38,6 +45,10 @@ public final class FenceChecks implements BeanPostProcessor {
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
+    if (!isEnabled) {
+      return bean;
+    }
+
     if (bean instanceof DataSource) {
       return proxy(
           bean,
@@ -58,7 +69,7 @@ public final class FenceChecks implements BeanPostProcessor {
   }
 
   /** Whether the application's transactions of a manager are reported to the fenced one. */
-  static boolean intercepts(@Nullable Object manager) {
+  public static boolean intercepts(@Nullable Object manager) {
     return manager instanceof Advised proxy
         && (Arrays.stream(proxy.getAdvisors()).anyMatch(each -> each.getAdvice() instanceof Joining)
             || intercepts(AopProxyUtils.getSingletonTarget(proxy)));

@@ -80,6 +80,8 @@ public final class FencedTransaction implements Transaction {
   private @Nullable Commit commit;
   private @Nullable SQLException prepareFailure;
   private boolean isCommitted;
+  private Runnable beforeCallbacks = () -> {};
+  private Runnable afterCallbacks = () -> {};
 
   private FencedTransaction(Database database, TransactionStatus status) {
     if (!(TransactionSynchronizationManager.getResource(database.dataSource)
@@ -187,10 +189,17 @@ public final class FencedTransaction implements Transaction {
     separation = Separation.NONE;
     markCount = 0;
     caught.clear();
+    surroundCallbacks(() -> {}, () -> {});
   }
 
   public void separate(Separation separation) {
     this.separation = separation;
+  }
+
+  /** Sets what runs between the commit and its callbacks, and what runs after any try to commit. */
+  public void surroundCallbacks(Runnable before, Runnable after) {
+    beforeCallbacks = before;
+    afterCallbacks = after;
   }
 
   /** Begins a transaction of the application if it is an outermost one of this manager. */
@@ -392,6 +401,8 @@ public final class FencedTransaction implements Transaction {
         throw error;
       }
       Service.noteLostCallback(error);
+    } finally {
+      afterCallbacks.run();
     }
 
     if (!isCommitted) {
@@ -476,6 +487,7 @@ public final class FencedTransaction implements Transaction {
       isCommitted = true;
       leave();
       Objects.requireNonNull(commit).committed();
+      beforeCallbacks.run();
     }
 
     @Override

@@ -1,10 +1,14 @@
 package tenure.spring.internal.transaction;
 
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.Collections;
 import java.util.Set;
 import java.util.WeakHashMap;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
+import org.postgresql.core.BaseConnection;
+import org.postgresql.core.TransactionState;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.core.Ordered;
 import org.springframework.transaction.ConfigurableTransactionManager;
@@ -23,6 +27,32 @@ public final class TransactionEnds implements BeanPostProcessor {
   private static final Set<Object> ENDED =
       Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
 
+  /** Statements on a connection. */
+  public interface Work {
+    void run() throws SQLException;
+  }
+
+  private final boolean isEnabled;
+
+  public TransactionEnds(boolean isEnabled) {
+    this.isEnabled = isEnabled;
+  }
+
+  /** Uses an ended transaction's connection, because waiting for a second one can deadlock. */
+  public static void commitAfterEnd(Connection connection, Work work) throws SQLException {
+    // An earlier callback may have left a failed statement.
+    if (connection.unwrap(BaseConnection.class).getTransactionState() == TransactionState.FAILED) {
+      connection.rollback();
+    }
+
+    work.run();
+
+    // Hibernate has already restored the pool's autocommit.
+    if (!connection.getAutoCommit()) {
+      connection.commit();
+    }
+  }
+
   /** Whether this thread still has the connection of a transaction that has ended. */
   public static boolean hasEnded(DataSource dataSource) {
     var holder = TransactionSynchronizationManager.getResource(dataSource);
@@ -31,11 +61,20 @@ public final class TransactionEnds implements BeanPostProcessor {
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (bean instanceof ConfigurableTransactionManager manager) {
+    if (isEnabled) {
+      watch(bean);
+    }
+    return bean;
+  }
+
+  /** Ignores anything but a transaction manager that it does not watch yet. */
+  public static void watch(Object bean) {
+    if (bean instanceof ConfigurableTransactionManager manager
+        && manager.getTransactionExecutionListeners().stream()
+            .noneMatch(Marker.class::isInstance)) {
       Database.dataSource(Proxies.target(bean, Object.class))
           .ifPresent(dataSource -> manager.addListener(new Marker(dataSource)));
     }
-    return bean;
   }
 
   /** Spring calls an execution listener's {@code afterCommit} only after all synchronizations. */

@@ -3,16 +3,22 @@ package tenure.spring;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.annotation.KafkaListeners;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.listener.MessageListenerContainer;
+import org.springframework.util.ReflectionUtils;
 import tenure.spring.internal.container.ListenerContainer;
 import tenure.spring.internal.container.ListenerNames;
 import tenure.spring.internal.container.ListenerRegistry;
 import tenure.spring.internal.group.Endpoint;
 import tenure.spring.internal.group.Group;
+import tenure.spring.internal.group.MethodChecks;
 import tenure.spring.internal.support.Findings;
 
 /** The checks that concern more than one listener or group. */
@@ -33,9 +39,19 @@ final class ApplicationChecks {
 
   /** Takes all listeners on Tenure, and those of their groups that could be formed. */
   void run(List<Endpoint.Description> listeners, List<Group> groups) {
+    var lazy = lazyListenerBeans();
+    lazy.forEach(
+        name ->
+            findings
+                .about("bean " + name)
+                .warn(
+                    "it is lazy, so its listeners are checked and started only once it is used;"
+                        + " annotate it with @Lazy(false) to check them now"));
+
     ListenerNames.check(
         properties,
         ListenerRegistry.of(context).map(ListenerRegistry::listeners).orElse(List.of()),
+        lazy.isEmpty(),
         findings);
     checkNames(listeners.stream().map(Endpoint.Description::group).distinct().sorted().toList());
 
@@ -45,6 +61,16 @@ final class ApplicationChecks {
     if (!properties.listenerGroups().isEmpty()) {
       checkRemainingContainers();
     }
+    checkGroups(groups);
+  }
+
+  /** Also runs for a listener that is registered after the start. */
+  void checkGroups(List<Group> groups) {
+    var listeners =
+        groups.stream()
+            .flatMap(group -> group.endpoints.stream())
+            .map(Endpoint::description)
+            .toList();
     findings.warnIf(
         listeners.stream().anyMatch(each -> each.kind() == Endpoint.Kind.KAFKA_LISTENER),
         "listeners on Tenure have no meters kafka.consumer.* or spring.kafka.listener, and publish"
@@ -74,6 +100,31 @@ final class ApplicationChecks {
         }
       }
     }
+  }
+
+  private List<String> lazyListenerBeans() {
+    if (properties.listenerGroups().isEmpty()) {
+      return List.of();
+    }
+
+    var beans = context.getBeanFactory();
+    return Stream.of(beans.getBeanDefinitionNames())
+        .filter(
+            name ->
+                beans.getBeanDefinition(name).isLazyInit()
+                    && !beans.getBeanDefinition(name).isAbstract())
+        .filter(
+            name -> !beans.containsSingleton(name) && hasKafkaListener(beans.getType(name, false)))
+        .toList();
+  }
+
+  private static boolean hasKafkaListener(@Nullable Class<?> type) {
+    return type != null
+        && Stream.of(ReflectionUtils.getAllDeclaredMethods(type))
+            .anyMatch(
+                method ->
+                    MethodChecks.has(type, method, KafkaListener.class)
+                        || MethodChecks.has(type, method, KafkaListeners.class));
   }
 
   private void checkRemainingContainers() {

@@ -62,8 +62,12 @@ final class Groups implements Services.Source, SmartLifecycle, DisposableBean {
   /** A container that is registered or unregistered later changes its group. */
   @Override
   public List<Group> all() {
+    var previous = lastChecked;
     var findings = new Findings();
     var all = form(findings);
+    if (isChecked && !lastChecked.equals(previous)) {
+      new ApplicationChecks(context, findings.tolerating()).checkGroups(all);
+    }
 
     // Before the start, the differences wait for the complete report.
     if (isChecked) {

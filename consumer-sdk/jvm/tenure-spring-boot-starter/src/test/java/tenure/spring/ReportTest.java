@@ -19,6 +19,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Lazy;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.kafka.annotation.KafkaListener;
@@ -201,6 +202,27 @@ class ReportTest extends World {
             "must agree on Kafka client properties",
             "idleBetweenPolls",
             "container bean legacy");
+  }
+
+  @Lazy
+  static class Unused extends ContainerRefusalTest.NotTransactional {}
+
+  @Test
+  void listenerOfALazyBeanCanBeNamedAndIsReportedWhenItStarts() throws Exception {
+    createTopics();
+    send("a");
+    var context =
+        refresh(
+            child(KafkaBeans.class, Unused.class),
+            "tenure.listener-groups=*",
+            "tenure.transactional-listeners=Unused.handle",
+            "tenure.publishes=" + name + "_output");
+    awaitLog("it is lazy");
+
+    context.getBean(Unused.class);
+
+    awaitCommitted(1);
+    awaitLog("must fit its topic before compression");
   }
 
   static class Later {

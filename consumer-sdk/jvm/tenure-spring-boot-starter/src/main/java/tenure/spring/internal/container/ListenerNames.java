@@ -31,8 +31,14 @@ public final class ListenerNames {
     }
   }
 
-  /** Refuses each name of the property that is not that of one of {@code listeners}. */
-  public static void check(TenureProperties properties, List<Entry> listeners, Findings findings) {
+  /**
+   * Refuses each name of the property that is not that of one of {@code listeners}.
+   *
+   * @param isComplete false if a lazy bean may add listeners, which are checked at their
+   *     registration
+   */
+  public static void check(
+      TenureProperties properties, List<Entry> listeners, boolean isComplete, Findings findings) {
     var names = properties.transactionalListeners();
 
     // Tests that run on Spring Kafka clear only that property.
@@ -54,13 +60,13 @@ public final class ListenerNames {
 
     for (var name : names) {
       var named = listeners.stream().filter(each -> each.hasName(name)).toList();
-      if (named.isEmpty()) {
+      if (named.isEmpty() && isComplete) {
         findings.refuse(
             "tenure.transactional-listeners names "
                 + name
                 + ", but no @KafkaListener has that name; use a listener's id, or one of "
                 + known);
-      } else if (named.stream().noneMatch(Entry::isOnTenure)) {
+      } else if (!named.isEmpty() && named.stream().noneMatch(Entry::isOnTenure)) {
         findings.warn(
             "tenure.transactional-listeners does not apply to "
                 + name

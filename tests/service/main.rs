@@ -15,6 +15,7 @@ mod drill;
 mod embedded;
 mod faults;
 mod health;
+mod interface;
 mod local;
 mod members;
 mod messages;

@@ -24,8 +24,10 @@ mod worker;
 
 pub use anyhow::{Error, Result};
 pub use api::dead_letters::{DeadLetters, RetryReport};
-pub use api::handler::Handler;
+pub use api::handler::{Closure, Handler, closure};
 pub use api::message::Message;
+pub use api::metrics::Metrics;
+pub use api::probes::Status;
 pub use api::service::Service;
 pub use api::topic::Topic;
 pub use home::Transaction;

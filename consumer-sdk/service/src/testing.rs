@@ -1,6 +1,7 @@
 //! Tests a service's handlers on a database, without Kafka or a coordinator.
 
 mod faults;
+mod message;
 mod published;
 mod report;
 
@@ -12,6 +13,7 @@ use tenure_sdk::sink::FenceStore;
 use tenure_sdk::source::{Payload, Record};
 
 use self::faults::{Observed, Observer, Stage};
+pub use self::message::{MessageBuilder, run_callbacks};
 use self::published::Published;
 pub use self::report::Report;
 use crate::api::service::Service;

@@ -19,19 +19,22 @@ type Handled<'a> = BoxFuture<'a, Result<(), BoxError>>;
 /// An `async fn(input, &mut Tx)` or `async fn(input, &mut Tx, state)` that returns `Result<(), E>`.
 ///
 /// A handler can be cancelled at any await, and runs again after a rollback, so it must have no effects outside its
-/// transaction. `Arity` only distinguishes the two forms.
+/// transaction. `Arity` only distinguishes the forms. For a closure that captures state, see [`closure`].
 #[diagnostic::on_unimplemented(
     note = "a handler is `async fn(Message<T>, &mut Tx) -> Result<()>`, with `Vec<Message<T>>` for `on_batch`",
-    note = "a third argument receives the state, which `with_state` must set before `on`"
+    note = "a third argument receives the state, which `with_state` must set before `on`",
+    note = "its error must convert to `Box<dyn Error + Send + Sync>`, which `Box<dyn Error>` does not",
+    note = "to capture state, write `tenure::closure(async move |message: Message<T>, tx: &mut Tx| ...)`"
 )]
 pub trait Handler<'a, I, X: 'a, S, Arity>: Send + Sync + 'static {
     /// Calls the function.
     fn call(&self, input: I, transaction: &'a mut X, state: &S) -> Handled<'a>;
 }
 
+// The compiler quotes the line of an unsatisfied bound, with its comment.
 impl<'a, I, X: 'a, S, F, Fut, E> Handler<'a, I, X, S, ()> for F
 where
-    F: Fn(I, &'a mut X) -> Fut + Send + Sync + 'static,
+    F: Fn(I, &'a mut X) -> Fut + Send + Sync + 'static, // To capture state, use `tenure::closure`.
     Fut: Future<Output = Result<(), E>> + Send + 'a,
     E: Into<BoxError>,
 {
@@ -48,6 +51,42 @@ where
 {
     fn call(&self, input: I, transaction: &'a mut X, state: &S) -> Handled<'a> {
         self(input, transaction, state.clone()).err_into().boxed()
+    }
+}
+
+/// Makes a handler of an async closure that captures state. As in axum, the closure is cloned for each call.
+///
+/// ```
+/// # use tenure::{postgres::Tx, prelude::*};
+/// # fn add(service: Service<Tx>, region: String) -> Service<Tx> {
+/// let bill = tenure::closure(async move |cents: Message<i64>, tx: &mut Tx| {
+///     tx.execute("INSERT INTO bills VALUES ($1, $2)", &[&region, cents.value()]).await?;
+///     Ok(())
+/// });
+/// service.on("orders", bill)
+/// # }
+/// ```
+///
+/// Write `async move |…| {…}`. The form `move |…| async move {…}` cannot borrow the transaction, and fails with
+/// `lifetime may not live long enough`.
+pub fn closure<I, X, F>(function: F) -> Closure<F>
+where
+    F: AsyncFnOnce(I, &mut X) -> anyhow::Result<()> + Clone,
+{
+    Closure(function)
+}
+
+/// The handler that [`closure`] returns.
+#[derive(Clone, Debug)]
+pub struct Closure<F>(F);
+
+impl<'a, I, X: 'a, S, F, Fut> Handler<'a, I, X, S, Closure<()>> for Closure<F>
+where
+    F: FnOnce(I, &'a mut X) -> Fut + Clone + Send + Sync + 'static,
+    Fut: Future<Output = anyhow::Result<()>> + Send + 'a,
+{
+    fn call(&self, input: I, transaction: &'a mut X, _state: &S) -> Handled<'a> {
+        self.0.clone()(input, transaction).err_into().boxed()
     }
 }
 

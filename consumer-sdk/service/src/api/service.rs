@@ -15,6 +15,7 @@ use tenure_sdk::source::RecordSource;
 use crate::api::dead_letters::DeadLetters;
 use crate::api::handler::{Call, Handler, TypedRoute};
 use crate::api::message::Message;
+use crate::api::metrics::Metrics;
 use crate::api::probes::{self, SharedReadiness, Status};
 use crate::api::topic::Topic;
 use crate::dialect::Dialect;
@@ -159,16 +160,22 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
         self
     }
 
-    /// Returns `/ready`, `/live` and `/metrics` for an existing axum server.
+    /// Returns `/ready`, `/live` and `/metrics` for an existing server on axum 0.8.
     ///
-    /// Installs a recorder for the `metrics` crate. If the application already has one, that receives the metrics and
-    /// `/metrics` is omitted.
+    /// Installs a recorder for `metrics` 0.24. If the application already has one, that receives the metrics and
+    /// `/metrics` is omitted. With other versions or libraries, use [`Service::status`] and [`Service::metrics`].
     pub fn router<R>(&self) -> axum::Router<R> {
         probes::router(Arc::clone(&self.plan.readiness))
     }
 
-    /// Returns the readiness for a language binding.
-    #[doc(hidden)]
+    /// Starts recording metrics, and returns a handle that renders them for any web framework and metrics library.
+    ///
+    /// If the application installs a recorder of `metrics` 0.24, it must do so first.
+    pub fn metrics(&self) -> Metrics {
+        Metrics::start()
+    }
+
+    /// Returns a handle that reports the service's readiness while it runs.
     pub fn status(&self) -> Status {
         Status(Arc::clone(&self.plan.readiness))
     }

@@ -18,7 +18,7 @@ use crate::route::{Entry, Value};
 
 type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxError>> + Send + Sync>;
 
-/// A topic with its decoder and an optional `before` step. A `&str` converts to [`Topic::json`].
+/// A topic with its decoder and an optional `before` step. A string converts to [`Topic::json`].
 ///
 /// A name that begins with `^` is a regular expression, such as `^orders\.`. It selects every topic that it matches, also
 /// those that appear later, except those that the service publishes to.
@@ -160,6 +160,12 @@ impl<T: DeserializeOwned + Send + Sync + 'static> From<&str> for Topic<T> {
 
 impl<T: DeserializeOwned + Send + Sync + 'static> From<String> for Topic<T> {
     fn from(name: String) -> Self {
+        Self::json(name)
+    }
+}
+
+impl<T: DeserializeOwned + Send + Sync + 'static> From<&String> for Topic<T> {
+    fn from(name: &String) -> Self {
         Self::json(name)
     }
 }

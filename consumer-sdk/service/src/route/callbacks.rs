@@ -17,7 +17,7 @@ pub(crate) type Callback = BoxFuture<'static, anyhow::Result<()>>;
 /// What the handler has registered in the last transaction.
 #[derive(Default)]
 pub(crate) struct Callbacks {
-    pub(super) own: Vec<Callback>,
+    pub(crate) own: Vec<Callback>,
     pub(super) foreign: Option<Arc<ForeignCallbacks>>,
 }
 

@@ -4,6 +4,7 @@
 //! driver, teach `workers/contract/drivers.rs`, `workers/python/drivers.py` or a `tenure.contract.Driver` to run a statement, and add
 //! a row below.
 
+mod adapters;
 mod deadline;
 mod faults;
 mod isolation;
@@ -25,6 +26,8 @@ groups! { $
     faults: scenario::each_record_has_one_effect_through_errors_and_faults;
     opinions: opinions::failing_member_is_drained_and_each_record_has_one_effect;
     verdict_time: opinions::failing_member_of_three_is_drained_within_45_s;
+    adapter: adapters::adapter_passes_the_conformance_checks, adapters::each_record_has_one_effect_behind_a_pooler;
+    share: adapters::service_keeps_to_its_share_of_the_pool;
     runs: runs::run_survives_a_fault_at_each_point;
     runs_behind_a_pooler: runs::run_survives_a_fault_at_each_point_behind_a_pooler;
     local: local::local_service_survives_a_lost_response_a_kill_and_a_stale_owner;
@@ -84,6 +87,12 @@ drivers! {
     sqlx_mysql_shared(Rust, Mysql): [faults];
     rusqlite(Rust, Sqlite): [faults, local];
     rusqlite_shared(Rust, Sqlite): [faults];
+
+    diesel(Rust, Postgres): [faults, adapter, share, deadlines, interruptions], full [runs, local, read_only, slow, timeouts, latin1];
+    diesel_shared(Rust, Postgres): [], full [faults];
+    diesel_bb8(Rust, Postgres): [adapter], full [faults, runs, deadlines];
+    sea_orm(Rust, Postgres): [faults, adapter, runs, deadlines, interruptions], full [share, local, read_only, slow, timeouts, latin1];
+    sqlx08(Rust, Postgres): [faults, adapter, runs, deadlines, interruptions], full [share, local, read_only, slow, timeouts, latin1];
 
     psycopg(Python, Postgres):
         [faults, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions],

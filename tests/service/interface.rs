@@ -3,9 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use tenure::postgres_sqlx;
+use tenure::postgres_sqlx::sqlx::{self, Acquire, PgConnection, PgTransaction};
 use tenure::prelude::*;
 use tenure::sqlite::Tx;
 use tenure::testing::{Drill, MessageBuilder, run_callbacks};
+use tenure_harness::cluster::block_on;
+use tenure_harness::pipeline::{Database, Dialect};
+
+const INSERT: &str = "INSERT INTO bills VALUES (1)";
 
 #[tokio::test]
 async fn closure_uses_captured_state_and_the_transaction() {
@@ -51,4 +57,58 @@ async fn callback_of_a_built_message_runs_once_on_request() {
     run_callbacks(&message).await.unwrap();
 
     assert_eq!(count.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn sqlx_takes_the_transaction_in_each_of_its_forms() {
+    async fn on_connection(connection: &mut PgConnection) -> sqlx::Result<()> {
+        sqlx::query(INSERT).execute(connection).await.map(drop)
+    }
+    async fn on_transaction(tx: &mut PgTransaction<'_>) -> sqlx::Result<()> {
+        sqlx::query(INSERT).execute(&mut **tx).await.map(drop)
+    }
+    async fn bill(_: Message<u8>, tx: &mut postgres_sqlx::Tx) -> Result<()> {
+        on_connection(tx).await?;
+        on_transaction(tx).await?;
+        on_connection(Acquire::acquire(&mut *tx).await?).await?;
+
+        let mut savepoint = tx.begin().await?;
+        on_transaction(&mut savepoint).await?;
+        savepoint.rollback().await?;
+
+        let (count,): (i64,) =
+            sqlx::query_as("SELECT count(*) FROM bills").fetch_one(tx.as_mut()).await?;
+        anyhow::ensure!(count == 3);
+        Ok(())
+    }
+    let Some(db) = Database::new(Dialect::Postgres) else { return };
+
+    drill(&db, sqlx_service().on("orders", bill)).unwrap();
+
+    assert_eq!(db.sql("SELECT count(*) FROM bills"), "3");
+}
+
+#[test]
+fn write_after_a_failed_nested_begin_of_sqlx_does_not_commit() {
+    async fn ignore_errors(_: Message<u8>, tx: &mut postgres_sqlx::Tx) -> Result<()> {
+        drop(sqlx::query("SELECT 1 / 0").execute(tx.as_mut()).await);
+        drop(tx.begin().await);
+        for _ in 0..3 {
+            drop(sqlx::query(INSERT).execute(tx.as_mut()).await);
+        }
+        Ok(())
+    }
+    let Some(db) = Database::new(Dialect::Postgres) else { return };
+
+    drill(&db, sqlx_service().on("orders", ignore_errors)).unwrap_err();
+
+    assert_eq!(db.sql("SELECT count(*) FROM bills"), "0");
+}
+
+fn sqlx_service() -> Service<postgres_sqlx::Tx> {
+    Service::new(Settings::new("billing").unwrap()).schema("CREATE TABLE bills (id int)")
+}
+
+fn drill(db: &Database, service: Service<postgres_sqlx::Tx>) -> Result<()> {
+    block_on(Box::pin(Drill::new(&db.url).send("orders", "key", "1").run(service))).map(drop)
 }

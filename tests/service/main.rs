@@ -5,6 +5,7 @@
 #[macro_use]
 mod matrix;
 
+mod adapter;
 mod before;
 mod combiner;
 mod continuity;
@@ -13,6 +14,7 @@ mod dead_letters;
 mod deferred;
 mod drill;
 mod embedded;
+mod example;
 mod faults;
 mod health;
 mod interface;

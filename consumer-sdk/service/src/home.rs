@@ -69,6 +69,19 @@ pub trait Transaction: Send + Sized + 'static {
     #[doc(hidden)]
     type Home: Home<Tx = Self, Pool: From<Self::Sink>>;
 
+    /// Whether a sink also connects to `DATABASE_URL`, and checks that this is its own database.
+    #[doc(hidden)]
+    const SINK_NEEDS_URL: bool = false;
+
+    /// Does that, before the home is opened.
+    #[doc(hidden)]
+    fn connect_sink<'a>(
+        _pool: &'a <Self::Home as Home>::Pool,
+        _settings: &'a Settings,
+    ) -> Pending<'a, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Whether a handler has queued a write in this transaction.
     #[doc(hidden)]
     fn has_queued(&self) -> bool {
@@ -99,7 +112,7 @@ pub trait Home: Send + Sync + Sized + 'static {
     /// What handlers receive.
     type Tx: 'static;
     /// The connections.
-    type Pool: Send;
+    type Pool: Send + Sync;
     /// The consumer's home.
     type Sink: FencedSink;
 

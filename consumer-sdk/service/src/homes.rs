@@ -2,11 +2,11 @@
 
 pub(crate) mod combined;
 pub(crate) mod coordinator;
-#[cfg(feature = "mysql")]
+#[cfg(feature = "mysql-own-tls")]
 pub mod mysql;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "postgres-own-tls")]
 pub mod postgres;
-#[cfg(feature = "postgres-sqlx")]
+#[cfg(feature = "postgres-sqlx-own-tls")]
 pub mod postgres_sqlx;
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlite-own-tls")]
 pub mod sqlite;

@@ -1,6 +1,8 @@
 #![doc = include_str!("overview.md")]
 #![warn(missing_docs)]
 
+#[cfg(feature = "postgres-own-tls")]
+pub mod adapter;
 mod api;
 mod calls;
 mod dialect;
@@ -32,13 +34,13 @@ pub use api::service::Service;
 pub use api::topic::Topic;
 pub use home::Transaction;
 pub use homes::coordinator::NoTx;
-#[cfg(feature = "mysql")]
+#[cfg(feature = "mysql-own-tls")]
 pub use homes::mysql;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "postgres-own-tls")]
 pub use homes::postgres;
-#[cfg(feature = "postgres-sqlx")]
+#[cfg(feature = "postgres-sqlx-own-tls")]
 pub use homes::postgres_sqlx;
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlite-own-tls")]
 pub use homes::sqlite;
 pub use outbox::publish::Publish;
 pub use outbox::record::OutputRecord;

@@ -222,6 +222,10 @@ pub(crate) async fn connect_home<X: Transaction>(
         Some(sink) => sink.into(),
         None => retry("the database", settings, connect).await?,
     };
+    if X::SINK_NEEDS_URL {
+        retry("the database", settings, || async { Ok(X::connect_sink(&pool, settings).await?) })
+            .await?;
+    }
     Ok(X::Home::open(pool, settings)?)
 }
 

@@ -1,5 +1,7 @@
 //! Tests a service's handlers on a database, without Kafka or a coordinator.
 
+#[cfg(feature = "postgres-own-tls")]
+mod adapter;
 mod faults;
 mod message;
 mod published;
@@ -12,6 +14,8 @@ use tenure_sdk::model::{NextOffset, TopicId};
 use tenure_sdk::sink::FenceStore;
 use tenure_sdk::source::{Payload, Record};
 
+#[cfg(feature = "postgres-own-tls")]
+pub use self::adapter::AdapterCheck;
 use self::faults::{Observed, Observer, Stage};
 pub use self::message::{MessageBuilder, run_callbacks};
 use self::published::Published;
@@ -46,7 +50,7 @@ impl Drill {
     /// Creates a drill whose URL, such as `sqlite::memory:`, replaces `DATABASE_URL`.
     ///
     /// A [`Service::sink`] must lead to the same database, or the drill refuses to run. The empty URL selects the
-    /// database of that sink.
+    /// database of that sink, except for the pool of an adapter.
     pub fn new(database_url: impl Into<String>) -> Self {
         Self {
             database_url: database_url.into(),

@@ -51,7 +51,7 @@ fn parse(traceparent: &str) -> Option<(TraceId, SpanId, TraceFlags)> {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlite-own-tls")]
 mod tests {
     use std::sync::Arc;
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustls::ClientConfig;
-use rustls::crypto::ring;
 use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::files::{FileError, expires_at, read_authorities, read_key_pair};
@@ -45,7 +44,9 @@ impl Credentials {
     /// Reads the files for one more connection.
     pub(crate) fn config(&self) -> Result<Arc<ClientConfig>, FileError> {
         let failed = |error: rustls::Error| FileError::new(&self.authority, error);
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let provider = crate::provider::crypto_provider()
+            .map_err(|error| FileError::new(&self.authority, error))?;
+        let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(failed)?
             .with_root_certificates(read_authorities(&self.authority)?);

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rustls::RootCertStore;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use sha2::{Digest as _, Sha256};
@@ -108,10 +107,9 @@ pub fn read_secret(path: &Path) -> Result<String, FileError> {
 pub fn expires_at(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     // The library tells the end of a certificate only to whom it is too late.
     let far_future = UnixTime::since_unix_epoch(Duration::from_secs(u64::from(u32::MAX) * 60));
-    let algorithms = ring::default_provider().signature_verification_algorithms.all;
     let certificate = EndEntityCert::try_from(certificate).ok()?;
     let usage = KeyUsage::client_auth();
-    match certificate.verify_for_usage(algorithms, &[], &[], far_future, usage, None, None) {
+    match certificate.verify_for_usage(&[], &[], &[], far_future, usage, None, None) {
         Err(webpki::Error::CertExpired { not_after, .. }) => {
             Some(SystemTime::UNIX_EPOCH + Duration::from_secs(not_after.as_secs()))
         }

@@ -8,6 +8,7 @@ mod connector;
 mod credentials;
 mod files;
 mod name;
+mod provider;
 
 pub use channel::Channel;
 pub use connector::{Connector, Line};
@@ -17,3 +18,4 @@ pub use files::{
     read_key_pair, read_secret,
 };
 pub use name::{CertificateName, Holder};
+pub use provider::{MissingProvider, crypto_provider};

@@ -87,7 +87,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "tenure-sink-postgres",
-        ours: &["tenure-model", "tenure-sdk", "tenure-text"],
+        ours: &["tenure-identity", "tenure-model", "tenure-sdk", "tenure-text"],
         others: &[
             "bytes", "deadpool-postgres", "futures", "percent-encoding", "rustls", "rustls-native-certs",
             "thiserror", "tokio", "tokio-postgres", "tokio-postgres-rustls", "tracing",
@@ -96,7 +96,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure-sink-postgres-sqlx",
         ours: &["tenure-model", "tenure-sdk", "tenure-sink-postgres"],
-        others: &["sqlx", "tokio", "tracing"],
+        others: &["futures", "sqlx", "tokio", "tracing"],
     },
     Layer {
         package: "tenure-sink-mysql",
@@ -105,7 +105,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "tenure-sink-redis",
-        ours: &["tenure-model", "tenure-sdk", "tenure-text"],
+        ours: &["tenure-identity", "tenure-model", "tenure-sdk", "tenure-text"],
         others: &["redis", "rustls", "tokio", "tracing"],
     },
     Layer {
@@ -139,7 +139,7 @@ const LAYERS: &[Layer] = &[
         others: &[
             "anyhow", "axum", "base64", "bytes", "futures", "hex", "humantime", "metrics", "metrics-exporter-prometheus",
             "opentelemetry", "parking_lot", "regex", "serde", "serde_json", "strsim", "thiserror", "tokio", "tracing",
-            "tracing-opentelemetry", "tracing-subscriber",
+            "tracing-opentelemetry", "tracing-subscriber", "bb8", "diesel", "diesel-async", "sea-orm", "sqlx",
         ],
     },
     Layer {
@@ -405,7 +405,7 @@ fn cargo_tree(package: &str, more: &[&str]) -> BTreeSet<String> {
 fn tree(package: &str, more: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--package", package, "--edges", "normal"])
-        .args(["--prefix", "none", "--offline", "--locked"])
+        .args(["--prefix", "none", "--locked"])
         .args(more)
         .current_dir(root())
         .output()

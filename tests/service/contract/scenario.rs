@@ -19,12 +19,16 @@ macro_rules! check {
 
 pub(super) fn each_record_has_one_effect_through_errors_and_faults(driver: Driver) {
     let Some(pipeline) = driver.pipeline(records::partition_count(driver)) else { return };
+    pass_through_faults(driver, &pipeline);
+}
+
+pub(super) fn pass_through_faults(driver: Driver, pipeline: &Pipeline) {
     pipeline.db.sql(&records::schema(driver.dialect));
 
-    without_a_step(driver, &pipeline);
-    let owner = with_a_step(driver, &pipeline);
+    without_a_step(driver, pipeline);
+    let owner = with_a_step(driver, pipeline);
 
-    check!(driver, records::dead_letters_are_retried_once(driver, &pipeline, owner));
+    check!(driver, records::dead_letters_are_retried_once(driver, pipeline, owner));
 }
 
 /// Ends with a kill, in the middle of a record.

@@ -65,7 +65,9 @@ pub(super) fn handler_catches_its_own_errors_but_no_conflict(driver: Driver, pip
     ];
     pipeline.submit_together(&scripts.map(|script| (0, script)));
     pipeline.audit();
-    assert_eq!(pipeline.db.sql(EFFECTS), "deadlock serialization");
+    // Tenure cannot see the errors that a handler catches from an adapter's library.
+    let repeated = if driver.is_adapter() { "" } else { "deadlock serialization" };
+    assert_eq!(pipeline.db.sql(EFFECTS), repeated);
 
     if is_jpa {
         failed_query_of_jpa_repeats_the_record(pipeline);

@@ -143,6 +143,8 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     }
 
     /// Uses a sink that is already connected instead of `DATABASE_URL`, for example one over your own pool.
+    ///
+    /// For handlers that take `adapter::Tx`, pass the pool itself, and set `DATABASE_URL` too.
     pub fn sink(mut self, sink: X::Sink) -> Self {
         self.plan.sink = Some(sink);
         self
@@ -227,7 +229,7 @@ impl<X: Transaction> Plan<X> {
     /// Connects to the database only.
     pub(crate) async fn into_worker(self) -> Result<Worker<X>> {
         let (routes, outbox) = self.validate()?;
-        let needs_check = self.is_bound_to_url && self.sink.is_some();
+        let needs_check = self.is_bound_to_url && self.sink.is_some() && !X::SINK_NEEDS_URL;
         let home = startup::connect_home::<X>(self.sink, &self.settings).await?;
         if needs_check {
             Box::pin(check_sink(&home, &self.settings)).await?;

@@ -1,9 +1,11 @@
 //! One connection with an open transaction, bounded in time.
 
+use std::ops::{Deref, DerefMut};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::{BoxFuture, FutureExt};
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection, Execute, PgConnection, PgTransaction, Postgres, Row};
@@ -11,12 +13,17 @@ use tenure_model::Epoch;
 use tenure_sdk::sink::{
     Activity, Claim, PendingStatements, Reconnect, Recorder, SinkError, answer_within, is_timeout,
 };
-use tenure_sink_postgres::statements::{Columns, RELEASE_LOCKS, Rows, Watch, check_statement};
+use tenure_sink_postgres::statements::{
+    Columns, RELEASE_LOCKS, Rows, Watch, check_statement, end_unfenced_session,
+};
 
 use crate::error::{classify, is_unread_response, of_call, server_error};
 
 /// Open transaction of sqlx's own, so that a `begin` of the caller's inside it is a savepoint. Dropped, it is rolled back
 /// before the connection goes back to the pool.
+///
+/// Pass `tx` to a function that takes `&mut PgTransaction`, `&mut PgConnection` or `impl Acquire`. As with sqlx's own
+/// transaction, the executor of a query is `tx.as_mut()`.
 #[derive(Debug)]
 pub struct SqlxTransaction {
     transaction: Option<PgTransaction<'static>>,
@@ -64,7 +71,7 @@ impl SqlxTransaction {
 
         let _pending = self.pending.enter();
         let limit = self.watch.response_max(self.limit);
-        let connection = open(&mut self.transaction);
+        let connection = open_for_handler(&mut self.transaction).as_mut();
         let result = answer_within(limit, query.execute(connection), noting(&self.watch)).await;
         Ok(self.recorder.record(self.reconnect.observe(result))?.rows_affected())
     }
@@ -83,7 +90,7 @@ impl SqlxTransaction {
 
         let _pending = self.pending.enter();
         let limit = self.watch.response_max(self.limit);
-        let connection = open(&mut self.transaction);
+        let connection = open_for_handler(&mut self.transaction).as_mut();
         let result = answer_within(limit, query.fetch_all(connection), noting(&self.watch)).await;
         self.recorder.record(self.reconnect.observe(result))
     }
@@ -92,8 +99,7 @@ impl SqlxTransaction {
     ///
     /// `begin` on it makes a savepoint. The transaction itself must not be ended through it: its commit is then refused.
     pub fn connection(&mut self) -> &mut PgConnection {
-        self.pending.note_raw_access();
-        open(&mut self.transaction)
+        self
     }
 
     /// Fails if the connection is lost, and the handler may have met that without the sink's knowledge.
@@ -149,6 +155,34 @@ impl SqlxTransaction {
     }
 }
 
+impl Deref for SqlxTransaction {
+    type Target = PgTransaction<'static>;
+
+    fn deref(&self) -> &Self::Target {
+        self.transaction.as_ref().expect("taken only by commit and drop")
+    }
+}
+
+impl DerefMut for SqlxTransaction {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        self.pending.note_raw_access();
+        open_for_handler(&mut self.transaction)
+    }
+}
+
+impl<'t> sqlx::Acquire<'t> for &'t mut SqlxTransaction {
+    type Database = Postgres;
+    type Connection = &'t mut PgConnection;
+
+    fn acquire(self) -> BoxFuture<'t, sqlx::Result<Self::Connection>> {
+        sqlx::Acquire::acquire(&mut **self)
+    }
+
+    fn begin(self) -> BoxFuture<'t, sqlx::Result<PgTransaction<'t>>> {
+        sqlx::Acquire::begin(&mut **self)
+    }
+}
+
 /// Drops the prepared statements before the rollback: one that a change of the schema invalidated would fail forever.
 impl Drop for SqlxTransaction {
     fn drop(&mut self) {
@@ -180,6 +214,17 @@ impl Drop for SqlxTransaction {
 
 fn open<'t>(transaction: &'t mut Option<PgTransaction<'static>>) -> &'t mut PgConnection {
     transaction.as_mut().expect("taken only by commit and drop")
+}
+
+fn open_for_handler<'t>(
+    transaction: &'t mut Option<PgTransaction<'static>>,
+) -> &'t mut PgTransaction<'static> {
+    let transaction = transaction.as_mut().expect("taken only by commit and drop");
+    if !transaction.is_in_transaction() {
+        // Only this method queues a statement before it first waits.
+        drop(transaction.begin_with(end_unfenced_session()).now_or_never());
+    }
+    transaction
 }
 
 /// Classifies the error of a statement that starts now, and notes it in `watch`.

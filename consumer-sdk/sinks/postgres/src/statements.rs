@@ -140,6 +140,12 @@ impl Statements {
         self.owns_sessions.store(true, Ordering::Relaxed);
     }
 
+    /// Declares that handlers get the connections of an application, which may have set a role or a `search_path`.
+    pub fn borrow_sessions(&self) {
+        self.owns_sessions.store(false, Ordering::Relaxed);
+        self.owns_connections.store(false, Ordering::Relaxed);
+    }
+
     /// Whether a session's role and `search_path` are its defaults. A pooler may apply a client's parameters with `SET`.
     fn has_default_sessions(&self) -> bool {
         self.owns_sessions.load(Ordering::Relaxed) && !self.is_pooled()
@@ -305,6 +311,16 @@ pub fn check_statement(statement: &str) -> Result<(), SinkError> {
         return Err(SinkError::Misconfigured(problem.into()));
     }
     Ok(())
+}
+
+/// Returns the statement for a handler that continues after sqlx has left its transaction, and logs the cause.
+///
+/// sqlx rolls back the outer transaction when a nested `begin` fails. Each later write would commit without the fence.
+pub fn end_unfenced_session() -> &'static str {
+    tracing::warn!(
+        "a handler continues after a nested `begin` has failed; closing its connection: return that error"
+    );
+    sql::END_SESSION
 }
 
 /// The error for a refused login, with its fix; `None` for other errors.

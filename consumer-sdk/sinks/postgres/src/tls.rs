@@ -37,13 +37,13 @@ impl MakeTlsConnect<Socket> for Tls {
 
 impl Tls {
     pub(crate) fn client_config(&self) -> Result<ClientConfig, BoxError> {
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = tenure_identity::crypto_provider()?;
         let verifier = Verifier {
             roots: self.roots()?,
             checks_host: self.0.get("sslmode") == Some("verify-full"),
             algorithms: provider.signature_verification_algorithms,
         };
-        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));

@@ -62,7 +62,9 @@ pub(crate) fn open(server: impl IntoConnectionInfo) -> Result<Client, SinkError>
     let client = Client::open(server).map_err(classify)?;
     if matches!(client.get_connection_info().addr(), ConnectionAddr::TcpTls { .. }) {
         // The driver panics in a program that has two providers and no default. An installed default stays.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        let provider = tenure_identity::crypto_provider()
+            .map_err(|error| SinkError::Misconfigured(error.to_string()))?;
+        drop(rustls::crypto::CryptoProvider::clone(&provider).install_default());
     }
     Ok(client)
 }

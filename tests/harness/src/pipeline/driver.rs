@@ -38,6 +38,11 @@ pub struct Driver {
 }
 
 impl Driver {
+    /// Whether it connects through `tenure::adapter`.
+    pub fn is_adapter(self) -> bool {
+        ["diesel", "sea_orm", "sqlx08"].iter().any(|library| self.name.starts_with(library))
+    }
+
     /// Whether its handlers queue their writes.
     pub fn queues_writes(self) -> bool {
         self.name.ends_with("_queued")

@@ -27,6 +27,19 @@ impl PgBouncer {
     ///
     /// [`Missing`] where no `pgbouncer` is found or in the fast tier.
     pub fn start(server_port: u16) -> Result<Self, Missing> {
+        Self::start_with(server_port, configure)
+    }
+
+    /// Starts a pooler without TLS or passwords, for the superuser of an ordinary server.
+    ///
+    /// # Errors
+    ///
+    /// As [`PgBouncer::start`].
+    pub fn start_plain(server_port: u16) -> Result<Self, Missing> {
+        Self::start_with(server_port, configure_plain)
+    }
+
+    fn start_with(server_port: u16, configure: fn(&Path, u16, u16)) -> Result<Self, Missing> {
         let program = find_program().ok_or_else(|| {
             Missing::new(
                 PART,
@@ -63,6 +76,24 @@ impl PgBouncer {
     pub fn log_tail(&self) -> String {
         self.server.log_tail()
     }
+}
+
+fn configure_plain(directory: &Path, port: u16, server_port: u16) {
+    let settings = format!(
+        "[databases]
+* = host=127.0.0.1 port={server_port} user=tenure
+
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = {port}
+unix_socket_dir =
+pool_mode = transaction
+server_round_robin = 1
+ignore_startup_parameters = extra_float_digits
+auth_type = any
+"
+    );
+    std::fs::write(directory.join("pgbouncer.ini"), settings).expect("the directory is writable");
 }
 
 fn configure(directory: &Path, port: u16, server_port: u16) {

@@ -9,6 +9,15 @@ use tenure::sqlite::rusqlite;
 use tenure::{Transaction, mysql, postgres, postgres_sqlx, sqlite};
 
 pub(crate) trait Driver: Transaction {
+    /// The application's pool, if the driver has one.
+    fn sink() -> Result<Option<Self::Sink>> {
+        Ok(None)
+    }
+
+    async fn check_adapter() -> Result<()> {
+        anyhow::bail!("this driver is not an adapter")
+    }
+
     /// Runs a statement in the handler's transaction.
     fn run_inside(&mut self, sql: &str) -> impl Future<Output = Result<()>> + Send;
 
@@ -86,6 +95,6 @@ impl Driver for sqlite::Tx {
     }
 }
 
-fn url() -> Result<String> {
+pub(crate) fn url() -> Result<String> {
     Ok(env::var("DATABASE_URL")?)
 }

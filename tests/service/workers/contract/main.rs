@@ -1,15 +1,18 @@
-//! `contract-worker DRIVER [retry]`: a service that runs the scripts of `tenure_harness::pipeline`.
+//! `contract-worker DRIVER [retry | check]`: a service that runs the scripts of `tenure_harness::pipeline`.
 //!
 //! `STEPS` adds a `before` step with that concurrency, and `BATCHES` makes the handler take batches. `retry` retries the
-//! dead letters, with every script disabled.
+//! dead letters, with every script disabled. `check` runs the conformance checks of an adapter.
 
+mod adapters;
 mod drivers;
+#[cfg(feature = "libraries")]
+mod libraries;
 mod script;
 
 use std::env;
 
 use tenure::prelude::*;
-use tenure::{mysql, postgres, postgres_sqlx, sqlite};
+use tenure::{adapter, mysql, postgres, postgres_sqlx, sqlite};
 
 use crate::drivers::Driver;
 use crate::script::{Script, Stage};
@@ -57,7 +60,10 @@ async fn write<X: Driver>(tx: &mut X, sql: &str, rejects: bool) -> Result<()> {
 }
 
 fn service<X: Driver>() -> Result<Service<X>> {
-    let mut service = Service::from_env(&env::var("GROUP")?)?;
+    let mut service = Service::<X>::from_env(&env::var("GROUP")?)?;
+    if let Some(sink) = X::sink()? {
+        service = service.sink(sink);
+    }
     for name in env::var("TOPICS")?.split(',') {
         let mut topic = Topic::decoded(name, decode::<X>);
         if let Ok(concurrency) = env::var("STEPS") {
@@ -89,6 +95,8 @@ async fn main() -> Result<()> {
                 let retried = service::<$driver>()?.dead_letters().await?.retry_all().await?;
                 report(&format!("retried {}, failed {}", retried.handled, retried.failed.len()));
                 Ok(())
+            } else if env::args().nth(2).as_deref() == Some("check") {
+                Box::pin(<$driver>::check_adapter()).await
             } else {
                 service::<$driver>()?.run().await
             }
@@ -100,6 +108,13 @@ async fn main() -> Result<()> {
         "sqlx_postgres" => run!(postgres_sqlx::Tx),
         "sqlx_mysql" => run!(mysql::Tx),
         "rusqlite" => run!(sqlite::Tx),
+        "diesel" => run!(adapter::Tx<adapters::Deadpool>),
+        #[cfg(feature = "libraries")]
+        "diesel_bb8" => run!(adapter::Tx<libraries::Bb8>),
+        #[cfg(feature = "libraries")]
+        "sea_orm" => run!(adapter::Tx<sea_orm::DatabaseConnection>),
+        #[cfg(feature = "libraries")]
+        "sqlx08" => run!(adapter::Tx<sqlx08::PgPool>),
         other => anyhow::bail!("unknown driver {other:?}"),
     }
 }

@@ -1,0 +1,41 @@
+//! Gives handlers the transactions of any PostgreSQL library, from the application's pool.
+//!
+//! A handler takes `&mut Tx<Pool>`, and [`Service::sink`](crate::Service::sink) takes the pool. Tenure runs its other
+//! statements on two connections of its own to `DATABASE_URL`, which must have the pool's database and schema.
+//!
+//! | Feature | Pool | [`Tx`] dereferences to |
+//! |---|---|---|
+//! | `sqlx-0_8` | `PgPool` | `PgTransaction` |
+//! | `sea-orm-2` | `DatabaseConnection` | `DatabaseTransaction` |
+//! | `diesel-async-0_10` | deadpool's or bb8's `Pool<AsyncPgConnection>` | `AsyncPgConnection` |
+//!
+//! For another library or version, implement [`Adapter`] for a struct around its pool, and test it with
+//! [`AdapterCheck`](crate::testing::AdapterCheck).
+//!
+//! # Errors of a handler's statements
+//!
+//! Tenure sees only the error that a handler returns. So return a deadlock or a serialization failure, even from a nested
+//! transaction. Also return the error of a nested `begin`, after which sqlx and SeaORM have left the fenced transaction.
+//!
+//! `anyhow` and transparent wrappers hide the SQLSTATE of Diesel's errors. Tenure still recognizes violated constraints,
+//! and invalid values by their English messages. It retries all others, unless [`reject`](crate::reject) gets Diesel's
+//! error itself.
+
+#[cfg(feature = "diesel-async-0_10")]
+mod diesel;
+mod driver;
+mod error;
+mod library;
+#[cfg(feature = "sea-orm-2")]
+mod sea_orm;
+#[cfg(feature = "sqlx-0_8")]
+mod sqlx08;
+mod transaction;
+
+pub use tenure_sdk::sink::{BoxError, ErrorClass};
+
+#[cfg(feature = "diesel-async-0_10")]
+pub use self::diesel::DeadpoolTransaction;
+pub(crate) use self::driver::PoolDriver;
+pub use self::library::{Adapter, ServerError};
+pub use self::transaction::Tx;

@@ -1,0 +1,41 @@
+//! The libraries that connect through `tenure::adapter`.
+
+use tenure_harness::pipeline::Stage::Handler;
+use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::{Database, LONG_LEASE, Script};
+use tenure_harness::servers::{PgBouncer, Postgres, require};
+
+use super::{records, scenario};
+
+pub(super) fn adapter_passes_the_conformance_checks(driver: Driver) {
+    let Some(db) = Database::new(driver.dialect) else { return };
+
+    // Users run them again on the same database.
+    for _ in 0..2 {
+        let output = driver.program().arg("check").env("DATABASE_URL", &db.url).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+pub(super) fn each_record_has_one_effect_behind_a_pooler(driver: Driver) {
+    let Some(server) = require(Postgres::shared()) else { return };
+    let Some(pooler) = require(PgBouncer::start_plain(server.port())) else { return };
+    let Some(mut pipeline) = driver.pipeline(records::partition_count(driver)) else { return };
+
+    let url = server.url_of(&pipeline.db.name, pooler.port());
+    pipeline.db = Database::connect(&format!("{url}?application_name=pooled"));
+
+    scenario::pass_through_faults(driver, &pipeline);
+}
+
+pub(super) fn service_keeps_to_its_share_of_the_pool(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(8) else { return };
+    let worker = driver.start(&pipeline, &[LONG_LEASE, ("TENURE_CONNECTIONS_MAX", "3")]);
+    let slow = Script::at(Handler).sleep(std::time::Duration::from_millis(150));
+
+    pipeline.submit_together(&Vec::from_iter((0..8).map(|partition| (partition, slow.clone()))));
+
+    pipeline.audit();
+    worker.prints("sleepers=1");
+    assert!(!worker.process.lines().iter().any(|line| line == "sleepers=4"));
+}

@@ -101,6 +101,7 @@ fn changes_are_told_by_revision_and_position() {
 fn brief(kind: &ChangeKind) -> String {
     readable(&match kind {
         ChangeKind::Granted { partition, member, .. } => format!("{partition} to {member}"),
+        ChangeKind::Judged { member, finding, .. } => format!("{member}: {finding:?}"),
         ChangeKind::Acquired { partition, .. } => format!("{partition} runs"),
         ChangeKind::Revoked { partition, .. } => format!("{partition} asked back"),
         ChangeKind::Released { partition, member, cause, .. } => {

@@ -43,6 +43,8 @@ pub(super) fn describe(applied: &Applied) -> String {
 fn describe_event(event: &Event) -> String {
     match event {
         Event::GroupCreated { group, .. } => format!("group {group} created"),
+        Event::MemberJudged { member, finding, .. } => format!("{member}: {finding:?}"),
+        Event::OpinionsSwitched { are_off } => format!("opinions off: {are_off}"),
         Event::MemberJoined(joined) => format!("{} joined", joined.member),
         Event::MemberUpdated(joined) => format!("{} updated", joined.member),
         Event::MemberLeft { member, .. } => format!("{member} left"),

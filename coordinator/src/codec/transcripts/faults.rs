@@ -54,6 +54,7 @@ fn sink_offsets() -> Vec<Command> {
 
     let record = NextOffset::new(3).unwrap();
     let release = Release {
+        objection: None,
         partition,
         epoch: Epoch::new(6).unwrap(),
         next_offset: None,

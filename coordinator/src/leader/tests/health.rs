@@ -5,10 +5,11 @@ use tenure_core::fault::{Divergence, Observation};
 use tenure_core::level::NEWEST;
 use tenure_model::NextOffset;
 
-use super::super::health::Concern;
 use super::super::member_status::Held;
 use super::lists::running;
 use super::*;
+use crate::leader::concern::Concern;
+use tenure_core::fault::Fault;
 
 fn rig() -> Rig {
     let mut rig = Rig::of(&Shape { member_count: 3, ..SHAPE });
@@ -18,6 +19,7 @@ fn rig() -> Rig {
 
 fn heartbeat(rig: &Rig, session: SessionId) -> Heartbeat {
     Heartbeat {
+        handlers: None,
         session,
         receipt: at(rig.now_ms),
         sequence: 1,

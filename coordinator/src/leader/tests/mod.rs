@@ -256,6 +256,7 @@ impl Rig {
     fn beat(&mut self, session: SessionId, sequence: u64, report: Report, takes_as_held: bool) {
         let receipt = at(self.now_ms);
         let heartbeat = Heartbeat {
+            handlers: None,
             session,
             receipt,
             sequence,

@@ -16,6 +16,7 @@ import org.springframework.kafka.support.KafkaUtils;
 import org.springframework.transaction.UnexpectedRollbackException;
 import tenure.Pause;
 import tenure.Service;
+import tenure.Skip;
 import tenure.spring.internal.support.Rejections;
 import tenure.spring.internal.transaction.FencedTransaction;
 import tenure.spring.internal.transaction.OtherConnections;
@@ -30,6 +31,7 @@ import tenure.spring.internal.transaction.OtherConnections;
  *   <tr><td>{@code Reject} or another decision<td>Tenure applies it
  *   <tr><td>Of a {@code @TenureListener}<td>A dead letter for {@code rejectOn}; otherwise a retry
  *   <tr><td>After a {@code nack}<td>The record comes again after the delay
+ *   <tr><td>In a trial<td>The partition returns to the member that failed first
  *   <tr><td>Without an error handler<td>A dead letter for invalid data; otherwise Tenure retries
  *   <tr><td>Of several records<td>Tenure splits the batch
  *   <tr><td>The error handler backs off<td>The partition pauses
@@ -46,6 +48,7 @@ public final class ContainerCall {
   private final List<Input> inputs;
   private final List<ConsumerRecord<Object, Object>> records;
   private final FencedTransaction transaction = FencedTransaction.required();
+  private final boolean isTrial = Service.isTrial();
   private final CallAcknowledgment acknowledgment;
   private final Delivery delivery;
   private final Sends sends;
@@ -114,7 +117,7 @@ public final class ContainerCall {
 
   /** Whether the result is decided, so that an error handler must not drop or count the record. */
   boolean bypassesErrorHandlers(Exception error) {
-    return acknowledgment.nacked().isPresent() || verdict(error).isPresent();
+    return isTrial || acknowledgment.nacked().isPresent() || verdict(error).isPresent();
   }
 
   /** Returns the exception that goes straight to Tenure, past every error handler and a nack. */
@@ -145,6 +148,10 @@ public final class ContainerCall {
   private @Nullable Object deliver(boolean hasErrorHandler) throws Exception {
     delivery.run();
     sends.check();
+    // The member that failed may have a newer filter, which selects the record.
+    if (isTrial && !hasReachedListener) {
+      throw new Skip();
+    }
     if (!hasReachedListener) {
       LOG.debug(
           "{} has dropped offset {} without a call",

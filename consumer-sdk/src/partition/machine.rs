@@ -387,7 +387,7 @@ impl Machine {
                 self.begin(open, now, out);
             }
             Decision::Wait { pause, error } => {
-                tracing::warn!(%resume, error, "handler failed, trying again");
+                tracing::warn!(%resume, error, "the attempt failed, trying again");
                 self.failures.show(error.clone(), now.after(pause));
                 self.stand_still(Phase::Running, Some(pause), error, open, now, out);
             }

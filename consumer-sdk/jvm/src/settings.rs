@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use tenure::Settings;
 use tenure::backend::Spelling;
-use tenure::kafka::KafkaSettings;
+use tenure::kafka::ServiceProperties;
 use tenure_host::share_of_pool;
 
 use crate::wire::Reader;
@@ -46,8 +46,7 @@ pub(crate) fn read(input: &mut Reader<'_>) -> Result<Settings> {
             lookup("KAFKA_CONFIG").is_none(),
             "both Kafka properties and the file KAFKA_CONFIG are set: remove one of them"
         );
-        let brokers = std::mem::take(&mut settings.kafka.bootstrap);
-        settings.kafka = KafkaSettings::from_pairs(properties.clone())?;
+        let brokers = settings.set_kafka(ServiceProperties::from_pairs(properties)?, &lookup)?;
         if given.contains_key("kafka-bootstrap") || settings.kafka.bootstrap.is_empty() {
             settings.kafka.bootstrap = brokers;
         }

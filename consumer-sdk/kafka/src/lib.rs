@@ -54,5 +54,7 @@ pub use mirror::{KafkaMirror, MIRROR_INTERVAL, MIRROR_METADATA};
 pub use oauth::{OAuthToken, TokenProvider};
 pub use predecessor::KafkaPredecessor;
 pub use properties::PropertiesError;
+#[doc(hidden)]
+pub use properties::ServiceProperties;
 pub use settings::{KafkaSettings, SettingsError};
 pub use source::{KafkaSource, StartError};

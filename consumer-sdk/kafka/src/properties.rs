@@ -17,6 +17,8 @@ use crate::credentials::{self, Inline};
 use crate::oauth::{TOKEN_COMMAND, TOKEN_FILE};
 use crate::settings::{KafkaSettings, refusal};
 
+const POLL_RECORDS: &str = "max.poll.records";
+
 /// Everything that is unusable in a properties file. Contains no passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PropertiesError {
@@ -65,21 +67,11 @@ impl KafkaSettings {
     ///
     /// [`PropertiesError`] lists every unusable property, or why the file cannot be read.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, PropertiesError> {
-        let settings = Self::read(path.as_ref())?;
-        credentials::register(path.as_ref(), settings.credentials(), read_credentials);
-        Ok(settings)
+        ServiceProperties::from_file(path.as_ref()).map(ServiceProperties::into_client)
     }
 
     fn credentials(&self) -> Inline {
         credentials::inline(|key| self.extra.get(key).map(String::as_str))
-    }
-
-    fn read(path: &Path) -> Result<Self, PropertiesError> {
-        let in_file = |problems| PropertiesError { path: Some(path.to_owned()), problems };
-
-        let text = tenure_text::Reader::new().latin1_fallback().read(path);
-        let text = text.map_err(|error| in_file(vec![error.problem().to_owned()]))?;
-        Self::from_properties(&text).map_err(|error| in_file(error.problems))
     }
 
     /// Parses the content of a properties file, like [`KafkaSettings::from_file`].
@@ -88,7 +80,7 @@ impl KafkaSettings {
     ///
     /// [`PropertiesError`] lists every unusable property.
     pub fn from_properties(text: &str) -> Result<Self, PropertiesError> {
-        Self::translate(syntax::parse(text))
+        ServiceProperties::translate(syntax::parse(text)).map(ServiceProperties::into_client)
     }
 
     /// Takes properties by name, like [`KafkaSettings::from_file`]. Values are literal.
@@ -99,7 +91,50 @@ impl KafkaSettings {
     pub fn from_pairs(
         pairs: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, PropertiesError> {
+        ServiceProperties::from_pairs(pairs).map(ServiceProperties::into_client)
+    }
+}
+
+/// The properties of a client, and those that a service applies itself. Not part of the public API.
+#[derive(Debug)]
+pub struct ServiceProperties {
+    /// Contains no property that only the Java client has.
+    pub client: KafkaSettings,
+    /// `max.poll.records`, as it was written.
+    pub poll_records: Option<String>,
+}
+
+impl ServiceProperties {
+    /// As [`KafkaSettings::from_file`].
+    pub fn from_file(path: &Path) -> Result<Self, PropertiesError> {
+        let properties = Self::read(path)?;
+        credentials::register(path, properties.client.credentials(), read_credentials);
+        Ok(properties)
+    }
+
+    /// As [`KafkaSettings::from_pairs`].
+    pub fn from_pairs(
+        pairs: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, PropertiesError> {
         Self::translate(Properties { values: pairs.into_iter().collect(), ..Properties::default() })
+    }
+
+    fn into_client(self) -> KafkaSettings {
+        if self.poll_records.is_some() {
+            tracing::warn!(
+                key = POLL_RECORDS,
+                "property of the Java client is ignored; in a service, set TENURE_BATCH_RECORDS"
+            );
+        }
+        self.client
+    }
+
+    fn read(path: &Path) -> Result<Self, PropertiesError> {
+        let in_file = |problems| PropertiesError { path: Some(path.to_owned()), problems };
+
+        let text = tenure_text::Reader::new().latin1_fallback().read(path);
+        let text = text.map_err(|error| in_file(vec![error.problem().to_owned()]))?;
+        Self::translate(syntax::parse(&text)).map_err(|error| in_file(error.problems))
     }
 
     fn translate(mut properties: Properties) -> Result<Self, PropertiesError> {
@@ -107,11 +142,13 @@ impl KafkaSettings {
             properties.rename(from, to);
         }
 
-        let mut settings = Self::new(properties.take("bootstrap.servers").unwrap_or_default());
+        let mut settings =
+            KafkaSettings::new(properties.take("bootstrap.servers").unwrap_or_default());
         if let Some(client_id) = properties.take("client.id") {
             settings.client_id = client_id;
         }
 
+        let poll_records = properties.take(POLL_RECORDS);
         jaas::translate(&mut properties);
         stores::translate(&mut properties);
         properties.translate_tls_versions();
@@ -123,15 +160,15 @@ impl KafkaSettings {
             return Err(PropertiesError { path: None, problems: properties.problems });
         }
         settings.extra = properties.values;
-        Ok(settings)
+        Ok(Self { client: settings, poll_records })
     }
 }
 
 fn read_credentials(path: &Path) -> Option<Inline> {
     // Ignored properties were logged the first time.
-    let read = || KafkaSettings::read(path).ok();
+    let read = || ServiceProperties::read(path).ok();
     let settings = path.is_file().then(|| with_default(NoSubscriber::new(), read))??;
-    Some(settings.credentials()).filter(|found| found.iter().any(Option::is_some))
+    Some(settings.client.credentials()).filter(|found| found.iter().any(Option::is_some))
 }
 
 /// Properties during their translation to librdkafka's names.

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use pyo3::exceptions::PyConnectionError;
 use pyo3::prelude::*;
 use tenure::backend::Spelling;
-use tenure::kafka::KafkaSettings;
+use tenure::kafka::ServiceProperties;
 use tenure::sdk::sink::SinkError;
 use tenure_host::PostgresUrl;
 
@@ -31,8 +31,8 @@ impl Settings {
         };
 
         if let Some(properties) = kafka {
-            let given = KafkaSettings::from_pairs(properties).map_err(error)?;
-            let variable = std::mem::replace(&mut settings.kafka, given).bootstrap;
+            let given = ServiceProperties::from_pairs(properties).map_err(error)?;
+            let variable = settings.set_kafka(given, &lookup).map_err(error)?;
             if !variable.is_empty() {
                 settings.kafka.bootstrap = variable;
             }

@@ -7,6 +7,7 @@ pub(crate) mod local;
 mod missing;
 pub(crate) mod outbox;
 pub(crate) mod policy;
+mod properties;
 pub(crate) mod renamed;
 mod schema;
 mod stored;

@@ -21,7 +21,6 @@ const IGNORED: &[&str] = &[
     "key.deserializer",
     "key.serializer",
     "max.block.ms",
-    "max.poll.records",
     "metadata.max.idle.ms",
     "metric.reporters",
     "metrics.",

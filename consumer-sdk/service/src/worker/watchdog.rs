@@ -92,7 +92,7 @@ fn overdue_error(calls: &Calls, record: Option<&Delivery>, deadline: Duration) -
     );
     SinkError::Rejected(match record {
         Some(record) => HandlerError::failed_at(record, cause).into(),
-        None => cause.into(),
+        None => format!("{cause}; for smaller batches, lower TENURE_BATCH_RECORDS").into(),
     })
 }
 

@@ -10,7 +10,7 @@ mod faults;
 mod isolation;
 mod local;
 mod opinions;
-mod queued;
+pub(crate) mod queued;
 mod records;
 mod runs;
 mod scenario;

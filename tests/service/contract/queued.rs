@@ -51,7 +51,7 @@ pub(super) fn failing_write_blames_only_its_record_behind_a_pooler(driver: Drive
 }
 
 /// The service needs TLS and SCRAM, and the audit does not.
-pub(super) fn with_trusted_superuser() -> Option<Postgres> {
+pub(crate) fn with_trusted_superuser() -> Option<Postgres> {
     let mut server = require(Postgres::start_secured())?;
     let rules = server.file("data/pg_hba.conf");
     let others = fs::read_to_string(&rules).unwrap();

@@ -1,0 +1,57 @@
+//! The startup reports what would cause trouble later, and continues.
+
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use tempfile::NamedTempFile;
+use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
+use tenure_harness::pipeline::{Output, Script, TIMEOUT};
+use tenure_harness::servers::unique_name;
+
+use super::Driver;
+use crate::embedded::bills_pipeline;
+
+pub(super) fn short_timeout_and_missing_privilege_are_reported(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let role = unique_name("role");
+    pipeline.db.sql(&format!(
+        "CREATE ROLE {role} LOGIN; GRANT ALL ON SCHEMA public TO {role}; ALTER TABLE handled OWNER TO {role}; \
+         ALTER ROLE {role} SET idle_in_transaction_session_timeout = '1min'"
+    ));
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, role).unwrap();
+    pipeline.submit(0, &Script::default());
+
+    let worker = driver.start(&pipeline, &[("DATABASE_USER_FILE", file.path().to_str().unwrap())]);
+
+    worker.prints("idle_in_transaction_session_timeout is 1m, below the deadline of 5m");
+    worker.prints("grant pg_signal_backend");
+    pipeline.audit();
+}
+
+#[test]
+fn keys_of_another_partitioner_are_reported_with_its_name() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    for (earlier, properties) in [
+        ("consistent_random", ""),
+        ("fnv1a_random", ""),
+        ("murmur2_random", "partitioner=consistent"),
+    ] {
+        let output = Output::new(pipeline.kafka, 3, &[]);
+        let producer: BaseProducer =
+            pipeline.kafka.client_config().set("partitioner", earlier).create().unwrap();
+        for key in (1..60).map(|length| "k".repeat(length)) {
+            producer.send(BaseRecord::to(&output.topic).key(&key).payload("1")).unwrap();
+        }
+        producer.flush(TIMEOUT).unwrap();
+        let file = NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("client.id=link\n{properties}")).unwrap();
+
+        let variables = [
+            ("LINK", "0"),
+            ("OUTPUT", &output.topic),
+            ("KAFKA_CONFIG", file.path().to_str().unwrap()),
+        ];
+        let worker = pipeline.start_worker(link_program(RUST_LINK), &variables);
+
+        worker.prints(&format!("partitioner={earlier}"));
+    }
+}

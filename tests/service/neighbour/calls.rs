@@ -1,0 +1,58 @@
+//! What a call holds in the database.
+
+use tenure_harness::pipeline::Stage::Handler;
+use tenure_harness::pipeline::{Dialect, LONG_LEASE, Script};
+
+use super::{Driver, count_lines};
+
+pub(super) fn slow_call_does_not_delay_an_index_on_another_table(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let worker = driver.start(&pipeline, &[LONG_LEASE]);
+    worker.close_gate("slow");
+    pipeline.submit(0, &Script::at(Handler).gate("slow"));
+    worker.reaches("slow");
+
+    pipeline.db.sql("CREATE TABLE other (id int); SET lock_timeout = '10s'");
+    pipeline.db.sql("CREATE INDEX CONCURRENTLY ON other (id)");
+
+    worker.open_gate("slow");
+    pipeline.audit();
+}
+
+/// Takes a lock, and fails in a statement before it can release it.
+fn failing_under(lock: &str) -> Script {
+    Script::at(Handler).sql(lock).sql("SELECT * FROM missing").times(1)
+}
+
+pub(super) fn failed_attempt_releases_its_session_locks(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let try_lock = if driver.dialect == Dialect::Mysql {
+        "SELECT GET_LOCK(database(), 0)"
+    } else {
+        "SELECT pg_try_advisory_lock(1)::int"
+    };
+    pipeline.submit(0, &failing_under(try_lock));
+
+    let worker = driver.start(&pipeline, &[LONG_LEASE]);
+
+    pipeline.audit();
+    pipeline.db.reaches(try_lock, "1");
+    // The workers of sqlx use its own connection.
+    if !driver.name.starts_with("sqlx") {
+        worker.prints("takes a session-level advisory lock");
+    }
+}
+
+pub(super) fn session_lock_on_the_applications_pool_is_kept_and_reported_once(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    for _ in 0..2 {
+        pipeline.submit(0, &failing_under("SELECT pg_advisory_lock_shared(1)"));
+    }
+
+    let worker = driver.start(&pipeline, &[LONG_LEASE]);
+
+    pipeline.audit();
+    worker.prints("holds an advisory lock");
+    assert_eq!(count_lines(&worker, "takes a session-level advisory lock"), 1);
+    assert_eq!(pipeline.db.sql("SELECT pg_try_advisory_lock(1)"), "f");
+}

@@ -2,6 +2,7 @@
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
+use tenure::kafka::ServiceProperties;
 use tenure::prelude::*;
 use tenure_harness::pipeline::Pipeline;
 use tenure_harness::proxy::Proxy;
@@ -33,6 +34,21 @@ fn all_invalid_variables_are_listed_at_once() {
     let error = Settings::from_variables("billing", lookup).unwrap_err().to_string();
     assert!(given.iter().all(|(name, _)| error.contains(&format!("\n  {name}: "))), "{error}");
     Settings::from_variables("billing", |_| Some(" ".into())).unwrap();
+}
+
+#[test]
+fn poll_records_limit_batches_unless_the_variable_is_set() {
+    for (variable, property, expected) in
+        [("", "50", Some(50)), ("", "9000", Some(500)), ("500", "50", Some(500)), ("", "0", None)]
+    {
+        let lookup = |name: &str| (name == "TENURE_BATCH_RECORDS").then(|| variable.to_owned());
+        let mut settings = Settings::from_variables("billing", lookup).unwrap();
+        let pairs = [("max.poll.records".into(), property.into())];
+
+        let applied = settings.set_kafka(ServiceProperties::from_pairs(pairs).unwrap(), &lookup);
+        assert_eq!(applied.ok().map(|_| settings.batch.records), expected);
+        assert!(settings.kafka.extra.is_empty());
+    }
 }
 
 #[test]

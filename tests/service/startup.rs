@@ -52,6 +52,23 @@ fn poll_records_limit_batches_unless_the_variable_is_set() {
 }
 
 #[test]
+fn poll_records_of_the_properties_file_limit_a_batch() {
+    async fn count(batch: Vec<Message<i64>>, tx: &mut tenure::postgres::Tx) -> Result<()> {
+        tx.execute("INSERT INTO bills VALUES ($1)", &[&i64::try_from(batch.len())?]).await?;
+        Ok(())
+    }
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "max.poll.records=3").unwrap();
+    (0..2).for_each(|partition| pipeline.produce(partition, &["1"; 10]));
+
+    let service = pipeline.service(&[("KAFKA_CONFIG", file.path().to_str().unwrap())]);
+    let _running = start(service.on_batch(&*pipeline.name, count));
+
+    pipeline.db.reaches("SELECT sum(cents), max(cents) <= 3 FROM bills", "20|t");
+}
+
+#[test]
 fn permanent_fault_ends_the_service_with_its_fix_before_it_joins() {
     let Some(pipeline) = bills_pipeline(2) else { return };
     let misspelled = format!("{}x", pipeline.db.url);

@@ -197,7 +197,7 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
 
         // Reading the file warns of its ignored properties, and the first time nothing was logged.
         if let Some(file) = self.plan.settings.kafka_file.as_ref().filter(|_| !had_log) {
-            drop(tenure_kafka::KafkaSettings::from_file(file));
+            drop(tenure_kafka::ServiceProperties::from_file(file.as_ref()));
         }
 
         let has_deadline = X::Home::DIALECT.is_some_and(Dialect::has_server);

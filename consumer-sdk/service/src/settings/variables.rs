@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use tenure_identity::{Credentials, read_authorities, read_key_pair};
-use tenure_kafka::KafkaSettings;
+use tenure_kafka::ServiceProperties;
 use tenure_sdk::consumer::TruncationPolicy;
 use tenure_sdk::lease::LeaseCheck;
 use tenure_sdk::model::{LabelName, LeaseSettings, LoadSettings, LoadUnit, Takeover};
@@ -34,7 +34,7 @@ macro_rules! variables {
 
 const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "DATABASE_URL" => database_url = Some(text.into()),
-    "KAFKA_CONFIG" => kafka = KafkaSettings::from_file(file_name(text)?)?,
+    "KAFKA_CONFIG" => kafka_file = Some(file_name(text)?.into()),
     "KAFKA_BOOTSTRAP" => kafka.bootstrap = text.into(),
     "TENURE_COORDINATORS" => coordinators = text.split(',').map(coordinator).collect::<Result<_>>()?,
     "TENURE_LOCAL" => local = switch(text)?,
@@ -98,7 +98,9 @@ pub(super) fn read(
         }
     }
 
-    settings.kafka_file = get("KAFKA_CONFIG");
+    if let Err(error) = read_kafka_file(&mut settings, &get) {
+        problems.push(format!("KAFKA_CONFIG: {error}"));
+    }
 
     match credentials(&get) {
         Ok(credentials) => settings.credentials = credentials,
@@ -112,6 +114,16 @@ pub(super) fn read(
 
     ensure!(problems.is_empty(), "invalid settings:\n  {}", problems.join("\n  "));
     Ok(settings)
+}
+
+/// The other variables take precedence over the file.
+fn read_kafka_file(settings: &mut Settings, get: &dyn Fn(&str) -> Option<String>) -> Result<()> {
+    let Some(file) = &settings.kafka_file else { return Ok(()) };
+    let brokers = settings.set_kafka(ServiceProperties::from_file(Path::new(file))?, get)?;
+    if !brokers.is_empty() {
+        settings.kafka.bootstrap = brokers;
+    }
+    Ok(())
 }
 
 fn database_login(get: &dyn Fn(&str) -> Option<String>) -> Result<Login> {

@@ -15,6 +15,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param transactionalListeners those of them that run in one transaction on Tenure without being
  *     {@code @Transactional}, each as its ID or as {@code Class.method}
  * @param autoStartup whether services start with the application
+ * @param waitForServers whether the application starts while Kafka or the coordinator is down
  * @param succession whether a service succeeds the Kafka group of its name if that exists
  * @param checks whether data sources, transaction managers and task executors are wrapped, to give
  *     each {@code @Transactional} method its own persistence context, and to detect writes outside
@@ -28,5 +29,6 @@ public record TenureProperties(
     @DefaultValue List<String> publishes,
     @DefaultValue List<String> transactionalListeners,
     @DefaultValue("true") boolean autoStartup,
+    boolean waitForServers,
     @DefaultValue("true") boolean succession,
     @DefaultValue("true") boolean checks) {}

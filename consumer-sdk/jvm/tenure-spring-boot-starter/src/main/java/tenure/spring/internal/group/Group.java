@@ -185,6 +185,15 @@ public final class Group {
     return setting("local").filter(value -> value.strip().matches("(?i)on|true|yes|1")).isPresent();
   }
 
+  boolean waitsForServers() {
+    return context.getBean(TenureProperties.class).waitForServers();
+  }
+
+  /** Whether its start must wait, because Kafka cannot tell which group it succeeds. */
+  boolean mustAwaitKafka() {
+    return waitsForServers() && KafkaGroups.isUnreachable(listeners.get(0).consumerProperties());
+  }
+
   String databaseUrl() {
     ConnectionCallback<String> url = connection -> connection.getMetaData().getURL();
     return String.valueOf(new JdbcTemplate(database.dataSource).execute(url));

@@ -1,5 +1,6 @@
 package tenure.spring.internal.group;
 
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -8,6 +9,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -23,6 +25,8 @@ import tenure.spring.internal.transaction.OtherConnections;
 public final class Services {
   private static final Logger LOG = LoggerFactory.getLogger(Services.class);
 
+  private static final Duration PROBE_PAUSE = Duration.ofSeconds(1);
+
   /** The application's groups. */
   public interface Source {
     /** Throws {@link IllegalStateException} if a listener or a group is refused. */
@@ -36,6 +40,11 @@ public final class Services {
   private final Source groups;
   private final TenureProperties properties;
   private final Map<String, Started> started = new ConcurrentHashMap<>();
+
+  /** The groups whose start waits for Kafka. */
+  private final Set<String> waiting = ConcurrentHashMap.newKeySet();
+
+  private volatile boolean isLaunching;
 
   /** Whether this thread is in {@link #changeTogether}. */
   private final ThreadLocal<Boolean> isChanging = ThreadLocal.withInitial(() -> false);
@@ -91,7 +100,7 @@ public final class Services {
   }
 
   public boolean isRunning() {
-    return !started.isEmpty();
+    return !waiting.isEmpty() || isLaunching || !started.isEmpty();
   }
 
   public Group find(String name) {
@@ -125,15 +134,7 @@ public final class Services {
       return;
     }
 
-    Runnable restart =
-        () -> {
-          try {
-            reconcile.run();
-          } catch (RuntimeException error) {
-            reportFailure("a service cannot restart", error);
-          }
-        };
-    new Thread(restart, "tenure-restart").start();
+    inBackground("restart", reconcile);
   }
 
   /** Replaces each service at most once for all that {@code changes} does to its containers. */
@@ -179,6 +180,7 @@ public final class Services {
       var content = Objects.requireNonNull(wanted.get(group.name));
       if (!content.endpoints().isEmpty()
           && !started.containsKey(group.name)
+          && !waiting.contains(group.name)
           && !context.isClosed()) {
         launch(group, content);
       }
@@ -196,10 +198,19 @@ public final class Services {
     if (properties.succession()) {
       groups.checkWhole(group.name);
     }
+    if (group.mustAwaitKafka()) {
+      LOG.warn("Kafka does not respond, so group {} starts in the background", group.name);
+      waiting.add(group.name);
+      inBackground("start", () -> awaitKafka(group));
+      return;
+    }
     var predecessor = properties.succession() ? group.predecessor() : Optional.<String>empty();
 
     var service = group.service(content.endpoints(), group.existingRecoveryTopics(), true);
     predecessor.ifPresent(name -> succeed(service, name));
+    if (group.waitsForServers()) {
+      service.waitForServers();
+    }
     service.start();
 
     started.put(group.name, new Started(service, content));
@@ -207,6 +218,37 @@ public final class Services {
         .ended()
         .exceptionally(
             error -> reportFailure("the service of group " + group.name + " has failed", error));
+  }
+
+  private void awaitKafka(Group group) {
+    do {
+      LockSupport.parkNanos(PROBE_PAUSE.toNanos());
+    } while (group.endpoints.stream().anyMatch(Endpoint::isEnabled) && group.mustAwaitKafka());
+
+    synchronized (this) {
+      // Spring stops only a running bean, and the application may close during this start.
+      isLaunching = true;
+      waiting.remove(group.name);
+      try {
+        if (!context.isClosed()) {
+          reconcile();
+        }
+      } finally {
+        isLaunching = false;
+      }
+    }
+  }
+
+  private void inBackground(String action, Runnable work) {
+    Runnable reporting =
+        () -> {
+          try {
+            work.run();
+          } catch (RuntimeException error) {
+            reportFailure("a service cannot " + action, error);
+          }
+        };
+    new Thread(reporting, "tenure-" + action).start();
   }
 
   private void close(List<String> names) {

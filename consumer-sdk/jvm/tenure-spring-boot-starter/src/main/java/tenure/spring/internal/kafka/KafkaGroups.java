@@ -15,12 +15,15 @@ import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.GroupIdNotFoundException;
 import org.apache.kafka.common.errors.InvalidTopicException;
+import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.springframework.boot.ssl.SslBundle;
 
 /** Looks up groups and topics in Kafka. */
 public final class KafkaGroups {
+  private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(3);
+
   private KafkaGroups() {}
 
   /**
@@ -65,6 +68,17 @@ public final class KafkaGroups {
       }
     }
     return missing;
+  }
+
+  /** Whether no broker responds. A refusal or a wrong setting is left to the other lookups. */
+  public static boolean isUnreachable(Map<String, Object> properties) {
+    try (var admin = connect(properties, PROBE_TIMEOUT)) {
+      var nodes = admin.describeCluster().nodes().toCompletionStage().toCompletableFuture();
+      return nodes.handle((any, error) -> error instanceof RetriableException).join();
+    } catch (KafkaException error) {
+      // In Kubernetes, the name of a broker that is down may not resolve.
+      return String.valueOf(error.getCause()).contains("No resolvable bootstrap");
+    }
   }
 
   /** Returns all partitions of the topics that {@code isIncluded} accepts. */

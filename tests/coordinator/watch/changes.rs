@@ -62,6 +62,7 @@ impl Told {
             | v1::ChangeKind::MemberDrained
             | v1::ChangeKind::MemberUndrained
             | v1::ChangeKind::GroupRemoved
+            | v1::ChangeKind::Judged
             | v1::ChangeKind::Unspecified => panic!("nobody asked for it: {change:?}"),
         };
         Self { revision, position: change.position, group: change.group.clone(), what }
@@ -186,6 +187,8 @@ fn what(event: &Event) -> Option<String> {
         | Event::ForgottenFenced { .. }
         | Event::LossRecorded { .. }
         | Event::LossWithdrawn { .. }
+        | Event::MemberJudged { .. }
+        | Event::OpinionsSwitched { .. }
         | Event::IntentLifted { .. }
         | Event::PartitionBackedOff { .. }
         | Event::BackoffEnded { .. }

@@ -159,6 +159,8 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         deferred: Some(v1::RowQueue::default()),
         ..Default::default()
     };
+    let time =
+        v1::HandlerTime { topic_id: partition(0).topic_id, records: 1, ..Default::default() };
     let lag = format!("tenure_group_lag_records{{group=\"{GROUP}\"}} 7");
     // The node applies a report after it has responded.
     let scrape = async || {
@@ -166,6 +168,7 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         let beat = v1::Heartbeat {
             sequence: ann.sequence,
             work: Some(work.clone()),
+            handlers: Some(v1::HandlerReport { times: vec![time.clone()], ..Default::default() }),
             ..Default::default()
         };
         ann.send(Up::Heartbeat(beat)).await;

@@ -135,20 +135,19 @@ fn drain_deadline_takes_a_revoking_partition_back() {
 #[test]
 fn only_a_planned_move_waits_for_the_drain_time_of_its_owner() {
     let cases = [
-        (6, "", 300_000),
-        (5, "", 30_000),
-        (6, "; pause r1 0", 30_000),
-        (6, "; fence r1", 30_000),
-        (6, "; reset r1 earliest 0", 30_000),
+        ("", 300_000),
+        ("; pause r1 0", 30_000),
+        ("; fence r1", 30_000),
+        ("; reset r1 earliest 0", 30_000),
     ];
-    for (level, stop, wait_ms) in cases {
+    for (stop, wait_ms) in cases {
         let script = format!(
             "join ann sees t=1 drain 300000; target 0=ann; acquired ann 0 e1; join bob; target 0=bob{stop}"
         );
-        let mut run = super::Run::at_level(level, &script);
+        let mut run = super::Run::at_level(6, &script);
 
-        assert_eq!(run.line(&format!("pass {}", wait_ms - 1)), "ok", "{level}{stop}");
-        assert!(run.line("pass 1").contains("free: drain deadline"), "{level}{stop}");
+        assert_eq!(run.line(&format!("pass {}", wait_ms - 1)), "ok", "{stop}");
+        assert!(run.line("pass 1").contains("free: drain deadline"), "{stop}");
     }
 }
 

@@ -211,7 +211,7 @@ impl Known<'_> {
                 .of_owned(name, member, partition, found)
                 .or_else(|| self.of_pausing(name, member, partition)),
         };
-        let mut diagnosis = diagnosis.into_iter().chain(self.of_lost_owners(name, found)).min()?;
+        let mut diagnosis = self.with_lost_owners(name, found, diagnosis)?;
         if let Some(reset) = found.offset_reset.as_ref().filter(|reset| reset.is_pending()) {
             diagnosis.cause += &match reset.shift {
                 Some(shift) => format!("; its next owner shifts its offset by {shift}"),
@@ -221,6 +221,24 @@ impl Known<'_> {
                 &format!("; {} cancels the reset", self.change("offsets undo", Some(name), &[]));
         }
         Some(diagnosis)
+    }
+
+    /// Combines `diagnosis` with the recent loss of several owners.
+    fn with_lost_owners(
+        &self,
+        name: &str,
+        found: &PartitionState,
+        diagnosis: Option<Diagnosis>,
+    ) -> Option<Diagnosis> {
+        match (diagnosis, self.of_lost_owners(name, found)) {
+            // The last replica has exited too, so a pause would protect no member.
+            (Some(mut empty), Some(lost)) if empty.problem == Problem::NoMembers => {
+                empty.cause = format!("{}; {}", empty.cause, lost.cause);
+                empty.next += "; check why the processes of those owners exited";
+                Some(empty)
+            }
+            (diagnosis, lost) => diagnosis.into_iter().chain(lost).min(),
+        }
     }
 
     /// Whether it may be the partition itself that ends its owners.

@@ -840,6 +840,15 @@ const CASES: &[Case] = &[
     (
         |scene| {
             scene.free();
+            scene.lose_owners(&["bob", "cat", "dan"]);
+            scene.group.members.clear();
+        },
+        Problem::NoMembers,
+        "has no members; orders/0 has lost 3 owners in a row: bob, cat, dan",
+    ),
+    (
+        |scene| {
+            scene.free();
             scene.found().freed_by = Some(FreeCause::Released(ReleaseReason::Registered));
             scene.intend(IntentId::Fence);
         },

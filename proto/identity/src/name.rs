@@ -5,6 +5,9 @@ use std::str::FromStr;
 
 use rustls::pki_types::CertificateDer;
 use tenure_model::GroupId;
+use x509_cert::der::Decode as _;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 
 const SCHEME: &str = "tenure://";
 
@@ -46,11 +49,18 @@ impl CertificateName {
     /// The name in `certificate`, or `None` unless it has exactly one.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
-        let mut names = certificate.valid_uri_names().filter(|uri| uri.starts_with(SCHEME));
+        let certificate = x509_cert::Certificate::from_der(certificate).ok()?;
+        let (_critical, SubjectAltName(all)) = certificate.tbs_certificate.get().ok()??;
+
+        let mut names = all.iter().filter_map(uri).filter(|uri| uri.starts_with(SCHEME));
         let name = names.next()?.parse().ok()?;
         names.next().is_none().then_some(name)
     }
+}
+
+fn uri(name: &GeneralName) -> Option<&str> {
+    let GeneralName::UniformResourceIdentifier(uri) = name else { return None };
+    Some(uri.as_str())
 }
 
 impl FromStr for CertificateName {

@@ -123,10 +123,13 @@ impl PgTransaction {
         let client = self.pooled();
         let write = async {
             let statement = client.prepare_cached(statement).await?;
-            let (written, committed) = tokio::join!(biased; client.execute(&statement, parameters), client.batch_execute("COMMIT"));
+            let (written, committed) = futures::join!(
+                client.execute(&statement, parameters),
+                client.batch_execute("COMMIT")
+            );
             written.and(committed)
         };
-        let pipeline = async { tokio::join!(biased; client.batch_execute(begin), write) };
+        let pipeline = async { futures::join!(client.batch_execute(begin), write) };
         let responses = tokio::time::timeout(self.limit, pipeline).await;
         if responses.is_err() {
             self.reconnect.note_silence();

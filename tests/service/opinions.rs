@@ -45,6 +45,9 @@ async fn old(order: Message<Order>, tx: &mut Tx, release: Arc<Release>) -> Resul
 }
 
 async fn new(order: Message<Order>, tx: &mut Tx, release: Arc<Release>) -> Result<()> {
+    if order.old == "absent" && order.attempt() == 1 {
+        return Err(retry_after(Duration::from_secs(1)));
+    }
     anyhow::ensure!(release.is_fixed.load(Ordering::SeqCst), "no VAT rate");
     store(&order, tx).await
 }
@@ -154,15 +157,20 @@ fn new_type_behind_the_record_on_trial_returns_to_the_member_that_selects_it() {
 #[test]
 fn new_type_on_a_partition_that_was_not_failing_returns_to_the_drained_member() {
     let Some(rollout) = Rollout::start(6) else { return };
+    rollout.send(2, "refund", 4, "absent");
     rollout.send(0, "order", 1, "");
     rollout.send(1, "order", 2, "");
     rollout.history_shows("is drained");
     settle(&rollout.pipeline.cluster, &rollout.pipeline.name, 1);
 
+    rollout
+        .pipeline
+        .db
+        .reaches("SELECT count(*) FROM tenure_deferred WHERE reason LIKE 'it waits for%'", "1");
     rollout.send(2, "refund", 3, "");
 
-    rollout.history_shows("would ignore offset 0");
-    rollout.fix_stores("1 2 3");
+    rollout.history_shows("would ignore offset 1");
+    rollout.fix_stores("1 2 3 4");
     rollout.pipeline.operate("rebalance @");
     eventually(|| partitions_of(&rollout.pipeline, "new").len(), |count| *count == 3);
 }

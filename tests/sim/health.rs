@@ -110,6 +110,17 @@ fn new_type_of_record_returns_its_partition_to_the_drained_member() {
 }
 
 #[test]
+fn election_at_a_verdict_moves_no_failing_partition_without_its_terms() {
+    let scripts =
+        seeds(20).map(|seed| Script::busy(Kind::OldSkipsSome, Twist::ElectionAtVerdict, seed, 120));
+    for script in scripts {
+        check(Script { share: 12, ..script }, |facts| {
+            facts.verdict_count == 1 && has_outcome(facts, Outcome::Ignored)
+        });
+    }
+}
+
+#[test]
 fn fix_and_rollback_complete() {
     for (kind, seconds) in [(Kind::Fix, 320), (Kind::Rollback, 120), (Kind::FixedPoison, 240)] {
         busy(kind, Twist::Nothing, seconds, |facts| {

@@ -383,7 +383,7 @@ impl<X: Transaction> Owner<'_, X> {
                 let record = Arc::clone(record);
                 items.push(match decoded {
                     Ok(value) => Item::Accepted(Entry { record, value, before: None }),
-                    Err(error) => match Fate::of(&error, &self.worker.home, &record) {
+                    Err(error) => match self.fate_of_undecoded(&record, &error) {
                         Some(fate) => match self.loans.permit(&record, &fate) {
                             Ok(()) => Item::Settled { fate: self.keeping(fate, &record), record },
                             Err(objection) => return (items, Some(objection.into())),
@@ -394,6 +394,12 @@ impl<X: Transaction> Owner<'_, X> {
             }
         }
         (items, None)
+    }
+
+    fn fate_of_undecoded(&self, record: &Delivery, error: &BoxError) -> Option<Fate> {
+        self.loans
+            .keep_deferred(record, error)
+            .or_else(|| Fate::of(error, &self.worker.home, record))
     }
 
     /// Makes a letter of a near miss, if one can be stored.

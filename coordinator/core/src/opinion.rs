@@ -269,7 +269,9 @@ impl Group {
                 let Some(loan) = standing.loans.get_mut(partition) else { return };
                 let has_returned = self.target.get(partition) == Some(name);
                 loan.stage = if has_returned { Stage::Returned } else { Stage::Moved };
-                loan.record.take_if(|_| has_returned || outcome.is_resolved());
+                // After an election, nothing else remembers that other members would ignore the record.
+                let stays_strict = !has_returned || *outcome == Outcome::Ignored;
+                loan.record.take_if(|_| outcome.is_resolved() || !stays_strict);
             }
             Finding::Drained(verdict) => {
                 owned.iter().for_each(|partition| standing.lend(*partition));

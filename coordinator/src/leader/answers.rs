@@ -6,7 +6,6 @@ use tenure_model::{ClusterTime, Index, MemberId};
 use tenure_proto::v1;
 use tenure_proto::v1::session_down::Down;
 
-use super::concern::Concern;
 use super::leases::Answer;
 use super::member_status::Phase;
 use super::messages::Output;
@@ -130,8 +129,7 @@ impl Leader {
         state: &State,
     ) -> v1::HeartbeatAnswer {
         let feature_level = if state.supports_continuity() { state.level.0 } else { 0 };
-        let is_failing =
-            self.health.concern(to, state, self.time).is_some_and(Concern::halts_rollout);
+        let is_failing = self.health.halts_rollout(to, state, self.time);
         v1::HeartbeatAnswer { sequence, feature_level, is_failing, ..Default::default() }
     }
 }

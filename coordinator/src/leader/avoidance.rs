@@ -72,7 +72,11 @@ fn follow_concerns(input: &mut Input, group: &Group, concerns: &Concerns) {
             withhold(input, group, &name, &topics);
         }
 
-        if loses == Loses::Lent {
+        // What the substitutes have no room for would go to a member that ignores loans.
+        let has_outsider = || group.members.values().any(|member| member.standing.is_none());
+        if loses == Loses::Lent && !has_room && has_outsider() {
+            input.frozen.extend(&group.members[&name].owned);
+        } else if loses == Loses::Lent {
             drain(input, group, &name, &topics);
         }
     }
@@ -92,7 +96,11 @@ fn follow_concerns(input: &mut Input, group: &Group, concerns: &Concerns) {
 /// Gives a member no further partitions of `topics`.
 fn withhold(input: &mut Input, group: &Group, name: &MemberId, topics: &BTreeSet<TopicName>) {
     for (&partition, state) in &group.partitions {
-        if state.ownership.owner() != Some(name) && is_of(group, partition, topics) {
+        let owner = state.ownership.owner();
+        // The witness is gone, and the only alternative may be a member that ignores loans.
+        let may_return = group.members[name].loan(partition).is_some()
+            && owner.is_none_or(|owner| !group.takes_part(owner));
+        if owner != Some(name) && !may_return && is_of(group, partition, topics) {
             input.avoid.entry(partition).or_default().insert(name.clone());
         }
     }
@@ -202,8 +210,8 @@ fn capacity_of_substitutes(
     topic: &TopicName,
     concern: Concern,
 ) -> Option<u64> {
-    let (own_grade, loses) = concern.effect();
-    let is_able = |member: &Member| loses != Loses::Lent || member.standing.is_some();
+    let (own_grade, _) = concern.effect();
+    let is_able = |member: &Member| !concern.is_about_handlers() || member.standing.is_some();
 
     let mut capacities = Vec::new();
     let mut unhealthy_count = 0;

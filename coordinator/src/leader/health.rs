@@ -176,14 +176,11 @@ impl Health {
         found.map(|(health, group)| health.evidence.judgement(group, now)).unwrap_or_default()
     }
 
-    pub(super) fn concern(
-        &self,
-        named: &MemberRef,
-        state: &State,
-        now: ClusterTime,
-    ) -> Option<Concern> {
-        let (_, record) = state.member(&named.group, &named.member).ok()?;
-        self.groups.get(&named.group)?.evidence.concern(&named.member, record, now)
+    pub(super) fn halts_rollout(&self, named: &MemberRef, state: &State, now: ClusterTime) -> bool {
+        let Ok((_, record)) = state.member(&named.group, &named.member) else { return false };
+        self.groups
+            .get(&named.group)
+            .is_some_and(|health| health.evidence.halts_rollout(&named.member, record, now))
     }
 
     /// Adds what diagnoses need to the statuses of a group's members.

@@ -30,6 +30,9 @@ pub fn verify(
             own.is_some() && *name != member && one.loans().next().is_some()
         }));
 
+    let has_second_opinion =
+        own.is_some() && !state.has_opinions_off && !has_only_outsiders(known, member);
+
     let verdicts = grants.iter().map(|(partition, epoch)| {
         match state.check_owner(group, member, *partition, *epoch) {
             // The reset or the fence for which it was granted has been withdrawn.
@@ -59,7 +62,7 @@ pub fn verify(
                 position: found.position.as_deref().map(position_to_wire),
                 follows_lost_owners: follows_lost_owners(known, found, state.now),
                 loans: loans(known, &lenders, *partition),
-                has_second_opinion: own.is_some() && !state.has_opinions_off,
+                has_second_opinion,
                 is_retest: caller.is_some_and(|caller| is_retest(caller, *partition)),
             },
             Err(rejection) => v1::VerifyVerdict {
@@ -78,6 +81,12 @@ pub fn verify(
         is_needed.then(|| v1::Selection { member: name.to_string(), text: text.clone() })
     });
     Ok(v1::VerifyResponse { selections: selections.collect(), verdicts, index: state.applied.0 })
+}
+
+/// Whether `member` has peers, none of which can be a witness.
+fn has_only_outsiders(group: &Group, member: &MemberId) -> bool {
+    let mut peers = group.members.iter().filter(|(name, _)| *name != member);
+    group.members.len() > 1 && peers.all(|(_, peer)| peer.standing.is_none())
 }
 
 fn loans(group: &Group, lenders: &[(&MemberId, &Member)], partition: Partition) -> Vec<v1::Loan> {

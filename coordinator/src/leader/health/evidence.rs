@@ -55,7 +55,7 @@ pub(super) struct MemberEvidence {
     check_fails: bool,
     cut_off_from: Option<ClusterTime>,
     pub(super) failures: Failures,
-    /// When it last reported a newly handled record.
+    /// When it last reported a newly handled record. A verdict of failure clears this.
     pub(super) handled_at: Option<ClusterTime>,
     /// When a witness last handled a record at which it failed.
     struck_at: Option<ClusterTime>,
@@ -131,11 +131,25 @@ impl Evidence {
         })
     }
 
+    /// Whether a rollout should halt at a member. A quiet minute in its retest must not let the rollout continue.
+    pub(super) fn halts_rollout(&self, name: &MemberId, record: &Member, now: ClusterTime) -> bool {
+        let is_unproven = record.verdict().is_some_and(|verdict| verdict.is_failure())
+            && !record.owned.is_empty()
+            && self.members.get(name).is_some_and(|member| member.handled_at.is_none());
+        is_unproven || self.concern(name, record, now).is_some_and(Concern::halts_rollout)
+    }
+
     pub(super) fn judgement(&self, group: &Group, now: ClusterTime) -> Judgement {
         let mut judgement = Judgement::default();
         for (name, record) in &group.members {
             let concern = self.concern(name, record, now);
             judgement.concerns.extend(concern.map(|concern| (name.clone(), concern)));
+
+            // A new leader knows the verdict before it hears which partitions fail.
+            let has_reported = self.members.get(name).is_some_and(|member| member.has_reported);
+            if record.verdict().is_some() && !has_reported {
+                judgement.failing.extend(&record.owned);
+            }
         }
 
         judgement.failing.extend(self.tried.keys());
@@ -251,6 +265,10 @@ impl Evidence {
                 member.proof = None;
                 member.struck_at = None;
                 member.retested_at = None;
+
+                let is_failure =
+                    matches!(finding, Finding::Drained(verdict) if verdict.is_failure());
+                member.handled_at.take_if(|_| is_failure);
             }
         }
     }

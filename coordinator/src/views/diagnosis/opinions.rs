@@ -33,10 +33,18 @@ impl Known<'_> {
         if !member.owned.is_empty() {
             cause += &format!("; {} of its partitions have not moved", member.owned.len());
         }
+
+        let selects_alike = |other: &Member| {
+            let both = member.standing.as_ref().zip(other.standing.as_ref());
+            both.is_some_and(|(own, other)| own.selection == other.selection)
+        };
+        let last = match member.owned.is_empty() && self.group.members.values().all(selects_alike) {
+true => format!("{} keeps it drained", self.change("drain", Some(name.as_str()), &[])),
+false => "other members may ignore records that it selects, so pause their topics before you stop or drain it".to_owned(),
+};
+        let rebalance = self.change("rebalance", None, &[]);
         let next = format!(
-            "{fix}; it is tested again in {wait}, after a restart, or after {}; {} keeps it drained",
-            self.change("rebalance", None, &[]),
-            self.change("drain", Some(name.as_str()), &[]),
+            "{fix}; it is tested again in {wait}, after a restart, or after {rebalance}; {last}"
         );
         Some(Diagnosis::new(problem, cause, next))
     }

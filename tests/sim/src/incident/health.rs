@@ -52,6 +52,7 @@ impl Script {
     fn intervene(self, node: &mut Node, deployment: &mut Deployment, now_ms: u64) -> Option<()> {
         let found = node.state().groups.get(&group())?;
         let trial = || found.members.values().find_map(|member| member.trials().next());
+        let has_verdict = found.members.values().any(|member| member.verdict().is_some());
 
         match self.twist {
             Twist::Pin if now_ms >= BEGIN_MS => {
@@ -66,9 +67,8 @@ impl Script {
                 };
                 node.command(&Command::MovePartition(pin));
             }
-            Twist::SwitchedOff
-                if found.members.values().any(|member| member.verdict().is_some()) =>
-            {
+            Twist::ElectionAtVerdict if has_verdict => node.elect(),
+            Twist::SwitchedOff if has_verdict => {
                 let changes = vec![(SETTING.to_owned(), 0)];
                 node.command(&Command::ChangeSettings { operator: operator(), changes });
             }

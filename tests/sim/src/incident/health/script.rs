@@ -26,6 +26,8 @@ pub enum Kind {
     RejectingRelease,
     /// Release 2 fails the records that release 1 skips.
     OldSkips,
+    /// Release 2 fails every record, and release 1 skips those of some partitions.
+    OldSkipsSome,
     /// Release 2 fails all records of most partitions. It alone selects a type of record that appears later.
     NewType,
     /// Release 3 follows the bad release 2.
@@ -74,6 +76,8 @@ pub enum Twist {
     WitnessDies,
     Election,
     ElectionInTrial,
+    /// It follows the verdict at once.
+    ElectionAtVerdict,
     /// The member after the victim is of 0.1.5.
     OldMember,
     /// The victim is of 0.1.5.
@@ -227,11 +231,14 @@ impl Script {
             Kind::RejectingRelease if is_guilty => return Attempt::Rejected,
             Kind::Garbage if index < 2 => return Attempt::Rejected,
             Kind::OldSkips if record.lot < 100 && !is_guilty => return Attempt::Skipped,
+            Kind::OldSkipsSome if index.is_multiple_of(3) && !is_guilty => return Attempt::Skipped,
             Kind::NewType if is_new_type(55_000) && !is_guilty => return Attempt::Unselected,
             Kind::SlowNewType if is_new_type(170_000) && !is_guilty => return Attempt::Unselected,
             Kind::Backoff if record.lot < 10 && age_ms < 20_000 => return Attempt::Paused,
 
-            Kind::Release | Kind::Fix | Kind::Rollback | Kind::Host => is_guilty,
+            Kind::OldSkipsSome | Kind::Release | Kind::Fix | Kind::Rollback | Kind::Host => {
+                is_guilty
+            }
             Kind::NewType => is_guilty && !index.is_multiple_of(3),
             Kind::OldSkips => record.lot < 100,
             Kind::PartialRelease => is_guilty && record.lot < 50,

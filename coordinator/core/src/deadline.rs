@@ -233,7 +233,9 @@ impl Group {
     /// Whether a partition is revoked to stop its owner, and not merely to move it.
     fn must_stop(&self, partition: Partition) -> bool {
         let is_faulty = self.partitions.get(&partition).is_some_and(|state| {
-            state.pending_reset().is_some() || state.is_backing_off() || state.is_stopped()
+            state.offset_reset.as_ref().is_some_and(|reset| reset.is_pending())
+                || state.is_backing_off()
+                || state.is_stopped()
         });
         is_faulty || self.is_fenced() || self.paused_by(partition).is_some()
     }

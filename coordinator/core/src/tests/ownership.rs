@@ -134,7 +134,12 @@ fn drain_deadline_takes_a_revoking_partition_back() {
 
 #[test]
 fn only_a_planned_move_waits_for_the_drain_time_of_its_owner() {
-    let cases = [("", 300_000), ("; pause r1 0", 30_000), ("; fence r1", 30_000)];
+    let cases = [
+        ("", 300_000),
+        ("; pause r1 0", 30_000),
+        ("; fence r1", 30_000),
+        ("; reset r1 earliest 0", 30_000),
+    ];
     for (stop, wait_ms) in cases {
         let script = format!(
             "join ann sees t=1 drain 300000; target 0=ann; acquired ann 0 e1; join bob; target 0=bob{stop}"

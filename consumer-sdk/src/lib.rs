@@ -43,6 +43,8 @@ pub mod grant;
 mod handler_error;
 mod journal;
 pub mod lease;
+#[doc(hidden)]
+pub mod letters;
 pub mod metrics;
 pub mod offsets;
 #[doc(hidden)]

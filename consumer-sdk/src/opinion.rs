@@ -22,6 +22,8 @@ pub struct Terms {
     pub has_second_opinion: bool,
     /// This member was drained for its failures, and is being tested again.
     pub is_retest: bool,
+    /// Set if the pending reset is a skip whose record may be stored.
+    pub skipped_by: Option<v1::SkipAuthor>,
 }
 
 /// The claim of one lender.
@@ -67,6 +69,7 @@ impl Terms {
             loans: verdict.loans.iter().map(loan).collect::<Result<_, Malformed>>()?,
             has_second_opinion: verdict.has_second_opinion,
             is_retest: verdict.is_retest,
+            skipped_by: verdict.reset.as_ref().and_then(|reset| reset.skipped_by.clone()),
         })
     }
 

@@ -308,6 +308,10 @@ impl Reporter {
         });
     }
 
+    pub(crate) fn set_keeps_skipped_records(&self) {
+        self.0.lock().report.keeps_skipped_records = true;
+    }
+
     pub(crate) fn take_handlers(&self) -> Option<v1::HandlerReport> {
         self.0.lock().handlers.take()
     }

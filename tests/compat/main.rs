@@ -29,6 +29,7 @@ mod settings;
 mod shop;
 mod signatures;
 mod sinks;
+mod skips;
 mod sql;
 mod stored;
 mod upgrade;

@@ -33,5 +33,6 @@ mod read_ahead;
 mod rotation;
 mod routing;
 mod runs;
+mod skips;
 mod startup;
 mod transactions;

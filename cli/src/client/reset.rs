@@ -15,7 +15,7 @@ use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 use crate::render::reset::{Effect, effect_cell, reset_state, target_text};
 use crate::render::tables::{name_of, reset_json};
-use crate::render::{Table, count, line, optional, or_dash};
+use crate::render::{Table, count, line, optional, or_dash, skip};
 
 type Group = v1::DescribeGroupResponse;
 
@@ -68,8 +68,7 @@ impl Reset<'_> {
         if after.partitions.iter().any(is_pending) && obstacle(&after).is_none() {
             return Err(Failure::unknown("not all offsets have moved yet"));
         }
-        let is_skip = matches!(self.common_target(), Some(OffsetTarget::Past(_)));
-        if is_skip
+        if self.is_skip()
             && after.partitions.iter().map(moved).any(|(from, to)| to.is_some() && from == to)
         {
             return Err(Failure::failed(
@@ -88,6 +87,10 @@ impl Reset<'_> {
             };
         partitions.sort_by(|a, b| (&a.topic_id, a.index).cmp(&(&b.topic_id, b.index)));
         partitions
+    }
+
+    fn is_skip(&self) -> bool {
+        matches!(self.common_target(), Some(OffsetTarget::Past(_)))
     }
 
     fn common_target(&self) -> Option<OffsetTarget> {
@@ -203,6 +206,13 @@ impl Reset<'_> {
             }
             table.print_excerpt(self.cluster.wide);
             line(&effect);
+            if self.is_skip() {
+                after
+                    .partitions
+                    .iter()
+                    .filter_map(|info| skip::result(self.group, info))
+                    .for_each(line);
+            }
 
             let pending = after.partitions.iter().filter(|info| is_pending(info)).count();
             if pending > 0 {
@@ -235,30 +245,37 @@ impl Reset<'_> {
             .collect();
         let effect = Effect::of(planned.iter().map(|one| (one.at, one.offset)));
 
-        self.cluster.print_rows(
-            self.json(response, &effect),
-            "partitions",
-            planned.iter().map(Planned::json),
-            || {
-                line(format_args!(
-                    "dry run: {} would move, nothing changed",
-                    count(planned.len(), "offset")
-                ));
+        let mut head = self.json(response, &effect);
+        if self.is_skip() {
+            head["kept"] = json!(skip::would_keep(before));
+        }
 
-                let mut table =
-                    Table::new(&["PARTITION", "AT", "TO", "OFFSET", "RECORDS", "OWNER"])
-                        .fit(self.cluster.wide, &[]);
-                for one in &planned {
-                    table.row(one.cells());
-                }
-                table.print_excerpt(self.cluster.wide);
+        self.cluster.print_rows(head, "partitions", planned.iter().map(Planned::json), || {
+            line(format_args!(
+                "dry run: {} would move, nothing changed",
+                count(planned.len(), "offset")
+            ));
 
-                line(&effect);
-                if planned.iter().any(|one| one.to.is_some() && one.offset.is_none()) {
-                    line("next: add --kafka BROKERS to look up the target offsets");
-                }
-            },
-        );
+            let mut table = Table::new(&["PARTITION", "AT", "TO", "OFFSET", "RECORDS", "OWNER"])
+                .fit(self.cluster.wide, &[]);
+            for one in &planned {
+                table.row(one.cells());
+            }
+            table.print_excerpt(self.cluster.wide);
+
+            line(&effect);
+            if self.is_skip() {
+                line(skip::preview(skip::would_keep(before)));
+            } else if self.targets.is_empty() {
+                planned
+                    .iter()
+                    .filter_map(|one| skip::instead_of_undo(self.group, one.info))
+                    .for_each(line);
+            }
+            if planned.iter().any(|one| one.to.is_some() && one.offset.is_none()) {
+                line("next: add --kafka BROKERS to look up the target offsets");
+            }
+        });
     }
 
     fn plan<'a>(

@@ -173,9 +173,11 @@ async fn change(args: &ChangeArgs, change: Change) -> Result<(), Failure> {
         _ if *dry_run => store.count_changeable(selection, change).await?,
         _ => store.change(selection, change, reason).await?,
     };
-    let left = selected.saturating_sub(changed);
+    let skipped = store.count_protected(selection).await?;
+    let left = selected.saturating_sub(changed + skipped);
     if target.output != Output::Table {
-        let result = json!({ "changed": changed, "left": left, "dry_run": dry_run });
+        let result =
+            json!({ "changed": changed, "left": left, "skipped": skipped, "dry_run": dry_run });
         structured(target.output, &result);
         return Ok(());
     }
@@ -191,6 +193,12 @@ async fn change(args: &ChangeArgs, change: Change) -> Result<(), Failure> {
         line(format_args!(
             "left in place: {}, because the group's offset is before them",
             count(left, selection.noun())
+        ));
+    }
+    if skipped > 0 {
+        line(format_args!(
+            "left in place: {}, which only --id selects",
+            count(skipped, "skipped record")
         ));
     }
     if changed > 0 && change == Change::Retry && !dry_run {

@@ -55,6 +55,8 @@ Examples:
 This skips the first unprocessed record. A handler that failed on a whole batch is stalled at the first record \
 of that batch. Let it retry once first: it then receives the records one at a time.
 
+A service with dead letters stores the record, and `tenure letters retry --id` handles it later.
+
 Examples:
   tenure offsets skip billing orders/7 -r 'malformed record'")]
     Skip(SkipArgs),
@@ -277,7 +279,9 @@ async fn skip(args: &SkipArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&operator.query);
     let info = cluster.partition(group, name).await?;
     let partition = info.partition.clone().unwrap_or_default();
-    let before = v1::DescribeGroupResponse { partitions: vec![info.clone()], ..Default::default() };
+    let summary = cluster.overview(group).await?.summary;
+    let before =
+        v1::DescribeGroupResponse { partitions: vec![info.clone()], summary, ..Default::default() };
 
     let to = match (at, earlier_targets(&before, operator).remove(&partition)) {
         (Some(at), _) => OffsetTarget::Past(*at),

@@ -6,6 +6,7 @@ pub(crate) mod metadata;
 pub(crate) mod progress;
 pub(crate) mod refresh;
 pub(crate) mod reset;
+pub(crate) mod skip;
 pub(crate) mod tables;
 
 use std::borrow::Cow;

@@ -173,6 +173,7 @@ pub(crate) fn reset_json(reset: &v1::OffsetReset) -> Value {
         "from_offset": reset.found.and_then(|found| found.from),
         "to_offset": reset.found.map(|found| found.to),
         "done": reset.done,
+        "kept": reset.kept,
         "asked": time(reset.asked_unix_ms),
         "asked_unix_ms": reset.asked_unix_ms,
         "actor": reset.actor,

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tenure_model::letters::SKIPPED_SUFFIX;
 use tenure_model::{GroupId, TopicName};
 use tenure_proto::{convert, v1};
 use tenure_sdk::grant::Resource;
@@ -188,18 +189,22 @@ pub(crate) async fn move_records(
     for table in [LETTERS, DEFERRED] {
         if database.has_table(table).await? {
             let rows = condition(from, topics);
-            database.query(&format!("UPDATE {table} SET group_name = '{to}' WHERE {rows}")).await?;
+            let name = format!(
+                "CASE WHEN group_name = '{from}' THEN '{to}' ELSE '{to}{SKIPPED_SUFFIX}' END"
+            );
+            database.query(&format!("UPDATE {table} SET group_name = {name} WHERE {rows}")).await?;
         }
     }
     Ok(())
 }
 
 fn condition(group: &GroupId, topics: &[TopicName]) -> String {
+    let of_group = format!("group_name IN ('{group}', '{group}{SKIPPED_SUFFIX}')");
     if topics.is_empty() {
-        return format!("group_name = '{group}'");
+        return of_group;
     }
     let names = Vec::from_iter(topics.iter().map(TopicName::as_str)).join("', '");
-    format!("group_name = '{group}' AND topic IN ('{names}')")
+    format!("{of_group} AND topic IN ('{names}')")
 }
 
 async fn count_rows(database: &Database, table: &str, condition: &str) -> Result<u64, Failure> {

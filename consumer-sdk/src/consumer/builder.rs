@@ -180,6 +180,7 @@ impl ConsumerBuilder<CoordinatorOffsets> {
             predecessor: None,
             mirror: None,
             letters: None,
+            letter_store: None,
             waits_for_successors: false,
         };
         let session = SessionConfig::new(coordinators, group, topics);

@@ -187,6 +187,7 @@ impl Coordinator for LocalCoordinator {
         _grant: &Grant,
         _request: &RequestId,
         _found: Option<OffsetMove>,
+        _is_kept: bool,
         _deadline: Duration,
     ) -> Result<(), CallError> {
         Err(stores_no_offsets())

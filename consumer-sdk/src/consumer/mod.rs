@@ -28,6 +28,7 @@ mod resets;
 mod run;
 mod scope;
 mod setup;
+mod skips;
 mod steps;
 mod stream;
 mod subscription;
@@ -68,6 +69,7 @@ pub use crate::backoff::Backoff;
 use crate::coordinator::{Coordinator, SessionCoordinator};
 pub use crate::counters::Counters;
 pub use crate::handler_error::HandlerError;
+use crate::letters::LetterStore;
 use crate::offsets::CoordinatorOffsets;
 #[doc(inline)]
 pub use crate::partition::End;
@@ -127,6 +129,13 @@ impl<S: FencedSink> Consumer<S> {
     #[must_use]
     pub fn reporter(&self) -> Reporter {
         self.member.parts.reporter.clone()
+    }
+
+    /// Sets the dead letters of the home.
+    #[doc(hidden)]
+    pub fn set_letter_store(&mut self, store: Arc<dyn LetterStore>) {
+        self.member.parts.reporter.set_keeps_skipped_records();
+        self.member.parts.letter_store = Some(store);
     }
 
     /// A handle with which another task shuts the consumer down.

@@ -17,6 +17,7 @@ use super::prepare::Preparations;
 use super::subscription::Subscription;
 use crate::coordinator::Coordinator;
 use crate::counters::Counters;
+use crate::letters::LetterStore;
 use crate::metrics::Metrics;
 use crate::offsets::{CoordinatorOffsets, OffsetMirror};
 use crate::partition::{self, ReleaseReason};
@@ -56,6 +57,7 @@ pub(crate) struct Parts {
     pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
     pub(crate) mirror: Option<Arc<dyn OffsetMirror>>,
     pub(crate) letters: Option<LettersAtHome>,
+    pub(crate) letter_store: Option<Arc<dyn LetterStore>>,
     pub(crate) waits_for_successors: bool,
 }
 

@@ -9,13 +9,10 @@ use super::tools::Tools;
 use crate::grant::Grant;
 use crate::partition::{Input, PendingReset, StepError};
 use crate::sink::{SinkError, Verified};
-use crate::source::{Fetched, ReadAhead, ResetPolicy, SourceError, find_offset};
+use crate::source::{ResetPolicy, find_offset};
 
 /// Longest single call; the machine repeats it.
 const CALL_MAX: Duration = Duration::from_secs(5);
-
-/// How long the record is waited for that is to be left out.
-const RECORD_MAX: Duration = Duration::from_secs(5);
 
 /// The target that is `shift` records from `at`.
 fn shifted(at: NextOffset, shift: i64) -> OffsetTarget {
@@ -68,39 +65,6 @@ impl Scope {
         }
     }
 
-    /// The offset after the first record from `first` on; `first` if there is none, or if `bad` names another record.
-    async fn past_record(
-        &self,
-        first: NextOffset,
-        bad: NextOffset,
-        tools: &mut Tools,
-    ) -> Result<NextOffset, StepError> {
-        let (source, Grant { topic, partition, .. }) = (&self.running.parts.source, &self.grant);
-        if tools.ahead.take().is_some() {
-            source.close(*partition).await;
-        }
-        if source.find_end(topic, *partition).await.is_some_and(|end| end <= first) {
-            return Ok(first);
-        }
-        let read_ahead = ReadAhead { records: 1, ..ReadAhead::default() };
-        let mut stream = source.open(topic, *partition, first, read_ahead).await?;
-        let fetched = tokio::time::timeout(RECORD_MAX, stream.recv()).await;
-        source.close(*partition).await;
-        match fetched {
-            Ok(Some(Fetched::Passed(next))) => Ok(next),
-            Ok(Some(fetched)) => {
-                let record = fetched.into_records()?.into_iter().next();
-                Ok(record
-                    .filter(|record| first == bad || record.offset == bad)
-                    .map_or(first, |record| record.next()))
-            }
-            Ok(None) | Err(_) => {
-                let error = format!("the record at {first} did not come");
-                Err(SourceError::Transient(error.into()).into())
-            }
-        }
-    }
-
     /// Has the sinks beside the home take the records from `to` on as new ones, which are a replay to them otherwise. Not
     /// where one record is left out: those after it may be in already.
     pub(super) async fn go_back_beside(
@@ -128,7 +92,9 @@ impl Scope {
         to: NextOffset,
         tools: &mut Tools,
     ) -> Result<(), StepError> {
-        tools.writer().move_offset(to).await?;
+        if !Box::pin(self.keep_skipped_record(to, tools)).await? {
+            tools.writer().move_offset(to).await?;
+        }
         self.running.parts.offsets.forget_done(self.grant.partition);
         self.control.set_position(to);
         Ok(())
@@ -138,11 +104,12 @@ impl Scope {
     pub(super) async fn advance_reset(
         &self,
         found: Option<OffsetMove>,
+        is_kept: bool,
         tools: &mut Tools,
     ) -> Result<Input, StepError> {
         let reset = tools.reset.as_ref().expect("a reset goes on only where there is one");
         let coordinator = &self.running.coordinator;
-        coordinator.advance_reset(&self.grant, &reset.request, found, CALL_MAX).await?;
+        coordinator.advance_reset(&self.grant, &reset.request, found, is_kept, CALL_MAX).await?;
         Ok(Input::ResetNoted)
     }
 }

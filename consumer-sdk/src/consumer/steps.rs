@@ -73,6 +73,7 @@ impl Scope {
                 }
                 let next = tools.writer().read_offset(&verified).await?;
                 let next = self.succeed(next, tools).await?;
+                tools.offset_read = next;
                 self.control.set_position(next.unwrap_or(NextOffset::ZERO));
                 self.read_leader_epoch(next, &verified).await?;
                 Ok(Input::OffsetRead(next))
@@ -93,9 +94,12 @@ impl Scope {
             // In this order: whoever is told where the offset goes relies on it.
             Step::NoteReset { found } => {
                 self.go_back_beside(found.to, tools.reset.as_ref()).await?;
-                self.advance_reset(Some(found), tools).await
+                self.advance_reset(Some(found), false, tools).await
             }
-            Step::FinishReset { .. } => self.advance_reset(None, tools).await,
+            Step::FinishReset { to } => {
+                let is_kept = self.is_skipped_record_kept(to).await?;
+                self.advance_reset(None, is_kept, tools).await
+            }
             Step::Resolve { .. } => {
                 tools.writer().look_up().await?;
                 Ok(Input::Resolved)

@@ -1,6 +1,7 @@
 //! What one step of a grant leaves for the next.
 
 use futures::future::{BoxFuture, Shared};
+use tenure_model::NextOffset;
 
 use super::buffer::Buffer;
 use super::home::AnyWriter;
@@ -8,7 +9,7 @@ use super::hook::AcquireStep;
 use super::prepare::{Early, Loaded, ReadEarly, Task};
 use crate::partition::PendingReset;
 use crate::sink::Verified;
-use crate::source::RecordStream;
+use crate::source::{Record, RecordStream};
 
 /// The source has closed the partition.
 pub(super) type Closed = Shared<BoxFuture<'static, ()>>;
@@ -24,6 +25,10 @@ pub(super) struct Tools {
     pub(super) verified: Option<Verified>,
     /// What an operator wants done with the offset first.
     pub(super) reset: Option<PendingReset>,
+    /// The home's offset before that.
+    pub(super) offset_read: Option<NextOffset>,
+    /// The record that the reset skips, if this owner has fetched it.
+    pub(super) skipped: Option<Box<Record>>,
     pub(super) stream: Option<RecordStream>,
     /// Taken from the stream already.
     pub(super) buffer: Buffer,

@@ -74,6 +74,7 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
         grant: &Grant,
         request: &RequestId,
         found: Option<OffsetMove>,
+        is_kept: bool,
         deadline: Duration,
     ) -> Result<(), CallError>;
 
@@ -224,12 +225,13 @@ impl Coordinator for SessionCoordinator {
         grant: &Grant,
         request: &RequestId,
         found: Option<OffsetMove>,
+        is_kept: bool,
         deadline: Duration,
     ) -> Result<(), CallError> {
         let Grant { group, member, partition, epoch, .. } = grant;
         let coordinator = self.session.coordinator();
         coordinator
-            .advance_reset(group, member, (*partition, *epoch), request, found, deadline)
+            .advance_reset(group, member, (*partition, *epoch), request, (found, is_kept), deadline)
             .await
     }
 

@@ -302,7 +302,7 @@ impl CoordinatorClient {
         member: &MemberId,
         (partition, epoch): (Partition, Epoch),
         request: &RequestId,
-        found: Option<OffsetMove>,
+        (found, kept): (Option<OffsetMove>, bool),
         deadline: Duration,
     ) -> Result<(), CallError> {
         let request = v1::AdvanceResetRequest {
@@ -312,6 +312,7 @@ impl CoordinatorClient {
             epoch: epoch.get(),
             request: request.to_string(),
             found: found.map(offset_move_to_wire),
+            kept,
             secret: Secret::of_this_process().to_bytes(),
         };
         self.call(Repeat::Safe, deadline, |channel| {

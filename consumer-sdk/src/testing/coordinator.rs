@@ -480,6 +480,7 @@ impl Coordinator for MemorySession {
         grant: &Grant,
         request: &RequestId,
         found: Option<OffsetMove>,
+        _is_kept: bool,
         deadline: Duration,
     ) -> Result<(), CallError> {
         let Grant { partition, epoch, .. } = *grant;

@@ -369,6 +369,9 @@ pub struct AdvanceReset {
     pub request: RequestId,
     /// Where the home is about to move; nothing: it has moved there.
     pub found: Option<OffsetMove>,
+    /// The home holds a copy of the skipped record. From feature level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kept: bool,
 }
 
 /// One offset to commit.

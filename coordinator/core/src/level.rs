@@ -55,6 +55,8 @@ pub(crate) enum Rule {
     /// A partition can be tried on another member, and a member can be drained as a result. A member may declare how long
     /// a planned move waits for it.
     SecondOpinions,
+    /// A skip stores its record as a dead letter.
+    Letters,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -77,7 +79,7 @@ impl Rule {
             | Self::Continuity => FeatureLevel(3),
             Self::Rejoins | Self::ForgottenFences => FeatureLevel(4),
             Self::Patterns | Self::GroupRequests => FeatureLevel(5),
-            Self::SecondOpinions => FeatureLevel(6),
+            Self::SecondOpinions | Self::Letters => FeatureLevel(6),
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(7),
         }

@@ -32,6 +32,9 @@ pub struct OffsetReset {
     /// The offset moves by this much from where the owner finds it, and `to` is an estimate. From feature level 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shift: Option<i64>,
+    /// The home holds a copy of the skipped record. From feature level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kept: bool,
 }
 
 /// How far a reset has come.

@@ -280,6 +280,7 @@ fn advance(found: Option<OffsetMove>) -> Command {
         epoch: Epoch::FIRST,
         request: "r-1".parse().unwrap(),
         found,
+        is_kept: false,
     })
 }
 

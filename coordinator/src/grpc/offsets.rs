@@ -69,9 +69,10 @@ impl v1::offsets_server::Offsets for Services {
         request: Request<v1::AdvanceResetRequest>,
     ) -> Result<Response<v1::AdvanceResetResponse>, Status> {
         Call::of(&request)?.permit(&request.get_ref().group)?;
-        let (advance, secret) = validate::advance_reset(request.get_ref())?;
+        let (mut advance, secret) = validate::advance_reset(request.get_ref())?;
         self.at_leader().await?;
         self.check_secret(&advance.group, &advance.member, secret).await?;
+        advance.is_kept &= self.0.raft.with_machine(|machine| machine.state().supports_letters());
         let group = advance.group.clone();
         let verdict = self.0.proposer.propose(Command::AdvanceReset(advance)).await?;
         verdict.result().map_err(|rejection| self.refusal(&group, rejection))?;

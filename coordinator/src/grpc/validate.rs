@@ -130,6 +130,7 @@ pub fn advance_reset(
         epoch: epoch("epoch", wire.epoch)?,
         request: name("request", &wire.request)?,
         found: wire.found.as_ref().map(|found| offset_move("found", found)).transpose()?,
+        is_kept: wire.kept,
     };
     Ok((advance, secret("secret", &wire.secret)?))
 }

@@ -27,6 +27,7 @@ mod deferrals;
 mod failures;
 mod former_owner;
 mod legacy;
+mod letters;
 mod members;
 mod opinions;
 mod owned;

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use tenure_core::event::OperatorAction;
 use tenure_core::opinion::{Stage, Verdict};
+use tenure_core::reset::OffsetReset;
 use tenure_core::state::{Group, Member};
 use tenure_core::{Rejection, State};
-use tenure_model::{Epoch, ErrorCode, GroupId, Home, MemberId, NextOffset, Partition};
+use tenure_model::{
+    Epoch, ErrorCode, GroupId, Home, MemberId, NextOffset, OffsetTarget, Partition,
+};
 use tenure_proto::convert::offset_target_to_wire;
 use tenure_proto::v1;
 
 use super::crashes::follows_lost_owners;
+use super::history::operated;
 use super::wire::position_to_wire;
 use crate::error::CallError;
 
@@ -57,6 +62,7 @@ pub fn verify(
                     to: Some(offset_target_to_wire(reset.wanted())),
                     found: reset.stage.found().map(|found| found.to.get()),
                     shift: reset.shift,
+                    skipped_by: skip_author(state, group, reset),
                 }),
                 fence_holds: known.is_fenced() || found.only_registers(),
                 position: found.position.as_deref().map(position_to_wire),
@@ -87,6 +93,17 @@ pub fn verify(
 fn has_only_outsiders(group: &Group, member: &MemberId) -> bool {
     let mut peers = group.members.iter().filter(|(name, _)| *name != member);
     group.members.len() > 1 && peers.all(|(_, peer)| peer.standing.is_none())
+}
+
+fn skip_author(state: &State, group: &GroupId, reset: &OffsetReset) -> Option<v1::SkipAuthor> {
+    if !matches!(reset.to, OffsetTarget::Past(_)) || !state.supports_letters() {
+        return None;
+    }
+
+    let action = OperatorAction::ResetOffsets;
+    let v1::Operated { actor, reason, .. } =
+        operated(state, Some(group), reset.asked.revision, &reset.request, action);
+    Some(v1::SkipAuthor { actor, reason })
 }
 
 fn loans(group: &Group, lenders: &[(&MemberId, &Member)], partition: Partition) -> Vec<v1::Loan> {

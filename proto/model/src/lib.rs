@@ -12,6 +12,8 @@ mod epoch;
 mod fence;
 mod id;
 mod legacy;
+#[doc(hidden)]
+pub mod letters;
 pub mod limits;
 mod name_table;
 mod offset;

@@ -189,6 +189,26 @@ impl Pipeline {
         assert!(output.status.success(), "{command}: {output:?}");
     }
 
+    /// Runs a command that must succeed, and returns its output.
+    #[track_caller]
+    pub fn printed(&self, command: &str) -> String {
+        let output = self.tenure(command);
+        assert!(output.status.success(), "{command}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// As [`Pipeline::printed`], for a subcommand of `tenure letters` with `DATABASE_URL`.
+    #[track_caller]
+    pub fn letters_in_database(&self, command: &str) -> String {
+        let mut program = process::Command::new(crate::process::tenure_bin());
+        program.arg("letters").args(command.replace('@', &self.name).split(' '));
+
+        let output =
+            program.env("DATABASE_URL", &self.db.url).output().expect("the program starts");
+        assert!(output.status.success(), "{command}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
     /// Waits until `tenure why` prints a diagnosis with `text` for the group, and returns its output.
     #[track_caller]
     pub fn why_shows(&self, text: &str) -> String {

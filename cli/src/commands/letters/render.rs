@@ -68,7 +68,8 @@ pub(super) fn letter(output: Output, letter: &Letter, content: &Content) {
 }
 
 fn fields(letter: &Letter) -> Value {
-    let Letter { id, topic, partition, offset, key, reason, time_ms, attempts } = letter;
+    let Letter { id, topic, partition, offset, key, reason, time_ms, attempts, is_skipped } =
+        letter;
     let mut fields = json!({
         "id": id,
         "topic": topic,
@@ -76,6 +77,7 @@ fn fields(letter: &Letter) -> Value {
         "offset": offset,
         "key": bytes(key.as_deref()),
         "reason": reason,
+        "skipped": is_skipped,
     });
     match attempts {
         Some(attempts) => {

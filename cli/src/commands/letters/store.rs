@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tenure_model::GroupId;
+use tenure_model::letters::SKIPPED_SUFFIX;
 use tenure_sdk::sink::describe;
 use tenure_sink_postgres::read_only::HONOR_READ_ONLY;
 use tenure_sink_postgres::{PostgresUrl, sql, tables};
@@ -15,10 +16,14 @@ use crate::client::operator::actor;
 use crate::error::Failure;
 use crate::sinks::stored::{DEFERRED, LETTERS};
 
-const COLUMNS: &str = "group_name, id, topic, partition_index, record_offset, timestamp_ms, \
+/// The columns that both tables have after `group_name`.
+const COLUMNS: &str = "id, topic, partition_index, record_offset, timestamp_ms, \
     record_key, record_value, headers, reason";
 
 const NOW_MS: &str = "(extract(epoch FROM now()) * 1000)::bigint";
+
+/// A skipped record may have been handled by hand, so only its ID selects it for a change.
+const IS_PROTECTED: &str = "group_name <> $1 AND cardinality($2) = 0";
 
 /// How long a change waits for a suspended retry in a service's process.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -41,6 +46,7 @@ pub(super) struct Letter {
     pub(super) time_ms: i64,
     /// `None` for a dead letter.
     pub(super) attempts: Option<i64>,
+    pub(super) is_skipped: bool,
 }
 
 pub(super) struct Content {
@@ -84,6 +90,12 @@ impl Store {
         self.query(selection, &query).await.map(|rows| number(&rows))
     }
 
+    /// Counts the skipped records that a change leaves alone.
+    pub(super) async fn count_protected(&self, selection: &Selection) -> Result<u64, Failure> {
+        let query = format!("SELECT count(*) FROM {} AND {IS_PROTECTED}", rows(selection));
+        self.query(selection, &query).await.map(|rows| number(&rows))
+    }
+
     pub(super) async fn count_changeable(
         &self,
         selection: &Selection,
@@ -112,7 +124,7 @@ impl Store {
     ) -> Result<Option<(Letter, Content)>, Failure> {
         let query =
             format!("{}, record_value, headers FROM {}", select(selection), rows(selection));
-        let content = |row: &Row| Content { value: row.get(8), headers: row.get(9) };
+        let content = |row: &Row| Content { value: row.get(9), headers: row.get(10) };
         Ok(self.query(selection, &query).await?.first().map(|row| (letter(row), content(row))))
     }
 
@@ -179,8 +191,8 @@ impl Store {
             ),
             Change::Retry => format!(
                 "changed AS (DELETE FROM {rows} RETURNING *), \
-                 stored AS (INSERT INTO {DEFERRED} ({COLUMNS}, attempts, has_failed, due_ms) \
-                     SELECT {COLUMNS}, 0, false, {NOW_MS} FROM changed ON CONFLICT DO NOTHING)"
+                 stored AS (INSERT INTO {DEFERRED} (group_name, {COLUMNS}, attempts, has_failed, due_ms) \
+                     SELECT $1, {COLUMNS}, 0, false, {NOW_MS} FROM changed ON CONFLICT DO NOTHING)"
             ),
         };
         format!("WITH {changed} SELECT count(*) FROM changed")
@@ -188,13 +200,13 @@ impl Store {
 
     /// A letter that its partition will read again is not retried: the replay handles it.
     fn changeable(&self, selection: &Selection, change: Change) -> String {
+        let rows = format!("{} AND NOT ({IS_PROTECTED})", rows(selection));
         if change == Change::Discard || selection.deferred {
-            return rows(selection);
+            return rows;
         }
         format!(
-            "{} AND NOT EXISTS (SELECT FROM {} WHERE coalesce(next_offset, 0) <= record_offset \
-             AND resource = group_name || '/' || regexp_replace(id, '/[0-9]+$', ''))",
-            rows(selection),
+            "{rows} AND NOT EXISTS (SELECT FROM {} WHERE coalesce(next_offset, 0) <= record_offset \
+             AND resource = $1 || '/' || regexp_replace(id, '/[0-9]+$', ''))",
             sql::identifier(&self.fence)
         )
     }
@@ -234,7 +246,7 @@ fn rows(selection: &Selection) -> String {
 fn condition(selection: &Selection) -> String {
     let time = time_ms(selection);
     format!(
-        "group_name = $1 AND (cardinality($2) = 0 OR id = ANY ($2)) \
+        "group_name IN ($1, $1 || '{SKIPPED_SUFFIX}') AND (cardinality($2) = 0 OR id = ANY ($2)) \
          AND ($3 IS NULL OR topic = $3) AND ($4 IS NULL OR partition_index = $4) \
          AND ($5 IS NULL OR {time} >= $5) AND ($6 IS NULL OR {time} < $6) \
          AND ($7 IS NULL OR {DIGITS} ~ $7)"
@@ -249,7 +261,7 @@ fn select(selection: &Selection) -> String {
     let attempts = if selection.deferred { "attempts" } else { "NULL::bigint" };
     let time = time_ms(selection);
     format!(
-        "SELECT id, topic, partition_index, record_offset, record_key, reason, {time}, {attempts}"
+        "SELECT id, topic, partition_index, record_offset, record_key, reason, {time}, {attempts}, group_name <> $1"
     )
 }
 
@@ -263,6 +275,7 @@ fn letter(row: &Row) -> Letter {
         reason: row.get(5),
         time_ms: row.get(6),
         attempts: row.get(7),
+        is_skipped: row.get(8),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The dead-letter table. Values are hexadecimal literals, which every driver can send and no content can escape.
 
 use anyhow::{Context, Result};
+use tenure_sdk::model::letters::SKIPPED_SUFFIX;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, PartitionIndex, TopicId};
 use tenure_sdk::sink::rows::Columns;
 use tenure_sdk::source::{Payload, Record};
@@ -36,11 +37,18 @@ pub(crate) struct RecordTable {
     pub(crate) dialect: Dialect,
     /// As a literal.
     pub(crate) group: String,
+    /// The condition on `group_name` with which rows are read and deleted.
+    pub(crate) scope: String,
 }
 
 impl RecordTable {
     pub(crate) fn new(name: &'static str, dialect: Dialect, group: &GroupId) -> Self {
-        Self { name, dialect, group: dialect.text(group.as_str()) }
+        Self::under(name, dialect, group.as_str())
+    }
+
+    fn under(name: &'static str, dialect: Dialect, group_name: &str) -> Self {
+        let group = dialect.text(group_name);
+        Self { name, dialect, scope: format!("group_name = {group}"), group }
     }
 
     /// For MySQL and SQLite. `more` defines the columns after [`COLUMNS`].
@@ -137,8 +145,8 @@ impl RecordTable {
 
     pub(crate) fn select_last(&self) -> String {
         format!(
-            "SELECT topic, partition_index, max(record_offset) FROM {} WHERE group_name = {} GROUP BY 1, 2",
-            self.name, self.group
+            "SELECT topic, partition_index, max(record_offset) FROM {} WHERE {} GROUP BY 1, 2",
+            self.name, self.scope
         )
     }
 
@@ -158,19 +166,27 @@ impl RecordTable {
             }
             Dialect::Postgres | Dialect::Mysql | Dialect::Sqlite => format!("IN ({list})"),
         };
-        format!("FROM {} WHERE group_name = {} AND id {is_wanted}", self.name, self.group)
+        format!("FROM {} WHERE {} AND id {is_wanted}", self.name, self.scope)
     }
 }
 
 /// Statements over the dead letters of one group.
 #[derive(Clone)]
 pub(crate) struct LetterTable {
+    /// The records that the service has rejected.
     pub(crate) rows: RecordTable,
+    /// The records that operators have skipped.
+    pub(crate) skipped: RecordTable,
+    /// Both kinds.
+    pub(crate) both: RecordTable,
 }
 
 impl LetterTable {
     pub(crate) fn new(dialect: Dialect, group: &GroupId) -> Self {
-        Self { rows: RecordTable::new(TABLE, dialect, group) }
+        let rows = RecordTable::new(TABLE, dialect, group);
+        let skipped = RecordTable::under(TABLE, dialect, &format!("{group}{SKIPPED_SUFFIX}"));
+        let scope = format!("group_name IN ({}, {})", rows.group, skipped.group);
+        Self { both: RecordTable { scope, ..rows.clone() }, rows, skipped }
     }
 
     pub(crate) fn create(&self) -> String {
@@ -194,6 +210,13 @@ impl LetterTable {
         let values = self.rows.values(record, reason);
         let insert = format!("INSERT INTO {TABLE} ({COLUMNS}) VALUES ({values})");
         [self.rows.delete(&[record.idempotency_key()]), insert]
+    }
+
+    /// Stores a skipped record. It replaces a letter from an earlier pass, which a bulk retry would take.
+    pub(crate) fn put_skipped(&self, record: &Record, reason: &str) -> [String; 3] {
+        let values = self.skipped.values(record, reason);
+        let insert = format!("INSERT INTO {TABLE} ({COLUMNS}) VALUES ({values})");
+        [self.rows.delete_same(&[record]), self.skipped.delete(&[record.idempotency_key()]), insert]
     }
 
     pub(crate) fn select_ids(&self) -> String {

@@ -51,7 +51,7 @@ async fn query(
     deferred: &Deferred,
 ) -> Result<Offsets, SinkError> {
     let with_letters = |query: String| match letters {
-        Some(letters) => format!("{} UNION ALL {query}", letters.rows.select_last()),
+        Some(letters) => format!("{} UNION ALL {query}", letters.both.select_last()),
         None => query,
     };
 

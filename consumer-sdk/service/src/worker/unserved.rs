@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use tenure_sdk::model::TopicName;
+use tenure_sdk::model::letters::SKIPPED_SUFFIX;
 use tenure_sdk::report::StoredRows;
 use tenure_sdk::sink::rows::text;
 
@@ -86,10 +87,11 @@ impl Table {
 
         // Names need no escaping.
         let (table, group, served) = (self.name(), &worker.group, served.join("', '"));
+        let owner = format!("replace(group_name, '{SKIPPED_SUFFIX}', '')");
         format!(
-            "SELECT group_name, CASE WHEN group_name = '{group}' THEN topic END, count(*), \
+            "SELECT {owner}, CASE WHEN {owner} = '{group}' THEN topic END, count(*), \
              count(CASE WHEN {is_overdue} THEN 1 END) FROM {table} \
-             WHERE group_name <> '{group}' OR topic NOT IN ('{served}') GROUP BY 1, 2"
+             WHERE group_name NOT IN ('{group}', '{group}{SKIPPED_SUFFIX}') OR topic NOT IN ('{served}') GROUP BY 1, 2"
         )
     }
 }

@@ -56,7 +56,7 @@ impl<X: Transaction> Owner<'_, X> {
         let replayed: Vec<&Record> = replayed.map(|record| &***record).collect();
         // In this order, a letter that an operator is moving is found in one of the tables.
         let tables = [
-            (&letters.rows, self.worker.dead_letters_in_a_row > 0),
+            (&letters.both, self.worker.dead_letters_in_a_row > 0),
             (&deferred.table.rows, deferred.is_usable()),
         ];
         let tables = tables.into_iter().filter(|(_, is_used)| *is_used && !replayed.is_empty());

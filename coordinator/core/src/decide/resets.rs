@@ -17,6 +17,12 @@ use crate::state::{Group, Ownership, PartitionState};
 use crate::{Event, Rejection, Reply, State};
 
 impl State {
+    /// Whether the feature level has the rules for dead letters.
+    #[must_use]
+    pub fn supports_letters(&self) -> bool {
+        self.follows(Rule::Letters)
+    }
+
     pub(super) fn reset_offsets(&self, reset: &ResetOffsets) -> Decided {
         let ResetOffsets { operator, group: id, partitions, shift } = reset;
         let wish = Wish {
@@ -67,6 +73,7 @@ impl State {
                 stage,
                 before,
                 shift: shift.filter(|_| stage == ResetStage::Waiting),
+                is_kept: false,
             };
             let reset = match to {
                 Some(to) => Some(reset(to, ResetStage::Waiting, before)),
@@ -105,7 +112,7 @@ impl State {
 
     /// Its owner goes on with a reset. Repeating a step does nothing.
     pub(super) fn advance_reset(&self, advance: &AdvanceReset) -> Decided {
-        let AdvanceReset { group, member, partition, epoch, request, found } = advance;
+        let AdvanceReset { group, member, partition, epoch, request, found, is_kept } = advance;
         let state = self.check_owner(group, member, *partition, *epoch)?;
         let reset = state.offset_reset.as_deref().filter(|reset| reset.request == *request);
         let stage = match (reset.map(|reset| reset.stage), found) {
@@ -120,10 +127,11 @@ impl State {
                 return Err(Rejection::NothingToDo { what });
             }
         };
+        let is_kept = *is_kept && found.is_none() && self.supports_letters();
         let events = reset.map(|reset| Event::OffsetResetChanged {
             group: group.clone(),
             partition: *partition,
-            reset: Some(OffsetReset { stage, ..reset.clone() }),
+            reset: Some(OffsetReset { stage, is_kept, ..reset.clone() }),
         });
         Ok((Reply::Done, events.into_iter().collect()))
     }

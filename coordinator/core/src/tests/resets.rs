@@ -9,7 +9,15 @@ use crate::command::{AdvanceReset, GrantRef};
 pub(super) fn advance(request: &str, name: &str, at: &str) -> AdvanceReset {
     let GrantRef { group, partition, epoch } = grant(at);
     let request = RequestId::new(request).unwrap();
-    AdvanceReset { group, member: member(name), partition, epoch, request, found: None }
+    AdvanceReset {
+        group,
+        member: member(name),
+        partition,
+        epoch,
+        request,
+        found: None,
+        is_kept: false,
+    }
 }
 
 /// `0`, which goes to `to`, or `0=7` with a place of its own: `back`, `earliest` or an offset.

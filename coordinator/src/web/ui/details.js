@@ -136,6 +136,7 @@ function partitionContent({ info, history, removed }, { summary: { group }, memb
     Lag: lag(info.lag),
     "Oldest unread": behind(info.lag),
     "Last reset": reset && (reset.done ? `from ${number(reset.found?.from)} to ${number(reset.found?.to)}` : "pending"),
+    "Skipped record": reset?.done && reset.to.past !== undefined && (reset.kept ? "kept as a dead letter" : "not kept"),
   });
   const grants = h("ol.grants", {}, history?.grants.toReversed().map(grantItem));
   return {

@@ -3,7 +3,7 @@
 /** @import { Child } from "./dom.js" */
 /** @import { OperatorMethod, OperatorResponse } from "./protocol.js" */
 /** @typedef {Record<string, string>} Values */
-/** @typedef {{ request: object, preview?: Child }} Plan */
+/** @typedef {{ request: object, preview?: Child | ((response: OperatorResponse) => Child) }} Plan */
 
 /**
  * @typedef {object} Action
@@ -130,7 +130,7 @@ class ActionForm {
         this.preview,
         h("h3", {}, "Dry run"),
         response.yields.map((conflict) => h("p.error", {}, conflict)),
-        preview ?? moveList(response),
+        typeof preview === "function" ? preview(response) : (preview ?? moveList(response)),
       );
     } catch (error) {
       if (this.requestId === requestId) render(this.preview, h("p.error", {}, messageOf(error)));

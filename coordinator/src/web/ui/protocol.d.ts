@@ -55,6 +55,7 @@ export interface GroupSummary {
   revoking: number;
   paused: number;
   not_advancing?: number;
+  keeps_skipped_records?: boolean;
   health: string;
   dead_letters?: DeadLetters;
   lag?: Lag;
@@ -95,7 +96,7 @@ export interface PartitionInfo {
   replaced: boolean;
   lag?: Lag;
   diagnosis?: Diagnosis;
-  offset_reset?: { done: boolean; found?: { from?: number; to: number } };
+  offset_reset?: { done: boolean; kept: boolean; to: { past?: number }; found?: { from?: number; to: number } };
 }
 
 export interface Intent {

@@ -1,7 +1,7 @@
 // Offset resets, with a preview of the records that they skip or repeat.
 
 /** @import { Action, Values } from "./dialog.js" */
-/** @import { Diagnosis, PartitionInfo } from "./protocol.js" */
+/** @import { Diagnosis, OperatorResponse, PartitionInfo } from "./protocol.js" */
 /** @typedef {{ earliest?: true, latest?: true, at?: number, since_unix_ms?: number }} Target */
 
 import { call, findPartition } from "./api.js";
@@ -49,8 +49,45 @@ export function undoReset(group, info) {
   return {
     ...reset("Undo reset", info ? partitionName(info) : group),
     effect: "Returns to the offsets from before the last reset, or cancels it if it is still pending.",
-    plan: () => ({ request: { group, partitions: info ? [info.partition] : [] } }),
+    plan: async () => {
+      const filter = info && { topic: info.partition.topic_id, index: info.partition.index };
+      const page = await call("Ownership/QueryGroup", { group, ...filter, limit: PARTITIONS_MAX });
+      return {
+        request: { group, partitions: info ? [info.partition] : [] },
+        preview: (/** @type {OperatorResponse} */ response) => undoPreview(page.partitions, response),
+      };
+    },
   };
+}
+
+/**
+ * @param {PartitionInfo[]} partitions
+ * @param {OperatorResponse} response
+ */
+function undoPreview(partitions, { moves }) {
+  const names = new Set(moves.map(partitionName));
+  const affected = partitions.filter((info) => !info.replaced && names.has(partitionName(info)));
+  const list = table(
+    [
+      { title: "Partition", cell: (info) => partitionName(info) },
+      { title: "Effect", cell: undoEffect },
+    ],
+    affected.slice(0, PREVIEW_ROWS_MAX),
+  );
+  const advice = "The skipped record is kept. To repeat no other record, retry it under Dead letters instead.";
+
+  return [
+    h("p", {}, `Affects ${count(moves.length, "partition")}.`),
+    list,
+    omittedRows(moves.length),
+    affected.some((info) => info.offset_reset?.kept) && h("p", {}, h("strong", {}, advice)),
+  ];
+}
+
+/** @param {PartitionInfo} info */
+function undoEffect({ offset_reset, committed }) {
+  const from = offset_reset?.found?.from;
+  return from === undefined ? "cancels the reset" : effect(from - (committed ?? NaN), {});
 }
 
 /**
@@ -66,14 +103,27 @@ export function skipRecord(group, diagnosis) {
   return {
     verb: "Skip",
     subject: `offset ${past} of ${name}`,
-    effect: "The record is not processed and becomes no dead letter. The partition continues with the next one.",
+    effect: "The record is not processed. The partition continues with the next one.",
     method: "Operator/ResetOffsets",
     plan: async () => {
       const info = await findPartition(group, name);
       if (!info) throw new Error(`${name} is no longer in the group.`);
-      return { request: { group, to: { past }, partitions: [info.partition] }, preview: h("p", {}, "Skips 1 record.") };
+
+      const { overview } = await call("Ownership/QueryGroup", { group, overview: true });
+      return {
+        request: { group, to: { past }, partitions: [info.partition] },
+        preview: h("p", {}, `Skips 1 record. ${keeping(overview.summary.keeps_skipped_records)}`),
+      };
     },
   };
+}
+
+/** @param {boolean | undefined} keeps */
+function keeping(keeps) {
+  if (keeps) return "It is kept as a dead letter.";
+
+  const needs = "that needs a service with dead letters, and members and nodes newer than 0.1.5";
+  return `It ${keeps === false ? "is not" : "may not be"} kept: ${needs}.`;
 }
 
 /**

@@ -144,9 +144,7 @@ fn position(row: &str) -> Option<Position> {
 }
 
 fn missing(expected: &BTreeMap<Position, Expectation>, stored: &Stored) -> Vec<String> {
-    let absent = expected.iter().filter(|(position, script)| {
-        script.outcome != Outcome::Skipped && !stored.counts.contains_key(position)
-    });
+    let absent = expected.iter().filter(|(position, _)| !stored.counts.contains_key(position));
     absent
         .map(|(position, script)| format!("no {position:?} {}", script.name))
         .take(PROBLEMS_MAX)
@@ -161,8 +159,7 @@ fn wrong(expected: &BTreeMap<Position, Expectation>, stored: &Stored) -> Vec<Str
             continue;
         };
 
-        let counts =
-            (usize::from(*outcome == Outcome::Row), usize::from(*outcome == Outcome::Letter));
+        let counts = (usize::from(*outcome == Outcome::Row), usize::from(*outcome != Outcome::Row));
         if (*row_count, *letter_count) != counts {
             problems.push(format!(
                 "{position:?} {name}: expected {outcome:?}, found {row_count} rows and {letter_count} letters"

@@ -24,7 +24,7 @@ pub enum Outcome {
     Row,
     /// One dead letter.
     Letter,
-    /// Neither, because an operator skips it.
+    /// One stored copy, because an operator skips it.
     Skipped,
 }
 

@@ -94,6 +94,7 @@ impl World {
                     epoch,
                     request,
                     found,
+                    is_kept: false,
                 });
                 self.submit(node, command, Waiter::Call(call));
             }

@@ -27,6 +27,7 @@ use crate::settings::{CONTINUE_FOR, SILENCE_MAX, Settings};
 use crate::startup;
 use crate::startup::policy::PolicyInputs;
 use crate::worker::Worker;
+use crate::worker::letters::Letters;
 use crate::worker::orphans::Orphans;
 
 /// Pauses between the retries of a failing handler.
@@ -140,7 +141,7 @@ impl<X: Transaction> Plan<X> {
             builder = builder.continue_by_default(CONTINUE_FOR);
         }
         let builder = configure.into_iter().fold(builder, |builder, change| change(builder));
-        let consumer = home.attach(builder).build()?;
+        let mut consumer = home.attach(builder).build()?;
 
         let policy = PolicyInputs {
             settings: &settings,
@@ -154,6 +155,9 @@ impl<X: Transaction> Plan<X> {
         let mut worker = Worker::new(home, routes, &settings).publishing(outbox);
         worker.monitor.reporter = consumer.reporter();
         let worker = Arc::new(worker);
+        if let Some(letters) = Letters::new(&worker, &settings) {
+            consumer.set_letter_store(Arc::new(letters));
+        }
         let background = Background::start(&worker, outputs, consumer.inspector(), orphans)?;
         Ok((consumer, worker, background))
     }

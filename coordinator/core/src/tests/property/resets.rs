@@ -43,6 +43,7 @@ impl World {
             epoch,
             request: request.unwrap_or_else(|| RequestId::new("r0").unwrap()),
             found: (!d.is_multiple_of(2)).then_some(found),
+            is_kept: false,
         })
     }
 }

@@ -1,0 +1,52 @@
+//! Whether a skip keeps its record, in words.
+
+use tenure_proto::v1;
+
+/// Whether a skip in `group`, which lists one partition, would store the record. `None` if that is uncertain.
+pub(crate) fn would_keep(group: &v1::DescribeGroupResponse) -> Option<bool> {
+    let keeps = group.summary.as_ref()?.keeps_skipped_records?;
+    let is_unreadable = group.partitions.iter().any(|info| {
+        info.fault.is_some_and(|fault| fault.kind() == v1::FaultKind::Source)
+            || info.diagnosis.as_ref().is_some_and(|found| found.problem == "unreadable")
+    });
+    if keeps && is_unreadable { None } else { Some(keeps) }
+}
+
+pub(crate) const fn preview(would_keep: Option<bool>) -> &'static str {
+    match would_keep {
+        Some(true) => "the record would be kept as a dead letter",
+        Some(false) => {
+            "the record would not be kept: that needs a service with dead letters, and members and nodes newer than 0.1.5"
+        }
+        None => {
+            "the record may not be kept: Kafka must be able to deliver it, and its next owner must be a service with dead letters that is newer than 0.1.5"
+        }
+    }
+}
+
+/// `None` while the skip is pending, and if it has skipped nothing.
+pub(crate) fn result(group: &str, info: &v1::PartitionInfo) -> Option<String> {
+    let found = info.offset_reset.as_ref().filter(|reset| reset.done)?.found?;
+    if found.from == Some(found.to) {
+        return None;
+    }
+
+    Some(match retry_command(group, info) {
+        Some(retry) => format!("the record is kept as a dead letter; {retry} handles it"),
+        None => "the record was not kept: its owner stores no skipped records, or has logged why it could not".to_owned(),
+    })
+}
+
+/// The alternative to undoing a skip that has kept its record.
+pub(crate) fn instead_of_undo(group: &str, info: &v1::PartitionInfo) -> Option<String> {
+    let retry = retry_command(group, info)?;
+    Some(format!(
+        "next: to handle only the skipped record and repeat no other, run {retry} instead"
+    ))
+}
+
+fn retry_command(group: &str, info: &v1::PartitionInfo) -> Option<String> {
+    let offset = info.offset_reset.as_ref().filter(|reset| reset.kept)?.found?.to.checked_sub(1)?;
+    let v1::Partition { topic_id, index } = info.partition.as_ref()?;
+    Some(format!("`tenure letters retry {group} --id={topic_id}/{index}/{offset} --reason TEXT`"))
+}

@@ -1,0 +1,78 @@
+//! What the consumer and operators need of the dead letters. None of it runs the user's code.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use tenure_sdk::grant::Grant;
+use tenure_sdk::letters::LetterStore;
+use tenure_sdk::model::NextOffset;
+use tenure_sdk::sink::SinkError;
+use tenure_sdk::source::Record;
+
+use super::{Series, Worker};
+use crate::home::{Home, Transaction, Work, Writer};
+use crate::settings::Settings;
+use crate::stored::deferred::Deferred;
+use crate::stored::letter_table::LetterTable;
+
+/// The dead letters of a running service.
+pub(crate) struct Letters<X: Transaction> {
+    worker: Arc<Worker<X>>,
+    table: LetterTable,
+}
+
+impl<X: Transaction> Letters<X> {
+    /// `None` if the service keeps no dead letters.
+    pub(crate) fn new(worker: &Arc<Worker<X>>, settings: &Settings) -> Option<Self> {
+        let table = worker.letters.clone().filter(|_| settings.dead_letters_in_a_row > 0)?;
+        Some(Self { worker: Arc::clone(worker), table })
+    }
+
+    fn deferred(&self) -> &Deferred {
+        self.worker.deferred.as_ref().expect("a service with dead letters has a database")
+    }
+
+    /// Commits `statements` and the offset `next` in a fenced transaction of their own.
+    async fn write(
+        &self,
+        grant: &Grant,
+        writer: &mut Writer<X>,
+        statements: Vec<String>,
+        next: NextOffset,
+    ) -> Result<(), SinkError> {
+        // Without entries, no handler of the route is called.
+        let route = self.worker.routes.combine(&[0]);
+        let work = Work { is_own: true, ..self.worker.work(&route, Vec::new(), statements, true) };
+        Box::pin(self.worker.write(grant, writer, work, next, &mut Series::default())).await
+    }
+}
+
+impl<X: Transaction> LetterStore for Letters<X> {
+    fn keep<'a>(
+        &'a self,
+        grant: &'a Grant,
+        writer: &'a mut dyn Any,
+        record: &Record,
+        reason: &str,
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
+        let writer =
+            writer.downcast_mut::<Writer<X>>().expect("the writer is of the service's home");
+        let mut statements = Vec::from(self.table.put_skipped(record, reason));
+        let delete_deferred = self.deferred().table.rows.delete_same(&[record]);
+        let next = record.next();
+
+        Box::pin(async move {
+            // A row from before a rewind would become due as soon as the offset has passed it.
+            if self.deferred().check(&self.worker.home).await? {
+                statements.push(delete_deferred);
+            }
+            self.write(grant, writer, statements, next).await
+        })
+    }
+
+    fn is_kept(&self, id: String) -> BoxFuture<'_, Result<bool, SinkError>> {
+        let query = format!("SELECT 1 {}", self.table.skipped.with_ids(&[id]));
+        Box::pin(async move { Ok(!self.worker.home.query(&query).await?.is_empty()) })
+    }
+}

@@ -1,0 +1,26 @@
+//! Connects the dead letters in a service's database with the coordinator.
+//!
+//! Public for `Service` only.
+
+use std::any::Any;
+
+use futures::future::BoxFuture;
+
+use crate::grant::Grant;
+use crate::sink::SinkError;
+use crate::source::Record;
+
+/// The dead letters of one group.
+pub trait LetterStore: Send + Sync + 'static {
+    /// Stores a skipped record and moves the offset past it, in one transaction of the home's `writer`.
+    fn keep<'a>(
+        &'a self,
+        grant: &'a Grant,
+        writer: &'a mut dyn Any,
+        record: &Record,
+        reason: &str,
+    ) -> BoxFuture<'a, Result<(), SinkError>>;
+
+    /// Whether the skipped record with this idempotency key is stored.
+    fn is_kept(&self, id: String) -> BoxFuture<'_, Result<bool, SinkError>>;
+}

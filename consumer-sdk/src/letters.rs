@@ -2,12 +2,15 @@
 //!
 //! Public for `Service` only.
 
+pub(crate) mod stream;
+
 use std::any::Any;
 
 use futures::future::BoxFuture;
+pub use tenure_proto::v1 as wire;
 
 use crate::grant::Grant;
-use crate::sink::SinkError;
+use crate::sink::{BoxError, SinkError};
 use crate::source::Record;
 
 /// The dead letters of one group.
@@ -23,4 +26,7 @@ pub trait LetterStore: Send + Sync + 'static {
 
     /// Whether the skipped record with this idempotency key is stored.
     fn is_kept(&self, id: String) -> BoxFuture<'_, Result<bool, SinkError>>;
+
+    /// Counts the letters, at a cost that has a bound.
+    fn count(&self) -> BoxFuture<'_, Result<wire::StoredLetters, BoxError>>;
 }

@@ -61,6 +61,13 @@ groups:
         annotations:
           summary: "Records of {{ $labels.group }} became dead letters, up to {{ $value }} per minute."
           next: Run `tenure describe {{ $labels.group }}`, which shows the last reason.
+      - alert: TenureLettersStored
+        expr: max by (group) (last_over_time(tenure_group_stored_letters[10m])) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "At least {{ $value }} dead letters of {{ $labels.group }} wait in its database."
+          next: Run `tenure letters list {{ $labels.group }}`, and retry or discard them.
       - alert: TenureDeadLetterFlood
         expr: max by (group) (tenure_group_dead_letters_per_minute) >= 100
         for: 2m

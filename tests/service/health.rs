@@ -327,7 +327,8 @@ fn ambiguous_error(incident: &Incident) {
     };
     eventually(next, |next| next.contains("offsets skip") && next.contains("--at 1 "));
     pipeline.operate("offsets skip @ @/0 --at 1");
-    incident.recovers();
+    pipeline.audit();
+    pipeline.why_shows("1 dead letter waits");
 }
 
 fn rolling_deployment(incident: &Incident) {

@@ -19,6 +19,7 @@ mod example;
 mod faults;
 mod health;
 mod interface;
+mod letters;
 mod local;
 mod members;
 mod messages;

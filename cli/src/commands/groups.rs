@@ -9,6 +9,7 @@ use tenure_proto::v1;
 use crate::client::lookup::unknown_member;
 use crate::client::{Cluster, Ownership, QueryArgs, metadata};
 use crate::error::Failure;
+use crate::render::letters::stored_line;
 use crate::render::refresh::repeat;
 use crate::render::tables::{
     diagnosis_json, fence, groups_table, home, member_json, members_table, not_advancing,
@@ -154,6 +155,7 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
                 shown(last_reason)
             ));
         }
+if let Some(stored) = summary.stored_letters.and_then(stored_line) { line(stored); }
         if let Some(rows) = summary.deferred.as_ref().filter(|rows| rows.pending > 0) {
             let recent = summary.deferrals.as_ref().map_or(0, |deferrals| deferrals.last_minute);
             line(format_args!(

@@ -10,6 +10,7 @@ use crate::client::survey::Survey;
 use crate::client::{Cluster, Ownership, QueryArgs};
 use crate::error::Failure;
 use crate::render::history::{grant_json, grants_table};
+use crate::render::letters::{stored_json, stored_line};
 use crate::render::metadata::Metadata;
 use crate::render::tables::{
     diagnosis_json, member_json, members_table, partition_facts, partitions_json, partitions_table,
@@ -55,6 +56,7 @@ struct Evidence {
     grants: Option<Vec<v1::GrantRecord>>,
     /// Of the group alone. A more severe problem must not hide them.
     unserved_rows: Vec<v1::StoredRows>,
+    stored_letters: Option<v1::StoredLetters>,
     /// Why it is where it is.
     why: String,
     /// What to do if the subject has no problem itself.
@@ -74,6 +76,7 @@ pub(crate) async fn run(args: &WhyArgs) -> Result<(), Failure> {
         "diagnosis": diagnosis_json(found.diagnosis.as_ref()),
         "why": found.why,
         "unserved_rows": stored_rows_json(&found.unserved_rows),
+        "stored_letters": found.stored_letters.map(stored_json),
         "members": found.members.iter().map(member_json).collect::<Vec<_>>(),
         "grants": found.grants.iter().flatten().map(grant_json).collect::<Vec<_>>(),
     });
@@ -110,6 +113,11 @@ impl Evidence {
         if !self.members.is_empty() {
             line("");
             members_table(&self.members, wide);
+        }
+        if let Some(stored) = self.stored_letters.and_then(stored_line)
+            && self.diagnosis.as_ref().is_none_or(|found| found.problem != "letters-stored")
+        {
+            line(format_args!("\n{stored}"));
         }
         if !self.unserved_rows.is_empty() {
             line("\ndeferred records, dead letters and outbox rows that no process serves:");
@@ -207,6 +215,7 @@ async fn of_group(cluster: &Cluster, group: &str) -> Result<Evidence, Failure> {
         partitions,
         members,
         grants: None,
+        stored_letters: summary.as_ref().and_then(|summary| summary.stored_letters),
         unserved_rows: summary.unwrap_or_default().unserved_rows,
         why: String::new(),
         next: None,
@@ -241,6 +250,7 @@ async fn of_member(cluster: &Cluster, group: &str, name: &str) -> Result<Evidenc
         members: vec![member.clone()],
         grants: None,
         unserved_rows: Vec::new(),
+        stored_letters: None,
         why: String::new(),
         next: None,
     })
@@ -275,6 +285,7 @@ async fn of_partition(cluster: &Cluster, group: &str, name: &str) -> Result<Evid
         members,
         grants,
         unserved_rows: Vec::new(),
+        stored_letters: None,
         why,
         next,
     })

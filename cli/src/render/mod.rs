@@ -2,6 +2,7 @@
 
 pub(crate) mod history;
 pub(crate) mod intents;
+pub(crate) mod letters;
 pub(crate) mod metadata;
 pub(crate) mod progress;
 pub(crate) mod refresh;

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use serde_json::{Value, json};
 use tenure_proto::v1;
 
+use crate::render::letters::{stored_json, with_stored};
 use crate::render::metadata::Metadata;
 use crate::render::{Table, length, line, optional, or_dash, time, when};
 
@@ -228,6 +229,7 @@ pub(crate) fn summary_json(group: &v1::GroupSummary) -> Value {
         "health": health_json(group.health()),
         "no_progress_ms": group.no_progress_ms,
         "dead_letters": group.dead_letters.as_ref().map(dead_letters_json),
+        "stored_letters": group.stored_letters.map(stored_json),
         "deferrals": group.deferrals.as_ref().map(|deferrals| json!({
             "last_minute": deferrals.last_minute,
             "handled_last_minute": group.handled_last_minute,
@@ -385,7 +387,7 @@ pub(crate) fn groups_table(groups: &[v1::GroupSummary], wide: bool) {
             not_advancing(group),
             lag,
             behind,
-            dead_letters_cell(group.dead_letters.as_ref()),
+            with_stored(dead_letters_cell(group.dead_letters.as_ref()), group.stored_letters),
             home(group.settings.as_ref()).to_owned(),
             optional(group.removed_in_ms.map(length)),
             optional(group.fence.as_ref().map(fence)),

@@ -18,10 +18,10 @@ use super::parts::Running;
 use super::{ConsumerError, Stopped, driver, publish, setup, topics};
 use crate::coordinator::Coordinator;
 use crate::grant::Grant;
-use crate::metrics;
 use crate::offsets::CoordinatorOffsets;
 use crate::partition::{End, LostCause, ReleaseReason};
 use crate::session::{EndCause, SessionEvent};
+use crate::{letters, metrics};
 
 /// Share of a shutdown's deadline that is kept for leaving and for the source.
 const LEAVE_SHARE: u32 = 4;
@@ -85,6 +85,11 @@ impl Running {
             running.parts.settings.topics_interval,
             Arc::clone(&joined),
         ));
+        if let Some(store) = &running.parts.letter_store
+            && let Some(session) = running.coordinator.session()
+        {
+            background.spawn(letters::stream::run(Arc::clone(store), session, group.clone()));
+        }
         background.spawn(setup::watch(Arc::clone(&running), group));
         background.spawn(Arc::clone(&running).report_work());
         background.spawn(publish::publish(

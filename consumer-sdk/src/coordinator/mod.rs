@@ -32,6 +32,11 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
 
     fn is_ready(&self) -> bool;
 
+    /// The session, if there is a real coordinator.
+    fn session(&self) -> Option<SessionHandle> {
+        None
+    }
+
     /// Whether the coordinator has found that the member fails records through its own fault.
     fn is_failing(&self) -> bool {
         false
@@ -175,6 +180,10 @@ impl Coordinator for SessionCoordinator {
 
     fn is_ready(&self) -> bool {
         self.session.is_ready()
+    }
+
+    fn session(&self) -> Option<SessionHandle> {
+        Some(self.session.clone())
     }
 
     fn is_failing(&self) -> bool {

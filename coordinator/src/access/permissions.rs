@@ -67,6 +67,7 @@ pub(crate) const fn needs(call: Rpc) -> Role {
         Rpc::LeasesAcquire
         | Rpc::LeasesReleaseLease
         | Rpc::LeasesRenew
+        | Rpc::LettersAttach
         | Rpc::MembershipSession
         | Rpc::OffsetsAdvanceReset
         | Rpc::OffsetsCommit

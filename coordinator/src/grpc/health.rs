@@ -2,6 +2,7 @@
 
 use tenure_proto::v1::cluster_server::SERVICE_NAME as CLUSTER;
 use tenure_proto::v1::leases_server::SERVICE_NAME as LEASES;
+use tenure_proto::v1::letters_server::SERVICE_NAME as LETTERS;
 use tenure_proto::v1::membership_server::SERVICE_NAME as MEMBERSHIP;
 use tenure_proto::v1::monitoring_server::SERVICE_NAME as MONITORING;
 use tenure_proto::v1::offsets_server::SERVICE_NAME as OFFSETS;
@@ -14,8 +15,8 @@ use tonic_health::server::HealthReporter;
 use crate::raft::Room;
 
 /// The node as a whole is the empty name.
-pub(super) const SERVICES: [&str; 8] =
-    ["", CLUSTER, LEASES, MEMBERSHIP, MONITORING, OFFSETS, OPERATOR, OWNERSHIP];
+pub(super) const SERVICES: [&str; 9] =
+    ["", CLUSTER, LEASES, LETTERS, MEMBERSHIP, MONITORING, OFFSETS, OPERATOR, OWNERSHIP];
 
 pub(super) async fn set(reporter: &HealthReporter, status: ServingStatus) {
     for service in SERVICES {

@@ -9,6 +9,7 @@ mod forwarding;
 mod health;
 mod leases;
 mod legacy;
+mod letters;
 mod membership;
 mod metrics;
 mod monitoring;
@@ -35,6 +36,7 @@ use tenure_model::limits::REQUEST_BYTES_MAX;
 use tenure_model::{Clock, ClusterSettings, GroupId, Index};
 use tenure_proto::v1::cluster_server::ClusterServer;
 use tenure_proto::v1::leases_server::LeasesServer;
+use tenure_proto::v1::letters_server::LettersServer;
 use tenure_proto::v1::membership_server::MembershipServer;
 use tenure_proto::v1::monitoring_server::MonitoringServer;
 use tenure_proto::v1::offsets_server::OffsetsServer;
@@ -55,6 +57,7 @@ use crate::raft::{Dial, NodeId, ProposeError, RaftNode};
 use crate::replica::GroupMachine;
 use crate::settings::NodeSettings;
 use forwarding::Forwarding;
+use letters::Attachments;
 use metrics::Metrics;
 pub(crate) use signing::Signer;
 use status_layer::StatusLayer;
@@ -86,6 +89,7 @@ struct Shared {
     activity: Activity,
     metrics: Arc<Metrics>,
     refused_joins: RefusedJoins,
+    attachments: Attachments,
     last_backup: LastBackup,
     /// Set once the cluster was seen to be founded.
     founded: OnceCell<()>,
@@ -122,6 +126,7 @@ impl Services {
             activity: Activity::default(),
             metrics: Arc::new(Metrics::new()),
             refused_joins: RefusedJoins::default(),
+            attachments: Attachments::default(),
             founded: OnceCell::new(),
         }))
     }
@@ -139,6 +144,7 @@ impl Services {
         let ownership =
             OwnershipServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let leases = LeasesServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let letters = LettersServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let operator =
             OperatorServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let cluster = ClusterServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
@@ -152,6 +158,7 @@ impl Services {
             .add_service(StatusLayer::new(Forwarding::new(offsets, self), metrics))
             .add_service(StatusLayer::new(Forwarding::new(ownership, self), metrics))
             .add_service(StatusLayer::new(leases, metrics))
+            .add_service(StatusLayer::new(Forwarding::new(letters, self), metrics))
             .add_service(StatusLayer::new(Forwarding::new(monitoring, self), metrics))
             .add_service(StatusLayer::new(Forwarding::new(operator, self), metrics))
             .add_service(StatusLayer::new(Forwarding::new(cluster, self), metrics));

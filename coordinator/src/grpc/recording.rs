@@ -132,6 +132,7 @@ impl Services {
     /// Returns the time until the next sample.
     fn sample(&self, state: &State, statuses: Option<&Statuses>) -> Duration {
         self.0.activity.events.lock().prune(state, statuses.is_some());
+        self.0.attachments.prune(state, statuses.is_some());
         let Some(statuses) = statuses else { return SAMPLE_INTERVAL };
 
         let (steady_ms, groups) = (self.steady_ms(), Series::measure(state, statuses));

@@ -83,6 +83,7 @@ impl Services {
         Some(Statuses {
             steady_ms: self.steady_ms(),
             refused_joins: self.0.refused_joins.recent(self.0.clock.now()),
+            stored_letters: self.0.attachments.counts(self.0.clock.now()),
             is_disk_full: self.0.raft.space().room() != Room::Enough,
             ..heard
         })

@@ -172,6 +172,8 @@ pub struct Statuses {
     pub waits: BTreeMap<GroupId, Arc<Waits>>,
     /// The present time on the clock of `waits`.
     pub steady_ms: u64,
+    /// The newest count of each group's dead letters.
+    pub stored_letters: BTreeMap<GroupId, v1::StoredLetters>,
 }
 
 /// Many members that vanished at once.

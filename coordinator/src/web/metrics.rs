@@ -147,13 +147,17 @@ fn of_events(
 /// A fact about each group; nothing where it is not known.
 type OfGroup = (&'static str, &'static str, fn(&v1::GroupSummary) -> Option<f64>);
 
-const OF_GROUPS: [OfGroup; 23] = [
+const OF_GROUPS: [OfGroup; 25] = [
     (
         "tenure_group_healthy",
         "1 while there is evidence that all partitions make progress",
         |group| {
             let is_known = group.no_progress_ms.is_some() && group.health() != v1::Health::Unknown;
-            is_known.then(|| u8::from(group.health() == v1::Health::Healthy).into())
+            // This notice comes last, so it hides no other, and it does not concern progress.
+            let has_only_letters =
+                group.diagnosis.as_ref().is_some_and(|found| found.problem == "letters-stored");
+            is_known
+                .then(|| u8::from(group.health() == v1::Health::Healthy || has_only_letters).into())
         },
     ),
     (
@@ -164,6 +168,14 @@ const OF_GROUPS: [OfGroup; 23] = [
     ("tenure_group_dead_letters", "Dead letters since the running members started", |group| {
         Some(number(group.dead_letters.as_ref()?.count))
     }),
+    ("tenure_group_stored_letters", "Dead letters in the database, up to 10000", |group| {
+        Some(number(group.stored_letters?.count))
+    }),
+    (
+        "tenure_group_stored_letters_age_seconds",
+        "How old the count of stored letters is",
+        |group| Some(seconds(group.stored_letters?.age_ms)),
+    ),
     ("tenure_group_dead_letters_per_minute", "Dead letters in the last minute", |group| {
         Some(number(group.dead_letters.as_ref()?.last_minute))
     }),

@@ -116,6 +116,15 @@ tests:
       - *silent
       - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureDeadLetters"}', value: 1}]}
 
+  - name: stored letters, whose count is missing during an election
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_stored_letters{group="billing"}', values: 0x40 20x16 stale _x2}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureLettersStored"}', value: 1}]}
+
   - name: flood of dead letters
     interval: 1m
     input_series:

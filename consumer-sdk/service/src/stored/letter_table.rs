@@ -219,6 +219,14 @@ impl LetterTable {
         [self.rows.delete_same(&[record]), self.skipped.delete(&[record.idempotency_key()]), insert]
     }
 
+    /// Counts at most `limit` letters of both kinds.
+    pub(crate) fn select_count(&self, limit: u64) -> String {
+        let scope = &self.both.scope;
+        format!(
+            "SELECT count(*) FROM (SELECT 1 AS found FROM {TABLE} WHERE {scope} LIMIT {limit}) AS letters"
+        )
+    }
+
     pub(crate) fn select_ids(&self) -> String {
         format!("SELECT id {}", self.all())
     }

@@ -1,13 +1,15 @@
 //! What the consumer and operators need of the dead letters. None of it runs the user's code.
 
 use std::any::Any;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::letters::LetterStore;
+use tenure_sdk::letters::{LetterStore, wire};
 use tenure_sdk::model::NextOffset;
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::rows::{Columns, text};
+use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sdk::source::Record;
 
 use super::{Series, Worker};
@@ -15,6 +17,9 @@ use crate::home::{Home, Transaction, Work, Writer};
 use crate::settings::Settings;
 use crate::stored::deferred::Deferred;
 use crate::stored::letter_table::LetterTable;
+
+/// Each process counts every few seconds, so it stops at this number.
+const COUNT_MAX: u64 = 10_000;
 
 /// The dead letters of a running service.
 pub(crate) struct Letters<X: Transaction> {
@@ -31,6 +36,11 @@ impl<X: Transaction> Letters<X> {
 
     fn deferred(&self) -> &Deferred {
         self.worker.deferred.as_ref().expect("a service with dead letters has a database")
+    }
+
+    /// Runs a query that returns one row.
+    async fn row(&self, query: &str) -> Result<Columns, SinkError> {
+        Ok(self.worker.home.query(query).await?.pop().unwrap_or_default())
     }
 
     /// Commits `statements` and the offset `next` in a fenced transaction of their own.
@@ -75,4 +85,21 @@ impl<X: Transaction> LetterStore for Letters<X> {
         let query = format!("SELECT 1 {}", self.table.skipped.with_ids(&[id]));
         Box::pin(async move { Ok(!self.worker.home.query(&query).await?.is_empty()) })
     }
+
+    fn count(&self) -> BoxFuture<'_, Result<wire::StoredLetters, BoxError>> {
+        Box::pin(async move {
+            let row = self.row(&self.table.select_count(COUNT_MAX + 1)).await?;
+            let count: u64 = column(&row, 0)?;
+            Ok(wire::StoredLetters {
+                count: count.min(COUNT_MAX),
+                has_more: count > COUNT_MAX,
+                age_ms: 0,
+            })
+        })
+    }
+}
+
+fn column<T: FromStr>(row: &Columns, at: usize) -> Result<T, BoxError> {
+    let parsed = text(row, at).and_then(|value| value.parse().ok());
+    parsed.ok_or_else(|| format!("column {at} of the response is missing or invalid").into())
 }

@@ -86,4 +86,5 @@ problems! {
     ConnectionRecycled = "connection-recycled",
     MemberIdle = "member-idle",
     TopicReplaced = "topic-replaced",
+    LettersStored = "letters-stored",
 }

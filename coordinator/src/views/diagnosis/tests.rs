@@ -288,6 +288,14 @@ type Case = (fn(&mut Scene), Problem, &'static str);
 
 const CASES: &[Case] = &[
     (
+        |scene| {
+            let stored = v1::StoredLetters { count: 20, has_more: false, age_ms: 3_000 };
+            scene.statuses.stored_letters.insert(billing(), stored);
+        },
+        Problem::LettersStored,
+        "20 dead letters wait in the database, counted 3 s ago",
+    ),
+    (
         |scene| scene.judge(Some(NextOffset::new(41).unwrap())),
         Problem::MemberFails,
         "most recently bob at offset 41 of orders/0",

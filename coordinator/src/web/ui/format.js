@@ -1,6 +1,6 @@
 // Formats values for display. An unknown value is never shown as zero.
 
-/** @import { DeadLetters, Grant, Lag, Partition } from "./protocol.js" */
+/** @import { DeadLetters, Grant, Lag, Partition, StoredLetters } from "./protocol.js" */
 
 export const UNKNOWN = "unknown";
 
@@ -62,6 +62,11 @@ export function lag(value) {
  */
 export function behind(value) {
   return value?.waiting_ms === undefined ? UNKNOWN : duration(value.waiting_ms);
+}
+
+/** @param {StoredLetters} stored */
+export function storedLetters(stored) {
+  return `${stored.has_more ? "more than " : ""}${number(stored.count)} stored`;
 }
 
 /** @param {DeadLetters | undefined} letters */

@@ -12,7 +12,7 @@ import { Details } from "./details.js";
 import { actionButton } from "./dialog.js";
 import { h } from "./dom.js";
 import { EventLog } from "./events.js";
-import { behind, compact, count, dateTime, duration, lag, number } from "./format.js";
+import { behind, compact, count, dateTime, duration, lag, number, storedLetters } from "./format.js";
 import { badge, explanation, groupHealth } from "./health.js";
 import { option, setOptions } from "./location.js";
 import { assignColors, noteHosts } from "./owners.js";
@@ -110,6 +110,7 @@ export class GroupPage {
         ),
       ),
       lastDeadLetter(overview.summary),
+      storedNote(overview.summary),
       charts(data, span),
       this.#timelineCard(data, span),
       overview.topics.length > 1 && this.#topicCard(data),
@@ -311,4 +312,10 @@ function charts({ overview: { summary }, activity }, span) {
       chart(samples, "records_per_second", span),
     ),
   );
+}
+
+/** @param {GroupSummary} summary */
+function storedNote({ stored_letters: stored }) {
+  if (!stored?.count) return undefined;
+  return h("p.note", {}, `Dead letters: ${storedLetters(stored)}, counted ${duration(stored.age_ms)} ago.`);
 }

@@ -6,7 +6,7 @@
 import { call } from "./api.js";
 import { line } from "./chart.js";
 import { h } from "./dom.js";
-import { behind, compact, count, deadLetters, lag, number } from "./format.js";
+import { behind, compact, count, deadLetters, lag, number, storedLetters } from "./format.js";
 import { badge, groupHealth, nodeExplanation, nodeHealth, urgency } from "./health.js";
 import { option, setOptions } from "./location.js";
 import { Paging, table } from "./table.js";
@@ -81,8 +81,9 @@ export class OverviewPage {
         title: "Dead letters",
         numeric: true,
         optional: true,
-        key: (group) => group.dead_letters?.count,
-        cell: (group) => deadLetters(group.dead_letters),
+        key: (group) => group.stored_letters?.count || group.dead_letters?.count,
+        cell: ({ dead_letters: recent, stored_letters: stored }) =>
+          stored?.count ? `${deadLetters(recent)} new, ${storedLetters(stored)}` : deadLetters(recent),
       },
       {
         title: "Members",

@@ -34,6 +34,12 @@ export interface DeadLetters {
   last_ago_ms: number;
 }
 
+export interface StoredLetters {
+  count: number;
+  has_more: boolean;
+  age_ms: number;
+}
+
 export interface TopicInfo {
   topic: string;
   partition_count: number;
@@ -56,6 +62,7 @@ export interface GroupSummary {
   paused: number;
   not_advancing?: number;
   keeps_skipped_records?: boolean;
+  stored_letters?: StoredLetters;
   health: string;
   dead_letters?: DeadLetters;
   lag?: Lag;

@@ -1,0 +1,67 @@
+//! Stored letters as operators see them through the cluster.
+
+use tenure_harness::pipeline::Pipeline;
+use tenure_proto::v1::StoredLetters;
+
+use crate::embedded::{BILLS, Embed, Running, bill, bills_pipeline, eventually, get, start};
+
+/// Starts a service that rejects the records at offsets 0 and 1.
+fn reject_two(pipeline: &Pipeline, variables: &[(&str, &str)]) -> Running {
+    pipeline.produce(0, &["-1", "-2", "3"]);
+    let running = start(pipeline.service(variables).on(&*pipeline.name, bill));
+    pipeline.db.reaches(BILLS, "3");
+    running
+}
+
+/// Adds letters of a previous topic ID, with the values from 1,001 on.
+fn add_letters(pipeline: &Pipeline, count: u32) {
+    let name = &pipeline.name;
+    pipeline.db.sql(&format!(
+        "INSERT INTO tenure_dead_letter (group_name, id, topic, partition_index, record_offset, record_value, headers, reason) \
+         SELECT '{name}', 'AAAAAAAAAAAAAAAAAAAABw/0/' || n, '{name}', 0, n, convert_to(n::text, 'UTF8'), '[]', 'old' \
+         FROM generate_series(1001, 1000 + {count}) AS n"
+    ));
+}
+
+fn stored(pipeline: &Pipeline) -> Option<StoredLetters> {
+    pipeline.cluster.describe(&pipeline.name).ok()?.summary?.stored_letters
+}
+
+#[track_caller]
+fn metric_reaches(pipeline: &Pipeline, metric: &str, value: u64) {
+    let series = format!("tenure_group_{metric}{{group=\"{}\"}} {value}\n", pipeline.name);
+    eventually(|| get(&pipeline.cluster.addresses()[0], "/metrics"), |page| page.contains(&series));
+}
+
+#[test]
+fn count_outlasts_a_deployment_and_ends_with_the_letters() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let first = reject_two(&pipeline, &[]);
+    pipeline.why_shows("2 dead letters wait");
+
+    first.stop();
+    eventually(|| stored(&pipeline).unwrap().age_ms, |age_ms| *age_ms > 1_000);
+    let why = pipeline.why_shows("has no members");
+    assert!(why.contains("dead letters in the database: 2, counted"), "{why}");
+
+    let _second = start(pipeline.service(&[]).on(&*pipeline.name, bill));
+    pipeline.why_shows("2 dead letters wait");
+    for (metric, value) in [("stored_letters", 2), ("dead_letters", 0), ("healthy", 1)] {
+        metric_reaches(&pipeline, metric, value);
+    }
+
+    pipeline.letters_in_database("discard @ --all -r test");
+    metric_reaches(&pipeline, "stored_letters", 0);
+    eventually(|| pipeline.why("@"), |why| why.contains("nothing is wrong"));
+}
+
+#[test]
+#[ignore = "full tier"]
+fn count_of_a_million_letters_stops_early() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let _running = reject_two(&pipeline, &[]);
+
+    add_letters(&pipeline, 1_000_000);
+
+    pipeline.why_shows("more than 10000 dead letters wait");
+}

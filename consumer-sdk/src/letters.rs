@@ -7,6 +7,7 @@ pub(crate) mod stream;
 use std::any::Any;
 
 use futures::future::BoxFuture;
+use tenure_model::ErrorCode;
 pub use tenure_proto::v1 as wire;
 
 use crate::grant::Grant;
@@ -29,4 +30,21 @@ pub trait LetterStore: Send + Sync + 'static {
 
     /// Counts the letters, at a cost that has a bound.
     fn count(&self) -> BoxFuture<'_, Result<wire::StoredLetters, BoxError>>;
+
+    /// Does what an operator has requested. An error may quote a record, so it is only logged.
+    fn perform(
+        &self,
+        task: wire::LetterTask,
+    ) -> BoxFuture<'_, Result<wire::LetterResult, BoxError>>;
+}
+
+/// The result of a task that was refused or has failed. The operator reads `message`.
+#[must_use]
+pub fn failure(code: ErrorCode, message: &str) -> wire::LetterResult {
+    let error = wire::Error {
+        code: code.as_str().to_owned(),
+        message: message.to_owned(),
+        ..Default::default()
+    };
+    wire::LetterResult { error: Some(error), ..Default::default() }
 }

@@ -213,6 +213,7 @@ const fn takes_space(command: &Command) -> bool {
         | Command::RetryPartitions(_)
         | Command::AnnounceStop { .. }
         | Command::FenceForgotten { .. }
+        | Command::ChangeLetters { .. }
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)
         | Command::ResetOffsets(_)
@@ -270,6 +271,7 @@ fn weight(command: &Command) -> usize {
         | Command::AcknowledgePrepared(_)
         | Command::AnnounceStop { .. }
         | Command::FenceForgotten { .. }
+        | Command::ChangeLetters { .. }
         | Command::AdvanceReset(_)
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)

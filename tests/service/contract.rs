@@ -8,6 +8,7 @@ mod adapters;
 mod deadline;
 mod faults;
 mod isolation;
+mod letters;
 mod local;
 mod opinions;
 pub(crate) mod queued;
@@ -25,6 +26,7 @@ use tenure_harness::pipeline::driver::Language::{Java, Python, Rust};
 groups! { $
     faults: scenario::each_record_has_one_effect_through_errors_and_faults;
     opinions: opinions::failing_member_is_drained_and_each_record_has_one_effect;
+    letters: letters::operator_skips_lists_retries_and_discards_through_the_cluster;
     verdict_time: opinions::failing_member_of_three_is_drained_within_45_s;
     adapter: adapters::adapter_passes_the_conformance_checks, adapters::each_record_has_one_effect_behind_a_pooler;
     share: adapters::service_keeps_to_its_share_of_the_pool;
@@ -77,15 +79,15 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
+        [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
         full [verdict_time, bounds];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds];
     sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1, interruptions], full [runs, local, slow, batches, timeouts, partitions, counters];
     sqlx_postgres_shared(Rust, Postgres): [faults], full [latin1, partitions];
-    sqlx_mysql(Rust, Mysql): [faults, local, slow, deadlines, interruptions], full [batches];
+    sqlx_mysql(Rust, Mysql): [faults, letters, local, slow, deadlines, interruptions], full [batches];
     sqlx_mysql_shared(Rust, Mysql): [faults];
-    rusqlite(Rust, Sqlite): [faults, local];
+    rusqlite(Rust, Sqlite): [faults, letters, local];
     rusqlite_shared(Rust, Sqlite): [faults];
 
     diesel(Rust, Postgres): [faults, adapter, share, deadlines, interruptions], full [runs, local, read_only, slow, timeouts, latin1];
@@ -95,7 +97,7 @@ drivers! {
     sqlx08(Rust, Postgres): [faults, adapter, runs, deadlines, interruptions], full [share, local, read_only, slow, timeouts, latin1];
 
     psycopg(Python, Postgres):
-        [faults, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions],
+        [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions],
         full [verdict_time, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
     psycopg_shared(Python, Postgres): [faults, abandoned], full [shared_timeouts, latin1, partitions, bounds];
     psycopg_async(Python, Postgres): [faults, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds];
@@ -114,18 +116,18 @@ drivers! {
     django(Python, Postgres): [faults, latin1, deadlines], full [read_only, slow, interruptions, timeouts, partitions, counters];
     django_shared(Python, Postgres): [faults], full [latin1, partitions];
     django_sqlite(Python, Sqlite): [faults];
-    sqlite3(Python, Sqlite): [faults, local];
+    sqlite3(Python, Sqlite): [faults, letters, local];
 
     // Drivers from above, with ten idle connections in a pool of the application.
     psycopg_pool(Python, Postgres): [silent_pool];
     asyncpg_pool(Python, Postgres): [], full [silent_pool];
     django_pool(Python, Postgres): [], full [silent_pool];
 
-    jdbc(Java, Postgres): [faults, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence], full [batches, blocked_batches, settings, latin1, partitions, counters];
+    jdbc(Java, Postgres): [faults, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence], full [batches, blocked_batches, settings, latin1, partitions, counters];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters];
     spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters];
-    spring_kafka_listener(Java, Postgres): [faults, opinions], full [verdict_time];
+    spring_kafka_listener(Java, Postgres): [faults, letters, opinions], full [verdict_time];
     spring_tenure_listener(Java, Postgres): [faults];
 }

@@ -1,5 +1,8 @@
 //! Stored letters as operators see them through the cluster.
 
+mod faults;
+mod requests;
+
 use tenure_harness::pipeline::Pipeline;
 use tenure_proto::v1::StoredLetters;
 
@@ -50,6 +53,9 @@ fn count_outlasts_a_deployment_and_ends_with_the_letters() {
         metric_reaches(&pipeline, metric, value);
     }
 
+    let page = get(&pipeline.cluster.addresses()[0], "/metrics");
+    assert!(page.contains("tenure_group_stored_letters_age_seconds{"), "{page}");
+
     pipeline.letters_in_database("discard @ --all -r test");
     metric_reaches(&pipeline, "stored_letters", 0);
     eventually(|| pipeline.why("@"), |why| why.contains("nothing is wrong"));
@@ -64,4 +70,5 @@ fn count_of_a_million_letters_stops_early() {
     add_letters(&pipeline, 1_000_000);
 
     pipeline.why_shows("more than 10000 dead letters wait");
+    assert!(pipeline.printed("letters list @ --by-reason").contains("1000000"));
 }

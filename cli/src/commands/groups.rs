@@ -155,7 +155,9 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
                 shown(last_reason)
             ));
         }
-if let Some(stored) = summary.stored_letters.and_then(stored_line) { line(stored); }
+        if let Some(stored) = summary.stored_letters.and_then(stored_line) {
+            line(stored);
+        }
         if let Some(rows) = summary.deferred.as_ref().filter(|rows| rows.pending > 0) {
             let recent = summary.deferrals.as_ref().map_or(0, |deferrals| deferrals.last_minute);
             line(format_args!(

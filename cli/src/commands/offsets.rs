@@ -55,7 +55,7 @@ Examples:
 This skips the first unprocessed record. A handler that failed on a whole batch is stalled at the first record \
 of that batch. Let it retry once first: it then receives the records one at a time.
 
-A service with dead letters stores the record, and `tenure letters retry --id` handles it later.
+A service with dead letters stores the record, and `tenure letters retry --id ID` handles it later.
 
 Examples:
   tenure offsets skip billing orders/7 -r 'malformed record'")]

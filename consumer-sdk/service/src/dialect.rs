@@ -90,6 +90,20 @@ impl Dialect {
         }
     }
 
+    /// The bytes of the expression `text` in UTF-8.
+    pub(crate) fn utf8(self, text: &str) -> String {
+        match self {
+            Self::Postgres => format!("convert_to({text}, 'UTF8')"),
+            Self::Mysql => format!("CAST({text} AS BINARY)"),
+            Self::Sqlite => format!("CAST({text} AS BLOB)"),
+        }
+    }
+
+    /// The start of the expression `bytes`; empty for `NULL`, which SQLite also returns for a part of no bytes.
+    pub(crate) fn prefix(self, bytes: &str, size_max: usize) -> String {
+        format!("coalesce(substr({bytes}, 1, {size_max}), {})", self.bytes(Some(&[])))
+    }
+
     pub(crate) fn hex(self, column: &str) -> String {
         match self {
             Self::Postgres => format!("encode({column}, 'hex')"),

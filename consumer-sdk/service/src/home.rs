@@ -136,6 +136,11 @@ pub trait Home: Send + Sync + Sized + 'static {
         next: NextOffset,
     ) -> Pending<'a, ()>;
 
+    /// The home as a sink, at which other resources than partitions can be claimed. `None` without a database.
+    fn as_sink(&self) -> Option<&Self::Sink> {
+        None
+    }
+
     /// The class of one link of an error chain, if it comes from the driver.
     fn class_of(&self, _error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         None
@@ -149,6 +154,11 @@ pub trait Home: Send + Sync + Sized + 'static {
     /// The name of the fence table, and the SQL with which an administrator installs it. `None` without privileges.
     fn fence_sql(&self) -> Option<(String, String)> {
         None
+    }
+
+    /// The name of the fence table.
+    fn fence_table(&self) -> String {
+        self.fence_sql().map_or_else(|| "tenure_fence".to_owned(), |(table, _)| table)
     }
 
     /// A query that returns a row if the transaction that has locked the fence of `grant` runs a statement, or has recently
@@ -348,10 +358,19 @@ pub(crate) async fn claim<S: FenceStore>(store: &S, resource: &str) -> anyhow::R
         grant.epoch = Epoch::new(row.epoch.get() + 1)?;
     }
 
-    let mut writer = store.register(&grant).await?.writer;
+    let (writer, resume) = take_over(store, &grant).await?;
+    Ok(Claim { grant, writer, resume })
+}
+
+/// Registers a grant that no coordinator has given, and returns its writer and its offset.
+pub(crate) async fn take_over<S: FencedSink>(
+    sink: &S,
+    grant: &Grant,
+) -> Result<(S::Writer, NextOffset), SinkError> {
+    let mut writer = sink.register(grant).await?.writer;
     let resume = match writer.resume(&Verified::without_coordinator(false)).await? {
         Some(resume) => resume,
         None => writer.initialise(NextOffset::ZERO).await?,
     };
-    Ok(Claim { grant, writer, resume })
+    Ok((writer, resume))
 }

@@ -102,6 +102,9 @@ pub struct Settings {
     pub dead_letters_in_a_row: u32,
     /// `TENURE_REPORT_REASONS`: whether the reasons of rejections, which may quote records, reach the coordinator. Default `on`.
     pub report_reasons: bool,
+    /// `TENURE_REPORT_RECORDS`: whether operators can read the keys, headers and values of letters through the coordinator.
+    /// Default `off`.
+    pub report_records: bool,
     /// `TENURE_SECOND_OPINION`: whether the coordinator may try this member's failing or slow partitions on others, and
     /// theirs on this one. Default `on`.
     pub second_opinion: bool,
@@ -157,6 +160,7 @@ impl Settings {
             has_idle_timeout: false,
             dead_letters_in_a_row: 10,
             report_reasons: true,
+            report_records: false,
             second_opinion: true,
             attempts_max: 25,
             startup_timeout: Duration::from_secs(30),

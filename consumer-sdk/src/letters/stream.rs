@@ -89,7 +89,11 @@ async fn serve(mut stream: Stream, store: &dyn LetterStore, session: &SessionHan
             let Ok(received) = timeout(CHECK_INTERVAL, stream.tasks.message()).await else {
                 continue;
             };
-            let Ok(Some(_)) = received else { return };
+            let Ok(Some(task)) = received else { return };
+            if task.batch.as_ref().is_some_and(|batch| !batch.dry_run) {
+                count_at = count_at.min(Instant::now() + CHECK_INTERVAL);
+            }
+            report.result = Some(perform(store, task).await);
         }
 
         if stream.reports.send(report).await.is_err() {
@@ -102,6 +106,13 @@ async fn count(store: &dyn LetterStore) -> Option<v1::StoredLetters> {
     // The partitions report an outage themselves, and the last count grows older.
     let counted = bounded(store.count()).await;
     counted.inspect_err(|error| tracing::debug!(%error, "cannot count the dead letters")).ok()
+}
+
+async fn perform(store: &dyn LetterStore, task: v1::LetterTask) -> v1::LetterResult {
+    bounded(store.perform(task)).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "an operator's request for dead letters has failed");
+        super::failure(ErrorCode::Internal, "the request failed in its database: see its log")
+    })
 }
 
 async fn bounded<T>(call: BoxFuture<'_, Result<T, BoxError>>) -> Result<T, String> {

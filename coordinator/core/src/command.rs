@@ -104,6 +104,13 @@ pub enum Command {
     FenceForgotten { operator: OperatorContext, group: GroupId },
     /// The Raft leader starts and ends trials and verdicts.
     RecordFindings { findings: Vec<(GroupId, MemberId, Finding)> },
+    /// An operator starts to change dead letters. A member does the work; the state keeps only the request.
+    ChangeLetters {
+        operator: OperatorContext,
+        group: GroupId,
+        change: LetterChange,
+        subject: String,
+    },
 }
 
 /// Join of one member.
@@ -358,6 +365,13 @@ pub struct ResetOffsets {
     pub shift: Option<i64>,
 }
 
+/// See [`Command::ChangeLetters`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LetterChange {
+    Retry,
+    Discard,
+}
+
 /// See [`Command::AdvanceReset`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceReset {
@@ -487,6 +501,7 @@ impl Command {
             | Self::RetryPartitions(RetryPartitions { group, .. })
             | Self::AnnounceStop { group, .. }
             | Self::FenceForgotten { group, .. }
+            | Self::ChangeLetters { group, .. }
             | Self::ResumeGroup { group, .. }
             | Self::DeleteGroup { group, .. }
             | Self::DeleteTopic { group, .. } => Some(group),

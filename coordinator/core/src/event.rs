@@ -415,6 +415,8 @@ pub enum OperatorAction {
     ResumeGroup,
     DeleteGroup,
     DeleteTopic,
+    RetryLetters,
+    DiscardLetters,
 }
 
 impl OperatorAction {
@@ -444,6 +446,8 @@ impl OperatorAction {
             Self::ResumeGroup => "resume-group",
             Self::DeleteGroup => "delete-group",
             Self::DeleteTopic => "delete-topic",
+            Self::RetryLetters => "retry-letters",
+            Self::DiscardLetters => "discard-letters",
         }
     }
 }

@@ -55,7 +55,7 @@ pub(crate) enum Rule {
     /// A partition can be tried on another member, and a member can be drained as a result. A member may declare how long
     /// a planned move waits for it.
     SecondOpinions,
-    /// A skip stores its record as a dead letter.
+    /// A skip stores its record as a dead letter, and requests to change letters are logged.
     Letters,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]

@@ -72,7 +72,10 @@ pub(crate) const fn needs(call: Rpc) -> Role {
         | Rpc::OffsetsAdvanceReset
         | Rpc::OffsetsCommit
         | Rpc::OffsetsRewind => Role::Member,
-        Rpc::OperatorChangeIntent
+        Rpc::LettersDiscard
+        | Rpc::LettersList
+        | Rpc::LettersRetry
+        | Rpc::OperatorChangeIntent
         | Rpc::OperatorDrain
         | Rpc::OperatorDeleteGroup
         | Rpc::OperatorDeleteTopic

@@ -7,6 +7,7 @@
 
 mod crashes;
 mod faults;
+mod letters;
 mod opinions;
 mod patterns;
 mod rejoins;
@@ -137,6 +138,7 @@ fn newest_transcripts() -> Vec<(&'static str, String)> {
         ("faults", play(NEWEST, faults::commands())),
         ("rejoins", rejoins::transcript(NEWEST)),
         ("opinions", opinions::transcript(NEWEST)),
+        ("letters", letters::transcript(NEWEST)),
         ("patterns", patterns::transcript(NEWEST)),
         ("crashes-one-partition", crashes::transcript(NEWEST, 1)),
         ("crashes-two-partitions", crashes::transcript(NEWEST, 2)),

@@ -1,22 +1,27 @@
 //! Service `Letters`. It runs beside the driver, so that it delays no heartbeat.
 
 mod attachments;
+mod change;
+mod dispatch;
+mod requests;
 
 use std::time::Duration;
 
+use tenure_core::command::LetterChange;
 use tenure_model::{ErrorCode, GroupId, MemberId};
 use tenure_proto::convert::{Malformed, name};
 use tenure_proto::v1;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 pub(super) use self::attachments::Attachments;
+use self::attachments::Job;
 use super::Services;
 use super::status_layer::with_error_code;
 use crate::access::Call;
-use crate::error::CallError;
+use crate::error::{CallError, unexpected};
 use crate::session::validate::secret;
 
 /// How long a new stream may take to name its member.
@@ -25,6 +30,43 @@ const FIRST_REPORT_WAIT: Duration = Duration::from_secs(10);
 #[tonic::async_trait]
 impl v1::letters_server::Letters for Services {
     type AttachStream = ReceiverStream<Result<v1::LetterTask, Status>>;
+
+    async fn list(
+        &self,
+        request: Request<v1::ListLettersRequest>,
+    ) -> Result<Response<v1::ListLettersResponse>, Status> {
+        let call = Call::of(&request)?;
+        let wire = request.get_ref();
+        call.permit(&wire.group)?;
+        let group: GroupId = name("group", &wire.group)?;
+        let list = requests::list(wire)?;
+
+        // Letters can hold personal data, so reading them has an audit line too.
+        let _actor = call.change(&wire.group, "", "");
+        call.describe(
+            "list-letters",
+            list.selection.as_ref().map(requests::subject).unwrap_or_default(),
+            "",
+        );
+
+        let result =
+            self.run_letter_task(&group, v1::LetterTask { list: Some(list), batch: None }).await?;
+        Ok(Response::new(result.list.ok_or_else(|| unexpected("list of letters"))?))
+    }
+
+    async fn retry(
+        &self,
+        request: Request<v1::ChangeLettersRequest>,
+    ) -> Result<Response<v1::ChangeLettersResponse>, Status> {
+        self.change_letters(&request, LetterChange::Retry).await.map(Response::new)
+    }
+
+    async fn discard(
+        &self,
+        request: Request<v1::ChangeLettersRequest>,
+    ) -> Result<Response<v1::ChangeLettersResponse>, Status> {
+        self.change_letters(&request, LetterChange::Discard).await.map(Response::new)
+    }
 
     async fn attach(
         &self,
@@ -48,7 +90,8 @@ impl v1::letters_server::Letters for Services {
         }
 
         let (tasks, outbound) = mpsc::channel(1);
-        tokio::spawn(Stream { services: self.clone(), group, reports, tasks }.run());
+        let jobs = self.0.attachments.attach(&group, member);
+        tokio::spawn(Stream { services: self.clone(), group, reports, tasks, jobs }.run());
         Ok(Response::new(ReceiverStream::new(outbound)))
     }
 }
@@ -59,6 +102,7 @@ struct Stream {
     group: GroupId,
     reports: Streaming<v1::LetterReport>,
     tasks: mpsc::Sender<Result<v1::LetterTask, Status>>,
+    jobs: mpsc::Receiver<Job>,
 }
 
 impl Stream {
@@ -74,6 +118,7 @@ impl Stream {
     }
 
     async fn relay(mut self) {
+        let mut caller: Option<oneshot::Sender<v1::LetterResult>> = None;
         loop {
             tokio::select! {
                 () = self.tasks.closed() => return,
@@ -82,6 +127,18 @@ impl Stream {
                     if let Some(stored) = report.stored {
                         let shared = &self.services.0;
                         shared.attachments.set_count(&self.group, stored, shared.clock.now());
+                    }
+                    if let Some(result) = report.result
+                        && let Some(caller) = caller.take()
+                    {
+                        // The caller may have given up.
+                        drop(caller.send(result));
+                    }
+                }
+                job = self.jobs.recv(), if caller.is_none() => {
+                    let Some(Job { task, result }) = job else { return };
+                    if !result.is_closed() && self.tasks.try_send(Ok(task)).is_ok() {
+                        caller = Some(result);
                     }
                 }
             }

@@ -446,7 +446,7 @@ fn resets(
 }
 
 /// Who asks and why, if he may change `group`; also says whether it is a dry run.
-fn asked<Q>(
+pub(super) fn asked<Q>(
     request: &Request<Q>,
     context: Option<&v1::OperatorContext>,
     group: Option<&str>,

@@ -25,6 +25,8 @@ const FILES: &[(&str, &str)] = embed![
     "group.js",
     "health.js",
     "icon.svg",
+    "letter.js",
+    "letters.js",
     "location.js",
     "main.js",
     "overview.js",

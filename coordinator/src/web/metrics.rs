@@ -153,7 +153,7 @@ const OF_GROUPS: [OfGroup; 25] = [
         "1 while there is evidence that all partitions make progress",
         |group| {
             let is_known = group.no_progress_ms.is_some() && group.health() != v1::Health::Unknown;
-            // This notice comes last, so it hides no other, and it does not concern progress.
+            // Stored letters do not concern progress, and their notice hides no other.
             let has_only_letters =
                 group.diagnosis.as_ref().is_some_and(|found| found.problem == "letters-stored");
             is_known

@@ -5,3 +5,9 @@
 /// No group's name has a slash, so no release retries such a row with the group's other letters. With the longest name, it
 /// still fits MySQL's column.
 pub const SKIPPED_SUFFIX: &str = "/skip";
+
+/// The most letters or reasons in one response.
+pub const PAGE_MAX: u32 = 200;
+
+/// The most IDs in one selection, and the most letters that a member changes in one transaction.
+pub const BATCH_MAX: usize = 500;

@@ -24,7 +24,7 @@ const REFUSED: [&str; 16] = [
     "delete topic",       // it is read
     "export-kafka-group", // it has members
     "import-kafka-group", // no Kafka answers
-    "letters discard",    // the database is not reachable
+    "letters discard",    // no member is a service
     "letters list",       // the same
     "letters retry",      // the same
     "letters show",       // the same

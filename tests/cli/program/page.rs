@@ -15,6 +15,7 @@ mod actions;
 mod busy;
 mod lag;
 mod large;
+mod letters;
 mod problems;
 mod timeline;
 mod ui;

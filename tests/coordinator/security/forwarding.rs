@@ -117,6 +117,9 @@ fn calls(group: &str) -> Vec<(Rpc, Vec<u8>)> {
     let rebalance =
         v1::RebalanceRequest { context: context(), group: group(), ..Default::default() };
     let settings = v1::ChangeSettingsRequest { context: context(), changes };
+    let list = v1::ListLettersRequest { group: group(), ..Default::default() };
+    let letters =
+        v1::ChangeLettersRequest { context: context(), group: group(), selection: None, all: true };
     vec![
         (Rpc::ClusterStatus, vec![]),
         (Rpc::OwnershipDescribeGroup, describe.encode_to_vec()),
@@ -124,6 +127,9 @@ fn calls(group: &str) -> Vec<(Rpc, Vec<u8>)> {
         (Rpc::OffsetsFetch, fetch.encode_to_vec()),
         (Rpc::OperatorRebalance, rebalance.encode_to_vec()),
         (Rpc::OperatorChangeSettings, settings.encode_to_vec()),
+        (Rpc::LettersList, list.encode_to_vec()),
+        (Rpc::LettersRetry, letters.encode_to_vec()),
+        (Rpc::LettersDiscard, letters.encode_to_vec()),
     ]
 }
 
@@ -152,7 +158,16 @@ fn follower_serves_operators_in_their_own_name_and_every_change_is_audited() {
 
 fn roles_give_the_same_answers_at_both_nodes(secured: &Secured) {
     let group = secured.load.group().as_str();
-    assert_eq!(codes(&secured.with_certificate(secured.follower, "root"), group), ["OK"; 6]);
+    let at_follower =
+        |role: &str, group: &str| codes(&secured.with_certificate(secured.follower, role), group);
+    assert_eq!(at_follower("root", group)[..6], ["OK"; 6]);
+
+    // Only the leader responds that the group has no service.
+    assert_eq!(at_follower("operator", group)[6..], ["UNSUPPORTED"; 3]);
+    secured.audited(secured.leader, &["Letters.Discard", "client/operator", "all letters"]);
+    for (role, group) in [("member", group), ("operator", "hidden")] {
+        assert_eq!(at_follower(role, group)[6..], ["PERMISSION_DENIED"; 3]);
+    }
 
     for (role, group) in ROLES.into_iter().flat_map(|role| [(role, group), (role, "hidden")]) {
         let expected = codes(&secured.with_token(secured.leader, role), group);
@@ -230,7 +245,7 @@ fn leader_applies_its_own_access_file(secured: &Secured) {
         .replace("role = \"admin\"\ngroups = [\"load*", "role = \"observer\"\ngroups = [\"load*");
     secured.set_access_of_the_leader(&format!("revoked = {revoked:?}\n{demoted}"));
 
-    // The follower itself refuses the last call.
+    // The follower itself refuses the change of settings.
     let refused = |found: &Vec<String>| found[..5] == ["UNAUTHENTICATED"; 5];
     let by_certificate = secured.with_certificate(follower, "operator");
     eventually(|| codes(&by_certificate, group), refused);

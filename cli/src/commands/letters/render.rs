@@ -1,24 +1,63 @@
 //! Prints dead letters and deferred records.
 
 use serde_json::{Value, json};
+use tenure_proto::v1;
 
-use super::store::{Content, Letter};
-use super::{Selection, TargetArgs};
-use crate::render::{Output, Table, line, shown, structured, time};
+use super::store::{Change, Content, Letter};
+use super::{ChangeArgs, ListArgs, Listing, Selection};
+use crate::render::{Output, Table, count, line, shown, structured, time};
 
 /// A list shows this much of a key and of a reason.
 const KEY_CHARS: usize = 24;
 const REASON_CHARS: usize = 100;
 
-pub(super) fn list(target: &TargetArgs, selection: &Selection, letters: &[Letter], total: u64) {
+pub(super) fn list(args: &ListArgs, listing: &Listing) {
+    let ListArgs { target, selection, .. } = args;
+    let Listing { letters, reasons, total, next_page, notices } = listing;
     if target.output != Output::Table {
-        let letters: Vec<_> = letters.iter().map(fields).collect();
-        return structured(target.output, &json!({ "total": total, "letters": letters }));
+        let mut result = json!({ "total": total, "next_page": next_page, "notices": notices });
+        if args.by_reason {
+            result["reasons"] = reasons
+                .iter()
+                .map(|(reason, count)| json!({ "reason": reason, "count": count }))
+                .collect();
+        } else {
+            result["letters"] = letters.iter().map(fields).collect();
+        }
+        return structured(target.output, &result);
     }
-    if letters.is_empty() {
+    if letters.is_empty() && reasons.is_empty() {
         return line(format_args!("no {} of {} matches", selection.noun(), target.group));
     }
 
+    let listed: u64 = if args.by_reason {
+        reasons_table(reasons);
+        reasons.iter().map(|(_, count)| count).sum()
+    } else {
+        letters_table(selection, letters);
+        letters.len() as u64
+    };
+
+    let omitted = total.saturating_sub(listed);
+    if let Some(token) = next_page {
+        line(format_args!("{listed} of {total}; continue with --page={}", shown(token)));
+    } else if omitted > 0 && args.page.is_none() {
+        line(format_args!("and {omitted} more; raise --limit or narrow the selection"));
+    }
+    for notice in notices {
+        line(format_args!("note: {notice}"));
+    }
+}
+
+fn reasons_table(reasons: &[(String, u64)]) {
+    let mut table = Table::new(&["COUNT", "REASON"]);
+    for (reason, count) in reasons {
+        table.row(vec![count.to_string(), shorten(reason, REASON_CHARS)]);
+    }
+    table.print();
+}
+
+fn letters_table(selection: &Selection, letters: &[Letter]) {
     let when = if selection.deferred { "DUE" } else { "REJECTED" };
     let mut table = Table::new(&["ID", "PARTITION", when, "KEY", "REASON"]);
     for letter in letters {
@@ -31,10 +70,51 @@ pub(super) fn list(target: &TargetArgs, selection: &Selection, letters: &[Letter
         ]);
     }
     table.print();
+}
 
-    let omitted = total.saturating_sub(letters.len() as u64);
-    if omitted > 0 {
-        line(format_args!("and {omitted} more; raise --limit or narrow the selection"));
+pub(super) fn change(args: &ChangeArgs, change: Change, result: &v1::ChangeLettersResponse) {
+    let ChangeArgs { target, selection, dry_run, .. } = args;
+    let v1::ChangeLettersResponse { changed, left, skipped, repeated, .. } = *result;
+    if target.output != Output::Table {
+        let fields = json!({
+            "changed": changed,
+            "left": left,
+            "skipped": skipped,
+            "dry_run": dry_run,
+            "request_id": (!result.request_id.is_empty()).then_some(&result.request_id),
+            "repeated": repeated,
+        });
+        return structured(target.output, &fields);
+    }
+
+    let group = &target.group;
+    let verb = match (change, dry_run) {
+        (Change::Retry, true) => "would make due",
+        (Change::Retry, false) => "made due",
+        (Change::Discard, true) => "would discard",
+        (Change::Discard, false) => "discarded",
+    };
+    line(format_args!("{verb}: {} of {group}", count(changed, selection.noun())));
+
+    if repeated {
+        line("this omits what earlier calls with the same request ID have changed");
+    }
+    if left > 0 && change == Change::Retry && !selection.deferred {
+        line(format_args!(
+            "left in place: {}, because the group's offset is before them",
+            count(left, selection.noun())
+        ));
+    }
+    if skipped > 0 {
+        line(format_args!(
+            "left in place: {}, which only --id selects",
+            count(skipped, "skipped record")
+        ));
+    }
+    if changed > 0 && change == Change::Retry && !dry_run {
+        line(format_args!(
+            "next: the service retries them; if they remain, `tenure why {group}` shows whether their partition is stopped"
+        ));
     }
 }
 
@@ -48,6 +128,7 @@ pub(super) fn letter(output: Output, letter: &Letter, content: &Content) {
         let mut fields = fields(letter);
         fields["value"] = bytes(content.value.as_deref());
         fields["headers"] = headers.map(header).collect();
+        fields["notices"] = json!(content.notices);
         return structured(output, &fields);
     }
 
@@ -65,6 +146,9 @@ pub(super) fn letter(output: Output, letter: &Letter, content: &Content) {
         field("header", &format!("{name}: {}", text(value.as_deref())));
     }
     field("value", &text(content.value.as_deref()));
+    for notice in &content.notices {
+        field("note", notice);
+    }
 }
 
 fn fields(letter: &Letter) -> Value {

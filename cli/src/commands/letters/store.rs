@@ -12,7 +12,6 @@ use tokio_postgres::{Client, Row};
 
 use super::Selection;
 use super::matching::{DIGITS, pattern};
-use crate::client::operator::actor;
 use crate::error::Failure;
 use crate::sinks::stored::{DEFERRED, LETTERS};
 
@@ -53,6 +52,8 @@ pub(super) struct Content {
     pub(super) value: Option<Vec<u8>>,
     /// Pairs of a name and hexadecimal digits, in JSON.
     pub(super) headers: String,
+    /// What the service has withheld or cut.
+    pub(super) notices: Vec<String>,
 }
 
 pub(super) struct Store {
@@ -118,13 +119,28 @@ impl Store {
         Ok(self.query(selection, &query).await?.iter().map(letter).collect())
     }
 
+    /// The most frequent reasons, with their numbers.
+    pub(super) async fn reasons(
+        &self,
+        selection: &Selection,
+        limit: u32,
+    ) -> Result<Vec<(String, u64)>, Failure> {
+        let query = format!(
+            "SELECT reason, count(*) FROM {} GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {limit}",
+            rows(selection)
+        );
+        let pair = |row: &Row| (row.get::<_, String>(0), row.get::<_, i64>(1).unsigned_abs());
+        Ok(self.query(selection, &query).await?.iter().map(pair).collect())
+    }
+
     pub(super) async fn get(
         &self,
         selection: &Selection,
     ) -> Result<Option<(Letter, Content)>, Failure> {
         let query =
             format!("{}, record_value, headers FROM {}", select(selection), rows(selection));
-        let content = |row: &Row| Content { value: row.get(9), headers: row.get(10) };
+        let content =
+            |row: &Row| Content { value: row.get(9), headers: row.get(10), notices: Vec::new() };
         Ok(self.query(selection, &query).await?.first().map(|row| (letter(row), content(row))))
     }
 
@@ -133,6 +149,7 @@ impl Store {
         &self,
         selection: &Selection,
         change: Change,
+        actor: &str,
         reason: &str,
     ) -> Result<u64, Failure> {
         // Only services of 0.1.4 or earlier have used this database, and none has deferred a record.
@@ -151,7 +168,7 @@ impl Store {
 
         let changed = number(&self.query(selection, &self.statement(selection, change)).await?);
         let verb = if change == Change::Retry { "retries" } else { "discards" };
-        let (actor, noun) = (actor(None), crate::render::count(changed, selection.noun()));
+        let noun = crate::render::count(changed, selection.noun());
         let entry = format!("tenure letters: {actor} {verb} {noun} of {}: {reason:?}", self.group);
         let note = "SELECT set_config('tenure.entry', $1, true)";
         self.client

@@ -76,7 +76,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
 
     /// A letter that is read after this cannot be handled by an earlier retry anymore.
     async fn claim(&self) -> Result<Claim<H>> {
-        claim(&self.worker.home, &format!("dead-letters/{}", self.worker.group)).await
+        claim(&self.worker.home, &LetterTable::resource(&self.worker.group)).await
     }
 
     /// The inner error concerns only this letter.

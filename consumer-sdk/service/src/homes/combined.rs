@@ -92,6 +92,10 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         writer.write(part, next)
     }
 
+    fn as_sink(&self) -> Option<&Self> {
+        Some(self)
+    }
+
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         self.driver().class_of(error)
     }

@@ -84,6 +84,10 @@ impl Home for MysqlSink {
         write_separately(self, writer, work, next)
     }
 
+    fn as_sink(&self) -> Option<&Self> {
+        Some(self)
+    }
+
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         self.classify(error)
     }

@@ -52,6 +52,14 @@ impl Home for SqliteSink {
         write_separately(self, writer, work, next)
     }
 
+    fn as_sink(&self) -> Option<&Self> {
+        Some(self)
+    }
+
+    fn fence_table(&self) -> String {
+        self.settings().table.clone()
+    }
+
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         self.classify(error)
     }

@@ -58,6 +58,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_DEAD_LETTERS_IN_A_ROW" => dead_letters_in_a_row = number(text, 0..=u32::MAX)?,
     "TENURE_ATTEMPTS_MAX" => attempts_max = number(text, 1..=u32::MAX)?,
     "TENURE_REPORT_REASONS" => report_reasons = switch(text)?,
+    "TENURE_REPORT_RECORDS" => report_records = switch(text)?,
     "TENURE_SECOND_OPINION" => second_opinion = switch(text)?,
     "TENURE_STARTUP_TIMEOUT" => startup_timeout = duration(text)?,
     "TENURE_SHUTDOWN_TIMEOUT" => shutdown_timeout = duration(text)?,

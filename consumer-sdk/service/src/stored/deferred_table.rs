@@ -186,6 +186,32 @@ impl DeferredTable {
         }
     }
 
+    /// Moves letters here, due at once. The statements fail if a replay or a retry has taken one of them meanwhile.
+    pub(crate) fn take_letters(&self, letters: &RecordTable, ids: &[String]) -> Vec<String> {
+        let copy = format!(
+            "INTO {TABLE} ({COLUMNS}, attempts, has_failed, due_ms) SELECT {}{}, 0, false, {} {}",
+            self.rows.group,
+            COLUMNS.trim_start_matches("group_name"),
+            self.now_ms(),
+            letters.with_ids(ids)
+        );
+        let copy = match self.rows.dialect {
+            Dialect::Postgres => format!("INSERT {copy} ON CONFLICT DO NOTHING"),
+            Dialect::Mysql => format!("REPLACE {copy} FOR UPDATE"),
+            Dialect::Sqlite => format!("REPLACE {copy}"),
+        };
+        [vec![copy], letters.delete_exactly(ids)].concat()
+    }
+
+    pub(crate) fn make_due(&self, ids: &[String]) -> String {
+        let now = self.now_ms();
+        format!(
+            "UPDATE {TABLE} SET due_ms = {now} WHERE {} AND {} AND due_ms > {now}",
+            self.rows.scope,
+            self.rows.has_id(ids)
+        )
+    }
+
     /// Returns the columns that [`backlog`](crate::worker::backlog) reports.
     ///
     /// Rows count as refused only in the partitions of `owned`, and as overdue only in those of `settled`.

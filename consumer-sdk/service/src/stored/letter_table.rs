@@ -33,7 +33,7 @@ pub struct DeadLetter {
 /// Statements over one group's rows in a table of records.
 #[derive(Clone)]
 pub(crate) struct RecordTable {
-    name: &'static str,
+    pub(crate) name: &'static str,
     pub(crate) dialect: Dialect,
     /// As a literal.
     pub(crate) group: String,
@@ -158,6 +158,10 @@ impl RecordTable {
     }
 
     pub(crate) fn with_ids(&self, ids: &[String]) -> String {
+        format!("FROM {} WHERE {} AND {}", self.name, self.scope, self.has_id(ids))
+    }
+
+    pub(crate) fn has_id(&self, ids: &[String]) -> String {
         let list = ids.iter().map(|id| self.dialect.text(id)).collect::<Vec<_>>().join(", ");
         let is_wanted = match self.dialect {
             // If the planner saw the length of the list and had outdated statistics, it would scan the whole group.
@@ -166,7 +170,7 @@ impl RecordTable {
             }
             Dialect::Postgres | Dialect::Mysql | Dialect::Sqlite => format!("IN ({list})"),
         };
-        format!("FROM {} WHERE {} AND id {is_wanted}", self.name, self.scope)
+        format!("id {is_wanted}")
     }
 }
 
@@ -187,6 +191,11 @@ impl LetterTable {
         let skipped = RecordTable::under(TABLE, dialect, &format!("{group}{SKIPPED_SUFFIX}"));
         let scope = format!("group_name IN ({}, {})", rows.group, skipped.group);
         Self { both: RecordTable { scope, ..rows.clone() }, rows, skipped }
+    }
+
+    /// The resource that whoever retries or discards the letters of `group` claims first.
+    pub(crate) fn resource(group: &GroupId) -> String {
+        format!("dead-letters/{group}")
     }
 
     pub(crate) fn create(&self) -> String {

@@ -1,13 +1,17 @@
 //! What the consumer and operators need of the dead letters. None of it runs the user's code.
 
+mod change;
+mod list;
+mod selection;
+
 use std::any::Any;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::letters::{LetterStore, wire};
-use tenure_sdk::model::NextOffset;
+use tenure_sdk::letters::{LetterStore, failure, wire};
+use tenure_sdk::model::{ErrorCode, NextOffset};
 use tenure_sdk::sink::rows::{Columns, text};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sdk::source::Record;
@@ -25,13 +29,20 @@ const COUNT_MAX: u64 = 10_000;
 pub(crate) struct Letters<X: Transaction> {
     worker: Arc<Worker<X>>,
     table: LetterTable,
+    reports_reasons: bool,
+    reports_records: bool,
 }
 
 impl<X: Transaction> Letters<X> {
     /// `None` if the service keeps no dead letters.
     pub(crate) fn new(worker: &Arc<Worker<X>>, settings: &Settings) -> Option<Self> {
         let table = worker.letters.clone().filter(|_| settings.dead_letters_in_a_row > 0)?;
-        Some(Self { worker: Arc::clone(worker), table })
+        Some(Self {
+            worker: Arc::clone(worker),
+            table,
+            reports_reasons: settings.report_reasons,
+            reports_records: settings.report_records,
+        })
     }
 
     fn deferred(&self) -> &Deferred {
@@ -41,6 +52,12 @@ impl<X: Transaction> Letters<X> {
     /// Runs a query that returns one row.
     async fn row(&self, query: &str) -> Result<Columns, SinkError> {
         Ok(self.worker.home.query(query).await?.pop().unwrap_or_default())
+    }
+
+    /// A time of the database that is later than that of every stored letter.
+    async fn as_of_ms(&self) -> Result<u64, BoxError> {
+        let query = format!("SELECT {} + 1", self.table.rows.dialect.now_ms());
+        column(&self.row(&query).await?, 0)
     }
 
     /// Commits `statements` and the offset `next` in a fenced transaction of their own.
@@ -95,6 +112,31 @@ impl<X: Transaction> LetterStore for Letters<X> {
                 has_more: count > COUNT_MAX,
                 age_ms: 0,
             })
+        })
+    }
+
+    fn perform(
+        &self,
+        task: wire::LetterTask,
+    ) -> BoxFuture<'_, Result<wire::LetterResult, BoxError>> {
+        Box::pin(async move {
+            if !self.reports_reasons && selection::examines_reasons(&task) {
+                let message = "TENURE_REPORT_REASONS is off, so letters cannot be grouped or matched by reason";
+                return Ok(failure(ErrorCode::Unsupported, message));
+            }
+
+            let mut result = wire::LetterResult::default();
+            match (&task.list, &task.batch) {
+                (Some(request), _) => result.list = Some(self.list(request).await?),
+                (None, Some(batch)) => result.batch = Some(Box::pin(self.change(batch)).await?),
+                (None, None) => {
+                    return Ok(failure(
+                        ErrorCode::Unsupported,
+                        "the request is unknown: upgrade the service",
+                    ));
+                }
+            }
+            Ok(result)
         })
     }
 }

@@ -65,6 +65,12 @@ impl SqliteSink {
         self.run(move |connection, _| work(connection).map_err(classify)).await.1
     }
 
+    /// The settings with which it was opened.
+    #[must_use]
+    pub fn settings(&self) -> &SqliteSettings {
+        &self.shared.settings
+    }
+
     /// Creates a writer for a secondary sink at which the SDK has registered `grant`. See [`FenceWriter::beside`].
     #[must_use]
     pub fn writer(&self, grant: &Grant) -> SqliteWriter {

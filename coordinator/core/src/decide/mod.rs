@@ -6,6 +6,7 @@ mod deletion;
 mod faults;
 mod forgotten;
 mod intents;
+mod letters;
 mod losses;
 pub(crate) mod membership;
 mod offsets;
@@ -78,6 +79,9 @@ impl State {
             }
             Command::RecordObservations { observations } => self.record_observations(observations),
             Command::RecordFindings { findings } => self.record_findings(findings),
+            Command::ChangeLetters { operator, group, change, subject } => {
+                self.change_letters(operator, group, *change, subject)
+            }
             Command::RetryPartitions(retry) => self.retry_partitions(retry),
             Command::AnnounceStop { group, member } => self.announce_stop(group, member),
             Command::FenceForgotten { operator, group } => self.fence_forgotten(operator, group),

@@ -5,16 +5,32 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::State;
-use tenure_model::{GroupId, Tick};
+use tenure_model::{GroupId, MemberId, Tick};
 use tenure_proto::v1;
+use tokio::sync::{mpsc, oneshot};
 
 /// A count outlasts a deployment. It must end some time, because the next release may report none.
 const COUNT_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The tasks that may wait for one member.
+const JOBS_MAX: usize = 8;
 
 #[derive(Default)]
 pub(in crate::grpc) struct Attachments {
     /// The newest count of each group, and when it arrived.
     counts: Mutex<BTreeMap<GroupId, (v1::StoredLetters, Tick)>>,
+    members: Mutex<BTreeMap<GroupId, BTreeMap<MemberId, Attachment>>>,
+}
+
+struct Attachment {
+    jobs: mpsc::Sender<Job>,
+    failure_count: u64,
+}
+
+/// A task, and the call that waits for it.
+pub(super) struct Job {
+    pub(super) task: v1::LetterTask,
+    pub(super) result: oneshot::Sender<v1::LetterResult>,
 }
 
 impl Attachments {
@@ -33,9 +49,47 @@ impl Attachments {
     /// Forgets what the state no longer has.
     pub(in crate::grpc) fn prune(&self, state: &State, is_leader: bool) {
         self.counts.lock().retain(|group, _| is_leader && state.groups.contains_key(group));
+        self.members.lock().retain(|group, members| {
+            members.retain(|member, attached| attached.is_usable(state, group, member));
+            !members.is_empty()
+        });
     }
 
     pub(super) fn set_count(&self, group: &GroupId, stored: v1::StoredLetters, now: Tick) {
         self.counts.lock().insert(group.clone(), (stored, now));
+    }
+
+    /// Replaces an earlier stream of the member, which then ends.
+    pub(super) fn attach(&self, group: &GroupId, member: MemberId) -> mpsc::Receiver<Job> {
+        let (jobs, queue) = mpsc::channel(JOBS_MAX);
+        let attached = Attachment { jobs, failure_count: 0 };
+        self.members.lock().entry(group.clone()).or_default().insert(member, attached);
+        queue
+    }
+
+    /// Selects the same member until it fails, because the changes of two members would fence each other.
+    pub(super) fn select(
+        &self,
+        state: &State,
+        group: &GroupId,
+    ) -> Option<(MemberId, mpsc::Sender<Job>)> {
+        let members = self.members.lock();
+        let all = members.get(group)?.iter();
+        let usable = all.filter(|(member, attached)| attached.is_usable(state, group, member));
+        let (member, attached) = usable.min_by_key(|(_, attached)| attached.failure_count)?;
+        Some((member.clone(), attached.jobs.clone()))
+    }
+
+    pub(super) fn note_failure(&self, group: &GroupId, member: &MemberId) {
+        let mut members = self.members.lock();
+        if let Some(attached) = members.get_mut(group).and_then(|all| all.get_mut(member)) {
+            attached.failure_count += 1;
+        }
+    }
+}
+
+impl Attachment {
+    fn is_usable(&self, state: &State, group: &GroupId, member: &MemberId) -> bool {
+        !self.jobs.is_closed() && state.member(group, member).is_ok()
     }
 }

@@ -1,7 +1,7 @@
 // The dialog of every change. It applies exactly the request whose dry run it shows.
 
 /** @import { Child } from "./dom.js" */
-/** @import { OperatorMethod, OperatorResponse } from "./protocol.js" */
+/** @import { LetterChange, LetterMethod, OperatorMethod, OperatorResponse } from "./protocol.js" */
 /** @typedef {Record<string, string>} Values */
 /** @typedef {{ request: object, preview?: Child | ((response: OperatorResponse) => Child) }} Plan */
 
@@ -10,7 +10,8 @@
  * @property {string} verb
  * @property {string} subject
  * @property {string} effect
- * @property {OperatorMethod} method
+ * @property {OperatorMethod | LetterMethod} method
+ * @property {() => void} [onApplied]
  * @property {(values: Values) => Child} [fields]
  * @property {(values: Values) => Plan | Promise<Plan>} plan Throws if the values are invalid.
  */
@@ -129,8 +130,7 @@ class ActionForm {
       render(
         this.preview,
         h("h3", {}, "Dry run"),
-        response.yields.map((conflict) => h("p.error", {}, conflict)),
-        typeof preview === "function" ? preview(response) : (preview ?? moveList(response)),
+        ...("moves" in response ? operatorPreview(response, preview) : letterPreview(response)),
       );
     } catch (error) {
       if (this.requestId === requestId) render(this.preview, h("p.error", {}, messageOf(error)));
@@ -146,6 +146,7 @@ class ActionForm {
         context: { actor: ACTOR, reason: this.values().reason, request_id: requestId },
       });
       if (this.form.isConnected) dialog.close();
+      this.action.onApplied?.();
     } catch (error) {
       render(
         this.error,
@@ -156,6 +157,30 @@ class ActionForm {
     }
     refresh();
   }
+}
+
+/**
+ * @param {OperatorResponse} response
+ * @param {Plan["preview"]} preview
+ * @returns {Child[]}
+ */
+function operatorPreview(response, preview) {
+  return [
+    response.yields.map((conflict) => h("p.error", {}, conflict)),
+    typeof preview === "function" ? preview(response) : (preview ?? moveList(response)),
+  ];
+}
+
+/**
+ * @param {LetterChange} change
+ * @returns {Child[]}
+ */
+function letterPreview({ changed, left, skipped }) {
+  return [
+    h("p", {}, `Affects ${count(changed, "letter")}.`),
+    left > 0 && h("p", {}, `Leaves ${count(left, "letter")} that the group will read again.`),
+    skipped > 0 && h("p", {}, `Leaves ${count(skipped, "skipped record")}. Use the buttons in the row of each.`),
+  ];
 }
 
 /** @param {OperatorResponse} response */

@@ -12,8 +12,9 @@ import { Details } from "./details.js";
 import { actionButton } from "./dialog.js";
 import { h } from "./dom.js";
 import { EventLog } from "./events.js";
-import { behind, compact, count, dateTime, duration, lag, number, storedLetters } from "./format.js";
+import { behind, compact, count, dateTime, duration, lag, number } from "./format.js";
 import { badge, explanation, groupHealth } from "./health.js";
+import { Letters } from "./letters.js";
 import { option, setOptions } from "./location.js";
 import { assignColors, noteHosts } from "./owners.js";
 import { resetGroup, skipRecord, undoReset } from "./reset.js";
@@ -44,10 +45,12 @@ export class GroupPage {
   #intents = new Paging(10);
   #details = new Details();
   #events = new EventLog();
+  #letters;
 
   /** @param {string} group */
   constructor(group) {
     this.group = group;
+    this.#letters = new Letters(group);
   }
 
   async load() {
@@ -110,7 +113,7 @@ export class GroupPage {
         ),
       ),
       lastDeadLetter(overview.summary),
-      storedNote(overview.summary),
+      this.#letters.render(overview.summary, canOperate),
       charts(data, span),
       this.#timelineCard(data, span),
       overview.topics.length > 1 && this.#topicCard(data),
@@ -312,10 +315,4 @@ function charts({ overview: { summary }, activity }, span) {
       chart(samples, "records_per_second", span),
     ),
   );
-}
-
-/** @param {GroupSummary} summary */
-function storedNote({ stored_letters: stored }) {
-  if (!stored?.count) return undefined;
-  return h("p.note", {}, `Dead letters: ${storedLetters(stored)}, counted ${duration(stored.age_ms)} ago.`);
 }

@@ -232,10 +232,56 @@ export interface OperatorResponse {
   yields: string[];
 }
 
+export interface Excerpt {
+  /** In base64. */
+  data: string;
+  size_bytes: number;
+}
+
+export interface Letter {
+  id: string;
+  topic: string;
+  partition: number;
+  offset: number;
+  time_unix_ms: number;
+  skipped: boolean;
+  reason: string;
+  reason_cut: boolean;
+  key?: Excerpt;
+  value?: Excerpt;
+  headers: { name: string; value?: string }[];
+  headers_omitted: boolean;
+}
+
+export interface ReasonCount {
+  reason: string;
+  count: number;
+  key: string;
+}
+
+export interface LetterPage {
+  letters: Letter[];
+  reasons: ReasonCount[];
+  total: number;
+  next_page_token: string;
+  records_withheld: boolean;
+  reasons_withheld: boolean;
+  as_of_unix_ms: number;
+}
+
+export interface LetterChange {
+  changed: number;
+  left: number;
+  skipped: number;
+}
+
+export type LetterMethod = `Letters/${"Discard" | "Retry"}`;
+
 export type OperatorMethod = `Operator/${"ChangeIntent" | "Move" | "Rebalance" | "ResetOffsets"}`;
 
-export interface Responses extends Record<OperatorMethod, OperatorResponse> {
+export interface Responses extends Record<OperatorMethod, OperatorResponse>, Record<LetterMethod, LetterChange> {
   "Cluster/Status": ClusterStatus;
+  "Letters/List": LetterPage;
   "Monitoring/Activity": Activity;
   "Monitoring/DescribeCaller": Caller;
   "Monitoring/SearchPartitions": PartitionPage;

@@ -245,6 +245,8 @@ fn every_command_is_applied_once_under_load_although_the_raft_leader_dies_and_no
     let Some(postgres) = require(Postgres::shared()) else { return };
     let of_operators =
         all_commands().iter().filter(|command| command.help.contains("--request-id"));
+    // These need a service, so `service/letters` kills the leader for them.
+    let of_operators = of_operators.filter(|command| !command.name.starts_with("letters "));
     let known = WITH_MEMBERS.into_iter().chain(WITHOUT_MEMBERS).chain([FLOOR]);
     assert_eq!(
         of_operators.map(|command| command.name.as_str()).collect::<BTreeSet<_>>(),

@@ -1,0 +1,156 @@
+//! Retries or discards letters: counts them, logs the request, and has a member change them in batches.
+//!
+//! A request covers the letters that were stored before its first call. It can therefore be repeated at any member and
+//! under any Raft leader, although no node remembers its progress.
+
+use tenure_core::Command;
+use tenure_core::command::LetterChange;
+use tenure_model::{ErrorCode, GroupId, RequestId};
+use tenure_proto::convert::name;
+use tenure_proto::v1;
+use tonic::{Request, Status};
+
+use super::requests;
+use crate::access::Call;
+use crate::error::{CallError, unexpected};
+use crate::grpc::Services;
+use crate::grpc::operator::asked;
+
+/// A member that was suspended must not start a batch long after its operator has given up.
+const BATCH_LIFETIME_MS: u64 = 60_000;
+
+impl Services {
+    pub(super) async fn change_letters(
+        &self,
+        request: &Request<v1::ChangeLettersRequest>,
+        change: LetterChange,
+    ) -> Result<v1::ChangeLettersResponse, Status> {
+        let call = Call::of(request)?;
+        let wire = request.get_ref();
+        let (operator, dry_run) = asked(request, wire.context.as_ref(), Some(&wire.group))?;
+        let group: GroupId = name("group", &wire.group)?;
+        let selection = requests::change(wire)?;
+
+        let id = operator.request.clone();
+        let subject = requests::subject(&selection);
+        let action = change.action().as_str();
+        call.describe(action, &subject, format!("request {id}"));
+
+        let discard = change == LetterChange::Discard;
+        let count = v1::LetterBatch {
+            selection: Some(selection.clone()),
+            discard,
+            dry_run: true,
+            ..Default::default()
+        };
+        let v1::LetterBatchResult { changed, left, skipped, as_of_unix_ms, .. } =
+            self.run_letter_batch(&group, count).await?;
+        let preview = v1::ChangeLettersResponse {
+            request_id: id.to_string(),
+            changed,
+            left,
+            skipped,
+            repeated: false,
+        };
+        if dry_run {
+            return Ok(preview);
+        }
+
+        let command = Command::ChangeLetters {
+            operator,
+            group: group.clone(),
+            change,
+            subject: subject.clone(),
+        };
+        let age_ms = self.log_letter_change(&group, &id, command).await?;
+        let first = v1::LetterBatch {
+            selection: Some(as_first_requested(selection, as_of_unix_ms, age_ms)?),
+            discard,
+            expires_unix_ms: as_of_unix_ms.saturating_add(BATCH_LIFETIME_MS),
+            ..Default::default()
+        };
+        let changed = self.run_letter_batches(&group, first).await.map_err(interrupted)?;
+
+        call.describe(action, &subject, format!("request {id}, {changed} changed"));
+        Ok(v1::ChangeLettersResponse { changed, repeated: age_ms.is_some(), ..preview })
+    }
+
+    /// Returns the milliseconds since the first call, if this one repeats it.
+    async fn log_letter_change(
+        &self,
+        group: &GroupId,
+        id: &RequestId,
+        command: Command,
+    ) -> Result<Option<u64>, CallError> {
+        let verdict = self.0.proposer.propose(command).await?;
+        verdict.result().map_err(|rejection| self.refusal(group, rejection))?;
+
+        Ok(self.0.raft.with_machine(|machine| {
+            let state = machine.state();
+            let mut earlier = state.operations.iter().filter(|done| done.index < verdict.index);
+            let first =
+                earlier.find(|done| done.request == *id && done.group.as_ref() == Some(group))?;
+            Some(state.now.0.saturating_sub(first.time.0))
+        }))
+    }
+
+    /// Returns the number of changed letters.
+    async fn run_letter_batches(
+        &self,
+        group: &GroupId,
+        mut batch: v1::LetterBatch,
+    ) -> Result<u64, CallError> {
+        let mut changed = 0_u64;
+        loop {
+            let result = self.run_letter_batch(group, batch.clone()).await?;
+            changed = changed.saturating_add(result.changed);
+            if result.last_id.is_empty() {
+                return Ok(changed);
+            }
+
+            batch.after_id = result.last_id;
+            batch.expires_unix_ms = result.as_of_unix_ms.saturating_add(BATCH_LIFETIME_MS);
+        }
+    }
+
+    async fn run_letter_batch(
+        &self,
+        group: &GroupId,
+        batch: v1::LetterBatch,
+    ) -> Result<v1::LetterBatchResult, CallError> {
+        let task = v1::LetterTask { list: None, batch: Some(batch) };
+        let result = Box::pin(self.run_letter_task(group, task)).await?;
+        result.batch.ok_or_else(|| unexpected("change of letters"))
+    }
+}
+
+/// Excludes the letters that were stored after the first call, which was `age_ms` before the database's `now_ms`.
+fn as_first_requested(
+    selection: v1::LetterSelection,
+    now_ms: u64,
+    age_ms: Option<u64>,
+) -> Result<v1::LetterSelection, CallError> {
+    match (selection.deferred, age_ms) {
+        (true, None) => Ok(selection),
+        // The table does not show which records were deferred after the first call.
+        (true, Some(_)) => Err(CallError::new(
+            ErrorCode::NothingToDo,
+            "this request has run before: list the deferred records, and change the rest under a new request ID",
+        )),
+        (false, _) => {
+            let requested_ms = now_ms.saturating_sub(age_ms.unwrap_or(0));
+            let until_ms = selection.until_unix_ms.unwrap_or(u64::MAX).min(requested_ms);
+            Ok(v1::LetterSelection { until_unix_ms: Some(until_ms), ..selection })
+        }
+    }
+}
+
+/// Once a batch may have committed, no code may claim that nothing happened.
+fn interrupted(error: CallError) -> CallError {
+    let code = if error.code == ErrorCode::Internal { error.code } else { ErrorCode::Unknown };
+    let cause = error.message;
+    CallError::new(
+        code,
+        format!("{cause}; some letters may have changed, so repeat the request with the same ID"),
+    )
+}

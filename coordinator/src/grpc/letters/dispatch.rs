@@ -1,0 +1,96 @@
+//! Passes a task to a member of its group, and waits for the result.
+
+use std::time::Duration;
+
+use tenure_core::State;
+use tenure_model::{ErrorCode, GroupId, Home, MemberId};
+use tenure_proto::v1;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::attachments::Job;
+use crate::error::CallError;
+use crate::grpc::Services;
+
+/// Members attach shortly after their join or an election.
+const ATTACH_WAIT: Duration = Duration::from_secs(10);
+const ATTACH_POLL: Duration = Duration::from_millis(100);
+const RESULT_WAIT: Duration = Duration::from_secs(30);
+
+impl Services {
+    pub(super) async fn run_letter_task(
+        &self,
+        group: &GroupId,
+        task: v1::LetterTask,
+    ) -> Result<v1::LetterResult, CallError> {
+        let (member, jobs) = self.attached_member(group, task.batch.is_some()).await?;
+        let (result, response) = oneshot::channel();
+        if jobs.try_send(Job { task, result }).is_err() {
+            let message =
+                format!("{member} is busy with other requests for letters: try again shortly");
+            return Err(CallError::new(ErrorCode::Overloaded, message));
+        }
+
+        let error = match timeout(RESULT_WAIT, response).await {
+            Ok(Ok(result)) => {
+                let Some(error) = &result.error else { return Ok(result) };
+                let is_refusal = error.code == ErrorCode::Unsupported.as_str();
+                let code = if is_refusal { ErrorCode::Unsupported } else { ErrorCode::Internal };
+                CallError::new(code, format!("at member {member}, {:.249}", error.message))
+            }
+            Ok(Err(_)) | Err(_) => {
+                CallError::new(ErrorCode::Unknown, format!("member {member} did not respond"))
+            }
+        };
+        if error.code != ErrorCode::Unsupported {
+            self.0.attachments.note_failure(group, &member);
+        }
+        Err(error)
+    }
+
+    async fn attached_member(
+        &self,
+        group: &GroupId,
+        is_change: bool,
+    ) -> Result<(MemberId, mpsc::Sender<Job>), CallError> {
+        let deadline = Instant::now() + ATTACH_WAIT;
+        while Instant::now() < deadline {
+            self.at_leader().await?;
+            let selected = self.0.raft.with_machine(|machine| {
+                let state = machine.state();
+                check_group(state, group, is_change)
+                    .map(|()| self.0.attachments.select(state, group))
+            });
+            if let Some(selected) = selected? {
+                return Ok(selected);
+            }
+            sleep(ATTACH_POLL).await;
+        }
+        Err(no_member(group))
+    }
+}
+
+fn check_group(state: &State, id: &GroupId, is_change: bool) -> Result<(), CallError> {
+    let group = state.group(id)?;
+    if !state.supports_letters() {
+        return Err(unsupported("this requires feature level 6: upgrade all nodes"));
+    }
+    if group.members.is_empty() || group.settings.home != Home::Sink {
+        return Err(no_member(id));
+    }
+    if is_change && group.is_fenced() {
+        return Err(unsupported("the members of a fenced group must not write: unfence it"));
+    }
+    Ok(())
+}
+
+fn no_member(group: &GroupId) -> CallError {
+    unsupported(&format!(
+        "no member of {group} serves dead letters: start a service newer than 0.1.5"
+    ))
+}
+
+fn unsupported(advice: &str) -> CallError {
+    let message = format!("{advice}, or run `tenure letters` with --database on PostgreSQL");
+    CallError::new(ErrorCode::Unsupported, message)
+}

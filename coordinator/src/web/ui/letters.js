@@ -1,0 +1,171 @@
+// The dead letters of a group. Each list queries the service's database and is audited, so none is polled.
+
+/** @import { Action } from "./dialog.js" */
+/** @import { GroupSummary, Letter, LetterPage, ReasonCount } from "./protocol.js" */
+
+/**
+ * @typedef {object} View
+ * @property {LetterPage} page
+ * @property {string[]} tokens Those of the pages after the first, up to this one.
+ * @property {ReasonCount[]} reasons
+ * @property {ReasonCount} [reason] The selected one.
+ * @property {LetterPage} [opened]
+ */
+
+import { call, messageOf } from "./api.js";
+import { actionButton } from "./dialog.js";
+import { h } from "./dom.js";
+import { capitalize, count, dateTime, duration, number, storedLetters } from "./format.js";
+import { letterContent, letterName, reasonOf } from "./letter.js";
+import { table } from "./table.js";
+import { redraw } from "./updates.js";
+import { button, card, linkButton } from "./widgets.js";
+
+const PAGE_SIZE = 20;
+const REASONS_MAX = 10;
+const EFFECTS = {
+  Retry: "The service handles each letter again. Later records of its key may already be applied.",
+  Discard: "Each letter is deleted permanently.",
+};
+
+export class Letters {
+  /** @type {View | undefined} */
+  #view;
+  /** @type {Promise<View> | undefined} */
+  #pending;
+  #error = "";
+
+  /** @param {string} group */
+  constructor(group) {
+    this.group = group;
+  }
+
+  /**
+   * @param {GroupSummary} summary
+   * @param {boolean} canOperate
+   */
+  render({ stored_letters: stored }, canOperate) {
+    const view = canOperate ? this.#view : undefined;
+    if (!stored?.count && !view) return undefined;
+
+    return card(
+      "letters",
+      "Dead letters",
+      canOperate && button(view ? "Reload" : "Show letters", () => this.#list([])),
+      stored && h("p", {}, `${capitalize(storedLetters(stored))}, counted ${duration(stored.age_ms)} ago.`),
+      !canOperate && h("p.note", {}, "Listing them requires the operator role."),
+      this.#pending && h("p.muted", {}, "Loading…"),
+      this.#error && h("p.error", { role: "alert" }, this.#error),
+      view && view.reasons.length > 0 && this.#reasonTable(view),
+      view && this.#letterTable(view),
+      view?.opened && letterContent(view.opened),
+    );
+  }
+
+  /** @param {View} view */
+  #reasonTable({ reasons }) {
+    /** @param {ReasonCount} row */
+    const link = (row) => linkButton(h("div.letter-text", {}, row.reason || "none"), () => this.#list([], row));
+    return table(
+      [
+        { title: "Most frequent reasons", cell: link },
+        { title: "Letters", numeric: true, cell: (row) => number(row.count) },
+      ],
+      reasons,
+    );
+  }
+
+  /** @param {View} view */
+  #letterTable(view) {
+    const { page, tokens, reason } = view;
+    if (page.total === 0) return h("p.empty", {}, "No letters.");
+
+    const title = count(page.total, "letter") + (reason ? ` with the reason “${reason.reason}”` : "");
+    const listed = { reason_key: reason?.key, until_unix_ms: page.as_of_unix_ms };
+    const list = table(
+      [
+        { title: "Record", cell: (letter) => this.#link(view, letter) },
+        { title: "Stored", optional: true, cell: (letter) => dateTime(letter.time_unix_ms) },
+        { title: "Reason", cell: (letter) => reasonOf(letter, page) },
+        { title: "Actions", cell: (letter) => this.#actions(letterName(letter), { ids: [letter.id] }) },
+      ],
+      page.letters,
+    );
+    const pager = [
+      reason && button("All reasons", () => this.#list([])),
+      tokens.length > 0 && button("Previous", () => this.#list(tokens.slice(0, -1), reason)),
+      page.next_page_token && button("Next", () => this.#list([...tokens, page.next_page_token], reason)),
+    ];
+
+    const heading = h("div.bar", {}, h("h3.letter-text", {}, title), this.#actions("the listed letters", listed));
+    return h("div.stack", { id: "letter-list" }, heading, list, h("div.pager", {}, pager));
+  }
+
+  /**
+   * @param {View} view
+   * @param {Letter} letter
+   */
+  #link(view, letter) {
+    const request = { group: this.group, selection: { ids: [letter.id] }, content: true };
+    const open = () => void this.#show(call("Letters/List", request).then((opened) => ({ ...view, opened })));
+    return [linkButton(letterName(letter), open), letter.skipped && h("span.tag", {}, "skipped")];
+  }
+
+  /**
+   * @param {string} subject
+   * @param {object} selection
+   */
+  #actions(subject, selection) {
+    /** @type {(verb: "Retry" | "Discard") => Action} */
+    const action = (verb) => ({
+      verb,
+      subject,
+      effect: EFFECTS[verb],
+      method: `Letters/${verb}`,
+      plan: () => ({ request: { group: this.group, selection } }),
+      onApplied: () => this.#list([]),
+    });
+    return h("div.tools", {}, actionButton(action("Retry")), actionButton(action("Discard")));
+  }
+
+  /**
+   * @param {string[]} tokens
+   * @param {ReasonCount} [reason]
+   */
+  #list(tokens, reason) {
+    void this.#show(load(this.group, tokens, reason));
+  }
+
+  /**
+   * Shows a view when it has loaded, unless a later one was requested.
+   * @param {Promise<View>} pending
+   */
+  async #show(pending) {
+    this.#pending = pending;
+    this.#error = "";
+    redraw();
+
+    const [result] = await Promise.allSettled([pending]);
+    if (this.#pending !== pending) return;
+
+    this.#pending = undefined;
+    if (result.status === "fulfilled") this.#view = result.value;
+    else this.#error = messageOf(result.reason);
+    redraw();
+  }
+}
+
+/**
+ * @param {string} group
+ * @param {string[]} tokens
+ * @param {ReasonCount} [reason]
+ * @returns {Promise<View>}
+ */
+async function load(group, tokens, reason) {
+  const selection = { reason_key: reason?.key };
+  const page = await call("Letters/List", { group, selection, limit: PAGE_SIZE, page_token: tokens.at(-1) });
+  if (page.reasons_withheld || reason || tokens.length > 0) return { page, tokens, reason, reasons: [] };
+
+  const { reasons } = await call("Letters/List", { group, by_reason: true, limit: REASONS_MAX });
+  return { page, tokens, reasons };
+}

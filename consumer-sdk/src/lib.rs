@@ -52,6 +52,10 @@ pub mod opinion;
 #[doc(hidden)]
 pub mod partition;
 mod predecessor;
+#[doc(hidden)]
+pub mod redact;
+#[doc(hidden)]
+pub mod repeats;
 pub mod report;
 pub mod resource;
 pub mod session;

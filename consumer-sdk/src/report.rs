@@ -16,6 +16,7 @@ use tenure_proto::v1;
 use tokio::time::Instant;
 
 use self::times::HandlerTimes;
+use crate::redact::redact_urls;
 
 /// The period over which rates are reported.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
@@ -34,7 +35,8 @@ const ITEM_BYTES: usize = 56;
 
 /// Collects the figures that go with a consumer's heartbeats. Cheap to clone.
 ///
-/// A figure is repeated until it is replaced. Texts are truncated to 249 bytes.
+/// A figure is repeated until it is replaced. Texts lose the logins and query strings of their URLs, and are truncated
+/// to 249 bytes.
 #[derive(Clone, Debug, Default)]
 pub struct Reporter(Arc<Mutex<Figures>>);
 
@@ -420,10 +422,12 @@ fn fitting<T>(items: Vec<T>, bytes_max: usize, text_bytes: impl Fn(&T) -> usize)
     items.into_iter().take_while(fits).collect()
 }
 
+/// Every text of a report passes here, so this also redacts its URLs.
 fn truncate(text: &str) -> String {
     const ELLIPSIS: &str = "...";
+    let text = redact_urls(text);
     if text.len() <= NAME_BYTES_MAX {
-        return text.to_owned();
+        return text;
     }
     let mut ends = (0..=NAME_BYTES_MAX - ELLIPSIS.len()).rev();
     let kept = ends.find_map(|end| text.get(..end)).unwrap_or_default();
@@ -453,6 +457,19 @@ mod tests {
         let report = reporter.to_wire();
         assert_eq!(report.slow_calls[0].running_ms, 100_000);
         assert!(prost::Message::encoded_len(&report) <= REPORT_BYTES_MAX);
+    }
+
+    #[test]
+    fn reasons_are_redacted_before_they_are_truncated() {
+        let reason = format!("https://ann:{}@h/?key=secret", "secret".repeat(50));
+        let reporter = Reporter::default();
+        let partition = PartitionIndex::new(0).unwrap();
+        reporter.dead_letter(&"orders".parse().unwrap(), partition, NextOffset::ZERO, &reason);
+        reporter.deferral(&reason);
+        reporter.set_outbox(Some(&RowQueue { last_error: reason, ..RowQueue::default() }));
+
+        let report = format!("{:?}", reporter.to_wire());
+        assert_eq!(report.matches("https://***@h/?***").count(), 3, "{report}");
     }
 
     #[tokio::test(start_paused = true)]

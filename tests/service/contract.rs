@@ -10,6 +10,7 @@ mod faults;
 mod isolation;
 mod letters;
 mod local;
+mod logs;
 mod opinions;
 pub(crate) mod queued;
 mod records;
@@ -57,6 +58,10 @@ groups! { $
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
     read_only: settings::read_only_default_of_the_database_is_honored_and_that_of_the_role_is_not;
+    repeats: logs::repeated_failure_is_logged_once_and_reported_without_secrets;
+    long_outages:
+        logs::handler_that_fails_for_five_minutes_logs_at_most_300_lines,
+        logs::database_that_is_down_for_five_minutes_logs_at_most_300_lines;
     latin1: records::any_reason_is_stored_in_a_latin1_database;
     partitions:
         records::idle_partition_commits_past_transaction_markers,
@@ -79,8 +84,8 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters],
-        full [verdict_time, bounds];
+        [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
+        full [verdict_time, bounds, long_outages];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds];
     sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1, interruptions], full [runs, local, slow, batches, timeouts, partitions, counters];
@@ -97,8 +102,8 @@ drivers! {
     sqlx08(Rust, Postgres): [faults, adapter, runs, deadlines, interruptions], full [share, local, read_only, slow, timeouts, latin1];
 
     psycopg(Python, Postgres):
-        [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions],
-        full [verdict_time, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds];
+        [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions, repeats],
+        full [verdict_time, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds, long_outages];
     psycopg_shared(Python, Postgres): [faults, abandoned], full [shared_timeouts, latin1, partitions, bounds];
     psycopg_async(Python, Postgres): [faults, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds];
     psycopg_queued(Python, Postgres): [faults, pooler, latin1], full [abandoned, partitions, counters, bounds];
@@ -123,11 +128,11 @@ drivers! {
     asyncpg_pool(Python, Postgres): [], full [silent_pool];
     django_pool(Python, Postgres): [], full [silent_pool];
 
-    jdbc(Java, Postgres): [faults, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence], full [batches, blocked_batches, settings, latin1, partitions, counters];
+    jdbc(Java, Postgres): [faults, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence, repeats], full [batches, blocked_batches, settings, latin1, partitions, counters, long_outages];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions];
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters];
     spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters];
-    spring_kafka_listener(Java, Postgres): [faults, letters, opinions], full [verdict_time];
+    spring_kafka_listener(Java, Postgres): [faults, letters, opinions, repeats], full [verdict_time, long_outages];
     spring_tenure_listener(Java, Postgres): [faults];
 }

@@ -13,6 +13,7 @@ mod wire;
 
 use anyhow::{Result, bail};
 use tenure::backend::{json_parts, render_metrics};
+use tenure::sdk::repeats;
 
 use crate::wire::{Reader, Writer};
 
@@ -37,6 +38,8 @@ mod operation {
     pub(super) const NOTE_FAILED_CALLBACK: i32 = 16;
     pub(super) const IS_OUTAGE: i32 = 17;
     pub(super) const NOTE_STATEMENT: i32 = 18;
+    pub(super) const IS_NEW_FAILURE: i32 = 19;
+    pub(super) const IS_NEW_TRACEBACK: i32 = 20;
 }
 
 /// Performs an operation on the task, call or pool `id`.
@@ -66,6 +69,14 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
         operation::NOTE_FAILED_CALLBACK => call::note_failed_callback(id),
         operation::IS_OUTAGE => response.flag(call::is_outage(request)),
         operation::NOTE_STATEMENT => tenure_host::note_statement(&request.text()),
+        operation::IS_NEW_FAILURE => {
+            let (group, message) = request.pair();
+            response.flag(repeats::is_new(&group, &message, &request.text()));
+        }
+        operation::IS_NEW_TRACEBACK => {
+            let (group, frames) = request.pair();
+            response.flag(repeats::is_new_traceback(&group, &frames));
+        }
         _ => bail!("unknown operation {operation}"),
     }
     Ok(())

@@ -12,6 +12,7 @@ use rdkafka::client::{ClientContext, DefaultClientContext, OAuthToken};
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use tenure_sdk::repeats::{ANY_GROUP, is_new};
 
 pub use crate::aliases::{canonical, warn_of_conflicts};
 pub use crate::fault::{Fault, missing_acl};
@@ -242,7 +243,10 @@ impl ClientContext for Context {
             self.record(Fault::from_report(message));
         }
         let repeats = || self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_repeat = is_failure && repeats().is_repeat(message, Instant::now());
+        // A running consumer counts for all clients. Without one, as in a command, each client limits itself.
+        let is_repeat = is_failure
+            && (!is_new(ANY_GROUP, "a connection to Kafka failed", message)
+                || repeats().is_repeat(message, Instant::now()));
 
         let is_expected = is_expected(facility, message);
         let level = if is_expected || is_repeat { RDKafkaLogLevel::Debug } else { level };
@@ -266,7 +270,7 @@ impl ClientContext for Context {
 
     fn generate_oauth_token(&self, _config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
         let token = self.tokens.get().map_err(|error| {
-            tracing::warn!(%error, "cannot obtain an OAuth token for Kafka");
+            tenure_sdk::warn_or_count!(ANY_GROUP, "cannot obtain an OAuth token for Kafka", error);
             error as Box<dyn Error>
         })?;
         *self.token() = Some(token.token.clone());
@@ -329,7 +333,11 @@ impl RenewingClient {
         if context.is_outdated() {
             match RequestClient::new(&context.config, &context.tokens) {
                 Ok(renewed) => *current = Arc::new(renewed),
-                Err(error) => tracing::warn!(%error, "cannot use the changed kafka credentials"),
+                Err(error) => tenure_sdk::warn_or_count!(
+                    ANY_GROUP,
+                    "cannot use the changed kafka credentials",
+                    error
+                ),
             }
         }
         Arc::clone(&current)

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::types::RDKafkaErrorCode;
 use tenure_model::{NextOffset, Partition, TopicId, TopicName};
+use tenure_sdk::repeats::{ANY_GROUP, is_new};
 use tenure_sdk::source::SourceError;
 use tenure_sdk::{Backoff, Pauses};
 
@@ -326,7 +327,9 @@ impl Owner {
             self.fail(partition, SourceError::Fatal(text.into()));
         } else {
             let reason = message.reason();
-            tracing::info!(%topic, partition = index, %code, reason, "partition error that may pass");
+            if is_new(ANY_GROUP, "a fetch from Kafka failed", &reason) {
+                tracing::info!(%topic, partition = index, %code, reason, "partition error that may pass");
+            }
             reader.last_error = Some((reader.next, reason));
         }
     }
@@ -493,6 +496,9 @@ impl Owner {
 
 fn unrouted(message: &Message) {
     if let Some(code) = message.error().filter(|code| *code != RDKafkaErrorCode::PartitionEOF) {
-        tracing::info!(%code, reason = message.reason(), "kafka error outside the open partitions");
+        let reason = message.reason();
+        if is_new(ANY_GROUP, "the Kafka client reported an error", &reason) {
+            tracing::info!(%code, reason, "kafka error outside the open partitions");
+        }
     }
 }

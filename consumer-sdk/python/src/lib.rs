@@ -14,6 +14,7 @@ mod settings;
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
+use tenure::sdk::repeats;
 use tenure_host::log::{self, Event, Level, Value};
 
 /// The numbers of Python's `logging`.
@@ -43,6 +44,16 @@ fn take_log(py: Python<'_>) -> PyResult<Vec<(u32, String, Bound<'_, PyDict>)>> {
         events.push((number(level), line, values));
     }
     Ok(events)
+}
+
+#[pyfunction]
+fn is_new_failure(group: &str, message: &str, error: &str) -> bool {
+    repeats::is_new(group, message, error)
+}
+
+#[pyfunction]
+fn is_new_traceback(group: &str, frames: &str) -> bool {
+    repeats::is_new_traceback(group, frames)
 }
 
 #[pyfunction]
@@ -82,6 +93,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(metrics, module)?)?;
     module.add_function(wrap_pyfunction!(settings::parse_postgres_url, module)?)?;
     module.add_function(wrap_pyfunction!(settings::share_of_pool, module)?)?;
+    module.add_function(wrap_pyfunction!(is_new_failure, module)?)?;
+    module.add_function(wrap_pyfunction!(is_new_traceback, module)?)?;
     module.add_function(wrap_pyfunction!(set_log_level, module)?)?;
     module.add_function(wrap_pyfunction!(take_log, module)?)
 }

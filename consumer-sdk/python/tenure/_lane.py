@@ -15,7 +15,7 @@ from ._context import run_in
 from ._drivers.base import Callback, Connection, Driver
 from ._drivers.checkout import is_pool_timeout
 from ._errors import HAS_BEGUN, Diagnosis, decision_of, describe, ungroup
-from ._log import log, log_failed_callback, logger
+from ._log import log, log_failed_callback, log_failure, logger
 from ._middleware import Invocation, Middleware, around
 from ._native import Call, Error, Inbox, Message, is_transient
 from ._queue import Queue
@@ -449,18 +449,18 @@ class Lane:
         described: Described = (message, decision, *diagnosis)
 
         if call.kind in STEP_NAMES and not decision and not self._is_closing:
-            text = f"the {STEP_NAMES[call.kind]} of {self._topic} failed: {message}"
+            failure = f"the {STEP_NAMES[call.kind]} of {self._topic} failed"
             if call.kind == "flush" and self._position:
-                text += " (partition {partition}, offset {offset})".format_map(self._position)
+                message += " (partition {partition}, offset {offset})".format_map(self._position)
             fields = {"group": self._program.group, "topic": self._topic, **self._position}
             if diagnosis.code == SERIALIZATION_FAILURE and not call.is_shared and self._connection:
                 # Under a strict isolation level these are routine, so Rust logs only the first.
-                log(logging.DEBUG, f"{text}; retrying", fields, error)
+                log(logging.DEBUG, f"{failure}: {message}; retrying", fields, error)
             elif is_transient(described):
                 details = error if logger.isEnabledFor(logging.DEBUG) else None
-                log(logging.WARNING, f"{text}; retrying", fields, details)
+                log_failure(logging.WARNING, failure, f"{message}; retrying", fields, details)
             else:
-                log(logging.ERROR, text, fields, error)
+                log_failure(logging.ERROR, failure, message, fields, error)
         return described
 
     async def _disconnect(self) -> None:

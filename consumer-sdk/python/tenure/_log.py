@@ -7,9 +7,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from . import _native
-from ._errors import describe
+from ._errors import describe, ungroup
 
 POLL_SECONDS = 0.1
+
+# The causes of an exception can form a cycle.
+CAUSES_MAX = 10
 
 # `extra` cannot replace these attributes of a log record.
 RESERVED = {*vars(logging.makeLogRecord({})), "message", "asctime"}
@@ -51,9 +54,25 @@ def log(
     logger.handle(record)
 
 
+def log_failure(
+    level: int, message: str, cause: str, fields: Mapping[str, object], error: BaseException | None
+) -> None:
+    """Logs each failure and each traceback once. Rust counts the repetitions of a `group`."""
+    group = str(fields["group"])
+    text = f"{message}: {cause}"
+    is_new = _native.is_new_failure(group, message, cause)
+
+    if error is not None and _native.is_new_traceback(group, _frames(error)):
+        log(level, text, fields, error)
+    elif is_new:
+        log(level, text, fields)
+    else:
+        log(logging.DEBUG, text, fields, error)
+
+
 def log_failed_callback(error: Exception, fields: Mapping[str, object]) -> None:
-    text = f"a commit callback failed, and is not retried: {describe(error, None)}"
-    log(logging.ERROR, text, fields, error)
+    message = "a commit callback failed, and is not retried"
+    log_failure(logging.ERROR, message, describe(error, None), fields, error)
 
 
 def escape(text: str) -> str:
@@ -61,6 +80,20 @@ def escape(text: str) -> str:
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+
+
+def _frames(error: BaseException) -> str:
+    """Identifies a traceback without its messages, which may quote a record."""
+    parts: list[object] = []
+    link: BaseException | None = ungroup(error)
+    for _ in range(CAUSES_MAX):
+        if link is None:
+            break
+        parts.append(type(link).__qualname__)
+        for frame, line in traceback.walk_tb(link.__traceback__):
+            parts.append((frame.f_code.co_filename, line))
+        link = link.__cause__ or link.__context__
+    return ascii(parts)
 
 
 def _traceback(error: BaseException) -> str:

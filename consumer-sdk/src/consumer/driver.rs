@@ -140,7 +140,9 @@ impl Driver {
             let has_progress = self.runs_handler || matches!(input, Input::HandlerEnded { .. });
             let progress = has_progress.then(|| self.progress());
             for input in end.into_iter().chain(progress).chain([input]) {
-                for output in self.machine.handle(input, self.now()) {
+                let outputs = self.machine.handle(input, self.now());
+                self.log_retry();
+                for output in outputs {
                     if let Output::Release { end, failure } = output {
                         // Boxed, or each partition would hold its memory while it runs.
                         return Box::pin(self.release(end, failure)).await;
@@ -151,6 +153,14 @@ impl Driver {
             self.report_status();
             input = self.next_input().await;
         }
+    }
+
+    fn log_retry(&mut self) {
+        let Some(retry) = self.machine.take_retry() else { return };
+        crate::warn_or_count!(
+            self.scope.grant.group.as_str(), retry.message, retry.error,
+            resume = %retry.resume, pause = ?retry.pause
+        );
     }
 
     fn progress(&self) -> Input {
@@ -468,13 +478,13 @@ impl Driver {
             }
         }
         let Grant { group, topic, handoff, .. } = grant;
-        let logged = Some(error.as_str()).filter(|error| !error.is_empty());
         if reason.is_failure() {
-            tracing::warn!(
-                %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason,
-                error = logged, "partition released"
+            crate::warn_or_count!(
+                group.as_str(), "partition released", error,
+                %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason
             );
         } else {
+            let logged = Some(error.as_str()).filter(|error| !error.is_empty());
             tracing::info!(
                 %group, %topic, partition = %partition.index, %epoch, %handoff, ?reason,
                 error = logged, "partition released"

@@ -109,7 +109,11 @@ impl LocalCoordinator {
                         self.grants.lock().note_claim();
                         continue;
                     }
-                    Err(error) => tracing::warn!(%error, "cannot claim the group; retrying"),
+                    Err(error) => crate::warn_or_count!(
+                        claim.group.as_str(),
+                        "cannot claim the group; retrying",
+                        error
+                    ),
                 },
                 Ok(Decision::Announce(changes)) => {
                     changes.into_iter().for_each(|event| drop(events.send(event)));

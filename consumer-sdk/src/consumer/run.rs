@@ -20,6 +20,7 @@ use crate::coordinator::Coordinator;
 use crate::grant::Grant;
 use crate::offsets::CoordinatorOffsets;
 use crate::partition::{End, LostCause, ReleaseReason};
+use crate::repeats::Registration;
 use crate::session::{EndCause, SessionEvent};
 use crate::{letters, metrics};
 
@@ -77,7 +78,9 @@ impl Running {
         };
         let _ends = Ends(Arc::clone(&running.parts.events));
         let joined = Arc::new(Notify::new());
+        let repeats = Registration::new(group.clone());
         let mut background = JoinSet::new();
+        background.spawn(repeats.log_each_minute());
         background.spawn(topics::report(
             Arc::clone(&running.parts.source),
             Arc::clone(&running.coordinator),

@@ -49,12 +49,13 @@ pub(super) async fn report(
     interval: Duration,
     joined: Arc<Notify>,
 ) {
+    let group = subscription.group().as_str();
     let mut pauses = pauses(interval);
     loop {
         if subscription.has_patterns()
             && let Err(error) = follow_patterns(&subscription, &*source, &*coordinator).await
         {
-            tracing::warn!(%error, "topics could not be listed, trying again");
+            crate::warn_or_count!(group, "topics could not be listed, trying again", error);
         }
         let names = subscription.names();
         let wait = match source.topics(&names).await {
@@ -72,7 +73,7 @@ pub(super) async fn report(
                 }
             }
             Err(error) => {
-                tracing::warn!(error = %error, "topics could not be looked up, trying again");
+                crate::warn_or_count!(group, "topics could not be looked up, trying again", error);
                 pauses.pause()
             }
         };

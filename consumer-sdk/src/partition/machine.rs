@@ -74,6 +74,18 @@ pub struct Machine {
     /// For the next run.
     ramp: Ramp,
     keeps_failing_records: bool,
+    /// Until the driver has logged it.
+    retry: Option<Retry>,
+}
+
+/// A failure after which the grant continues. The driver logs it, because other partitions may have the same.
+#[derive(Debug)]
+pub(crate) struct Retry {
+    pub(crate) message: &'static str,
+    pub(crate) error: String,
+    pub(crate) pause: Duration,
+    /// The home's offset, as it was last read.
+    pub(crate) resume: NextOffset,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,6 +139,7 @@ impl Machine {
             step_fault: None,
             ramp: Ramp::NONE,
             keeps_failing_records: false,
+            retry: None,
         }
     }
 
@@ -192,6 +205,15 @@ impl Machine {
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         self.step_fault.as_ref().or(self.stall.fault())
+    }
+
+    /// Returns the retry that the last input has caused.
+    pub(crate) fn take_retry(&mut self) -> Option<Retry> {
+        self.retry.take()
+    }
+
+    fn note_retry(&mut self, message: &'static str, error: &str, pause: Duration) {
+        self.retry = Some(Retry { message, error: error.to_owned(), pause, resume: self.resume });
     }
 
     fn wake(&mut self, now: Tick, out: &mut Vec<Output>) {
@@ -387,7 +409,7 @@ impl Machine {
                 self.begin(open, now, out);
             }
             Decision::Wait { pause, error } => {
-                tracing::warn!(%resume, error, "the attempt failed, trying again");
+                self.note_retry("the attempt failed, trying again", &error, pause);
                 self.failures.show(error.clone(), now.after(pause));
                 self.stand_still(Phase::Running, Some(pause), error, open, now, out);
             }
@@ -526,7 +548,7 @@ impl Machine {
                 }
 
                 let pause = self.stall.pause(retry_after);
-                tracing::warn!(error, ?pause, "sink failed, retrying");
+                self.note_retry("sink failed, retrying", &error, pause);
                 self.ramp = last.map_or(Ramp::NONE, |last| Ramp::after(last.len));
                 self.pause = Some((pause, error));
                 self.begin(Step::Settle, now, out);
@@ -592,7 +614,11 @@ impl Machine {
             return self.finish(end, failure, out);
         }
 
-        tracing::warn!(error = failure.error, "no coordinator can move the partition, retrying");
+        self.note_retry(
+            "no coordinator can move the partition, retrying",
+            &failure.error,
+            CUT_OFF_RETRY,
+        );
         if let End::Lost { cause: LostCause::Source(error) } = &end {
             self.step_fault = Some(FaultKind::Source.with(error));
         }

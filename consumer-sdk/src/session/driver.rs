@@ -454,7 +454,8 @@ impl Driver {
         let kept = (lease.clone(), token.clone());
         self.leases.insert((granted.partition, granted.epoch), kept);
         self.topics.insert(granted.partition.topic_id, granted.topic.clone());
-        tracing::info!(
+        // An outage repeats every grant twice a minute. The consumer logs those that it acquires.
+        tracing::debug!(
             group = %self.config.group,
             member = %granted.member,
             topic = %granted.topic,

@@ -12,6 +12,7 @@ use super::client::{CommittedOffset, OffsetCommit, Refused, Verdict, VerifyOk};
 use super::event::{Phase, ReleaseReason};
 use crate::opinion::Terms;
 use crate::partition::{Fault, FaultKind, PendingReset};
+use crate::redact::redact_urls;
 use crate::source::TopicInfo;
 
 /// A checked assignment.
@@ -219,8 +220,9 @@ pub(super) fn release_reason(reason: ReleaseReason) -> i32 {
     wire.into()
 }
 
-/// Cuts an error text to what the coordinator takes, at a character's edge.
-pub(super) fn error_text(mut text: String) -> String {
+/// Redacts the URLs in an error, and truncates it to what the coordinator accepts.
+pub(super) fn error_text(text: String) -> String {
+    let mut text = redact_urls(&text);
     if text.len() > limits::ERROR_TEXT_BYTES_MAX {
         let mut end = limits::ERROR_TEXT_BYTES_MAX;
         while !text.is_char_boundary(end) {

@@ -12,6 +12,7 @@ use tokio::sync::Mutex;
 
 use super::{BoxError, SinkError};
 use crate::failure::describe;
+use crate::repeats::ANY_GROUP;
 
 /// The longest run of a command or a callback.
 const FETCH_MAX: Duration = Duration::from_secs(10);
@@ -171,7 +172,11 @@ impl Login {
 
         let result = match (self.fetch().await, last.take().map(|reading| reading.result)) {
             (Err(error), Some(Ok(previous))) => {
-                tracing::warn!(error = error.cause, "logging in with the previous credentials");
+                crate::warn_or_count!(
+                    ANY_GROUP,
+                    "logging in with the previous credentials",
+                    error.cause
+                );
                 Ok(previous)
             }
             (result, _) => result,

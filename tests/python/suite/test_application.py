@@ -411,6 +411,27 @@ def test_transient_error_is_a_warning_with_a_traceback_only_for_debugging(db, ca
     assert bool(record.exc_info) == (level == logging.DEBUG)
 
 
+def test_traceback_is_logged_once_for_each_place_and_repetitions_are_counted(db, caplog):
+    customers = ["ann", "ann", "bob", ""]
+
+    async def body(_, tx):
+        if not customers:
+            return
+        if customer := customers.pop(0):
+            raise LookupError(customer)
+        raise LookupError("no name")
+
+    topic = Topic(1)
+    topic.produce([1])
+    with running(stacks.PSYCOPG.service(body, db.url, topic.name, **topic.settings())):
+        db.has_committed(1)
+
+    errors = [each for each in caplog.records if each.msg.startswith("the handler of")]
+    logged = [(each.msg.rpartition(": ")[2], bool(each.exc_info)) for each in errors]
+    assert logged == [("ann", True), ("bob", False), ("no name", True)]
+    assert 'count=1 error="LookupError: ann"' in caplog.text
+
+
 ALIASES = """
 import sqlite3, tenure, tenure.testing
 type Tx = sqlite3.Connection

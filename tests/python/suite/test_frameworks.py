@@ -98,7 +98,7 @@ def test_error_at_the_end_of_atomic_is_logged_and_repeats_nothing(db, monkeypatc
     on_django.consume(db, body, 2)
     assert calls == ["handled", "django", "tenure", "left"] * 2
     for error in "ZeroDivisionError", "KeyError":
-        assert caplog.text.count(f"a commit callback failed, and is not retried: {error}") == 2
+        assert caplog.text.count(f"a commit callback failed, and is not retried: {error}") == 1
 
 
 def test_wrapper_of_atomic_that_rolls_back_fails_the_attempt(db, monkeypatch):

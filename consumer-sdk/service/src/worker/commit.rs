@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
+use tenure_sdk::repeats;
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
 
 use super::blame::{Blame, Facts, Progress, blame};
@@ -330,7 +331,9 @@ fn is_rejected(item: &Item) -> Option<bool> {
 fn stop(item: &Item, streak: Option<u32>, monitor: &Monitor) -> HandlerError {
     let reason = if let Some(Fate::Letter(reason)) = item.fate() { reason } else { "" };
     let reason = monitor.reported(reason).unwrap_or_else(|| {
-        tracing::warn!(offset = %item.record().offset, reason, "record was rejected");
+        if repeats::is_new(monitor.group.as_str(), "record was rejected", reason) {
+            tracing::warn!(offset = %item.record().offset, reason, "record was rejected");
+        }
         "see the service's log"
     });
 

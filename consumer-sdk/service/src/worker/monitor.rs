@@ -32,7 +32,7 @@ const LOCK_REMEMBERED: Duration = Duration::from_secs(15);
 const EXHAUSTION_REMEMBERED: Duration = Duration::from_secs(25);
 
 pub(crate) struct Monitor {
-    group: GroupId,
+    pub(super) group: GroupId,
     pub(crate) reporter: Reporter,
     pub(super) skips: Skips,
     pub(super) timing: Arc<Timing>,

@@ -119,7 +119,10 @@ impl<X: Transaction> Owner<'_, X> {
                 }
                 Fate::Letter(error) | Fate::NearMiss(error) | Fate::Failed(error) => {
                     debug_assert_ne!(record.origin, Origin::Topic);
-                    tracing::warn!(%topic, %partition, %offset, error, "a deferred record failed, and is retried");
+                    tenure_sdk::warn_or_count!(
+                        self.worker.group.as_str(), "a deferred record failed, and is retried", error,
+                        %topic, %partition, %offset
+                    );
                 }
                 Fate::Deferred(delay, reason) => {
                     tracing::debug!(%topic, %partition, %offset, ?delay, reason, "record was deferred");

@@ -7,6 +7,7 @@ use rdkafka::message::ToBytes;
 use rdkafka::producer::BaseRecord;
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
+use tenure_sdk::repeats::ANY_GROUP;
 use tenure_sdk::sink::{FenceRow, FencedWriter, Recorder, Resolved, Role, SinkError, Verified};
 use tokio::sync::Mutex;
 use tokio::task::AbortHandle;
@@ -57,7 +58,11 @@ async fn keep_alive(state: Weak<Mutex<State>>, interval: Duration) {
         match state.lock().await.keep_alive().await {
             Ok(()) => {}
             Err(SinkError::Fenced { .. } | SinkError::LeaseEnded(_)) => return,
-            Err(error) => tracing::warn!(%error, "cannot refresh the offset of an idle partition"),
+            Err(error) => tenure_sdk::warn_or_count!(
+                ANY_GROUP,
+                "cannot refresh the offset of an idle partition",
+                error
+            ),
         }
     }
 }

@@ -224,7 +224,10 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
 
         match self.driver.run(grant, &text).await {
             Err(SinkError::Transient { .. }) => {
-                tracing::warn!(topic = %grant.topic, partition = %grant.partition.index, "{problem}");
+                tenure_sdk::warn_or_count!(
+                    grant.group.as_str(), "cannot evict the previous owner", problem,
+                    topic = %grant.topic, partition = %grant.partition.index
+                );
                 Err(SinkError::transient(problem))
             }
             rows => Ok(rows?.pop().unwrap_or_default()),

@@ -10,6 +10,7 @@ use deadpool_postgres::{
     ClientWrapper, Connect, Hook, HookError, Manager, ManagerConfig, Object, Pool, PoolError,
     QueueMode, Runtime, TimeoutType, Timeouts,
 };
+use tenure_sdk::repeats::ANY_GROUP;
 use tenure_sdk::sink::{LoginValues, OwnPool, Reconnect, SinkError};
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
@@ -226,7 +227,11 @@ impl Connect for Connector {
             } % targets.len();
 
             let login = self.tls.0.login().read().await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "logging in with the credentials of the URL");
+                tenure_sdk::warn_or_count!(
+                    ANY_GROUP,
+                    "logging in with the credentials of the URL",
+                    error
+                );
                 LoginValues::default()
             });
 
@@ -254,7 +259,12 @@ impl Connect for Connector {
                         failure = Some(error);
                     }
                     Ok(Err(_)) => {}
-                    Err(_) => tracing::warn!(host = url.get("host"), "PostgreSQL does not respond"),
+                    Err(elapsed) => tenure_sdk::warn_or_count!(
+                        ANY_GROUP,
+                        "PostgreSQL does not respond",
+                        elapsed,
+                        host = url.get("host")
+                    ),
                 }
             }
 

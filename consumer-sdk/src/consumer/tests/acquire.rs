@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::logs::Log;
 use super::*;
 use crate::grant::Grant;
 use crate::session::LostCause;
@@ -272,29 +273,10 @@ impl crate::sink::RegisterOnly for WithoutTable {
     }
 }
 
-/// What is logged goes here.
-#[derive(Clone, Default)]
-struct Log(Arc<parking_lot::Mutex<Vec<u8>>>);
-
-impl std::io::Write for Log {
-    fn write(&mut self, text: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().write(text)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn partition_that_cannot_be_acquired_is_a_warning_with_the_words_of_its_sink() {
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
-    // With a single dispatcher, `tracing` disables a call site that another test's thread reaches first.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let _guard = tracing::subscriber::set_default(subscriber.finish());
-    let bench = Bench::new(2);
+    let (log, _guard) = Log::capture();
+    let bench = Bench::in_group("without-table", 2, LeaseCheck::On);
     let consumer =
         bench.builder().also(Arc::new(WithoutTable(tenure_model::Home::Sink))).build().unwrap();
     let _run = bench.run(consumer, doing_all(&bench)).await;
@@ -306,12 +288,10 @@ async fn partition_that_cannot_be_acquired_is_a_warning_with_the_words_of_its_si
             "{line}"
         );
     }
-    let text = String::from_utf8(log.0.lock().clone()).unwrap();
-    for partition in ["partition=0", "partition=1"] {
-        let is_warning = |line: &str| {
-            [" WARN ", "topic=t", partition, "run migrate()"].iter().all(|word| line.contains(word))
-        };
-        assert_eq!(text.lines().filter(|line| is_warning(line)).count(), 1, "{text}");
+
+    let [warning]: [String; 1] = log.lines_with("partition released").try_into().unwrap();
+    for word in [" WARN ", "topic=t", "partition=0", "run migrate()"] {
+        assert!(warning.contains(word), "{warning}");
     }
 }
 

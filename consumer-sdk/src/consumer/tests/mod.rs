@@ -6,6 +6,7 @@ mod errors;
 mod events;
 mod frozen;
 mod letters;
+mod logs;
 mod offsets;
 mod outages;
 mod patterns;
@@ -36,6 +37,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A group with one member and one topic.
 struct Bench {
+    group: GroupId,
     coordinator: MemoryCoordinator,
     source: MemorySource,
     topic: TopicName,
@@ -55,14 +57,19 @@ impl Bench {
     }
 
     fn with_check(partition_count: u32, check: LeaseCheck) -> Self {
+        Self::in_group("g", partition_count, check)
+    }
+
+    /// A process counts repeated failures by group, so a test of the log needs its own.
+    fn in_group(group: &str, partition_count: u32, check: LeaseCheck) -> Self {
         let clock = Arc::new(RuntimeClock::new());
-        let group = GroupId::new("g").unwrap();
-        let coordinator = MemoryCoordinator::new(group, clock.clone(), check);
+        let group = GroupId::new(group).unwrap();
+        let coordinator = MemoryCoordinator::new(group.clone(), clock.clone(), check);
         let source = MemorySource::new();
         let topic = TopicName::new("t").unwrap();
         let partitions = source.create_topic(&topic, partition_count);
         let member = MemberId::new("ann").unwrap();
-        Self { coordinator, source, topic, partitions, member, clock }
+        Self { group, coordinator, source, topic, partitions, member, clock }
     }
 
     fn builder(&self) -> ConsumerBuilder<CoordinatorOffsets> {
@@ -70,8 +77,8 @@ impl Bench {
     }
 
     fn builder_over(&self, source: Arc<dyn RecordSource>) -> ConsumerBuilder<CoordinatorOffsets> {
-        let (group, topics) = (GroupId::new("g").unwrap(), vec![self.topic.clone()]);
-        Consumer::builder(group, topics, source, vec!["nowhere:1".to_owned()])
+        let topics = vec![self.topic.clone()];
+        Consumer::builder(self.group.clone(), topics, source, vec!["nowhere:1".to_owned()])
             .clock(self.clock.clone())
     }
 

@@ -162,7 +162,7 @@ record Failure(
     return isWrapper && cause != null ? unwrap(cause) : error;
   }
 
-  private static String describe(Throwable error, @Nullable Diagnosis diagnosis) {
+  static String describe(Throwable error, @Nullable Diagnosis diagnosis) {
     String text = Objects.toString(error.getMessage(), "");
     if (text.isEmpty() || (decisionOf(error).isEmpty() && !(error instanceof TenureException))) {
       String cause =

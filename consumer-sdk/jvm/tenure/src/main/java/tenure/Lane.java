@@ -10,6 +10,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.event.Level;
 
 /** A thread that runs Rust's calls in order, with at most one connection. */
 final class Lane {
@@ -75,7 +76,18 @@ final class Lane {
     if (lane != null && lane.running != null) {
       lane.running.noteFailedCallback();
     }
-    Log.LOGGER.error("a commit callback failed, and is not retried", error);
+    logFailure(Level.ERROR, "a commit callback failed, and is not retried", error);
+  }
+
+  /** Logs a failure. On a lane, a repetition is only counted. */
+  static void logFailure(Level level, String message, Throwable error) {
+    String text = Log.escape(message + ": " + Failure.describe(error, null));
+    Lane lane = CURRENT.get();
+    if (lane == null) {
+      Log.LOGGER.atLevel(level).setCause(error).log("{}", text);
+    } else {
+      Log.failure(level, lane.plan.group, message, text, error);
+    }
   }
 
   /**
@@ -358,16 +370,17 @@ final class Lane {
         call.kind() == Call.Kind.DECODE
             ? "decoder"
             : call.kind() == Call.Kind.BEFORE ? "before step" : "handler";
-    String text = Log.escape("the " + code + " failed at " + subject + ": " + failure.message());
+    String message = "the " + code + " failed";
+    String text = Log.escape(message + " at " + subject + ": " + failure.message());
     if (call.kind() == Call.Kind.HANDLE
         && call.entries().size() == 1
         && failure.isSerializationFailure()) {
       // Under a strict isolation level these are routine, so Rust logs only the first.
       Log.LOGGER.debug("{}; retrying", text);
     } else if (failure.isTransient()) {
-      Log.LOGGER.warn("{}; retrying", text);
+      Log.failure(Level.WARN, plan.group, message, text + "; retrying", null);
     } else {
-      Log.LOGGER.error("{}", text, error);
+      Log.failure(Level.ERROR, plan.group, message, text, error);
     }
     return failure;
   }

@@ -24,7 +24,9 @@ final class Native {
     NOTE_PENDING_CALLBACKS,
     NOTE_FAILED_CALLBACK,
     IS_OUTAGE,
-    NOTE_STATEMENT
+    NOTE_STATEMENT,
+    IS_NEW_FAILURE,
+    IS_NEW_TRACEBACK
   }
 
   private Native() {}

@@ -15,6 +15,7 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ThreadFactory;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.event.Level;
 
 /**
  * A member of a group that runs handlers in fenced PostgreSQL transactions.
@@ -336,6 +337,16 @@ public final class Service implements AutoCloseable {
    */
   public static void noteLostCallback(Throwable error) {
     Lane.noteFailedCallback(error);
+  }
+
+  /**
+   * Logs a warning about a failure that a framework has caught. On the thread of a handler, its
+   * repetitions are logged as a count each minute.
+   *
+   * @param message names what has failed, and is the same for every record
+   */
+  public static void logFailure(String message, Throwable error) {
+    Lane.logFailure(Level.WARN, message, error);
   }
 
   /**

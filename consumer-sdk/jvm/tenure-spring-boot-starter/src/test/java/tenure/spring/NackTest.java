@@ -199,6 +199,17 @@ class NackTest extends World {
   }
 
   @Test
+  void repeatedFailureAfterANackIsLoggedOnce() throws Exception {
+    createTopics();
+    send("throw");
+    refreshOnTenure(Records.class, Duration.ofMillis(10), 3, true);
+    awaitCommitted(1);
+
+    var lines = log().stream().filter(line -> !line.contains("has repeated")).toList();
+    assertThat(lines).filteredOn(line -> line.contains("failed after nack")).hasSize(1);
+  }
+
+  @Test
   void outageOrDecisionOverridesTheNackAndItsDelay() throws Exception {
     createTopics();
     send("outage", "caught outage", "reject", "skip");

@@ -222,7 +222,8 @@ public final class ContainerCall {
       return hold(nack, nack.reason());
     }
 
-    LOG.warn("{} failed after nack; its record comes again", container.description().name(), error);
+    var name = container.description().name();
+    Service.logFailure(name + " failed after nack; its record comes again", error);
     return hold(nack, nack.reason() + "; the call then failed with " + Rejections.describe(error));
   }
 

@@ -9,8 +9,6 @@ import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.kafka.listener.BatchMessageListener;
 import org.springframework.kafka.listener.ContainerProperties.AckMode;
 import org.springframework.kafka.listener.GenericMessageListener;
@@ -19,6 +17,7 @@ import org.springframework.kafka.listener.ThreadStateProcessor;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.kafka.support.KafkaUtils;
+import tenure.Service;
 import tenure.spring.internal.kafka.Deserializers;
 import tenure.spring.internal.kafka.Records;
 import tenure.spring.internal.support.Proxies;
@@ -26,8 +25,6 @@ import tenure.spring.internal.transaction.FencedTransaction;
 
 /** Passes records to a container's interceptor and adapter, as a consumer thread does. */
 final class Delivery {
-  private static final Logger LOG = LoggerFactory.getLogger(Delivery.class);
-
   @SuppressWarnings("unchecked") // It returns no records.
   private static final Consumer<Object, Object> CONSUMER =
       Proxies.implement(Consumer.class, Delivery::answerWithoutConsumer);
@@ -163,7 +160,7 @@ final class Delivery {
             .ifPresent(each -> each.failure(records.get(0), failure, CONSUMER));
       }
     } catch (RuntimeException error) {
-      LOG.error("an interceptor of {} failed", container.description().name(), error);
+      Service.logFailure("an interceptor of " + container.description().name() + " failed", error);
     }
   }
 

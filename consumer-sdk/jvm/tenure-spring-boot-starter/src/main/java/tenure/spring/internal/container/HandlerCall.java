@@ -11,9 +11,8 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.kafka.listener.CommonErrorHandler;
+import tenure.Service;
 import tenure.spring.internal.kafka.Records;
 import tenure.spring.internal.support.Proxies;
 import tenure.spring.internal.transaction.FencedTransaction;
@@ -25,8 +24,6 @@ import tenure.spring.internal.transaction.FencedTransaction;
  * neither backs off nor seeks to it.
  */
 final class HandlerCall {
-  private static final Logger LOG = LoggerFactory.getLogger(HandlerCall.class);
-
   private static final ThreadLocal<HandlerCall> CURRENT = new ThreadLocal<>();
 
   /** The method that Spring Kafka's container calls. */
@@ -98,10 +95,9 @@ final class HandlerCall {
     } catch (Exception failure) {
       // Spring Kafka's handlers throw after every seek, and log a failure of their recoverer.
       if (!isRewound()) {
-        LOG.warn(
-            "the error handler of {} has thrown, so its record comes again",
-            container.description().name(),
-            failure);
+        var name = container.description().name();
+        var message = "the error handler of " + name + " has thrown, so its record comes again";
+        Service.logFailure(message, failure);
       }
       return new Outcome(false, backOff);
     } finally {

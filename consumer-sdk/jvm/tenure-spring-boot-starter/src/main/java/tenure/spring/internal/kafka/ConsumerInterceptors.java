@@ -14,8 +14,6 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigDef;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.beans.BeanUtils;
 import tenure.Service;
 import tenure.spring.internal.support.Findings;
@@ -24,8 +22,6 @@ import tenure.spring.internal.support.Findings;
  * The {@code interceptor.classes} of one container. As in a consumer, they run one call at a time.
  */
 public final class ConsumerInterceptors {
-  private static final Logger LOG = LoggerFactory.getLogger(ConsumerInterceptors.class);
-
   private final List<ConsumerInterceptor<Object, Object>> interceptors = new ArrayList<>();
 
   public ConsumerInterceptors(Map<String, Object> consumer, String group, Findings findings) {
@@ -85,7 +81,8 @@ public final class ConsumerInterceptors {
       try {
         call.accept(interceptor);
       } catch (Exception error) {
-        LOG.warn("the interceptor {} has failed", interceptor.getClass().getName(), error);
+        var name = interceptor.getClass().getName();
+        Service.logFailure("the interceptor " + name + " has failed", error);
       }
     }
   }

@@ -4,8 +4,6 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
@@ -13,8 +11,6 @@ import tenure.Service;
 
 /** Completes the application's transactions, in their order, when the fenced one has ended. */
 final class DeferredCallbacks implements TransactionSynchronization {
-  private static final Logger LOG = LoggerFactory.getLogger(DeferredCallbacks.class);
-
   /** What an application transaction has left, and whether it has requested its commit. */
   private record Ended(
       List<TransactionSynchronization> callbacks,
@@ -101,7 +97,7 @@ final class DeferredCallbacks implements TransactionSynchronization {
       if (outcome == STATUS_COMMITTED) {
         Service.noteLostCallback(error);
       } else {
-        LOG.error("a callback failed after the rollback, and is not repeated", error);
+        Service.logFailure("a callback failed after the rollback, and is not repeated", error);
       }
     }
   }

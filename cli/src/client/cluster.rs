@@ -46,6 +46,8 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn new(query: &QueryArgs) -> Self {
         let ConnectArgs { coordinators, credentials } = query.connect.clone();
+        // Commands that join a group pass the unchanged credentials to their member.
+        let credentials = credentials.map(Credentials::accepting_proxies);
         Self {
             client: CoordinatorClient::identified(coordinators.clone(), credentials.clone()),
             credentials,

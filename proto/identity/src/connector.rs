@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -13,6 +13,7 @@ use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 
+use crate::files::has_no_identity;
 use crate::{CertificateName, Credentials, Holder};
 
 /// A connection, encrypted or not.
@@ -67,13 +68,13 @@ impl Connector {
             Err(error) => return Err(explained(host, error)),
         };
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        self.check(host, certificate.and_then(CertificateName::of))?;
+        self.check(host, certificate)?;
         Ok(Box::new(stream))
     }
 
     /// A client's certificate does not make a node of its holder.
-    fn check(&self, host: &str, name: Option<CertificateName>) -> io::Result<()> {
-        let problem = match name {
+    fn check(&self, host: &str, certificate: Option<&CertificateDer<'_>>) -> io::Result<()> {
+        let problem = match certificate.and_then(CertificateName::of) {
             Some(CertificateName { cluster, holder: Holder::Node(_) }) => match &self.cluster {
                 Some(own) if *own != cluster => {
                     format!("is of the cluster {cluster}, not of {own}")
@@ -81,7 +82,15 @@ impl Connector {
                 Some(_) | None => return Ok(()),
             },
             Some(name) => format!("is for {name}, which is not a node"),
-            None => "names no node: it needs the URI tenure://CLUSTER/node/ID".to_owned(),
+            // It has several identities or a malformed one, so it may belong to a client.
+            None if !certificate.is_some_and(has_no_identity) => {
+                "names no node: it needs exactly one URI tenure://CLUSTER/node/ID".to_owned()
+            }
+            // A proxy has ended TLS. The handshake has verified its issuer and its host.
+            None if self.credentials.accepts_proxies => return Ok(()),
+            None => "names no node: it needs the URI tenure://CLUSTER/node/ID; members and nodes cannot \
+                     connect through a proxy that ends TLS"
+                .to_owned(),
         };
         Err(unauthenticated(format!("the certificate of {host} {problem}")))
     }

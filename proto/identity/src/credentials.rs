@@ -20,13 +20,14 @@ pub struct Credentials {
     authority: PathBuf,
     certificate: Option<(PathBuf, PathBuf)>,
     token: Option<PathBuf>,
+    pub(crate) accepts_proxies: bool,
 }
 
 impl Credentials {
     /// Trusts nodes whose certificates were issued by an authority in this PEM file.
     #[must_use]
     pub fn new(authority: impl Into<PathBuf>) -> Self {
-        Self { authority: authority.into(), certificate: None, token: None }
+        Self { authority: authority.into(), certificate: None, token: None, accepts_proxies: false }
     }
 
     /// Identifies the client by a certificate and its key, both PEM.
@@ -39,6 +40,15 @@ impl Credentials {
     #[must_use]
     pub fn token(self, token: impl Into<PathBuf>) -> Self {
         Self { token: Some(token.into()), ..self }
+    }
+
+    /// Also trusts a server whose certificate matches the host and has no Tenure identity, such as an Ingress.
+    ///
+    /// For operators' commands only. A member must accept grants from nothing but a node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepting_proxies(self) -> Self {
+        Self { accepts_proxies: true, ..self }
     }
 
     /// Reads the files for one more connection.

@@ -128,6 +128,21 @@ pub fn hosts(certificate: &CertificateDer<'_>) -> Vec<String> {
     names.iter().filter_map(host).collect()
 }
 
+/// Whether `certificate` certainly has no `tenure:` URI, not even a malformed one.
+pub(crate) fn has_no_identity(certificate: &CertificateDer<'_>) -> bool {
+    let Ok(parsed) = x509_cert::Certificate::from_der(certificate) else { return false };
+    let Ok(Some((_critical, SubjectAltName(names)))) = parsed.tbs_certificate.get() else {
+        return false;
+    };
+
+    !names.iter().any(is_identity)
+}
+
+fn is_identity(name: &GeneralName) -> bool {
+    let GeneralName::UniformResourceIdentifier(uri) = name else { return false };
+    uri.as_str().to_ascii_lowercase().starts_with("tenure:")
+}
+
 fn host(name: &GeneralName) -> Option<String> {
     if let GeneralName::DnsName(name) = name {
         return Some(name.to_string());

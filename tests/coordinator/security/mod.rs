@@ -10,6 +10,7 @@ mod audit;
 mod certificates;
 mod crowds;
 mod forwarding;
+mod ingress;
 mod manual;
 mod moving;
 mod page;

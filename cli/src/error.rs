@@ -66,6 +66,8 @@ pub(crate) mod exit {
     pub(crate) const UNKNOWN: u8 = 3;
     /// `tenure cluster`: a majority answers, and a node is down or has another problem.
     pub(crate) const NODE_DOWN: u8 = 4;
+    /// `tenure why --exit-code`: the subject has a problem.
+    pub(crate) const PROBLEM: u8 = 4;
     /// `tenure cluster`: there is no majority, or no raft leader.
     pub(crate) const NO_MAJORITY: u8 = 5;
     /// `tenure serve`: the node was removed from the cluster. Starting it again is of no use.

@@ -1,9 +1,12 @@
 //! Why something does not run: the cause, the next step, and what is known. The coordinator finds the cause.
 
+mod verdict;
+
 use clap::Args;
 use serde_json::json;
 use tenure_proto::v1;
 
+use self::verdict::Verdict;
 use crate::client::lookup::{unknown_member, whole};
 use crate::client::problems::{self, Problem};
 use crate::client::survey::Survey;
@@ -21,16 +24,23 @@ use crate::render::{count, line, shown};
 /// Diagnose a problem and print the next step.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+Exit codes with --exit-code: 0 healthy, or the cause is temporary or intended; 1 the query failed; \
+3 the status is unknown; 4 there is a problem.
+
 Examples:
   tenure why
   tenure why billing
-  tenure why billing orders/7")]
+  tenure why billing orders/7
+  tenure why billing --exit-code")]
 pub(crate) struct WhyArgs {
     /// Name of the group. Default: the nodes and all groups.
     pub(crate) group: Option<String>,
     /// Partition, as TOPIC/INDEX, or member. Default: the most severe problem of the group.
     #[arg(value_name = "PARTITION|MEMBER")]
     pub(crate) subject: Option<String>,
+    /// Exit with 4 if there is a problem, and with 3 if the status is unknown.
+    #[arg(long)]
+    pub(crate) exit_code: bool,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }
@@ -64,6 +74,11 @@ struct Evidence {
 }
 
 pub(crate) async fn run(args: &WhyArgs) -> Result<(), Failure> {
+    let verdict = diagnose(args).await?;
+    if args.exit_code { verdict.into_result() } else { Ok(()) }
+}
+
+async fn diagnose(args: &WhyArgs) -> Result<Verdict, Failure> {
     let cluster = Cluster::new(&args.query);
     let Some(group) = &args.group else { return of_cluster(&cluster).await };
     let found = match &args.subject {
@@ -85,7 +100,7 @@ pub(crate) async fn run(args: &WhyArgs) -> Result<(), Failure> {
         found.print_verdict(args.subject.as_ref().unwrap_or(group));
         found.print_details(cluster.wide);
     });
-    Ok(())
+    Ok(Verdict::of(found.diagnosis.as_ref(), found.is_known))
 }
 
 impl Evidence {
@@ -143,7 +158,7 @@ impl Evidence {
 }
 
 /// Prints the problems of the nodes and the most severe problem of each group.
-async fn of_cluster(cluster: &Cluster) -> Result<(), Failure> {
+async fn of_cluster(cluster: &Cluster) -> Result<Verdict, Failure> {
     let listed = cluster.read(Ownership::list_groups, v1::ListGroupsRequest {}).await?;
     let survey = Survey::take(cluster).await?;
     let (status, down) = (&survey.status, survey.down());
@@ -175,7 +190,13 @@ async fn of_cluster(cluster: &Cluster) -> Result<(), Failure> {
             groups.len()
         ));
     });
-    Ok(())
+
+    let of_nodes = if problems.is_empty() {
+        Verdict::of(None, status.leader == status.node)
+    } else {
+        Verdict::Problem
+    };
+    Ok(groups.iter().map(Verdict::of_listed).fold(of_nodes, Verdict::max))
 }
 
 /// The cause and the next step, unless the group is known to be healthy.

@@ -29,8 +29,8 @@ use tonic::server::NamedService;
 use tonic::{ConnectError, Status};
 
 pub(super) use self::leader::routes;
-pub(super) use self::relay::Relay;
 use self::relay::{ACCEPTED, is_rejected};
+pub(super) use self::relay::{QueryChannel, Relay};
 use super::Services;
 use super::compression::PREFIX_BYTES;
 use crate::access::{Call, is_change};

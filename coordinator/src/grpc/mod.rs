@@ -56,8 +56,8 @@ use crate::proposer::Proposer;
 use crate::raft::{Dial, NodeId, ProposeError, RaftNode};
 use crate::replica::GroupMachine;
 use crate::settings::NodeSettings;
-use forwarding::Forwarding;
 use letters::Attachments;
+use forwarding::{Forwarding, QueryChannel};
 use metrics::Metrics;
 pub(crate) use signing::Signer;
 use status_layer::StatusLayer;
@@ -86,6 +86,7 @@ struct Shared {
     reports: watch::Receiver<Reports>,
     /// In place of TCP towards the raft leader.
     dial: Option<Dial>,
+    query_channel: QueryChannel,
     activity: Activity,
     metrics: Arc<Metrics>,
     refused_joins: RefusedJoins,
@@ -123,6 +124,7 @@ impl Services {
             closing,
             reports,
             dial,
+            query_channel: QueryChannel::default(),
             activity: Activity::default(),
             metrics: Arc::new(Metrics::new()),
             refused_joins: RefusedJoins::default(),

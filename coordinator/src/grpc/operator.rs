@@ -33,6 +33,9 @@ use crate::views::retry;
 /// How often a rebalance is planned because the group moved on meanwhile.
 const REBALANCE_ATTEMPTS: usize = 5;
 
+/// Replicas may share a client name.
+const SUGGESTIONS_MAX: usize = 5;
+
 type Answer = Result<Response<v1::OperatorResponse>, Status>;
 
 #[tonic::async_trait]
@@ -333,6 +336,22 @@ impl Services {
         self.operate(group, command, dry_run).await
     }
 
+    /// The state's own advice for an unknown member is to join, which an operator cannot follow.
+    fn operator_refusal(&self, group: &GroupId, rejection: &Rejection) -> CallError {
+        let Rejection::UnknownMember { member, .. } = rejection else {
+            return self.refusal(group, rejection);
+        };
+
+        let ids = self.0.raft.with_machine(|machine| {
+            machine.state().group(group).map(|found| members_called(found, member.as_str())).ok()
+        });
+        let next = match ids.unwrap_or_default().join(", ").as_str() {
+            "" => "use the ID of a current member".to_owned(),
+            ids => format!("that is the client name or instance ID of {ids}; use the member ID"),
+        };
+        CallError::new(rejection.code(), format!("member {member} is not in group {group}: {next}"))
+    }
+
     /// What a `resume` does where nothing is paused. Only heartbeats show which partitions are parked.
     async fn retry_for(
         &self,
@@ -359,11 +378,12 @@ impl Services {
             let measured = self.0.driver.measured(group).await;
             let (id, asked) = (group.clone(), command);
             let would = self.look(move |state| would_happen(state, &id, &asked, measured)).await?;
-            would.map_err(|rejection| self.refusal(group, rejection))?
+            would.map_err(|rejection| self.operator_refusal(group, &rejection))?
         } else {
             let wanted = wanted(&command);
             let verdict = self.0.proposer.propose(command).await?;
-            let reply = verdict.result().map_err(|rejection| self.refusal(group, rejection))?;
+            let reply =
+                verdict.result().map_err(|rejection| self.operator_refusal(group, rejection))?;
             let yields = self
                 .0
                 .raft
@@ -390,6 +410,14 @@ impl Services {
             ..v1::OperatorResponse::default()
         }))
     }
+}
+
+/// The IDs of the first members that have `name` as their client name or instance ID.
+fn members_called(group: &Group, name: &str) -> Vec<String> {
+    let called = group.members.iter().filter(|(_, member)| {
+        member.client == name || member.instance.as_ref().is_some_and(|id| id.as_str() == name)
+    });
+    called.take(SUGGESTIONS_MAX).map(|(id, _)| id.to_string()).collect()
 }
 
 fn label_of(command: &Command) -> Option<&LabelName> {

@@ -1,5 +1,7 @@
 //! Read access to what members reported in their heartbeats.
 
+use std::time::Duration;
+
 use tenure_core::State;
 use tenure_core::command::Failure;
 use tenure_core::fault::Fault;
@@ -12,6 +14,9 @@ use crate::leader::member_status::{
     Held, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses, Vanished,
 };
 use crate::leader::waits::Waits;
+
+/// How long a follower waits for the Raft leader's response to a query, before it responds without the heartbeats.
+pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(1);
 
 /// What the raft leader knows from the heartbeats of members; nothing where it was not asked.
 #[derive(Clone, Copy)]

@@ -179,3 +179,26 @@ async fn malformed_requests_of_operators_and_observers_change_nothing() {
     assert_eq!(digest(&node), before);
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn move_to_a_client_name_is_refused_with_the_member_id() {
+    let Rig { node, mut client, ann: _ann, _folder, .. } = rig().await;
+    let named = v1::Join { client: "billing-7".to_owned(), ..join("bob", 1) };
+    let _bob = client.open(named).await.unwrap();
+
+    for (to, advice) in [("billing-7", "of bob; use the member ID"), ("eve", "a current member")] {
+        for dry_run in [true, false] {
+            let request = v1::MoveRequest {
+                context: operator("test").map(|context| v1::OperatorContext { dry_run, ..context }),
+                group: GROUP.to_owned(),
+                partition: Some(partition(0)),
+                to_member: to.to_owned(),
+                lasts_ms: 0,
+            };
+            let error = error_of_status(&client.operator.r#move(request).await.unwrap_err());
+            assert_eq!(error.code, "UNKNOWN_MEMBER");
+            assert!(error.message.ends_with(advice), "{error:?}");
+        }
+    }
+    node.stop().await;
+}

@@ -1,4 +1,5 @@
 # Alert rules for Prometheus, for one cluster. Durations fit the default settings; raise them with longer leases.
+# `keep_firing_for` needs Prometheus 2.42. It bridges the election of a Raft leader, which measures again from zero.
 groups:
   - name: tenure
     rules:
@@ -12,6 +13,7 @@ groups:
       - alert: TenureNodeDown
         expr: max by (node_id) (tenure_node_unreachable) > 0
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: page}
         annotations:
           summary: "The Raft leader cannot reach node {{ $labels.node_id }}."
@@ -33,6 +35,7 @@ groups:
       - alert: TenurePartitionsUnowned
         expr: max by (group) (tenure_group_unowned_partitions) > 0 and max by (group) (tenure_group_members) > 0
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.group }} have no owner."
@@ -40,6 +43,7 @@ groups:
       - alert: TenurePartitionsStalled
         expr: max by (group) (tenure_group_stalled_partitions) > 0
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.group }} are owned and do not advance."
@@ -51,6 +55,7 @@ groups:
           max by (group) (max_over_time(tenure_group_no_progress_seconds[30s])) > 30
           and (max by (group) (max_over_time(tenure_group_members[1h])) > 0 or max by (group) (tenure_group_lag_records) > 0)
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: page}
         annotations:
           summary: "A partition of {{ $labels.group }} has committed nothing for {{ $value | humanizeDuration }}."
@@ -71,6 +76,7 @@ groups:
       - alert: TenureDeadLetterFlood
         expr: max by (group) (tenure_group_dead_letters_per_minute) >= 100
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} records of {{ $labels.group }} become dead letters per minute."
@@ -80,6 +86,7 @@ groups:
           max by (group) (tenure_group_deferrals_per_minute) >= 100
           and max by (group) (tenure_group_deferrals_per_minute) >= 2 * max by (group) (tenure_group_handled_per_minute)
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: page}
         annotations:
           summary: "Handlers of {{ $labels.group }} defer {{ $value }} records per minute, and handle few or none."
@@ -87,6 +94,7 @@ groups:
       - alert: TenureRowsOverdue
         expr: max by (group) (tenure_group_outbox_rows{state="overdue"}) > 0 or max by (group) (tenure_group_deferred_rows{state="overdue"}) > 0
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} outbox or deferred rows of {{ $labels.group }} are overdue."
@@ -94,6 +102,7 @@ groups:
       - alert: TenureNodeProblem
         expr: max by (node_id, problem) (tenure_node_problem{problem!~"access_rejected|certificate_expiring"}) > 0
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "Node {{ $labels.node_id }}: {{ $labels.problem }}."
@@ -102,6 +111,7 @@ groups:
       - alert: TenureGroupProblem
         expr: max by (group) (tenure_group_problem) > 0
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.group }} has a problem."
@@ -115,6 +125,7 @@ groups:
           next: Run `tenure why {{ $labels.group }}`, which names the member and its labels.
       - alert: TenureGroupHalted
         expr: max by (group) (tenure_group_halted) > 0
+        keep_firing_for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.group }} was halted and waits for an operator."
@@ -122,6 +133,7 @@ groups:
       - alert: TenureGroupBehind
         expr: max by (group) (tenure_group_lag_seconds) > 300
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.group }} is {{ $value | humanizeDuration }} behind."
@@ -129,6 +141,7 @@ groups:
       - alert: TenureLagOld
         expr: max by (group) (tenure_group_lag_age_seconds) > 60
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "The lag of {{ $labels.group }} is {{ $value | humanizeDuration }} old."
@@ -150,6 +163,7 @@ groups:
       - alert: TenureGroupEmpty
         expr: max by (group) (tenure_group_members) == 0 and max by (group) (max_over_time(tenure_group_members[1h])) > 0 and max by (group) (tenure_group_unowned_partitions) > 0
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "All members of {{ $labels.group }} are gone."

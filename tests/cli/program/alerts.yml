@@ -64,6 +64,18 @@ tests:
       - *silent
       - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenurePartitionsStalled"}', value: 1}]}
 
+  - name: page that outlasts a change of the leader at minute 31, and ends after its fault
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_stalled_partitions{group="billing",instance="a"}', values: 1x30 stale}
+      - {series: 'tenure_group_stalled_partitions{group="billing",instance="b"}', values: _x32 0 1x10 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 31m, exp_samples: &stalled [{labels: '{alertname="TenurePartitionsStalled"}', value: 1}]}
+      - {expr: *firing, eval_time: 32m, exp_samples: *stalled}
+      - {expr: *firing, eval_time: 33m, exp_samples: *stalled}
+      - {expr: *firing, eval_time: 50m, exp_samples: []}
+
   - name: growing lag
     interval: 1m
     input_series:

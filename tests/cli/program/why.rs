@@ -62,3 +62,34 @@ fn cause_and_next_step_are_said_of_group_partition_and_member() {
     let yaml = said(&dev.run(&["why", "billing", "--output", "yaml"]));
     assert!(yaml.starts_with("---\n\"diagnosis\":\n  \"cause\": \"orders/0 has"), "{yaml}");
 }
+
+#[test]
+fn problem_sets_the_exit_code_only_on_request() {
+    let dev = Dev::start_patient();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let source = MemorySource::new();
+    source.create_topic(&TopicName::new("orders").unwrap(), 2);
+    let _ann = member(&runtime, &dev, "ann", &source);
+
+    let run = |line: &str| dev.run(&Vec::from_iter(line.split(' ')));
+    let all_exit_with = |code: i32| {
+        for line in ["why billing orders/0", "why billing", "why"] {
+            until(line, || run(&format!("{line} --exit-code")).status.code() == Some(code));
+        }
+    };
+    all_exit_with(0);
+
+    dev.json(&["drain", "billing", "ann", "--reason", "test"]);
+    all_exit_with(4);
+    assert!(run("why billing").status.success());
+    assert_eq!(run("why missing --exit-code").status.code(), Some(1));
+
+    let output = run("why billing --exit-code --output json");
+    let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(4));
+    assert_eq!(json["diagnosis"]["problem"], "all-drained");
+
+    // A pause is intended.
+    dev.json(&["pause", "billing", "--reason", "test"]);
+    all_exit_with(0);
+}

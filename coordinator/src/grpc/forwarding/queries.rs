@@ -1,7 +1,7 @@
 //! Queries that a follower can answer from its own state, and for which the Raft leader also knows the heartbeats.
 
+use std::error::Error as _;
 use std::future::Future;
-use std::time::Duration;
 
 use tenure_proto::v1::ownership_client::OwnershipClient;
 use tokio::time::timeout;
@@ -11,13 +11,11 @@ use tonic::{Code, Request, Response, Status};
 use super::relay::{ACCEPTED, Relay, is_rejected};
 use crate::access::Call;
 use crate::grpc::Services;
+use crate::views::heard::LEADER_WAIT;
 
 /// Metadata key of a query that a node makes in its own name. The receiver answers it, so that no query goes round while
 /// nodes disagree on the leader.
 const FORWARDED: &str = "tenure-forwarded";
-
-/// How long the raft leader may take, connection included. After that a node answers from its own state.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
 
 impl Services {
     /// The Raft leader's response, or `None` if this node must answer the query.
@@ -37,22 +35,31 @@ impl Services {
         let call = Call::of(request)?;
         let leader = self.other_leader().filter(|_| !request.metadata().contains_key(FORWARDED));
         let Some(address) = leader else { return Ok(None) };
-        let Some(relay) = self.relay(&address, call) else { return Ok(None) };
+        let shared = &self.0.query_channel;
+        let Some(channel) = shared.get(&address, self.0.dial.as_ref()) else { return Ok(None) };
+        let Some(relay) = self.relay_over(channel.clone(), call) else { return Ok(None) };
 
         let send = |relay| {
             let mut query = Request::new(request.get_ref().clone());
             query.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
-            query.set_timeout(ANSWER_WAIT);
+            query.set_timeout(LEADER_WAIT);
             // The answer may be as large as the one that this node would give.
             ask(OwnershipClient::new(relay).max_decoding_message_size(usize::MAX), query)
         };
         let asked = async {
-            match send(relay).await {
+            let mut outcome = send(relay.clone()).await;
+            // The connection has broken since the last query. A status from the leader has no source.
+            if outcome.as_ref().is_err_and(|status| status.source().is_some()) {
+                outcome = send(relay).await;
+            }
+
+            match outcome {
                 // A leader of release 0.1.4 answers this node, which has authorized the caller.
-                Err(status) if is_rejected(&status) => match self.own_relay(&address) {
-                    Some(relay) => Ok(send(relay).await.ok()),
-                    None => Ok(None),
-                },
+                Err(status) if is_rejected(&status) => {
+                    // The leader may also have refused a certificate, and only a new connection presents the next one.
+                    shared.discard();
+                    Ok(send(Relay::own(channel)).await.ok())
+                }
                 Err(mut status) if refuses_caller(&status) => {
                     status.metadata_mut().remove(ACCEPTED);
                     Err(status)
@@ -61,7 +68,7 @@ impl Services {
             }
         };
 
-        let response = timeout(ANSWER_WAIT, asked).await.unwrap_or(Ok(None))?;
+        let response = timeout(LEADER_WAIT, asked).await.unwrap_or(Ok(None))?;
         if response.is_none() {
             tracing::debug!(address, "raft leader does not respond");
         }

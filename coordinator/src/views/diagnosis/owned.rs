@@ -8,7 +8,7 @@ use tenure_model::{MemberId, Partition};
 use super::failures::{at_offset, fix_handler};
 use super::{Diagnosis, Known, Problem, seconds};
 use crate::leader::member_status::{Held, Hindrance, Phase};
-use crate::views::heard::{fault, held_by};
+use crate::views::heard::{LEADER_WAIT, fault, held_by};
 use crate::views::lag::has_records;
 
 impl Known<'_> {
@@ -45,6 +45,14 @@ impl Known<'_> {
         match held {
             Some(held) => self.of_running(name, owner, found, held),
             None if self.heard.is_new(found) => None,
+            None if self.heard.statuses.is_none() => Some(Diagnosis::new(
+                Problem::NotReported,
+                format!(
+                    "the progress of {name} is unknown: no Raft leader responded to this node within {} s",
+                    LEADER_WAIT.as_secs()
+                ),
+                "check again; if it persists, run `tenure cluster`, and check the load of the nodes",
+            )),
             None => Some(Diagnosis::new(
                 Problem::NotReported,
                 format!("the progress of {name} is unknown: this node has no report from {owner}"),

@@ -1034,3 +1034,17 @@ fn every_problem_has_a_row_in_the_manual_and_no_row_lacks_a_problem() {
     let problems: Vec<&str> = Problem::ALL.iter().map(|problem| problem.as_str()).collect();
     assert_eq!(rows, problems);
 }
+
+#[test]
+fn follower_that_responds_alone_names_its_wait_for_the_leader() {
+    let mut group = Scene::new().group;
+    group.rebuild_derived();
+    let id = billing();
+    let mut state = State::default();
+    state.groups.insert(id.clone(), group.into());
+
+    let heard = Heard { statuses: None, now: Timestamp(0), stalled_after_ms: 30_000 };
+    let found = describe_group(&state, &id, &state.groups[&id], heard).diagnosis.unwrap();
+    assert_eq!(found.problem, "not-reported");
+    assert!(found.cause.contains("no Raft leader responded to this node within 1 s"), "{found:?}");
+}

@@ -100,9 +100,8 @@ fn bench_of_a_full_machine_counts_elections() {
 #[test]
 #[ignore = "full tier"]
 fn service_benchmark_reports_its_bounded_metrics() {
-    let metrics =
-        metrics("service", &[], &["idle_core_share", "shared_keys_rate_ratio", "own_rate_ratio"]);
-    for name in ["db_cpu_ratio", "backlog_rate_ratio", "start_ratio", "rss_ratio"] {
+    let metrics = metrics("service", &[], &["idle_core_share", "shared_keys_rate_ratio"]);
+    for name in ["db_cpu_ratio", "queued_to_execute_ratio", "start_ratio", "rss_ratio"] {
         is_above_0(&metrics, name);
     }
 }
@@ -116,7 +115,7 @@ fn round_trip_limits_a_loop_that_waits_for_each_statement() {
     // The sample may begin and end with a commit of 500 records.
     assert!(rate("plain") <= 500.0 + 500.0 / 4.0, "{metrics}");
     assert!(rate("pipelined") > rate("plain"), "{metrics}");
-    is_above_0(&metrics, "queued_to_pipelined_ratio");
+    is_above_0(&metrics, "queued_to_execute_ratio");
 }
 
 #[test]
@@ -129,10 +128,34 @@ fn bench_of_locks_says_rates_and_times() {
 
 #[test]
 #[ignore = "full tier"]
-fn bench_of_the_jvm_reports_the_lower_of_its_ratios() {
-    let metrics = metrics("jvm", &[], &["rate_ratio", "kill_gap_ms"]);
-    let ratio = |name: &str| metrics[name].as_f64().unwrap();
-    let lower = ratio("single_rate_ratio").min(ratio("batch_rate_ratio"));
-    assert!((ratio("rate_ratio") - lower).abs() < 0.001 && lower > 0.0, "{metrics}");
-    is_above_0(&metrics, "kill_gap_ms");
+fn batch_listener_runs_on_both_libraries() {
+    is_above_0(&metrics("jvm", &[], &[]), "batch_rate_ratio");
+}
+
+#[test]
+#[ignore = "full tier"]
+fn each_language_is_compared_with_both_loops_across_the_network() {
+    let metrics = metrics("rates", &["--row", "network", "--seconds", "2"], &[]);
+
+    for language in ["rust", "python", "spring"] {
+        let figure = |name: &str| metrics[format!("{language}_network_{name}")].as_f64().unwrap();
+        let ratio = figure("tenure_per_s") / figure("offset_per_s");
+        assert!((figure("ratio_to_offset") / ratio - 1.0).abs() < 0.05, "{metrics}");
+
+        for program in ["plain", "offset", "tenure"] {
+            // Each of two connections needs at least two round trips of 1 ms for a record.
+            assert!(figure(&format!("{program}_per_s")) <= 1_000.0, "{metrics}");
+            assert!(figure(&format!("{program}_client_cpu_us")) > 0.0, "{metrics}");
+            assert!(figure(&format!("{program}_database_cpu_us")) > 0.0, "{metrics}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn each_language_reports_its_share_of_the_possible_steps() {
+    let metrics = metrics("rates", &["--row", "steps", "--seconds", "2"], &[]);
+    for language in ["rust", "python", "spring"] {
+        is_above_0(&metrics, &format!("{language}_steps_share"));
+    }
 }

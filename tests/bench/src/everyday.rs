@@ -8,8 +8,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use self::group::{Group, Servers};
-use self::workers::Program;
-use super::{BenchError, Bound, Measured, Options, Scenario, median, nodes};
+pub use self::workers::Program;
+use super::{BenchError, Bound, Measured, Options, Scenario, name_of, nodes, selected};
+use crate::stats::Rounds;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "everyday",
@@ -27,12 +28,12 @@ const UNDISTURBED: Duration = Duration::from_secs(10);
 /// Time after an event in which its late effects would show.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// The figures that have a bound, for the worse of the two services.
-const BOUNDS: [(&str, f64); 4] = [
-    ("deploy_extra_ms", 100.0),
-    ("kill_gap_ms", 600.0),
-    ("suspend_gap_ms", 4_000.0),
-    ("outage_extra_ms", 300.0),
+/// For each service without a `before` step. One with a step waits for its lease.
+const BOUNDS: &[(&str, Bound)] = &[
+    ("deploy_extra_ms", Bound::AtMost(100.0)),
+    ("kill_gap_ms", Bound::AtMost(600.0)),
+    ("suspend_gap_ms", Bound::AtMost(4_000.0)),
+    ("outage_extra_ms", Bound::AtMost(300.0)),
 ];
 
 type Figures = Vec<(&'static str, f64)>;
@@ -40,7 +41,7 @@ type Figures = Vec<(&'static str, f64)>;
 #[allow(clippy::print_stderr, reason = "progress of a run that takes minutes")]
 fn run(options: &Options) -> Result<Measured, BenchError> {
     if let Ok(program) = std::env::var(workers::PROGRAM) {
-        workers::run(&program)?;
+        workers::run(serde_json::from_str(&program)?)?;
         std::process::exit(0);
     }
 
@@ -56,32 +57,21 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     measured.setup("outage_s", outage.as_secs_f64());
     measured.setup("rounds", rounds);
 
-    let mut services = Figures::new();
-    for program in Program::ALL {
-        let mut samples = Vec::new();
-        for _ in 0..rounds {
-            let figures = measure(&mut servers, program, outage)?;
-            eprintln!("{}: {figures:.0?}", program.name());
-            samples.push(figures);
-        }
-
-        for (at, (figure, _)) in samples[0].iter().enumerate() {
-            let value = median(&Vec::from_iter(samples.iter().map(|figures| figures[at].1)));
-            measured.metric(&format!("{}_{figure}", program.name()), value);
-            if program.is_service() {
-                services.push((figure, value));
+    let programs = selected(&options.programs);
+    let mut samples = vec![Rounds::default(); programs.len()];
+    for _ in 0..rounds {
+        for (program, samples) in programs.iter().zip(&mut samples) {
+            let figures = measure(&mut servers, *program, outage)?;
+            eprintln!("{}: {figures:.0?}", name_of(program));
+            for (figure, value) in figures {
+                samples.add(figure, value);
             }
         }
     }
 
-    for (name, most) in BOUNDS {
-        let values = services.iter().filter(|(figure, _)| *figure == name);
-        let worst = values.map(|(_, value)| *value).fold(f64::MIN, f64::max);
-        if options.is_small {
-            measured.metric(name, worst);
-        } else {
-            measured.bounded(name, worst, Bound::AtMost(most));
-        }
+    for (program, samples) in programs.iter().zip(&samples) {
+        let is_bounded = program.is_service() && !program.has_step() && !options.is_small;
+        measured.rounds(&name_of(program), samples, if is_bounded { BOUNDS } else { &[] });
     }
     Ok(measured)
 }

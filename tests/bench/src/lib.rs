@@ -12,14 +12,17 @@ mod failover;
 mod handoff;
 mod heartbeats;
 mod jvm;
+mod languages;
 mod load;
 mod locks;
 mod machine;
 mod network;
 mod nodes;
+mod orders;
 mod plan;
 mod publish;
 mod python;
+mod rates;
 mod recovery;
 mod scale;
 mod service;
@@ -32,9 +35,13 @@ mod usage;
 
 use std::time::Duration;
 
+use clap::ValueEnum;
 use serde_json::{Map, Value, json};
 
 pub use beside::Peer;
+pub use everyday::Program;
+pub use languages::Language;
+pub use rates::Row;
 pub use service::Phase;
 pub use stats::{median, percentile};
 
@@ -62,6 +69,7 @@ pub const SCENARIOS: &[Scenario] = &[
     scale::SCENARIO,
     steady::SCENARIO,
     consume::SCENARIO,
+    rates::SCENARIO,
     service::SCENARIO,
     publish::SCENARIO,
     everyday::SCENARIO,
@@ -75,7 +83,7 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 /// What the command line says.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
     /// Rounds; nothing: the scenario's own number.
     pub rounds: Option<u32>,
@@ -85,10 +93,18 @@ pub struct Options {
     pub beside: Option<Peer>,
     /// Compares with the same over TLS, for `commits`.
     pub tls: bool,
-    /// The only partition count, for `service`.
+    /// The only partition count, for `service` and `rates`.
     pub partitions: Option<u16>,
     /// The only phase, for `service`.
     pub phase: Option<Phase>,
+    /// The languages of `rates`; all if it is empty.
+    pub languages: Vec<Language>,
+    /// The rows of `rates`; all if it is empty.
+    pub rows: Vec<Row>,
+    /// The time between the first commit and the sample, for `rates`.
+    pub warm_up: Option<Duration>,
+    /// The programs of `everyday`; all if it is empty.
+    pub programs: Vec<Program>,
     /// The delay between workers and the database, for `service` and `python`.
     pub round_trip: Duration,
     /// Little of everything: whether it works, not how fast it is.
@@ -103,6 +119,16 @@ impl Options {
     }
 }
 
+/// The values that the command line names, or else all.
+fn selected<T: ValueEnum>(named: &[T]) -> Vec<T> {
+    if named.is_empty() { T::value_variants().to_vec() } else { named.to_vec() }
+}
+
+/// A value of the command line, as part of a metric's name.
+fn name_of(value: &impl ValueEnum) -> String {
+    value.to_possible_value().expect("no variant is skipped").get_name().replace('-', "_")
+}
+
 /// What was measured, and with what.
 #[derive(Debug, Default)]
 pub struct Measured {
@@ -115,6 +141,8 @@ struct Metric {
     name: String,
     value: f64,
     bound: Option<Bound>,
+    /// The lowest and the highest of several rounds.
+    range: Option<[f64; 2]>,
 }
 
 /// What a metric must keep.
@@ -152,12 +180,27 @@ impl Measured {
 
     /// Notes a figure. The unit is the end of its name.
     pub fn metric(&mut self, name: &str, value: f64) {
-        self.metrics.push(Metric { name: name.to_owned(), value, bound: None });
+        self.metrics.push(Metric { name: name.to_owned(), value, bound: None, range: None });
     }
 
     /// Notes a figure that must keep a bound.
     pub fn bounded(&mut self, name: &str, value: f64, bound: Bound) {
-        self.metrics.push(Metric { name: name.to_owned(), value, bound: Some(bound) });
+        self.metrics.push(Metric { name: name.to_owned(), value, bound: Some(bound), range: None });
+    }
+
+    /// Notes the median and the range of each figure.
+    fn rounds(&mut self, prefix: &str, rounds: &stats::Rounds, bounds: &[(&str, Bound)]) {
+        for (figure, values) in &rounds.0 {
+            self.metrics.push(Metric {
+                name: format!("{prefix}_{figure}"),
+                value: median(values),
+                bound: bounds
+                    .iter()
+                    .find(|(name, _)| *name == figure.as_str())
+                    .map(|(_, bound)| *bound),
+                range: (values.len() > 1).then(|| [percentile(values, 0), percentile(values, 100)]),
+            });
+        }
     }
 
     /// Whether all bounds are kept.
@@ -188,13 +231,16 @@ pub fn text(scenario: &Scenario, measured: &Measured) -> String {
     let facts = machine.as_object().into_iter().flatten().chain(&measured.setup);
     for (name, value) in facts {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        lines.push(format!("  {name:<34} {value}"));
+        lines.push(format!("  {name:<42} {value}"));
     }
-    for Metric { name, value, bound } in &measured.metrics {
+    for Metric { name, value, bound, range } in &measured.metrics {
         let verdict = bound.map_or_else(String::new, |bound| {
             format!("  ({bound}: {})", if bound.holds(*value) { "holds" } else { "MISSED" })
         });
-        lines.push(format!("  {name:<34} {}{verdict}", rounded(*value)));
+        let range = range.map_or_else(String::new, |[lowest, highest]| {
+            format!(" ({} to {})", rounded(lowest), rounded(highest))
+        });
+        lines.push(format!("  {name:<42} {}{range}{verdict}", rounded(*value)));
     }
     lines.join("\n")
 }

@@ -6,7 +6,9 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::Parser;
-use tenure_bench::{self as bench, Options, Peer, Phase, SCENARIOS, Scenario};
+use tenure_bench::{
+    self as bench, Language, Options, Peer, Phase, Program, Row, SCENARIOS, Scenario,
+};
 use tikv_jemallocator::Jemalloc;
 
 /// That of `tenure`: what is measured in this process is what a node would do.
@@ -40,15 +42,49 @@ struct Args {
     /// Fetches and starts a peer, etcd or kafka, and gives it the same load in the same run.
     #[arg(long, value_name = "PEER")]
     beside: Option<Peer>,
-    /// Measures only this partition count; with `service`.
+    /// Measures only this partition count; with `service` or `rates`.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     partitions: Option<u16>,
-    /// Measures only this phase; with `service`, or `own` with `python`.
+    /// Measures only this phase; with `service`.
     #[arg(long)]
     phase: Option<Phase>,
     /// Adds this round-trip time to the database; with `service` or `python`.
     #[arg(long, value_name = "MS", default_value_t = 0)]
     round_trip_ms: u8,
+    /// Measures only these languages; with `rates`.
+    #[arg(long, value_delimiter = ',')]
+    language: Vec<Language>,
+    /// Measures only these rows; with `rates`.
+    #[arg(long, value_delimiter = ',')]
+    row: Vec<Row>,
+    /// Starts a sample so long after the first commit; with `rates`.
+    #[arg(long, value_name = "SECONDS")]
+    warm_up: Option<u8>,
+    /// Measures only these programs; with `everyday`.
+    #[arg(long, value_delimiter = ',')]
+    program: Vec<Program>,
+}
+
+impl Args {
+    /// Describes an option that the scenario would ignore.
+    fn misplaced_option(&self) -> Option<String> {
+        let options = [
+            ("--partitions", self.partitions.is_some(), vec!["service", "rates"]),
+            ("--phase", self.phase.is_some(), vec!["service"]),
+            ("--round-trip-ms", self.round_trip_ms > 0, vec!["service", "python"]),
+            ("--language", !self.language.is_empty(), vec!["rates"]),
+            ("--row", !self.row.is_empty(), vec!["rates"]),
+            ("--warm-up", self.warm_up.is_some(), vec!["rates"]),
+            ("--program", !self.program.is_empty(), vec!["everyday"]),
+        ];
+
+        for (option, is_set, scenarios) in options {
+            if is_set && !scenarios.contains(&self.scenario.as_str()) {
+                return Some(format!("{option} requires the scenario {}", scenarios.join(" or ")));
+            }
+        }
+        None
+    }
 }
 
 fn main() -> ExitCode {
@@ -69,14 +105,8 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(2);
     }
-    let has_phase =
-        args.phase.is_some_and(|phase| (scenario.name, phase) != ("python", Phase::Own));
-    if (args.partitions.is_some() || has_phase) && scenario.name != "service" {
-        eprintln!("error: --partitions and --phase require the scenario `service`");
-        return ExitCode::from(2);
-    }
-    if args.round_trip_ms > 0 && !["service", "python"].contains(&scenario.name) {
-        eprintln!("error: --round-trip-ms requires the scenario `service` or `python`");
+    if let Some(problem) = args.misplaced_option() {
+        eprintln!("error: {problem}");
         return ExitCode::from(2);
     }
     if let Err(error) = build_the_program() {
@@ -90,6 +120,10 @@ fn main() -> ExitCode {
         tls: args.tls,
         partitions: args.partitions,
         phase: args.phase,
+        languages: args.language,
+        rows: args.row,
+        warm_up: args.warm_up.map(|seconds| Duration::from_secs(seconds.into())),
+        programs: args.program,
         round_trip: Duration::from_millis(args.round_trip_ms.into()),
         is_small: args.small,
     };

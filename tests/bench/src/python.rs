@@ -11,7 +11,6 @@ use tenure_harness::cluster::Cluster;
 use tenure_harness::servers::{Kafka, Postgres};
 
 use self::rates::Rates;
-use super::service::Phase;
 use super::{BenchError, Bound, Measured, Options, Scenario, median};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -35,13 +34,10 @@ const CONSUMERS: [[&str; 3]; 4] = [
 
 fn run(options: &Options) -> Result<Measured, BenchError> {
     let (bench, mut measured) = (Bench::start()?, Measured::default());
-    let rates = Rates::new(&bench, options)?;
-    rates.own(&mut measured)?;
-
-    match (options.phase, options.round_trip.is_zero()) {
-        (Some(Phase::Own), _) => {}
-        (_, true) => costs(&bench, options, &mut measured)?,
-        (_, false) => rates.shared(&mut measured)?,
+    if options.round_trip.is_zero() {
+        costs(&bench, options, &mut measured)?;
+    } else {
+        Rates::new(&bench, options)?.shared(&mut measured)?;
     }
     Ok(measured)
 }
@@ -116,7 +112,7 @@ impl Bench {
 }
 
 /// Builds the release wheel, and installs it with the peers.
-pub(super) fn install(environment: &Path) -> Result<PathBuf, BenchError> {
+fn install(environment: &Path) -> Result<PathBuf, BenchError> {
     let packages =
         ["./consumer-sdk/python", "--requirement", "tests/python/bench/requirements.txt"];
     output(Command::new("python3").args(["-m", "venv"]).arg(environment))?;
@@ -124,7 +120,7 @@ pub(super) fn install(environment: &Path) -> Result<PathBuf, BenchError> {
     Ok(environment.join("bin/python"))
 }
 
-fn output(command: &mut Command) -> Result<Vec<u8>, BenchError> {
+pub(super) fn output(command: &mut Command) -> Result<Vec<u8>, BenchError> {
     let ended = command.current_dir(ROOT).stderr(Stdio::inherit()).output();
     match ended {
         Ok(output) if output.status.success() => Ok(output.stdout),

@@ -1,6 +1,5 @@
 //! The cost of a `Service` with default settings, relative to an unfenced loop.
 
-mod orders;
 mod phases;
 mod report;
 mod servers;
@@ -10,12 +9,12 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use self::orders::Orders;
 pub use self::phases::Phase;
 use self::report::Samples;
 use self::servers::Servers;
 use self::workers::Program;
 use super::{BenchError, Measured, Options, Scenario, nodes};
+use crate::orders::Orders;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "service",
@@ -48,7 +47,7 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     // The other phases measure costs that do not depend on the network.
     let phases = match (options.phase, options.round_trip.is_zero()) {
         (Some(phase), _) => vec![phase],
-        (None, false) => vec![Phase::Backlog, Phase::Own],
+        (None, false) => vec![Phase::Backlog],
         (None, true) => Phase::value_variants().to_vec(),
     };
     let plan = Plan {

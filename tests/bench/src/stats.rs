@@ -1,5 +1,21 @@
 //! Figures over samples.
 
+use std::collections::BTreeMap;
+
+/// The value of each named figure in each round.
+#[derive(Clone, Default)]
+pub(super) struct Rounds(pub(super) BTreeMap<String, Vec<f64>>);
+
+impl Rounds {
+    pub(super) fn add(&mut self, figure: &str, value: f64) {
+        self.0.entry(figure.to_owned()).or_default().push(value);
+    }
+
+    pub(super) fn last(&self, figure: &str) -> f64 {
+        *self.0[figure].last().expect("a figure is added with a value")
+    }
+}
+
 /// Middle sample, or the mean of the two middle ones.
 ///
 /// # Panics

@@ -1,28 +1,29 @@
 //! The servers, and a group of workers that is observed through its database.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
-use tempfile::TempDir;
 use tenure_harness::cluster::{Cluster, block_on};
 use tenure_harness::process::Process;
-use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Kafka, Postgres, kafka};
 use tenure_sink_postgres::PostgresUrl;
 use tokio_postgres::Client;
 
 use super::workers::{PROGRAM, Program, SCHEMA};
 use super::{AFTERMATH, PARTITIONS, RECORDS_PER_S};
-use crate::{BenchError, nodes, python};
+use crate::languages::{Endpoints, SPRING_CALLS_MAX};
+use crate::{BenchError, nodes};
 
 /// Longer than the session timeout of a Kafka group.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The exit code of a JVM that has run its shutdown hooks after SIGTERM.
+const JVM_TERMINATED: i32 = 143;
 
 /// The time of a row's commit, in Unix seconds.
 const COMMITTED_AT: &str = "extract(epoch FROM pg_xact_commit_timestamp(xmin))::float8";
@@ -31,28 +32,17 @@ pub(super) struct Servers {
     pub(super) cluster: Cluster,
     kafka: Kafka,
     postgres: Postgres,
-    /// `None`: the package of the working tree, as cargo has built it.
-    python: Option<PathBuf>,
-    _environment: TempDir,
 }
 
 impl Servers {
-    /// `TENURE_BENCH_PYTHON` names an interpreter that has the packages already.
     pub(super) fn start(is_small: bool) -> Result<Self, BenchError> {
-        let environment = tempfile::tempdir()?;
-        let python = match std::env::var_os("TENURE_BENCH_PYTHON") {
-            Some(python) => Some(python.into()),
-            None if is_small => None,
-            None => Some(python::install(environment.path())?),
-        };
-
         let mut postgres = Postgres::start()?;
         postgres.sql("postgres", "ALTER SYSTEM SET track_commit_timestamp = on");
         postgres.restart();
 
         let kafka = Kafka::start()?;
         let cluster = Cluster::start_with(nodes::COUNT, nodes::settings(is_small));
-        Ok(Self { cluster, kafka, postgres, python, _environment: environment })
+        Ok(Self { cluster, kafka, postgres })
     }
 
     /// Kills all nodes, and starts them again after `length`.
@@ -66,20 +56,26 @@ impl Servers {
         self.cluster.status()?;
         Ok(())
     }
+}
 
-    fn command(&self, program: Program) -> Result<Command, BenchError> {
-        if program != Program::Python {
-            let mut command = Command::new(std::env::current_exe()?);
-            command.arg("everyday").env(PROGRAM, program.name());
-            return Ok(command);
+fn command(endpoints: &Endpoints<'_>, program: Program) -> Result<Command, BenchError> {
+    match program {
+        Program::Spring => endpoints.spring("store", SPRING_CALLS_MAX),
+        Program::SpringBefore => endpoints.tenure_listener("store-before", SPRING_CALLS_MAX),
+        Program::Python | Program::PythonBefore => {
+            let mut command = endpoints.python("everyday.py")?;
+            command.args(program.has_step().then_some("before"));
+            Ok(command)
         }
-
-        let mut command = match &self.python {
-            Some(python) => Command::new(python),
-            None => Package::shared()?.python(),
-        };
-        command.arg("tests/python/bench/everyday.py").current_dir(python::ROOT);
-        Ok(command)
+        Program::Rust
+        | Program::RustBefore
+        | Program::Kafka
+        | Program::TunedEager
+        | Program::TunedCooperative => {
+            let mut command = endpoints.rust("everyday")?;
+            command.env(PROGRAM, serde_json::to_string(&program)?);
+            Ok(command)
+        }
     }
 }
 
@@ -87,7 +83,7 @@ impl Servers {
 pub(super) struct Group {
     program: Program,
     topic: String,
-    url: String,
+    database_name: String,
     database: Client,
     /// Oldest first.
     members: VecDeque<Process>,
@@ -98,7 +94,8 @@ pub(super) struct Group {
 impl Group {
     pub(super) fn start(servers: &Servers, program: Program) -> Result<Self, BenchError> {
         let postgres = &servers.postgres;
-        let url = postgres.url_of(&postgres.new_database(), postgres.port());
+        let database_name = postgres.new_database();
+        let url = postgres.url_of(&database_name, postgres.port());
         let database = block_on(url.parse::<PostgresUrl>()?.connect())?;
         block_on(database.batch_execute(SCHEMA))?;
 
@@ -108,15 +105,19 @@ impl Group {
         let thread = std::thread::spawn(move || produce(&producer, &name, &stopped));
 
         let (members, producing) = (VecDeque::new(), Some((stop, thread)));
-        Ok(Self { program, topic, url, database, members, producing })
+        Ok(Self { program, topic, database_name, database, members, producing })
     }
 
     /// Starts a process, and waits until it has stored a record.
     pub(super) fn add_member(&mut self, servers: &Servers) -> Result<(), BenchError> {
-        let mut command = servers.command(self.program)?;
-        command.env("TOPIC", &self.topic).env("DATABASE_URL", &self.url);
-        command.env("KAFKA_BOOTSTRAP", servers.kafka.bootstrap());
-        command.env("TENURE_COORDINATORS", servers.cluster.addresses().join(","));
+        let endpoints = Endpoints {
+            bootstrap: servers.kafka.bootstrap(),
+            coordinators: servers.cluster.addresses().join(","),
+            topic: &self.topic,
+            database: &self.database_name,
+            database_port: servers.postgres.port(),
+        };
+        let mut command = command(&endpoints, self.program)?;
 
         let process = Process::spawn("worker", &mut command);
         let has_written = format!("SELECT count(*) > 0 FROM handled WHERE pid = {}", process.pid());
@@ -128,7 +129,7 @@ impl Group {
         let mut oldest = self.members.pop_front().ok_or("the group is empty")?;
         oldest.terminate();
         match oldest.wait(WAIT_MAX) {
-            Some(status) if status.success() => Ok(()),
+            Some(status) if status.success() || status.code() == Some(JVM_TERMINATED) => Ok(()),
             status => Err(format!("a worker ended with {status:?}:\n{}", oldest.tail()).into()),
         }
     }

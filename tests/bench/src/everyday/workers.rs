@@ -1,19 +1,20 @@
-//! The programs that are compared. `tests/python/bench/everyday.py` is the Python service.
+//! The programs that are compared. `tests/python/bench/everyday.py` and `BenchWorker` have those of other languages.
 
 use std::env;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::{ClientConfig, Message as _};
 use tenure::postgres::Tx;
-use tenure::{Message, Service};
+use tenure::{Message, Service, Topic};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_postgres::NoTls;
 
 use super::tuned;
 use crate::BenchError;
 
-/// The environment variable that makes this program a worker, with the name of a [`Program`].
+/// The environment variable that makes this program a worker, with a [`Program`] as JSON.
 pub(super) const PROGRAM: &str = "TENURE_BENCH_EVERYDAY";
 
 pub(super) const SCHEMA: &str = "
@@ -23,48 +24,61 @@ pub(super) const SCHEMA: &str = "
 
 pub(super) const INSERT: &str = "INSERT INTO handled VALUES ($1, $2, $3, $4)";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Program {
+/// The `before` step. Its concurrency is the default of Python and Spring.
+const STEP: Duration = Duration::from_millis(5);
+const STEP_COUNT: usize = 16;
+
+/// A consumer in the scenario `everyday`.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize,
+)]
+pub enum Program {
+    /// A Rust service.
     Rust,
+    /// A Python service.
     Python,
+    /// A `@KafkaListener` on Tenure.
+    Spring,
+    /// A Rust service with a `before` step.
+    RustBefore,
+    /// A Python service with a `before` step.
+    PythonBefore,
+    /// A `@TenureListener` with a `before` step.
+    SpringBefore,
     /// An unfenced member of a Kafka group, with the protocol of KIP-848.
     Kafka,
-    /// A [tuned] member, whose rebalances stop all partitions.
+    /// A fenced member with short timeouts, whose rebalances stop all partitions.
     TunedEager,
     /// The same with incremental rebalances.
     TunedCooperative,
 }
 
 impl Program {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Rust, Self::Python, Self::Kafka, Self::TunedEager, Self::TunedCooperative];
-
     pub(super) const fn is_service(self) -> bool {
-        matches!(self, Self::Rust | Self::Python)
+        !matches!(self, Self::Kafka | Self::TunedEager | Self::TunedCooperative)
     }
 
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Rust => "rust",
-            Self::Python => "python",
-            Self::Kafka => "kafka",
-            Self::TunedEager => "tuned_eager",
-            Self::TunedCooperative => "tuned_cooperative",
-        }
+    pub(super) const fn has_step(self) -> bool {
+        matches!(self, Self::RustBefore | Self::PythonBefore | Self::SpringBefore)
     }
 }
 
 /// Runs until SIGTERM.
 #[tokio::main]
-pub(super) async fn run(program: &str) -> Result<(), BenchError> {
+pub(super) async fn run(program: Program) -> Result<(), BenchError> {
+    let group = env::var("GROUP")?;
     let topic = env::var("TOPIC")?;
-    match Program::ALL.into_iter().find(|known| known.name() == program) {
-        Some(Program::Rust) => Ok(Service::from_env(&topic)?.on(topic, store).run().await?),
-        Some(Program::Kafka) => kafka_member(&topic).await,
-        Some(Program::TunedEager) => tuned::run(&topic, "range").await,
-        Some(Program::TunedCooperative) => tuned::run(&topic, "cooperative-sticky").await,
-        Some(Program::Python) | None => {
-            Err(format!("{program} is no worker of this program").into())
+    match program {
+        Program::Rust => Ok(Service::from_env(&group)?.on(topic, store).run().await?),
+        Program::RustBefore => {
+            let topic = Topic::<f64>::json(topic).before(STEP_COUNT, wait);
+            Ok(Service::from_env(&group)?.on(topic, store).run().await?)
+        }
+        Program::Kafka => kafka_member(&topic).await,
+        Program::TunedEager => tuned::run(&topic, "range").await,
+        Program::TunedCooperative => tuned::run(&topic, "cooperative-sticky").await,
+        Program::Python | Program::Spring | Program::PythonBefore | Program::SpringBefore => {
+            Err(format!("{program:?} is no worker of this program").into())
         }
     }
 }
@@ -78,6 +92,11 @@ pub(super) fn member_config(group: &str) -> Result<ClientConfig, BenchError> {
         .set("auto.offset.reset", "earliest")
         .set("enable.auto.offset.store", "false");
     Ok(config)
+}
+
+async fn wait(_sent_at: Message<f64>) -> tenure::Result<()> {
+    tokio::time::sleep(STEP).await;
+    Ok(())
 }
 
 async fn store(sent_at: Message<f64>, tx: &mut Tx) -> tenure::Result<()> {

@@ -1,4 +1,4 @@
-//! The rates of Python handlers with one statement per record, on loopback or across a network.
+//! The rates of Python handlers with one statement per record, in shared transactions across a network.
 
 use std::time::Duration;
 
@@ -9,13 +9,6 @@ use crate::{BenchError, Bound, Measured, Options, network};
 
 const SIZES: [u16; 3] = [2, 12, 1200];
 const DURATION: Duration = Duration::from_secs(3);
-
-/// The name of a ratio, a default handler, and the plain loop with a transaction for each record.
-const OWN: [[&str; 3]; 3] = [
-    ["own_rate_ratio", "own", "per_record"],
-    ["django_rate_ratio", "django", "django_per_record"],
-    ["sqlalchemy_rate_ratio", "sqlalchemy", "sqlalchemy_per_record"],
-];
 
 pub(super) struct Rates<'a> {
     bench: &'a Bench,
@@ -32,37 +25,12 @@ impl<'a> Rates<'a> {
         })
     }
 
-    /// Handlers with a transaction for each message.
-    pub(super) fn own(&self, measured: &mut Measured) -> Result<(), BenchError> {
-        let (sizes, bound) = if self.options.round_trip.is_zero() {
-            (&SIZES[..2], 0.75)
-        } else {
-            (&SIZES[1..2], 4.0)
-        };
-        let consumers =
-            Vec::from_iter(OWN.iter().flat_map(|[_, handler, plain]| [*plain, *handler]));
-
-        let mut ratios = [f64::INFINITY; OWN.len()];
-        for &size in sizes {
-            let result = self.run(size, &consumers, 60_000, measured)?;
-            for (ratio, [_, handler, plain]) in ratios.iter_mut().zip(OWN) {
-                *ratio = ratio.min(rate(&result, handler)? / rate(&result, plain)?);
-            }
-        }
-
-        measured.bounded(OWN[0][0], ratios[0], Bound::AtLeast(bound));
-        for (ratio, [name, ..]) in ratios.into_iter().zip(OWN).skip(1) {
-            measured.metric(name, ratio);
-        }
-        Ok(())
-    }
-
     /// Handlers that share transactions.
     pub(super) fn shared(&self, measured: &mut Measured) -> Result<(), BenchError> {
         let (sizes, record_count) =
             if self.options.is_small { (&SIZES[..1], 60_000) } else { (&SIZES[..], 600_000) };
 
-        let [mut waiting, mut queued, mut to_pipelined] = [f64::INFINITY; 3];
+        let mut lowest = f64::INFINITY;
         for &size in sizes {
             let result = self.run(
                 size,
@@ -70,15 +38,10 @@ impl<'a> Rates<'a> {
                 record_count,
                 measured,
             )?;
-            let rate = |consumer| rate(&result, consumer);
-            waiting = waiting.min(rate("tenure")? / rate("plain")?);
-            queued = queued.min(rate("queued")? / rate("plain")?);
-            to_pipelined = to_pipelined.min(rate("queued")? / rate("pipelined")?);
+            lowest = lowest.min(rate(&result, "queued")? / rate(&result, "tenure")?);
         }
 
-        measured.metric("backlog_rate_ratio", waiting);
-        measured.bounded("queued_rate_ratio", queued, Bound::AtLeast(10.0));
-        measured.metric("queued_to_pipelined_ratio", to_pipelined);
+        measured.bounded("queued_to_execute_ratio", lowest, Bound::AtLeast(2.0));
         Ok(())
     }
 

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tenure_harness::process::resident_mib;
 
-use super::orders::{Keys, Orders};
 use super::servers::{Servers, Worker};
 use super::workers::Program;
 use crate::BenchError;
+use crate::orders::{Keys, Orders};
 use crate::usage::TreeMeter;
 
 pub(super) const RECORDS_PER_S: u32 = 300;
@@ -33,8 +33,6 @@ pub enum Phase {
     Backlog,
     /// A backlog whose partitions update the same rows.
     SharedKeys,
-    /// The first backlog, with a transaction for each record.
-    Own,
 }
 
 type Figures = Result<Vec<(&'static str, f64)>, BenchError>;
@@ -47,7 +45,6 @@ impl Phase {
                 &[Program::Plain, Program::Pipelined, Program::Service, Program::Queued]
             }
             Self::Steady | Self::SharedKeys => &[Program::Plain, Program::Service, Program::Queued],
-            Self::Own => &[Program::PerRecord, Program::Own],
             Self::Start => &[Program::Plain, Program::Service],
         }
     }
@@ -73,7 +70,6 @@ impl Phase {
                 let rate = backlog_rate(&worker, orders, duration)?;
                 Ok(vec![("backlog_per_s", rate), ("rss_mib", resident_mib(worker.process.pid()).1)])
             }
-            Self::Own => Ok(vec![("own_per_s", backlog_rate(&worker, orders, duration)?)]),
             Self::SharedKeys => {
                 Ok(vec![("shared_keys_per_s", backlog_rate(&worker, orders, duration)?)])
             }

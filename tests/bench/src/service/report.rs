@@ -22,14 +22,12 @@ enum Size {
     HighestValue,
     LowestValue,
     Largest,
-    /// The lowest value of these counts.
-    LowestOf(&'static [u16]),
 }
 
-/// The bounds on queued writes apply across a network. There the plain loop is too slow to fill its buffers.
-fn metrics(has_network: bool) -> [Metric; 13] {
+/// The bound on queued writes applies across a network. There the plain loop is too slow to fill its buffers.
+fn metrics(has_network: bool) -> [Metric; 10] {
     use Bound::{AtLeast, AtMost};
-    use Program::{Own, PerRecord, Pipelined, Plain, Queued, Service};
+    use Program::{Plain, Queued, Service};
 
     let cost = |name, figure, bound| {
         let (program, baseline, size) = (Service, Some(Plain), Size::HighestValue);
@@ -41,23 +39,11 @@ fn metrics(has_network: bool) -> [Metric; 13] {
     let across_network = |limit| has_network.then_some(AtLeast(limit));
 
     [
-        Metric {
-            program: Own,
-            baseline: Some(PerRecord),
-            size: Size::LowestOf(if has_network { &[12] } else { &[2, 12] }),
-            ..rate(
-                "own_rate_ratio",
-                "own_per_s",
-                Some(AtLeast(if has_network { 6.0 } else { 0.85 })),
-            )
-        },
         cost("db_cpu_ratio", "db_core_share", Some(AtMost(2.0))),
         queued(cost("queued_db_cpu_ratio", "db_core_share", None)),
-        rate("backlog_rate_ratio", "backlog_per_s", Some(AtLeast(1.2))),
-        queued(rate("queued_rate_ratio", "backlog_per_s", across_network(10.0))),
         Metric {
-            baseline: Some(Pipelined),
-            ..queued(rate("queued_to_pipelined_ratio", "backlog_per_s", across_network(0.8)))
+            baseline: Some(Service),
+            ..queued(rate("queued_to_execute_ratio", "backlog_per_s", across_network(5.0)))
         },
         Metric { size: Size::Largest, ..cost("start_ratio", "start_s", Some(AtMost(2.6))) },
         Metric {
@@ -121,13 +107,11 @@ impl Samples {
 
     /// The rounds of the size that counts; `None` if the phase did not run.
     fn worst(&self, metric: &Metric) -> Option<Vec<f64>> {
-        let counts = |size| !matches!(metric.size, Size::LowestOf(sizes) if !sizes.contains(size));
-        let sizes = self.0.get(metric.figure)?.iter().filter(|(size, _)| counts(*size));
-        let mut sizes = sizes.map(|(_, rounds)| rounds.values(metric));
+        let mut sizes = self.0.get(metric.figure)?.values().map(|rounds| rounds.values(metric));
         let by_median = |one: &Vec<f64>, other: &Vec<f64>| median(one).total_cmp(&median(other));
         match metric.size {
             Size::HighestValue => sizes.max_by(by_median),
-            Size::LowestValue | Size::LowestOf(_) => sizes.min_by(by_median),
+            Size::LowestValue => sizes.min_by(by_median),
             Size::Largest => sizes.next_back(),
         }
     }

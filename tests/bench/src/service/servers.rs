@@ -9,8 +9,8 @@ use tenure_harness::servers::{Kafka, Postgres};
 use tenure_sink_postgres::PostgresUrl;
 use tokio_postgres::Client;
 
-use super::orders::{Keys, Orders};
-use super::workers::{JOB, Job, Program, SCHEMA};
+use super::workers::{JOB, Job, Program};
+use crate::orders::{Keys, Orders, SCHEMA};
 use crate::{BenchError, Options, network, nodes};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);

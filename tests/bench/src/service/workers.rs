@@ -12,18 +12,11 @@ use tenure_sdk::Limits;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::NoTls;
 
-use super::orders::{Keys, Order};
 use crate::BenchError;
+use crate::orders::{Keys, Order, UPSERT};
 
 /// The environment variable that holds a child's [`Job`] as JSON.
 pub(super) const JOB: &str = "TENURE_BENCH_SERVICE";
-
-pub(super) const SCHEMA: &str = "
-    CREATE TABLE balances (account int PRIMARY KEY, cents bigint NOT NULL, sent_at float8 NOT NULL);
-    CREATE TABLE offsets (partition int PRIMARY KEY, next_offset bigint NOT NULL)";
-
-const UPSERT: &str = "INSERT INTO balances VALUES ($1, $2, $3) \
-    ON CONFLICT (account) DO UPDATE SET cents = balances.cents + $2, sent_at = $3";
 
 const STORE_OFFSETS: &str = "INSERT INTO offsets SELECT * FROM unnest($1::int[], $2::bigint[]) \
     ON CONFLICT (partition) DO UPDATE SET next_offset = excluded.next_offset";
@@ -36,11 +29,7 @@ pub(super) enum Program {
     Plain,
     /// The same loop, which sends all statements of a batch before it waits.
     Pipelined,
-    /// An unfenced loop with a transaction for each record.
-    PerRecord,
-    /// A service with default settings whose handler waits for each statement.
-    Own,
-    /// The same handler, which shares transactions.
+    /// A service whose handler shares transactions, and waits for each statement.
     Service,
     /// A service whose handler queues it.
     Queued,
@@ -58,13 +47,7 @@ pub(super) struct Job {
 pub(super) async fn run(job: Job) -> Result<(), BenchError> {
     match job.program {
         // As a task, it shares a thread with its connection.
-        Program::Plain | Program::Pipelined | Program::PerRecord => {
-            tokio::spawn(plain_loop(job)).await?
-        }
-        Program::Own => {
-            let service = Service::from_env(&job.group)?.with_state(job.keys);
-            Ok(service.on(job.topic, bill).run().await?)
-        }
+        Program::Plain | Program::Pipelined => tokio::spawn(plain_loop(job)).await?,
         Program::Service => {
             let service = Service::from_env(&job.group)?.with_state(job.keys);
             Ok(service.on(Topic::json(job.topic).share_transactions(true), bill).run().await?)
@@ -86,7 +69,7 @@ async fn queue_bill(order: Message<Order>, tx: &mut Tx, keys: Keys) -> tenure::R
     Ok(())
 }
 
-/// A member of a Kafka group with one transaction per poll or per record. Its database is new, so it has no offsets to seek to.
+/// A member of a Kafka group with one transaction per poll. Its database is new, so it has no offsets to seek to.
 async fn plain_loop(job: Job) -> Result<(), BenchError> {
     let consumer: StreamConsumer = ClientConfig::new()
         .set("bootstrap.servers", std::env::var("KAFKA_BOOTSTRAP")?)
@@ -104,16 +87,6 @@ async fn plain_loop(job: Job) -> Result<(), BenchError> {
     tokio::spawn(connection);
     let (upsert, store_offsets) =
         (client.prepare(UPSERT).await?, client.prepare(STORE_OFFSETS).await?);
-
-    if job.program == Program::PerRecord {
-        loop {
-            let order: Order =
-                serde_json::from_slice(consumer.recv().await?.payload().unwrap_or_default())?;
-            let tx = client.transaction().await?;
-            tx.execute(&upsert, &[&order.account(job.keys), &order.cents, &order.sent_at]).await?;
-            tx.commit().await?;
-        }
-    }
 
     let limits = Settings::from_env(&job.group)?.batch;
     loop {

@@ -1,4 +1,4 @@
-//! The records of the scenario.
+//! The records and tables of the scenarios `service` and `rates`.
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -8,6 +8,13 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use tenure_harness::servers::{Kafka, kafka};
 
 use crate::BenchError;
+
+pub(super) const SCHEMA: &str = "
+    CREATE TABLE balances (account int PRIMARY KEY, cents bigint NOT NULL, sent_at float8 NOT NULL);
+    CREATE TABLE offsets (partition int PRIMARY KEY, next_offset bigint NOT NULL)";
+
+pub(super) const UPSERT: &str = "INSERT INTO balances VALUES ($1, $2, $3) \
+    ON CONFLICT (account) DO UPDATE SET cents = balances.cents + $2, sent_at = $3";
 
 const CUSTOMERS: i32 = 12_000;
 const MERCHANTS: i32 = 1_000;
@@ -25,7 +32,7 @@ pub(super) enum Keys {
 
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(super) struct Order {
-    customer: i32,
+    pub(super) customer: i32,
     merchant: i32,
     /// Always 1, so that the sum of the balances counts the orders.
     pub(super) cents: i64,

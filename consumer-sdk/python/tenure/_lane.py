@@ -157,23 +157,21 @@ class Lane:
 
     async def _perform(self, call: Call) -> None:
         self._check_open()
-        if call.kind == "decode":
-            await self._decode(call)
-        elif call.kind == "before":
-            call.return_value(await self._before(call))
-        elif call.kind == "handle":
-            await self._handle_and_clean_up(call)
-            writes = self._queue
-            can_chain = bool(self._connection and self._connection.can_chain)
-            call.return_handled(bool(writes and writes.needs_flush), can_chain)
-        elif call.kind == "flush":
-            await self._flush()
-            call.return_rows([])
-        elif call.kind == "renew_pool":
-            await self._program.driver.renew_pool()
-            call.return_rows([])
-        else:
-            call.return_rows(await self._run_sql(call))
+        match call.kind:
+            case "decode":
+                await self._decode(call)
+            case "before":
+                call.return_value(await self._before(call))
+            case "handle":
+                await self._handle_and_respond(call)
+            case "flush":
+                await self._flush()
+                call.return_rows([])
+            case "renew_pool":
+                await self._program.driver.renew_pool()
+                call.return_rows([])
+            case _:
+                call.return_rows(await self._run_sql(call))
 
     @property
     def _queue(self) -> Queue | None:
@@ -278,32 +276,31 @@ class Lane:
         result: T = await run_in(self._context.copy(), call)
         return result
 
-    async def _handle_and_clean_up(self, call: Call) -> None:
+    async def _handle_and_respond(self, call: Call) -> None:
+        connection = self._connection
+        if writes := self._queue:
+            writes.flush_after = call.flush_after
+            writes.was_used = False
+
         try:
-            await (self._handle_in_transaction if self._connection else self._handle_alone)(call)
+            await (self._handle(call, writes) if connection else self._handle_alone(call))
         finally:
+            if writes and writes.was_used:
+                call.note_queue()
             # A forked child shares the parent's connections.
             if not self._is_closing and os.getpid() == self._process:
                 await self._program.driver.after_handlers()
 
+        can_chain = bool(connection and connection.can_chain)
+        call.return_handled(bool(writes and writes.needs_flush), can_chain)
+
     async def _handle_alone(self, call: Call) -> None:
         """Without a database, a handler that returns has committed."""
         self._after_commit.clear()
-        await self._handle(call)
+        await self._handle(call, None)
         await self._run_commit_callbacks(call)
 
-    async def _handle_in_transaction(self, call: Call) -> None:
-        if not (writes := self._queue):
-            return await self._handle(call)
-
-        writes.flush_after, writes.was_used = call.flush_after, False
-        try:
-            await self._handle(call)
-        finally:
-            if writes.was_used:
-                call.note_queue()
-
-    async def _handle(self, call: Call) -> None:
+    async def _handle(self, call: Call, writes: Queue | None) -> None:
         route = self._program.routes[call.route]
         messages = await route.messages(call, self._loop)
         if route.before:
@@ -311,7 +308,6 @@ class Lane:
         if route.takes_batches:
             return await self._call_handler(call, route, messages)
 
-        writes = self._queue
         for message in messages:
             try:
                 await self._call_handler(call, route, [message])
@@ -392,7 +388,7 @@ class Lane:
             self._raise_imposed(call, None)
         finally:
             # It takes precedence over whatever the handler has made of it.
-            if self._queue and self._queue.failure and not self._is_closing:
+            if (writes := self._queue) and writes.failure and not self._is_closing:
                 await self._flush()
 
         self._check_open()

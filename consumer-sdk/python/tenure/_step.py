@@ -3,7 +3,10 @@
 import asyncio
 import inspect
 from collections.abc import Callable
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
+
+LAZY_TYPES = AsyncGeneratorType, CoroutineType, GeneratorType
 
 
 class Step:
@@ -24,7 +27,7 @@ class Step:
             result = await result
 
         # Its body has not run, so a commit would skip the record.
-        if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if isinstance(result, LAZY_TYPES):
             raise TypeError(
                 f"{self.name} returned a {type(result).__name__} that never ran: "
                 "await it, remove `yield`, or return a list"

@@ -6,6 +6,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import org.postgresql.core.BaseConnection;
 import org.postgresql.core.TransactionState;
 
 /** One transaction of handlers, from its start to its callbacks. */
@@ -14,6 +15,7 @@ final class Attempt {
 
   private final Transaction transaction;
   private final Connection connection;
+  private final BaseConnection physical;
   private final Guard guard;
   private final List<Runnable> callbacks = new ArrayList<>();
 
@@ -24,16 +26,17 @@ final class Attempt {
   private boolean isTrial;
   private volatile boolean isCommitted;
 
-  private Attempt(Transaction transaction) throws SQLException {
+  private Attempt(Transaction transaction, BaseConnection physical) throws SQLException {
     this.transaction = transaction;
+    this.physical = physical;
     connection = transaction.connection();
-    guard = new Guard(connection);
+    guard = new Guard(connection, physical);
   }
 
   static Attempt begin(Transactions transactions) throws Exception {
     Transaction transaction = transactions.begin();
     try {
-      return new Attempt(transaction);
+      return new Attempt(transaction, Sql.physical(transaction.connection()));
     } catch (Throwable error) {
       transaction.rollback();
       throw error;
@@ -82,11 +85,11 @@ final class Attempt {
 
   /** Runs the first script of the transaction. */
   void start(String sql) throws SQLException {
-    hasPreamble = Sql.physical(connection).getTransactionState() != TransactionState.IDLE;
+    hasPreamble = physical.getTransactionState() != TransactionState.IDLE;
 
     // A statement keeps its own threshold: in a pool's cache, in the driver's type lookups, or
     // because the handler sets one. Its name must not outlive the transaction.
-    boolean sharesNames = Pooler.adapt(Sql.physical(connection));
+    boolean sharesNames = Pooler.adapt(physical);
     Sql.begin(connection, sharesNames ? sql + "; " + Pooler.FORGET_NAMES : sql);
   }
 
@@ -177,11 +180,11 @@ final class Attempt {
     if (link == null) {
       Sql.begin(connection, call.sql());
     } else {
-      link.send(connection, call.sql());
+      link.send(connection, physical, call.sql());
     }
 
     transaction.chained();
-    return new Attempt(transaction);
+    return new Attempt(transaction, physical);
   }
 
   void rollBack() throws Exception {

@@ -56,8 +56,8 @@ final class Guard {
 
   private record StatementError(SQLException error, long tookNanos) {}
 
-  Guard(Connection connection) throws SQLException {
-    physical = Sql.physical(connection);
+  Guard(Connection connection, BaseConnection physical) throws SQLException {
+    this.physical = physical;
     if (connection.getAutoCommit()) {
       throw new TenureException("the transaction's connection is in autocommit mode");
     }

@@ -3,6 +3,7 @@ package tenure;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
+import org.postgresql.core.BaseConnection;
 
 /**
  * The parameters of the script that commits one transaction of a run and begins the next.
@@ -15,13 +16,13 @@ record Link(String resource, long epoch, long sequence, long nextOffset) {
     return new Link(in.text(), in.wide(), in.wide(), in.wide());
   }
 
-  void send(Connection connection, String script) throws SQLException {
+  void send(Connection connection, BaseConnection physical, String script) throws SQLException {
     try (PreparedStatement statement = connection.prepareStatement(script)) {
       statement.setString(1, resource);
       statement.setLong(2, epoch);
       statement.setLong(3, sequence);
       statement.setLong(4, nextOffset);
-      Sql.withoutAutosave(Sql.physical(connection), statement::execute);
+      Sql.withoutAutosave(physical, statement::execute);
     }
   }
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use deadpool_postgres::{
     ClientWrapper, Connect, Hook, HookError, Manager, ManagerConfig, Object, Pool, PoolError,
-    QueueMode, Runtime, TimeoutType, Timeouts,
+    Runtime, TimeoutType, Timeouts,
 };
+use serde::Deserialize;
+use serde::de::value::{self, StrDeserializer};
 use tenure_sdk::repeats::ANY_GROUP;
 use tenure_sdk::sink::{LoginValues, OwnPool, Reconnect, SinkError};
 use tokio::task::JoinHandle;
@@ -128,10 +130,15 @@ pub(crate) fn build(
 ) -> Result<Pool, SinkError> {
     let settings = statements.settings();
     let (shared, reconnect) = (Arc::clone(statements), Arc::clone(statements.reconnect()));
+
+    // deadpool-postgres 0.14.1 does not export the type of this setting.
+    let newest_first = Deserialize::deserialize(StrDeserializer::<value::Error>::new("Lifo"))
+        .expect("deadpool has this queue mode");
+
     Pool::builder(manager)
         .max_size(settings.connections_max)
         // Under a light load one session does the work, and its caches stay warm.
-        .queue_mode(QueueMode::Lifo)
+        .queue_mode(newest_first)
         .runtime(Runtime::Tokio1)
         .wait_timeout(Some(settings.connect_timeout))
         .create_timeout(Some(url.create_timeout(settings.connect_timeout)))

@@ -2,16 +2,20 @@ package tenure;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.core.BaseConnection;
 import org.postgresql.core.TransactionState;
+import org.postgresql.jdbc.PSQLSavepoint;
 
 /** One transaction of handlers, from its start to its callbacks. */
 final class Attempt {
   private static final ThreadLocal<Attempt> HANDLING = new ThreadLocal<>();
+
+  private static final String SAVEPOINT = "tenure_start";
 
   private final Transaction transaction;
   private final Connection connection;
@@ -21,6 +25,9 @@ final class Attempt {
 
   /** Whether the pool or the manager has run statements in the transaction, such as a SET LOCAL. */
   private boolean hasPreamble;
+
+  /** Whether Tenure's last statement has set the initial savepoint. */
+  private boolean isAtSavepoint;
 
   private boolean isPrepared;
   private boolean isTrial;
@@ -51,6 +58,14 @@ final class Attempt {
           "only a running handler can call afterCommit() or outage(), on its own thread");
     }
     return attempt;
+  }
+
+  /** As {@link Service#initialSavepoint}. */
+  static Optional<Savepoint> initialSavepoint() {
+    // After a statement, such as an interceptor's insert, a rollback to it would undo too much.
+    return Optional.ofNullable(HANDLING.get())
+        .filter(attempt -> attempt.isAtSavepoint && !attempt.guard.isUsed())
+        .map(attempt -> new PSQLSavepoint(SAVEPOINT));
   }
 
   Connection connection() {
@@ -90,10 +105,15 @@ final class Attempt {
     // A statement keeps its own threshold: in a pool's cache, in the driver's type lookups, or
     // because the handler sets one. Its name must not outlive the transaction.
     boolean sharesNames = Pooler.adapt(physical);
-    Sql.begin(connection, sharesNames ? sql + "; " + Pooler.FORGET_NAMES : sql);
+    isAtSavepoint = transaction.needsSavepoint();
+    Sql.begin(
+        connection,
+        withSavepoint(sharesNames ? sql + "; " + Pooler.FORGET_NAMES : sql, isAtSavepoint));
   }
 
   void execute(String sql) throws SQLException {
+    // A rollback must not restore the dead letter or deferred record that this may delete.
+    isAtSavepoint = false;
     Sql.execute(connection, sql);
   }
 
@@ -176,15 +196,19 @@ final class Attempt {
     guard.end();
     guard.throwImposed(call);
 
+    boolean needsSavepoint = transaction.needsSavepoint();
+    String script = withSavepoint(call.sql(), needsSavepoint);
     Link link = call.link();
     if (link == null) {
-      Sql.begin(connection, call.sql());
+      Sql.begin(connection, script);
     } else {
-      link.send(connection, physical, call.sql());
+      link.send(connection, physical, script);
     }
 
     transaction.chained();
-    return new Attempt(transaction, physical);
+    Attempt next = new Attempt(transaction, physical);
+    next.isAtSavepoint = needsSavepoint;
+    return next;
   }
 
   void rollBack() throws Exception {
@@ -192,6 +216,10 @@ final class Attempt {
     if (!isCommitted) {
       transaction.rollback();
     }
+  }
+
+  private static String withSavepoint(String script, boolean isNeeded) {
+    return isNeeded ? script + "; SAVEPOINT " + SAVEPOINT : script;
   }
 
   private static void runCallback(Call call, Runnable callback) {

@@ -52,6 +52,7 @@ final class Guard {
 
   private volatile @Nullable SQLException lastError;
   private volatile boolean hasEnded;
+  private volatile boolean isUsed;
   private volatile boolean hasChangedConnection;
 
   private record StatementError(SQLException error, long tookNanos) {}
@@ -78,6 +79,11 @@ final class Guard {
   /** Whether a handler has set a property of the connection, such as its network timeout. */
   boolean hasChangedConnection() {
     return hasChangedConnection;
+  }
+
+  /** Whether a handler has called a method that could reach the database. */
+  boolean isUsed() {
+    return isUsed;
   }
 
   void end() {
@@ -143,6 +149,7 @@ final class Guard {
     }
     if (!HARMLESS.contains(name)) {
       checkOpen();
+      isUsed = true;
     }
     if (proxy == guarded && name.startsWith("set") && !name.equals("setSavepoint")) {
       hasChangedConnection = true;

@@ -2,6 +2,7 @@ package tenure;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -329,6 +330,15 @@ public final class Service implements AutoCloseable {
    */
   public static boolean isTrial() {
     return Attempt.current().isTrial();
+  }
+
+  /**
+   * Returns the savepoint that {@link Transaction#needsSavepoint} has requested, if a handler runs
+   * on this thread and its connection has not been used since. A framework can take it in place of
+   * a new one, and must not release it.
+   */
+  public static Optional<Savepoint> initialSavepoint() {
+    return Attempt.initialSavepoint();
   }
 
   /**

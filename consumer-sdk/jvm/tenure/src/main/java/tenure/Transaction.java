@@ -16,6 +16,14 @@ public interface Transaction {
   Connection connection();
 
   /**
+   * Returns whether the script that begins the transaction should also set {@link
+   * Service#initialSavepoint}, which saves a round trip.
+   */
+  default boolean needsSavepoint() {
+    return false;
+  }
+
+  /**
    * Runs before each call of a handler.
    *
    * @param guarded the handler's connection, which the application's other statements should use

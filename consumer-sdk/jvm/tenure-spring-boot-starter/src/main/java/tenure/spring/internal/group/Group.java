@@ -119,11 +119,14 @@ public final class Group {
    */
   public Service service(List<Endpoint> included, Set<String> recoveryTopics, boolean isManaged) {
     var definition = transaction.definition(name);
+    var needsSavepoint =
+        listeners.stream().allMatch(each -> each.kind() == Endpoint.Kind.KAFKA_LISTENER);
     var service =
         publisher()
             .publishes(recoveryTopics.toArray(String[]::new))
             .kafka(clientProperties)
-            .transactions(() -> FencedTransaction.begin(database, definition));
+            .transactions(
+                () -> FencedTransaction.begin(database, definition).withSavepoint(needsSavepoint));
     settings.forEach(service::set);
 
     var all = new HashSet<>(publishes);

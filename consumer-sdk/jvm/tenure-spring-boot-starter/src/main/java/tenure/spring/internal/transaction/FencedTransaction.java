@@ -73,6 +73,8 @@ public final class FencedTransaction implements Transaction {
   private @Nullable RuntimeException failure;
   private Separation separation = Separation.NONE;
   private int markCount;
+  private boolean needsSavepoint;
+  private boolean hasLentConnection;
 
   /** How many synchronizations were registered before the listener ran. */
   private int initialSynchronizationCount;
@@ -143,6 +145,22 @@ public final class FencedTransaction implements Transaction {
   @Override
   public Connection connection() {
     return connection;
+  }
+
+  /** Requests the first savepoint in advance, for a service whose calls all need one. */
+  public FencedTransaction withSavepoint(boolean isNeeded) {
+    needsSavepoint = isNeeded;
+    return this;
+  }
+
+  @Override
+  public boolean needsSavepoint() {
+    return needsSavepoint;
+  }
+
+  /** Notes that the application can write where Tenure does not see it, as in {@code doWork}. */
+  void noteLentConnection() {
+    hasLentConnection = true;
   }
 
   @Override
@@ -249,9 +267,16 @@ public final class FencedTransaction implements Transaction {
 
   public Mark mark() {
     checkFailure();
+    markCount++;
+
+    var initial = Service.initialSavepoint();
+    if (initial.isPresent() && !hasLentConnection) {
+      return new Mark(initial.get(), true);
+    }
+
     try {
       // One of these is the start of a call, and the other that of its listener.
-      return new Mark(connection.setSavepoint(), ++markCount <= 2);
+      return new Mark(connection.setSavepoint(), markCount <= 2);
     } catch (SQLException error) {
       throw new UncategorizedSQLException("setting a savepoint", null, error);
     }

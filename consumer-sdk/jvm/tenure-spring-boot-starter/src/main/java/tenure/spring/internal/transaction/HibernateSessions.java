@@ -158,6 +158,7 @@ final class HibernateSessions implements PersistenceContexts {
   private Session open() {
     opener.refusal(managed.getEntityManager()).ifPresent(transaction::refuse);
 
+    transaction.noteLentConnection();
     var session = opener.open(connection);
     sessions.add(session);
 

@@ -107,6 +107,6 @@ public final class TenureServices implements SmartLifecycle {
     if (service.failure().isPresent()) {
       return State.FAILED;
     }
-    return service.isReady() ? State.READY : State.NOT_READY;
+    return services.isReady(group) ? State.READY : State.NOT_READY;
   }
 }

@@ -1,30 +1,48 @@
 package tenure.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.URI;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.transaction.annotation.Transactional;
 
 /** An application that starts while its bootstrap server does not respond. */
 class LateKafkaTest extends World {
+  private final ExecutorService threads = Executors.newCachedThreadPool();
+  private ServerSocket bootstrap;
+
   static class Listener {
     @Transactional
     @KafkaListener(topics = NAME, groupId = NAME, properties = "bootstrap.servers=${test.brokers}")
     public void on(String value) {
       insert(value);
     }
+  }
+
+  @BeforeEach
+  void listen() throws IOException {
+    bootstrap = new ServerSocket(0, 50, InetAddress.getByName(null));
+  }
+
+  @AfterEach
+  void close() throws IOException {
+    bootstrap.close();
+    threads.shutdown();
   }
 
   @Test
@@ -34,31 +52,59 @@ class LateKafkaTest extends World {
     var offsets = Map.of(new TopicPartition(name, 0), new OffsetAndMetadata(1));
     Servers.ADMIN.alterConsumerGroupOffsets(name, offsets).all().get();
 
-    var threads = Executors.newCachedThreadPool();
-    try (var bootstrap = new ServerSocket(0, 50, InetAddress.getByName(null))) {
-      var context =
-          refresh(
-              child(KafkaBeans.class, Listener.class),
-              "test.brokers=localhost:" + bootstrap.getLocalPort(),
-              "tenure.listener-groups=" + name,
-              "tenure.wait-for-servers=true");
-      var services = context.getBean(TenureServices.class);
-      assertThat(services.states()).containsEntry(name, TenureServices.State.NOT_READY);
+    var services = startWaiting();
+    assertThat(services.states()).containsEntry(name, TenureServices.State.NOT_READY);
 
-      threads.execute(() -> forward(bootstrap, threads));
+    threads.execute(() -> forward(Integer.MAX_VALUE));
 
-      await(() -> services.states().get(name), TenureServices.State.READY);
-      await(World::notes, List.of("new"));
-      context.close();
-    } finally {
-      threads.shutdown();
-    }
+    await(() -> services.states().get(name), TenureServices.State.READY);
+    await(World::notes, List.of("new"));
   }
 
-  private static void forward(ServerSocket bootstrap, ExecutorService threads) {
+  @Test
+  void newGroupStartsAlthoughKafkaDropsAfterItsFirstConnection() throws Exception {
+    Servers.createTopic(name, 1);
+    send("new");
+    threads.execute(() -> forward(1));
+
+    var services = startWaiting("tenure.service.startup-timeout=5s");
+    threads.execute(() -> forward(Integer.MAX_VALUE));
+
+    await(() -> services.states().get(name), TenureServices.State.READY);
+    await(World::notes, List.of("new"));
+  }
+
+  @Test
+  void newGroupStopsWaitingForAKafkaGroupThatDoesNotExist() throws Exception {
+    Servers.createTopic(name, 1);
+    send("new");
+
+    startWaiting("tenure.service.startup-timeout=4s");
+    threads.execute(() -> forward(Integer.MAX_VALUE));
+
+    await(World::notes, List.of("new"));
+  }
+
+  @Test
+  void wrongSettingFailsTheStartWithoutKafka() {
+    assertThatThrownBy(() -> startWaiting("tenure.service.lease-ttl=soon"))
+        .hasStackTraceContaining("TENURE_LEASE_TTL");
+  }
+
+  private TenureServices startWaiting(String... settings) {
+    var properties = new ArrayList<>(List.of(settings));
+    properties.add("test.brokers=localhost:" + bootstrap.getLocalPort());
+    properties.add("tenure.listener-groups=" + name);
+    properties.add("tenure.wait-for-servers=true");
+
+    return refresh(child(KafkaBeans.class, Listener.class), properties.toArray(String[]::new))
+        .getBean(TenureServices.class);
+  }
+
+  private void forward(int connectionCount) {
     var address = URI.create("tcp://" + Servers.BROKERS.split(",", -1)[0]);
     try {
-      while (true) {
+      for (int index = 0; index < connectionCount; index++) {
         var client = bootstrap.accept();
         var broker = new Socket(address.getHost(), address.getPort());
         threads.execute(() -> copy(client, broker));

@@ -19,6 +19,8 @@ import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.Environment;
 import org.springframework.core.task.VirtualThreadTaskExecutor;
+import org.springframework.dao.DataAccessResourceFailureException;
+import org.springframework.dao.TransientDataAccessException;
 import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
 import tenure.Service;
@@ -39,6 +41,9 @@ public final class Group {
 
   /** Kafka's default of {@code max.poll.interval.ms}, and Tenure's of a call's deadline. */
   private static final long POLL_INTERVAL_DEFAULT_MS = 300_000;
+
+  /** What a service must know from its servers before it starts. */
+  record Lookup(Optional<String> predecessor, Set<String> recoveryTopics) {}
 
   public final String name;
   public final List<Endpoint> endpoints;
@@ -156,11 +161,38 @@ public final class Group {
     return topics;
   }
 
+  /** Returns no result during an outage, if the group waits for its servers. */
+  Optional<Lookup> lookUp(Duration timeout) {
+    var properties = listeners.get(0).consumerProperties();
+    try {
+      var predecessor =
+          possiblePredecessor().filter(group -> KafkaGroups.exists(group, properties, timeout));
+      return Optional.of(new Lookup(predecessor, existingRecoveryTopics(timeout)));
+    } catch (RuntimeException error) {
+      var isOutage =
+          KafkaGroups.isOutage(error)
+              || error instanceof DataAccessResourceFailureException
+              || error instanceof TransientDataAccessException;
+      if (isOutage && waitsForServers()) {
+        return Optional.empty();
+      }
+      throw error;
+    }
+  }
+
+  /**
+   * Returns a result that is safe whatever {@link #lookUp} finds. A service only waits for a Kafka
+   * group that does not exist, and an error handler's topic is declared at the first send.
+   */
+  Lookup assumption() {
+    return new Lookup(possiblePredecessor(), discoveredTopics());
+  }
+
   /**
    * Returns the topics that a service must declare for the error handlers. One that does not exist
    * yet would fail its start, so it is declared at the first send.
    */
-  Set<String> existingRecoveryTopics() {
+  Set<String> existingRecoveryTopics(Duration timeout) {
     var topics = recoveryTopics();
     if (endpoints.stream().anyMatch(Endpoint::hasErrorHandler)) {
       topics.addAll(unsentTopics());
@@ -168,11 +200,11 @@ public final class Group {
 
     if (!topics.isEmpty()) {
       var properties = listeners.get(0).consumerProperties();
-      topics.removeAll(KafkaGroups.missingTopics(topics, properties, startupTimeout()));
+      topics.removeAll(KafkaGroups.missingTopics(topics, properties, timeout, waitsForServers()));
     }
 
     // A send has shown that these exist, which another broker may not know yet.
-    endpoints.forEach(endpoint -> topics.addAll(endpoint.discoveredTopics()));
+    topics.addAll(discoveredTopics());
     return topics;
   }
 
@@ -189,12 +221,7 @@ public final class Group {
   }
 
   boolean waitsForServers() {
-    return context.getBean(TenureProperties.class).waitForServers();
-  }
-
-  /** Whether its start must wait, because Kafka cannot tell which group it succeeds. */
-  boolean mustAwaitKafka() {
-    return waitsForServers() && KafkaGroups.isUnreachable(listeners.get(0).consumerProperties());
+    return context.getBean(TenureProperties.class).waitForServers() && !isLocal();
   }
 
   String databaseUrl() {
@@ -202,15 +229,17 @@ public final class Group {
     return String.valueOf(new JdbcTemplate(database.dataSource).execute(url));
   }
 
-  /** Returns the Kafka group to succeed, if one exists and the settings name no other. */
-  Optional<String> predecessor() {
-    if (setting("succeeds").isPresent()) {
-      return Optional.empty();
-    }
+  /** Returns the Kafka group to succeed if it exists, unless the settings name another. */
+  private Optional<String> possiblePredecessor() {
+    var succeeds =
+        context.getBean(TenureProperties.class).succession() && setting("succeeds").isEmpty();
+    return succeeds ? Optional.of(name) : Optional.empty();
+  }
 
-    var properties = listeners.get(0).consumerProperties();
-    return Optional.of(name)
-        .filter(group -> KafkaGroups.exists(group, properties, startupTimeout()));
+  private Set<String> discoveredTopics() {
+    var topics = new TreeSet<String>();
+    endpoints.forEach(endpoint -> topics.addAll(endpoint.discoveredTopics()));
+    return topics;
   }
 
   /** An earlier process may have declared a topic at a send, and ended before its relay sent. */

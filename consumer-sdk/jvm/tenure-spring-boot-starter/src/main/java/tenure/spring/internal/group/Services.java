@@ -25,7 +25,10 @@ import tenure.spring.internal.transaction.OtherConnections;
 public final class Services {
   private static final Logger LOG = LoggerFactory.getLogger(Services.class);
 
-  private static final Duration PROBE_PAUSE = Duration.ofSeconds(1);
+  /** How long a lookup delays an application that waits for its servers. */
+  private static final Duration FIRST_LOOKUP_MAX = Duration.ofSeconds(3);
+
+  private static final Duration LOOKUP_PAUSE = Duration.ofSeconds(1);
 
   /** The application's groups. */
   public interface Source {
@@ -41,10 +44,7 @@ public final class Services {
   private final TenureProperties properties;
   private final Map<String, Started> started = new ConcurrentHashMap<>();
 
-  /** The groups whose start waits for Kafka. */
-  private final Set<String> waiting = ConcurrentHashMap.newKeySet();
-
-  private volatile boolean isLaunching;
+  private volatile boolean isReplacing;
 
   /** Whether this thread is in {@link #changeTogether}. */
   private final ThreadLocal<Boolean> isChanging = ThreadLocal.withInitial(() -> false);
@@ -57,7 +57,8 @@ public final class Services {
     }
   }
 
-  private record Started(Service service, Content content) {}
+  /** A provisional service runs on an assumption, until its lookup succeeds. */
+  private record Started(Service service, Content content, boolean isProvisional) {}
 
   public Services(
       ConfigurableApplicationContext context, Source groups, TenureProperties properties) {
@@ -100,7 +101,7 @@ public final class Services {
   }
 
   public boolean isRunning() {
-    return !waiting.isEmpty() || isLaunching || !started.isEmpty();
+    return isReplacing || !started.isEmpty();
   }
 
   public Group find(String name) {
@@ -119,6 +120,12 @@ public final class Services {
   /** Returns the service of a group, if it has been started. It may have failed since. */
   public Optional<Service> serviceOf(Group group) {
     return Optional.ofNullable(started.get(group.name)).map(Started::service);
+  }
+
+  /** Whether the service of a group is ready, and is not about to be replaced. */
+  public boolean isReady(Group group) {
+    var running = started.get(group.name);
+    return running != null && !running.isProvisional() && running.service().isReady();
   }
 
   /** Applies a change of a container. On a listener's thread, it only requests that. */
@@ -180,7 +187,6 @@ public final class Services {
       var content = Objects.requireNonNull(wanted.get(group.name));
       if (!content.endpoints().isEmpty()
           && !started.containsKey(group.name)
-          && !waiting.contains(group.name)
           && !context.isClosed()) {
         launch(group, content);
       }
@@ -189,54 +195,87 @@ public final class Services {
 
   private void launch(Group group, Content content) {
     if (group.isLocal()) {
-      var service = group.service(content.endpoints(), group.existingRecoveryTopics(), true);
+      var topics = group.existingRecoveryTopics(group.startupTimeout());
+      var service = group.service(content.endpoints(), topics, true);
       LocalMode.start(group, service);
-      started.put(group.name, new Started(service, content));
+      started.put(group.name, new Started(service, content, false));
       return;
     }
 
     if (properties.succession()) {
       groups.checkWhole(group.name);
     }
-    if (group.mustAwaitKafka()) {
-      LOG.warn("Kafka does not respond, so group {} starts in the background", group.name);
-      waiting.add(group.name);
-      inBackground("start", () -> awaitKafka(group));
-      return;
-    }
-    var predecessor = properties.succession() ? group.predecessor() : Optional.<String>empty();
+    var lookup = group.lookUp(group.waitsForServers() ? FIRST_LOOKUP_MAX : group.startupTimeout());
 
-    var service = group.service(content.endpoints(), group.existingRecoveryTopics(), true);
-    predecessor.ifPresent(name -> succeed(service, name));
+    // Even without a result, the service starts, because it checks the settings and other servers.
+    var running = run(group, content, lookup);
+    if (running.isProvisional()) {
+      LOG.warn(
+          "Kafka or the database does not respond, so group {} starts in the background",
+          group.name);
+      var thread = new Thread(() -> awaitLookup(group, running), "tenure-lookup");
+      thread.setDaemon(true);
+      thread.start();
+    }
+  }
+
+  private Started run(Group group, Content content, Optional<Group.Lookup> found) {
+    found.flatMap(Group.Lookup::predecessor).ifPresent(Services::logSuccession);
+
+    var lookup = found.orElseGet(group::assumption);
+    var service = group.service(content.endpoints(), lookup.recoveryTopics(), true);
+    lookup.predecessor().ifPresent(name -> service.set("succeeds", name));
     if (group.waitsForServers()) {
       service.waitForServers();
     }
     service.start();
 
-    started.put(group.name, new Started(service, content));
+    var running = new Started(service, content, found.isEmpty());
+    started.put(group.name, running);
     service
         .ended()
         .exceptionally(
             error -> reportFailure("the service of group " + group.name + " has failed", error));
+    return running;
   }
 
-  private void awaitKafka(Group group) {
-    do {
-      LockSupport.parkNanos(PROBE_PAUSE.toNanos());
-    } while (group.endpoints.stream().anyMatch(Endpoint::isEnabled) && group.mustAwaitKafka());
-
-    synchronized (this) {
-      // Spring stops only a running bean, and the application may close during this start.
-      isLaunching = true;
-      waiting.remove(group.name);
-      try {
-        if (!context.isClosed()) {
-          reconcile();
+  private void awaitLookup(Group group, Started provisional) {
+    try {
+      while (isCurrent(group, provisional)) {
+        var lookup = group.lookUp(group.startupTimeout());
+        if (lookup.isPresent()) {
+          inBackground("start", () -> replace(group, provisional, lookup.get()));
+          return;
         }
-      } finally {
-        isLaunching = false;
+        LockSupport.parkNanos(LOOKUP_PAUSE.toNanos());
+      }
+    } catch (RuntimeException error) {
+      if (isCurrent(group, provisional)) {
+        reportFailure("the service of group " + group.name + " cannot start", error);
+        provisional.service().close();
       }
     }
+  }
+
+  private synchronized void replace(Group group, Started provisional, Group.Lookup lookup) {
+    if (!isCurrent(group, provisional)) {
+      return;
+    }
+
+    // Spring stops only a running bean, and the application may close during this start.
+    isReplacing = true;
+    try {
+      close(List.of(group.name));
+      if (!context.isClosed()) {
+        run(group, provisional.content(), Optional.of(lookup));
+      }
+    } finally {
+      isReplacing = false;
+    }
+  }
+
+  private boolean isCurrent(Group group, Started running) {
+    return running.equals(started.get(group.name)) && running.service().failure().isEmpty();
   }
 
   private void inBackground(String action, Runnable work) {
@@ -248,7 +287,11 @@ public final class Services {
             reportFailure("a service cannot " + action, error);
           }
         };
-    new Thread(reporting, "tenure-" + action).start();
+
+    // Between two services, this may be the only thread that keeps the JVM alive.
+    var thread = new Thread(reporting, "tenure-" + action);
+    thread.setDaemon(false);
+    thread.start();
   }
 
   private void close(List<String> names) {
@@ -264,11 +307,10 @@ public final class Services {
     return groups.all().stream().flatMap(group -> group.endpoints.stream());
   }
 
-  private static void succeed(Service service, String predecessor) {
+  private static void logSuccession(String predecessor) {
     LOG.info(
         "Kafka group {} exists, so the service takes over its offsets once it has no members",
         predecessor);
-    service.set("succeeds", predecessor);
   }
 
   @SuppressWarnings("NullAway") // The stage's type is Void.

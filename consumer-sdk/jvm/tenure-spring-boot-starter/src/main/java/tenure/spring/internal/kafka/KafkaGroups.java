@@ -19,11 +19,10 @@ import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.springframework.boot.ssl.SslBundle;
+import org.springframework.core.NestedExceptionUtils;
 
 /** Looks up groups and topics in Kafka. */
 public final class KafkaGroups {
-  private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(3);
-
   private KafkaGroups() {}
 
   /**
@@ -51,10 +50,10 @@ public final class KafkaGroups {
 
   /**
    * Returns those of {@code topics} that this client cannot see. The service reports other
-   * failures.
+   * failures, unless Kafka {@code mustRespond}.
    */
   public static Set<String> missingTopics(
-      Set<String> topics, Map<String, Object> properties, Duration timeout) {
+      Set<String> topics, Map<String, Object> properties, Duration timeout, boolean mustRespond) {
     var missing = new HashSet<String>();
     try (var admin = connect(properties, timeout)) {
       for (var topic : admin.describeTopics(topics).topicNameValues().entrySet()) {
@@ -64,21 +63,21 @@ public final class KafkaGroups {
             || failure instanceof InvalidTopicException
             || failure instanceof TopicAuthorizationException) {
           missing.add(topic.getKey());
+        } else if (mustRespond && failure instanceof RetriableException outage) {
+          throw outage;
         }
       }
     }
     return missing;
   }
 
-  /** Whether no broker responds. A refusal or a wrong setting is left to the other lookups. */
-  public static boolean isUnreachable(Map<String, Object> properties) {
-    try (var admin = connect(properties, PROBE_TIMEOUT)) {
-      var nodes = admin.describeCluster().nodes().toCompletionStage().toCompletableFuture();
-      return nodes.handle((any, error) -> error instanceof RetriableException).join();
-    } catch (KafkaException error) {
-      // In Kubernetes, the name of a broker that is down may not resolve.
-      return String.valueOf(error.getCause()).contains("No resolvable bootstrap");
-    }
+  /** Whether a lookup has failed without a refusal or a wrong setting. */
+  public static boolean isOutage(RuntimeException error) {
+    var cause = NestedExceptionUtils.getMostSpecificCause(error);
+
+    // In Kubernetes, the name of a broker that is down may not resolve.
+    return cause instanceof RetriableException
+        || String.valueOf(cause.getMessage()).contains("No resolvable bootstrap");
   }
 
   /** Returns all partitions of the topics that {@code isIncluded} accepts. */

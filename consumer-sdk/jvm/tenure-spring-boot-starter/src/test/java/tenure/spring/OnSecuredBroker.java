@@ -1,12 +1,16 @@
 package tenure.spring;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.KeyStore;
 import java.security.cert.Certificate;
+import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
 import org.apache.kafka.common.acl.AccessControlEntry;
@@ -18,6 +22,7 @@ import org.apache.kafka.common.resource.ResourcePattern;
 import org.apache.kafka.common.resource.ResourceType;
 import org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule;
 import org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler;
+import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -48,6 +53,16 @@ class OnSecuredBroker extends World {
   public static class Login extends OAuthBearerUnsecuredLoginCallbackHandler {}
 
   @TempDir Path directory;
+
+  private final List<Process> scripts = new ArrayList<>();
+
+  @AfterEach
+  void stopScripts() {
+    for (var script : scripts) {
+      script.descendants().forEach(ProcessHandle::destroy);
+      script.destroy();
+    }
+  }
 
   @ParameterizedTest
   @CsvSource({
@@ -112,20 +127,32 @@ class OnSecuredBroker extends World {
     readOneRecord(properties, false);
   }
 
-  /** Takes the property from the guide. The stand-in hides an installed package. */
+  /** Takes the script and the property from the guide. */
   private Map<String, Object> recipe() throws Exception {
-    var prefix = "spring.kafka.consumer.properties.";
-    var line =
-        Files.readAllLines(Path.of("../docs/develop/spring.md")).stream()
-            .filter(each -> each.startsWith(prefix + "tenure.oauth"))
-            .findFirst()
-            .orElseThrow();
-    var property = line.substring(prefix.length()).split("=", 2);
-    Files.writeString(directory.resolve("aws_msk_iam_sasl_signer.py"), SIGNER);
+    var guide = Files.readString(Path.of("../docs/develop/spring.md"));
+    var blocks = guide.substring(guide.indexOf("### Amazon MSK")).split("```\\w*", -1);
+    var property = blocks[3].strip().replace("spring.kafka.consumer.properties.", "").split("=", 2);
 
     var properties = trusting("JKS", "SASL_SSL", "SASL_BOOTSTRAP");
-    properties.put(property[0], "PYTHONPATH='" + directory + "' " + property[1]);
+    properties.put(property[0], property[1].replace("${MSK_TOKEN}", startScript(blocks[1])));
     return properties;
+  }
+
+  /**
+   * Returns the path that it passes to its application. The stand-in hides an installed package.
+   */
+  private String startScript(String script) throws Exception {
+    Files.writeString(directory.resolve("aws_msk_iam_sasl_signer.py"), SIGNER);
+    var application = "echo \"$MSK_TOKEN\"; exec cat";
+    var builder = new ProcessBuilder("sh", "-c", script, "entrypoint", "sh", "-c", application);
+    builder.environment().put("PYTHONPATH", directory.toString());
+    builder.environment().put("TMPDIR", directory.toString());
+
+    var process = builder.redirectError(ProcessBuilder.Redirect.INHERIT).start();
+    scripts.add(process);
+    var path = process.inputReader(UTF_8).readLine();
+    assertThat(path).as("the token file").isNotNull();
+    return path;
   }
 
   private Map<String, Object> trusting(String type, String protocol, String brokersVariable)

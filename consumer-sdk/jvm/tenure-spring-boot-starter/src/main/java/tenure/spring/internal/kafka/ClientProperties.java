@@ -117,8 +117,7 @@ sasl.login.callback.handler.class=org.apache.kafka.* sasl.login.class
 sasl.oauthbearer.token.endpoint.url=file:.*
 """,
               "needs Kafka's Java client; use PLAIN or SCRAM, or for OAuth and Amazon MSK add the"
-                  + " consumer property tenure.oauth.token.command, with a command that prints a"
-                  + " token");
+                  + " consumer property tenure.oauth.token.file or tenure.oauth.token.command");
 
   /** Of a producer whose records the relay sends. Those of the connection are not listed. */
   public static final Classification PRODUCER =

@@ -3,8 +3,10 @@ package tenure.spring;
 import io.micrometer.core.instrument.binder.MeterBinder;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
+import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.ConfigurableApplicationContext;
@@ -22,6 +24,18 @@ import tenure.spring.internal.transaction.TransactionEnds;
 @EnableConfigurationProperties(TenureProperties.class)
 public final class TenureAutoConfiguration {
   TenureAutoConfiguration() {}
+
+  /** Before Spring Boot 3.2, the other beans would fail with a {@link NoClassDefFoundError}. */
+  @Bean
+  @ConditionalOnMissingClass("org.springframework.transaction.TransactionExecutionListener")
+  static BeanFactoryPostProcessor tenureVersionCheck() {
+    return beans -> {
+      throw new IllegalStateException(
+          "Tenure's starter cannot run on Spring Boot "
+              + SpringBootVersion.getVersion()
+              + "; upgrade to 3.5 or 4");
+    };
+  }
 
   @Bean
   static ListenerScanner tenureListenerScanner() {

@@ -17,6 +17,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.support.AopUtils;
+import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Lazy;
@@ -35,6 +36,7 @@ import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.util.StringUtils;
 import tenure.spring.internal.container.ContainerChecks;
@@ -42,6 +44,30 @@ import tenure.spring.internal.kafka.ClientProperties;
 
 /** Every setting is classified, and one report lists those that are refused or different. */
 class ReportTest extends World {
+  @Test
+  void oldSpringBootIsRefusedByName() {
+    var context = new AnnotationConfigApplicationContext();
+    context.setClassLoader(new FilteredClassLoader(TransactionExecutionListener.class));
+    context.register(TenureAutoConfiguration.class);
+
+    assertThatThrownBy(() -> refresh(context)).hasMessageContaining("upgrade to 3.5 or 4");
+  }
+
+  @Test
+  void rollbackOfAnInterceptorsWritesIsReported() {
+    var factory = KafkaBeans.factory();
+    factory.setRecordInterceptor((record, consumer) -> record);
+    var context = child(ContainerRefusalTest.Enabled.class, ContainerRefusalTest.Plain.class);
+    context.registerBean(
+        "kafkaListenerContainerFactory",
+        ConcurrentKafkaListenerContainerFactory.class,
+        () -> factory);
+
+    refresh(context, "tenure.listener-groups=*", "tenure.auto-startup=false");
+
+    awaitLog("rolls back its interceptor's writes");
+  }
+
   @Test
   void everyPropertyOfTheClientsAndTheContainerIsClassified() {
     var container =

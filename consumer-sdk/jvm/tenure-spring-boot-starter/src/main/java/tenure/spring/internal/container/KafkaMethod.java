@@ -82,6 +82,12 @@ final class KafkaMethod implements Listener {
         container.getCommonErrorHandler() == null,
         "without an error handler, a failing record stops its partition, whereas Spring Kafka drops"
             + " it after ten attempts; add a DefaultErrorHandler, or throw Reject");
+    findings.warnIf(
+        container.takesBatches()
+            ? container.batchInterceptor().isPresent()
+            : container.recordInterceptor().isPresent(),
+        "a failed attempt also rolls back its interceptor's writes and stored records, even those"
+            + " of the method failure; record failures in a recoverer");
 
     // With Tenure's default, a new group would handle records that it skips under Spring Kafka.
     var consumerProperties = container.consumerProperties();

@@ -548,9 +548,13 @@ public final class FencedTransaction implements Transaction {
     /** Spring only logs an exception of this phase, so closing is the way to fail the commit. */
     @Override
     public void beforeCompletion() {
+      if (!isPrepared) {
+        return;
+      }
+
       try {
         var physical = connection.unwrap(BaseConnection.class);
-        if (isPrepared && physical.getTransactionState() == TransactionState.FAILED) {
+        if (physical.getTransactionState() == TransactionState.FAILED) {
           physical.close();
         }
       } catch (SQLException error) {

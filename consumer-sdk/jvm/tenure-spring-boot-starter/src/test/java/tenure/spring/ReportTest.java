@@ -17,7 +17,6 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.support.AopUtils;
-import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Lazy;
@@ -47,7 +46,16 @@ class ReportTest extends World {
   @Test
   void oldSpringBootIsRefusedByName() {
     var context = new AnnotationConfigApplicationContext();
-    context.setClassLoader(new FilteredClassLoader(TransactionExecutionListener.class));
+    context.setClassLoader(
+        new ClassLoader(getClass().getClassLoader()) {
+          @Override
+          public Class<?> loadClass(String type) throws ClassNotFoundException {
+            if (type.equals(TransactionExecutionListener.class.getName())) {
+              throw new ClassNotFoundException(type);
+            }
+            return super.loadClass(type);
+          }
+        });
     context.register(TenureAutoConfiguration.class);
 
     assertThatThrownBy(() -> refresh(context)).hasMessageContaining("upgrade to 3.5 or 4");

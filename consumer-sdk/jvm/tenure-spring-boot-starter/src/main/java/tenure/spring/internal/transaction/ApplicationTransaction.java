@@ -139,7 +139,9 @@ final class ApplicationTransaction {
   private static UnexpectedRollbackException unexpectedRollback() {
     return new UnexpectedRollbackException(
         "the transaction has rolled back, because a statement or a method in it has failed; catch"
-            + " that exception outside the outermost @Transactional method");
+            + " that exception outside the outermost @Transactional method; if that is the"
+            + " listener, also through tenure.transactional-listeners, use its errorHandler, or"
+            + " avoid the failure, as with ON CONFLICT DO NOTHING");
   }
 
   private static List<TransactionSynchronization> replaceCallbacks(

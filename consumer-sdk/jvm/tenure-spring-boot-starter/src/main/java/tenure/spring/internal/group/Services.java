@@ -287,21 +287,33 @@ public final class Services {
             reportFailure("a service cannot " + action, error);
           }
         };
-
-    // Between two services, this may be the only thread that keeps the JVM alive.
-    var thread = new Thread(reporting, "tenure-" + action);
-    thread.setDaemon(false);
-    thread.start();
+    new Thread(reporting, "tenure-" + action).start();
   }
 
   private void close(List<String> names) {
     var services =
         names.stream().map(started::remove).filter(Objects::nonNull).map(Started::service).toList();
 
+    if (!services.isEmpty()) {
+      keepJvmAlive();
+    }
+
     // Each waits for its listeners, and their deadlines must not add up.
     services.forEach(service -> new Thread(service::close, "tenure-stop").start());
     services.forEach(Service::close);
   }
+
+  /**
+   * Lasts until the caller releases this object's lock. Without a web server, only daemon threads
+   * may be left between a service and its replacement.
+   */
+  private void keepJvmAlive() {
+    var thread = new Thread(this::awaitChange, "tenure-keep-alive");
+    thread.setDaemon(false);
+    thread.start();
+  }
+
+  private synchronized void awaitChange() {}
 
   private Stream<Endpoint> endpoints() {
     return groups.all().stream().flatMap(group -> group.endpoints.stream());

@@ -55,4 +55,15 @@ pub(super) fn session_lock_on_the_applications_pool_is_kept_and_reported_once(dr
     worker.prints("holds an advisory lock");
     assert_eq!(count_lines(&worker, "takes a session-level advisory lock"), 1);
     assert_eq!(pipeline.db.sql("SELECT pg_try_advisory_lock(1)"), "f");
+
+    // An operator follows the advice, and a later failure leaves a lock in another session.
+    let holders = "FROM pg_locks JOIN pg_database ON oid = database \
+        WHERE locktype = 'advisory' AND objid = 1 AND datname = current_database()";
+    pipeline.db.sql(&format!("SELECT pg_terminate_backend(pid) {holders}"));
+    pipeline.db.reaches(&format!("SELECT count(*) {holders}"), "0");
+    pipeline.submit(0, &failing_under("SELECT pg_advisory_lock_shared(1)"));
+
+    pipeline.audit();
+    let holder = pipeline.db.sql(&format!("SELECT pid {holders}"));
+    worker.prints(&format!("process {holder} holds an advisory lock"));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::rows::text;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
 
 use crate::driver::Driver;
@@ -19,37 +19,49 @@ const DELAY: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Outside a transaction, only session-level locks exist. The query itself may run in the session of the failed call.
-const SELECT_HOLDER: &str = "SET LOCAL ROLE NONE; SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) \
+const SELECT_HOLDERS: &str = "SET LOCAL ROLE NONE; \
+    SELECT string_agg(DISTINCT pid::text, ' ') FROM pg_locks JOIN pg_stat_activity USING (pid) \
     WHERE locktype = 'advisory' AND granted AND datname = current_database() AND usename = session_user \
-    AND (pid = pg_backend_pid() OR state = 'idle' AND state_change > clock_timestamp() - interval '1 min') LIMIT 1";
+    AND (pid = pg_backend_pid() OR state = 'idle' AND state_change > clock_timestamp() - interval '1 min')";
 
-/// Has the permit for the next check, until one has warned.
-pub(super) struct LeftLocks(Arc<Semaphore>);
+pub(super) struct LeftLocks {
+    /// Has one permit, because a check that has not begun covers all failures so far.
+    next_check: Arc<Semaphore>,
+    /// The processes that the last check found. Locked during a check and the pause after it.
+    reported: Arc<Mutex<Vec<String>>>,
+}
 
 impl LeftLocks {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(1)))
+        Self { next_check: Arc::new(Semaphore::new(1)), reported: Arc::default() }
     }
 
     pub(super) fn check_later(&self, driver: &Arc<impl Driver>, grant: &Grant) {
-        let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else { return };
+        let Ok(permit) = Arc::clone(&self.next_check).try_acquire_owned() else { return };
+        let reported = Arc::clone(&self.reported);
         let driver = Arc::downgrade(driver);
         let grant = Grant::external(grant.resource.clone(), grant.epoch);
 
         tokio::spawn(async move {
+            let mut reported = reported.lock().await;
+            drop(permit);
             sleep(DELAY).await;
+
             let Some(driver) = driver.upgrade() else { return };
-            let rows = driver.run(&grant, SELECT_HOLDER).await.unwrap_or_default();
+            let rows = driver.run(&grant, SELECT_HOLDERS).await.unwrap_or_default();
             drop(driver);
 
-            let Some(process) = rows.last().and_then(|row| text(row, 0)) else {
-                return sleep(INTERVAL).await;
-            };
-            permit.forget();
-            tracing::warn!(
-                "after a failed call, the idle session of process {process} holds an advisory lock; if the handler took \
-                 it, end that session and use pg_advisory_xact_lock"
-            );
+            let holders = rows.last().and_then(|row| text(row, 0)).unwrap_or_default();
+            let holders = Vec::from_iter(holders.split_whitespace().map(String::from));
+            for process in holders.iter().filter(|process| !reported.contains(process)) {
+                tracing::warn!(
+                    "after a failed call, the idle session of process {process} holds an advisory lock; if the handler \
+                     took it, end that session and use pg_advisory_xact_lock"
+                );
+            }
+
+            *reported = holders;
+            sleep(INTERVAL).await;
         });
     }
 }

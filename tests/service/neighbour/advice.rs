@@ -23,6 +23,7 @@ pub(super) fn short_timeout_and_missing_privilege_are_reported(driver: Driver) {
     let worker = driver.start(&pipeline, &[("DATABASE_USER_FILE", file.path().to_str().unwrap())]);
 
     worker.prints("idle_in_transaction_session_timeout is 1m, below the deadline of 5m");
+    worker.prints("owns Tenure's tables");
     worker.prints("grant pg_signal_backend");
     pipeline.audit();
 }

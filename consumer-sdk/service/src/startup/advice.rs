@@ -20,6 +20,10 @@ const SELECT_TIMEOUTS: &str = "SELECT name, setting FROM pg_settings \
 const SELECT_UNPRIVILEGED: &str = "SELECT 1 WHERE NOT pg_has_role(session_user, 'pg_signal_backend'::name, 'USAGE') \
     AND NOT pg_has_role(current_user, 'pg_signal_backend'::name, 'USAGE')";
 
+/// Returns a row if the login role itself owns one of Tenure's tables.
+const SELECT_OWNED: &str = "SELECT 1 FROM pg_class WHERE starts_with(relname, 'tenure_') AND relkind = 'r' \
+    AND pg_table_is_visible(oid) AND pg_get_userbyid(relowner) = session_user LIMIT 1";
+
 pub(super) async fn warn<H: Home>(database: &H, settings: &Settings) {
     if H::DIALECT != Some(Dialect::Postgres) {
         return;
@@ -35,9 +39,20 @@ pub(super) async fn warn<H: Home>(database: &H, settings: &Settings) {
         }
     }
 
-    if settings.database_login.has_user()
-        && database.query(SELECT_UNPRIVILEGED).await.is_ok_and(|rows| !rows.is_empty())
-    {
+    if settings.database_login.has_user() {
+        warn_of_changing_user(database, settings).await;
+    }
+}
+
+async fn warn_of_changing_user(database: &impl Home, settings: &Settings) {
+    if database.query(SELECT_OWNED).await.is_ok_and(|rows| !rows.is_empty()) {
+        tracing::warn!(
+            "the database user can change, but owns Tenure's tables, so the next user may be refused, and DROP OWNED \
+             would delete the offsets: give them to a permanent role with REASSIGN OWNED, and make each user its member"
+        );
+    }
+
+    if database.query(SELECT_UNPRIVILEGED).await.is_ok_and(|rows| !rows.is_empty()) {
         tracing::warn!(
             "the database user can change, but may not end the sessions of other users, so a suspended process can hold \
              its partitions for {}: grant pg_signal_backend to each user",

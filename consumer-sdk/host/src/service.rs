@@ -139,7 +139,7 @@ impl Plan {
 
     /// As [`Service::wait_for_servers`].
     pub const fn wait_for_servers(&mut self) {
-        self.settings.startup_timeout = Duration::MAX;
+        self.settings.waits_for_servers = true;
     }
 
     /// Ends the service with [`Outcome::Stalled`] if [`Host::take`] is not called for one lease TTL.

@@ -112,6 +112,9 @@ pub struct Settings {
     pub attempts_max: u32,
     /// `TENURE_STARTUP_TIMEOUT`: how long the startup checks wait for an unreachable server. Default 30 s.
     pub startup_timeout: Duration,
+    /// Whether `startup_timeout` limits only the wait for a lock, and not that for a server.
+    #[doc(hidden)]
+    pub waits_for_servers: bool,
     /// `TENURE_SHUTDOWN_TIMEOUT`. Default 20 s.
     pub shutdown_timeout: Duration,
     /// Whether another process may hold `http_listen`, as a worker of the same web server does.
@@ -164,6 +167,7 @@ impl Settings {
             second_opinion: true,
             attempts_max: 25,
             startup_timeout: Duration::from_secs(30),
+            waits_for_servers: false,
             shutdown_timeout: Duration::from_secs(20),
             shares_http_listen: false,
             spelling: Spelling { coordinators: "TENURE_COORDINATORS", local: "TENURE_LOCAL=on" },

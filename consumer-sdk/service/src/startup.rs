@@ -33,8 +33,6 @@ use crate::stored::letter_table::{self, LetterTable};
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Lets the statements that have queued behind the last attempt catch up.
 const LOCK_PAUSE: Duration = Duration::from_secs(3);
-/// The wait for a lock where the startup has no timeout.
-const LOCKED_MAX: Duration = Duration::from_secs(30);
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 const COORDINATOR_CALL_MAX: Duration = Duration::from_secs(3);
 
@@ -85,14 +83,13 @@ async fn retry<T, F: Future<Output = Result<T, Problem>>>(
             Err(Problem::Permanent(cause)) => bail!("cannot use {subject}: {cause}"),
             Err(Problem::Transient(cause)) => {
                 ensure!(
-                    started.elapsed() < limit,
+                    settings.waits_for_servers || started.elapsed() < limit,
                     "cannot reach {subject} within {limit:?} (TENURE_STARTUP_TIMEOUT): {cause}"
                 );
                 (cause, RETRY_PAUSE)
             }
             // Each attempt delays the application, so this wait always has a limit.
             Err(Problem::Locked(cause)) => {
-                let limit = if limit == Duration::MAX { LOCKED_MAX } else { limit };
                 ensure!(
                     locked_since.get_or_insert_with(Instant::now).elapsed() < limit,
                     "cannot set up {subject} within {limit:?} (TENURE_STARTUP_TIMEOUT): {cause}"

@@ -30,8 +30,11 @@ fn check_locked_scripts<X: Transaction, S>(
     pipeline.db.reaches(BILLS, "1 2");
     second.stop();
 
-    let error = start(service("added", &[("TENURE_STARTUP_TIMEOUT", "3s")])).error();
-    assert!(error.contains(&holder), "{error}");
+    let added = || service("added", &[("TENURE_STARTUP_TIMEOUT", "3s")]);
+    for third in [added(), added().wait_for_servers()] {
+        let error = start(third).error();
+        assert!(error.contains(&holder) && error.contains("within 3s"), "{error}");
+    }
     // A statement that had remained in the lock's queue would block this one.
     pipeline.db.sql("INSERT INTO drafts (known) VALUES (2)");
 }

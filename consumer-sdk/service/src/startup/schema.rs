@@ -26,9 +26,11 @@ pub(super) async fn apply(
 
     match database.set_up(script).await {
         // Even `CREATE INDEX IF NOT EXISTS` waits for all writers of the table, such as a slow call of another replica.
-        Err(error) if LockTimeout::is_cause_of(&error) && is_recorded(database, &digest).await => {
+        Err(SinkError::Transient { source, .. })
+            if source.is::<LockTimeout>() && is_recorded(database, &digest).await =>
+        {
             tracing::warn!(
-                cause = describe(&error),
+                cause = source.to_string(),
                 "skipping a schema script that has been applied before"
             );
             return Ok(());

@@ -24,9 +24,9 @@ impl<X: Transaction, S> Service<X, S> {
     /// Waits for unreachable servers at startup without the limit of `TENURE_STARTUP_TIMEOUT`, and is not ready meanwhile.
     ///
     /// Use it in a web application that must start during an outage. A wrong setting still ends the service with an error, as
-    /// does a new `schema` script that gets no lock for 30 seconds.
+    /// does a new `schema` script that gets no lock within that limit.
     pub const fn wait_for_servers(mut self) -> Self {
-        self.plan.settings.startup_timeout = Duration::MAX;
+        self.plan.settings.waits_for_servers = true;
         self
     }
 }

@@ -18,6 +18,7 @@ groups! { $
     closed: connections::closed_idle_connections_cost_at_most_two_attempts;
     idle: connections::connections_of_a_burst_are_closed_after_a_minute;
     queue: connections::queue_of_a_pooler_is_no_outage;
+    full_pooler: connections::pooler_that_the_application_has_filled_is_named;
     snapshot: calls::slow_call_does_not_delay_an_index_on_another_table;
     own_locks: calls::failed_attempt_releases_its_session_locks;
     pool_locks: calls::session_lock_on_the_applications_pool_is_kept_and_reported_once;
@@ -25,11 +26,11 @@ groups! { $
 }
 
 drivers! {
-    tokio_postgres(Rust, Postgres): [users, queue, snapshot, own_locks, warnings], full [closed, idle];
+    tokio_postgres(Rust, Postgres): [users, queue, snapshot, own_locks, warnings], full [closed, idle, full_pooler];
     sqlx_postgres(Rust, Postgres): [users, own_locks], full [closed, idle, queue];
     sqlx_mysql(Rust, Mysql): [own_locks], full [users, idle];
 
-    psycopg(Python, Postgres): [users, queue, snapshot, own_locks, warnings], full [closed, idle];
+    psycopg(Python, Postgres): [users, queue, snapshot, own_locks, warnings], full [closed, idle, full_pooler];
     psycopg_pool(Python, Postgres): [closed, snapshot, pool_locks];
     asyncpg(Python, Postgres): [own_locks], full [users, idle, queue];
     sqlalchemy_from_url(Python, Postgres): [users, own_locks], full [closed, idle];

@@ -87,7 +87,7 @@ impl Lanes {
 
     pub(crate) async fn acquire(self: &Arc<Self>) -> Lane {
         let permit = Arc::clone(&self.permits).acquire_owned().await.ok();
-        self.close_idle(|lane| self.reconnect.is_retired(lane.at.elapsed()));
+        self.close_retired();
         self.busy_count.fetch_add(1, Ordering::Relaxed);
         self.idle_limit.note_use();
 
@@ -106,6 +106,10 @@ impl Lanes {
             user_code_since: None,
             callbacks: Arc::default(),
         }
+    }
+
+    fn close_retired(&self) {
+        self.close_idle(|lane| self.reconnect.is_retired(lane.at.elapsed()));
     }
 
     fn close_idle(&self, mut is_affected: impl FnMut(&Started) -> bool) {
@@ -269,6 +273,12 @@ impl OwnPool for IdleLanes {
         let mut closing = 0..count;
         if let Some(lanes) = self.0.upgrade() {
             lanes.close_idle(|_| closing.next().is_some());
+        }
+    }
+
+    fn close_retired(&self) {
+        if let Some(lanes) = self.0.upgrade() {
+            lanes.close_retired();
         }
     }
 

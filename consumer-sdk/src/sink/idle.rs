@@ -24,6 +24,11 @@ pub trait OwnPool: Send + Sync + 'static {
     /// Closes up to `count` of those, without waiting.
     fn close_idle(&self, count: usize);
 
+    /// Closes the idle connections that are [retired](super::Reconnect::is_retired).
+    ///
+    /// A pool that hands out its connections in turn finds them at its next use, and needs no implementation.
+    fn close_retired(&self) {}
+
     /// How many stay open. By default, one for a write and one for the probe that notices its silence.
     fn kept_count(&self) -> usize {
         2
@@ -56,6 +61,8 @@ impl IdleLimit {
     }
 
     fn shrink(&self) {
+        self.pool.close_retired();
+
         self.note_use();
         let needed = self.demand.lock().peak(Instant::now()).max(self.pool.kept_count());
 

@@ -43,8 +43,12 @@ impl PoolerQueue {
 
     /// Whether a queue explains why requests have no response.
     pub(super) fn explains_delay(&self, now: Instant) -> bool {
+        self.has_queued_for(TRANSIT_MAX, now)
+    }
+
+    pub(super) fn has_queued_for(&self, period: Duration, now: Instant) -> bool {
         let oldest = self.waiting.values().next();
-        oldest.is_some_and(|started| now - *started >= TRANSIT_MAX)
+        oldest.is_some_and(|started| now - *started >= period)
             && self.unserved_since.is_some_and(|since| now - since < STANDSTILL_MAX)
     }
 }

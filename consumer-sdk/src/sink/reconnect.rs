@@ -142,6 +142,11 @@ impl Reconnect {
         self.queue.get().is_some()
     }
 
+    /// Whether a transaction has been in a pooler's queue for `period`.
+    pub fn has_queued_for(&self, period: Duration) -> bool {
+        self.queue.get().is_some_and(|queue| queue.lock().has_queued_for(period, Instant::now()))
+    }
+
     /// Retires the connections whenever the file with the user name changes. Starts a task on the current runtime.
     pub fn follow_user(self: &Arc<Self>, login: &Login) {
         self.has_changing_user.store(login.has_user(), Ordering::Relaxed);

@@ -9,8 +9,10 @@ use tenure_harness::pipeline::{
     Database, Dialect, LONG_LEASE, Pipeline, Script, Worker, eventually,
 };
 use tenure_harness::servers::unique_name;
+use tenure_sink_postgres::PostgresUrl;
 
 use super::{Driver, behind_a_pooler, count_lines};
+use crate::embedded::RUNTIME;
 
 /// Makes each of the first `count` partitions hold a connection at the same time.
 fn burst(pipeline: &Pipeline, worker: &Worker, count: usize) {
@@ -55,9 +57,9 @@ pub(super) fn connections_of_the_previous_user_are_replaced(driver: Driver) {
 
     issue();
     worker.prints("the database user has changed");
-    burst(&pipeline, &worker, 3);
 
     eventually(|| sessions(&pipeline.db), |users| !users.contains(&previous));
+    burst(&pipeline, &worker, 3);
 }
 
 pub(super) fn closed_idle_connections_cost_at_most_two_attempts(driver: Driver) {
@@ -102,4 +104,23 @@ pub(super) fn queue_of_a_pooler_is_no_outage(driver: Driver) {
 
     pipeline.audit();
     assert_eq!(count_lines(&worker, "sink failed"), 0);
+}
+
+pub(super) fn pooler_that_the_application_has_filled_is_named(driver: Driver) {
+    let Some((pipeline, _servers, url)) = behind_a_pooler(driver, 1) else { return };
+    let _worker = driver.start(&pipeline, &[("DATABASE_URL", &url)]);
+    pipeline.submit(0, &Script::default());
+    pipeline.audit();
+
+    let begin = || async {
+        let client = url.parse::<PostgresUrl>().unwrap().connect().await.unwrap();
+        client.batch_execute("BEGIN").await.unwrap();
+        client
+    };
+    let application = [(); 6].map(|()| RUNTIME.block_on(begin()));
+    pipeline.submit(0, &Script::default());
+
+    pipeline.why_shows("or those of a pooler");
+    drop(application);
+    pipeline.audit();
 }

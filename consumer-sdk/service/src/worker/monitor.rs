@@ -146,8 +146,9 @@ impl Monitor {
             self.reporter.set_slow_calls(&self.slow_calls());
             self.reporter.set_skipped(&self.skips.report());
 
-            let pool =
-                home.reconnect().filter(|pool| pool.was_exhausted_within(EXHAUSTION_REMEMBERED));
+            let pool = home.reconnect().filter(|pool| {
+                pool.was_exhausted_within(EXHAUSTION_REMEMBERED) || pool.has_queued_for(SLOW)
+            });
             self.reporter.set_pool_exhausted(pool.is_some());
             self.reporter.set_database_silent(self.is_database_silent());
 

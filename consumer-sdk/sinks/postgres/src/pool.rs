@@ -174,22 +174,29 @@ pub(crate) async fn take(pool: &Pool, reconnect: &Reconnect) -> Result<Object, S
 }
 
 /// The pool of a sink.
-pub(crate) struct SinkPool(pub(crate) Pool);
+pub(crate) struct SinkPool {
+    pub(crate) pool: Pool,
+    pub(crate) reconnect: Arc<Reconnect>,
+}
 
 impl OwnPool for SinkPool {
     fn busy_count(&self) -> usize {
-        let status = self.0.status();
+        let status = self.pool.status();
         status.size.saturating_sub(status.available)
     }
 
     fn idle_count(&self) -> usize {
-        self.0.status().available
+        self.pool.status().available
     }
 
     fn close_idle(&self, count: usize) {
         // Those that have been idle longest come first.
         let mut closing = 0..count;
-        drop(self.0.retain(|_, _| closing.next().is_none()));
+        drop(self.pool.retain(|_, _| closing.next().is_none()));
+    }
+
+    fn close_retired(&self) {
+        drop(self.pool.retain(|_, metrics| !self.reconnect.is_retired(metrics.age())));
     }
 }
 

@@ -92,7 +92,8 @@ impl PostgresSink {
         Box::pin(async move {
             let statements = Statements::new(settings, &url)?;
             let pool = pool::build(manager, &statements, &url)?;
-            let idle_limit = IdleLimit::start(pool::SinkPool(pool.clone()));
+            let reconnect = Arc::clone(statements.reconnect());
+            let idle_limit = IdleLimit::start(pool::SinkPool { pool: pool.clone(), reconnect });
             statements.reconnect().follow_user(url.login());
 
             match pool.get().await {

@@ -226,7 +226,7 @@ impl Known<'_> {
         is_exhausted.then(|| {
             Diagnosis::new(
                 Problem::PoolExhausted,
-                format!("{stuck}: all connections of the application's pool are in use"),
+                format!("{stuck}: all connections of the application's pool are in use, or those of a pooler"),
                 "enlarge the pool, or find the code that holds its connections; the partition resumes automatically",
             )
         })

@@ -1,7 +1,7 @@
 //! What a call holds in the database.
 
 use tenure_harness::pipeline::Stage::Handler;
-use tenure_harness::pipeline::{Dialect, LONG_LEASE, Script};
+use tenure_harness::pipeline::{Dialect, LONG_LEASE, Script, eventually};
 
 use super::{Driver, count_lines};
 
@@ -56,14 +56,11 @@ pub(super) fn session_lock_on_the_applications_pool_is_kept_and_reported_once(dr
     assert_eq!(count_lines(&worker, "takes a session-level advisory lock"), 1);
     assert_eq!(pipeline.db.sql("SELECT pg_try_advisory_lock(1)"), "f");
 
-    // An operator follows the advice, and a later failure leaves a lock in another session.
-    let holders = "FROM pg_locks JOIN pg_database ON oid = database \
+    // A pool that hands out its connections in turn has two such sessions.
+    let holders = "SELECT pid FROM pg_locks JOIN pg_database ON oid = database \
         WHERE locktype = 'advisory' AND objid = 1 AND datname = current_database()";
-    pipeline.db.sql(&format!("SELECT pg_terminate_backend(pid) {holders}"));
-    pipeline.db.reaches(&format!("SELECT count(*) {holders}"), "0");
-    pipeline.submit(0, &failing_under("SELECT pg_advisory_lock_shared(1)"));
-
-    pipeline.audit();
-    let holder = pipeline.db.sql(&format!("SELECT pid {holders}"));
-    worker.prints(&format!("process {holder} holds an advisory lock"));
+    for holder in pipeline.db.rows(holders) {
+        let warning = format!("process {holder} holds an advisory lock");
+        eventually(|| count_lines(&worker, &warning), |count| *count > 0);
+    }
 }

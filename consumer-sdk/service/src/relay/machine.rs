@@ -15,6 +15,9 @@ const IDLE_POLL: Duration = Duration::from_millis(250);
 const STANDBY_POLL: Duration = Duration::from_millis(300);
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
+/// The longest rest after a slow query. One that takes longer has probably waited, for a lock or in a pooler's queue.
+const REST_MAX: Duration = Duration::from_secs(2);
+
 /// A relay that has had no row for this long is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
 
@@ -261,7 +264,7 @@ impl Relay {
             Outcome::Described { has_changed } => self.described(has_changed, now),
             Outcome::Claimed { count, last_id, is_full, faults } => {
                 (self.claimed.last_id, self.claimed_count) = (last_id, count);
-                self.rests_until = if is_full { now } else { now + took };
+                self.rests_until = if is_full { now } else { now + rest_after(took) };
                 self.rows_claimed(faults, took, now)
             }
             Outcome::Sent => {
@@ -316,13 +319,14 @@ impl Relay {
         }
         if !has_rows && !self.refusals.has_rows {
             self.standby.reset();
-            return self.stand_by(STANDBY_POLL.max(took));
+            return self.stand_by(STANDBY_POLL.max(rest_after(took)));
         }
 
         // A slow query shows the state at its start.
         let (deadline, missing) = self.standby.watch(fence, now);
         if now < deadline + took {
-            return self.stand_by(STANDBY_POLL.min(deadline.saturating_sub(now)).max(took));
+            let poll = STANDBY_POLL.min(deadline.saturating_sub(now));
+            return self.stand_by(poll.max(rest_after(took)));
         }
         Step { notice: Some(Notice::TakingOver(missing)), ..self.take(fence.epoch, has_rows, now) }
     }
@@ -442,7 +446,11 @@ impl Relay {
         }
 
         let poll = if now < self.busy_at + IDLE_AFTER { BUSY_POLL } else { IDLE_POLL };
-        Step { pause: took, wait: poll.saturating_sub(took), ..at_once(Action::Inspect) }
+        Step {
+            pause: rest_after(took),
+            wait: poll.saturating_sub(took),
+            ..at_once(Action::Inspect)
+        }
     }
 
     fn stand_by(&mut self, pause: Duration) -> Step {
@@ -512,6 +520,11 @@ impl Refusals {
             Selection::Ready { limit: self.faultless_count.map_or(limit, |count| count.min(limit)) }
         }
     }
+}
+
+/// Keeps expensive polls from using more than half of the time.
+fn rest_after(took: Duration) -> Duration {
+    took.min(REST_MAX)
 }
 
 const fn at_once(action: Action) -> Step {

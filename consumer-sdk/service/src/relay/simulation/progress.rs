@@ -145,6 +145,18 @@ fn active_relay() -> Relay {
 }
 
 #[test]
+fn wait_in_a_queue_is_not_followed_by_an_equal_rest() {
+    let took = seconds(20);
+    for outcome in [claimed(0, false), inspected(9, "another", 0, None)] {
+        assert_eq!(active_relay().next(outcome, took, took).pause, seconds(2));
+    }
+
+    let mut relay = active_relay();
+    relay.next(claimed(1, false), took, took);
+    assert_eq!(relay.next(Outcome::Sent, Duration::ZERO, took).pause, seconds(2));
+}
+
+#[test]
 fn slow_queries_use_at_most_half_of_the_time_unless_there_is_a_backlog() {
     let took = Duration::from_millis(400);
     for (count, pause) in [(1, took), (BATCH_RECORDS, Duration::ZERO)] {

@@ -80,6 +80,32 @@ fn records_and_reasons_leave_the_service_only_as_it_allows() {
 }
 
 #[test]
+fn reasons_are_listed_matched_and_grouped_without_the_secrets_of_urls() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let _running = reject_two(&pipeline, &[]);
+    add_letters(&pipeline, 2_100);
+    pipeline.db.sql(
+        "UPDATE tenure_dead_letter SET reason = 'https://ann:secret@h/' || record_offset || '?key=secret is gone' \
+         WHERE reason = 'old'",
+    );
+
+    let groups = pipeline.printed("letters list @ --by-reason");
+    assert!(groups.contains("2100") && groups.contains("https://***@h/#?*** is gone"), "{groups}");
+    assert!(pipeline.printed("letters list @ --matching secret").starts_with("no dead letter"));
+
+    let list = "letters list @ --matching GONE --limit 1";
+    let first = pipeline.printed(list);
+    assert!(first.contains("***@h/1001?***") && first.contains("1 of 2100"), "{first}");
+    let page = first.split_whitespace().find(|word| word.starts_with("--page")).unwrap();
+    assert!(pipeline.printed(&format!("{list} {page}")).contains("***@h/1002?***"));
+
+    assert!(
+        pipeline.printed("letters discard @ --matching gone -r test").contains("2100 dead letters")
+    );
+    assert_eq!(pipeline.db.sql(LETTERS), "0 1");
+}
+
+#[test]
 fn retry_leaves_a_letter_that_the_group_will_read_again() {
     let Some(mut pipeline) = bills_pipeline(1) else { return };
     pipeline.auditor = None;

@@ -2,6 +2,8 @@
 
 mod change;
 mod list;
+mod reasons;
+mod scan;
 mod selection;
 
 use std::any::Any;

@@ -3,13 +3,18 @@
 //! A retry only moves them to the deferred records. The owner of each partition then deletes a row in the fenced transaction
 //! of its handler, so a letter has one effect whichever process dies.
 
+use std::ops::ControlFlow;
+
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::letters::wire;
 use tenure_sdk::model::Epoch;
 use tenure_sdk::model::letters::BATCH_MAX;
 use tenure_sdk::sink::BoxError;
+use tenure_sdk::sink::rows::text;
 use tenure_sink_postgres::sql::identifier;
 
+use super::scan::Found;
+use super::selection::depends_on_reasons;
 use super::{Letters, column};
 use crate::dialect::Dialect;
 use crate::home::{Home, Transaction, take_over};
@@ -43,21 +48,30 @@ impl<X: Transaction> Letters<X> {
     ) -> Result<wire::LetterBatchResult, BoxError> {
         let scope = &self.changeable(selection).scope;
         let is_left = self.is_left(batch, selection);
-        let query = format!(
-            "SELECT count(*), count(CASE WHEN {scope} THEN 1 END), count(CASE WHEN {scope} AND {is_left} THEN 1 END) {}",
-            self.selected(self.table_of(selection), selection)
-        );
-        let row = self.row(&query).await?;
+        let effect =
+            format!("CASE WHEN NOT ({scope}) THEN 'skipped' WHEN {is_left} THEN 'left' END");
 
-        let selected: u64 = column(&row, 0)?;
-        let changeable: u64 = column(&row, 1)?;
-        let left: u64 = column(&row, 2)?;
-        Ok(wire::LetterBatchResult {
-            changed: changeable - left,
-            left,
-            skipped: selected - changeable,
-            ..Default::default()
-        })
+        let mut result = wire::LetterBatchResult::default();
+        let mut add = |effect: Option<&str>, count: u64| match effect {
+            Some("skipped") => result.skipped += count,
+            Some(_) => result.left += count,
+            None => result.changed += count,
+        };
+
+        if depends_on_reasons(selection) {
+            self.scan_all(selection, &effect, |found| add(text(&found.row, 2), 1)).await?;
+        } else {
+            let rows = self.candidates(self.table_of(selection), selection);
+            for row in self
+                .worker
+                .home
+                .query(&format!("SELECT {effect}, count(*) {rows} GROUP BY 1"))
+                .await?
+            {
+                add(text(&row, 0), column(&row, 1)?);
+            }
+        }
+        Ok(result)
     }
 
     async fn apply(
@@ -71,14 +85,7 @@ impl<X: Transaction> Letters<X> {
         let (mut writer, resume) = Box::pin(take_over(sink, &grant)).await?;
 
         let table = self.changeable(selection);
-        let query = format!(
-            "SELECT id {} AND NOT ({}) AND id > {} ORDER BY id LIMIT {BATCH_MAX}",
-            self.selected(table, selection),
-            self.is_left(batch, selection),
-            table.dialect.text(&batch.after_id)
-        );
-        let rows = self.worker.home.query(&query).await?;
-        let ids: Vec<String> = rows.into_iter().flatten().flatten().collect();
+        let ids = self.next_ids(batch, selection).await?;
         if ids.is_empty() {
             return Ok(wire::LetterBatchResult::default());
         }
@@ -93,6 +100,25 @@ impl<X: Transaction> Letters<X> {
 
         let last_id = ids.get(BATCH_MAX - 1).cloned().unwrap_or_default();
         Ok(wire::LetterBatchResult { changed: ids.len() as u64, last_id, ..Default::default() })
+    }
+
+    async fn next_ids(
+        &self,
+        batch: &wire::LetterBatch,
+        selection: &wire::LetterSelection,
+    ) -> Result<Vec<String>, BoxError> {
+        let is_left = format!("CASE WHEN {} THEN 1 END", self.is_left(batch, selection));
+        let mut ids = Vec::new();
+        let collect = |found: Found| {
+            if text(&found.row, 2).is_none() {
+                ids.push(found.id);
+            }
+            if ids.len() < BATCH_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+
+        self.scan(self.changeable(selection), selection, &is_left, &batch.after_id, collect)
+            .await?;
+        Ok(ids)
     }
 
     /// A skipped record may have been handled by hand, so only its ID selects it for a change.

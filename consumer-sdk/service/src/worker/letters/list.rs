@@ -1,11 +1,15 @@
-//! Lists letters. The query reads only what may leave the service, and the database cuts what is too long.
+//! Lists letters. The query reads records only if they may leave the service, and the database cuts what is too long.
+
+use std::collections::BTreeSet;
 
 use tenure_sdk::letters::wire;
 use tenure_sdk::model::letters::PAGE_MAX;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::sink::rows::{Columns, text};
 
-use super::selection::{reason_key, time_ms};
+use super::reasons::{Groups, Reason};
+use super::scan::Found;
+use super::selection::{depends_on_reasons, time_ms};
 use super::{Letters, column};
 use crate::dialect::Dialect;
 use crate::home::{Home, Transaction};
@@ -15,8 +19,7 @@ const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// The values of headers are stored in hexadecimal.
 const HEADERS_CHARS_MAX: usize = 2 * VALUE_BYTES_MAX;
 
-/// The ID distinguishes the records of a recreated topic.
-const ORDER: &str = "topic, partition_index, record_offset, id";
+const PLACE: &str = "topic, partition_index, record_offset, id";
 
 impl<X: Transaction> Letters<X> {
     pub(super) async fn list(
@@ -28,45 +31,79 @@ impl<X: Transaction> Letters<X> {
             return Ok(wire::ListLettersResponse::default());
         }
 
-        let dialect = self.table.rows.dialect;
-        let selected = self.selected(self.table_of(&selection), &selection);
         let limit = request.limit.clamp(1, PAGE_MAX) as usize;
-
-        let as_of_unix_ms = self.as_of_ms().await?;
-        let counted = self.row(&format!("SELECT count(*) {selected}")).await?;
+        let after = Place::from_token(&request.page_token)?;
         let mut response = wire::ListLettersResponse {
-            total: column(&counted, 0)?,
             records_withheld: !self.reports_records,
             reasons_withheld: !self.reports_reasons,
-            as_of_unix_ms,
+            as_of_unix_ms: self.as_of_ms().await?,
             ..Default::default()
         };
 
         if request.by_reason {
-            let key = dialect.hex(&reason_key(dialect));
-            let query = format!(
-                "SELECT {key}, count(*) {selected} GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {limit}"
-            );
-            let rows = self.worker.home.query(&query).await?;
-            response.reasons = rows.iter().map(reason_count).collect::<Result<_, _>>()?;
+            let mut groups = Groups::default();
+            let count = |found: Found| {
+                response.total += 1;
+                groups.add(found.reason);
+            };
+            self.scan_all(&selection, "NULL", count).await?;
+            response.reasons = groups.largest(limit);
             return Ok(response);
         }
 
+        let (total, condition) = self.find_page(&selection, after, limit).await?;
+        response.total = total;
+
+        let order = order(self.table.rows.dialect);
         // The inner query keeps the database from encoding the rows of other pages.
         let query = format!(
-            "SELECT {} FROM {} JOIN (SELECT group_name, id {selected}{} ORDER BY {ORDER} LIMIT {}) AS listed \
-             USING (group_name, id) ORDER BY {ORDER}",
+            "SELECT {} FROM {} JOIN (SELECT group_name, id {} AND {condition} ORDER BY {order} LIMIT {}) AS listed \
+             USING (group_name, id) ORDER BY {order}",
             self.columns(&selection, request.content),
             self.table_of(&selection).name,
-            after(dialect, &request.page_token)?,
+            self.candidates(self.table_of(&selection), &selection),
             limit + 1
         );
         let rows = self.worker.home.query(&query).await?;
-        response.letters = rows.iter().take(limit).map(letter).collect::<Result<_, _>>()?;
+        response.letters = rows
+            .iter()
+            .take(limit)
+            .map(|row| letter(row, self.reason(row, 7)?))
+            .collect::<Result<_, _>>()?;
         if let Some(last) = response.letters.last().filter(|_| rows.len() > limit) {
             response.next_page_token = format!("{}/{}", last.topic, last.id);
         }
         Ok(response)
+    }
+
+    /// The number of selected letters, and a condition whose first rows are the page and its successor.
+    async fn find_page(
+        &self,
+        selection: &wire::LetterSelection,
+        after: Option<Place>,
+        limit: usize,
+    ) -> Result<(u64, String), BoxError> {
+        let table = self.table_of(selection);
+        if !depends_on_reasons(selection) {
+            let counted =
+                self.row(&format!("SELECT count(*) {}", self.candidates(table, selection))).await?;
+            return Ok((column(&counted, 0)?, follows(table.dialect, after)));
+        }
+
+        let mut total = 0;
+        let mut page = BTreeSet::new();
+        let keep_first = |found: Found| {
+            total += 1;
+            let place = Place::new(text(&found.row, 2).unwrap_or_default(), &found.id).ok();
+            page.extend(place.filter(|place| Some(place) > after.as_ref()));
+            if page.len() > limit + 1 {
+                page.pop_last();
+            }
+        };
+        self.scan_all(selection, "topic", keep_first).await?;
+
+        let ids = Vec::from_iter(page.into_iter().map(|place| place.id));
+        Ok((total, if ids.is_empty() { "1 = 0".to_owned() } else { table.has_id(&ids) }))
     }
 
     /// The columns that [`letter`] decodes.
@@ -81,31 +118,66 @@ impl<X: Transaction> Letters<X> {
         );
 
         let pairs = [
-            self.reports_reasons.then(|| start(&dialect.utf8("reason"), self.reason_bytes_max())),
             self.reports_records.then(|| start("record_key", KEY_BYTES_MAX)),
             has_content.then(|| start("record_value", VALUE_BYTES_MAX)),
             has_content.then_some(headers),
         ];
         format!(
-            "{ORDER}, {}, CASE WHEN group_name <> {} THEN 1 END, {}, {}",
+            "{PLACE}, {}, CASE WHEN group_name <> {} THEN 1 END, {}, {}, {}",
             time_ms(dialect, selection),
             self.table.rows.group,
             if selection.deferred { "attempts" } else { "NULL" },
+            self.reason_column(),
             pairs.map(|pair| pair.unwrap_or_else(|| "NULL, NULL".to_owned())).join(", ")
         )
     }
 }
 
-/// The condition for the rows after a page, whose token is the topic and the ID of its last letter.
-fn after(dialect: Dialect, token: &str) -> Result<String, BoxError> {
-    let Some((topic, id)) = token.split_once('/') else { return Ok(String::new()) };
-    let number = |at: usize| id.split('/').nth(at).unwrap_or_default().parse::<u64>();
-    let [topic, id_literal] = [topic, id].map(|part| dialect.text(part));
-    Ok(format!(" AND ({ORDER}) > ({topic}, {}, {}, {id_literal})", number(1)?, number(2)?))
+/// The position of a letter in a list. The ID distinguishes the records of a recreated topic.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    topic: String,
+    partition: u64,
+    offset: u64,
+    id: String,
 }
 
-fn letter(row: &Columns) -> Result<wire::Letter, BoxError> {
-    let reason = excerpt(row, 7)?.unwrap_or_default();
+impl Place {
+    fn new(topic: &str, id: &str) -> Result<Self, BoxError> {
+        let number = |at: usize| id.split('/').nth(at).unwrap_or_default().parse();
+        Ok(Self {
+            topic: topic.to_owned(),
+            partition: number(1)?,
+            offset: number(2)?,
+            id: id.to_owned(),
+        })
+    }
+
+    /// A page's token is the topic and the ID of its last letter.
+    fn from_token(token: &str) -> Result<Option<Self>, BoxError> {
+        token.split_once('/').map(|(topic, id)| Self::new(topic, id)).transpose()
+    }
+}
+
+/// Sorts as [`Place`] does, whatever the database's locale.
+const fn order(dialect: Dialect) -> &'static str {
+    match dialect {
+        Dialect::Postgres => r#"topic COLLATE "C", partition_index, record_offset, id COLLATE "C""#,
+        Dialect::Mysql | Dialect::Sqlite => PLACE,
+    }
+}
+
+fn follows(dialect: Dialect, after: Option<Place>) -> String {
+    let Some(Place { topic, partition, offset, id }) = after else { return "1 = 1".to_owned() };
+    format!(
+        "({}) > ({}, {partition}, {offset}, {})",
+        order(dialect),
+        dialect.text(&topic),
+        dialect.text(&id)
+    )
+}
+
+fn letter(row: &Columns, reason: Reason) -> Result<wire::Letter, BoxError> {
     Ok(wire::Letter {
         topic: column(row, 0)?,
         partition: column(row, 1)?,
@@ -114,19 +186,13 @@ fn letter(row: &Columns) -> Result<wire::Letter, BoxError> {
         time_unix_ms: column(row, 4)?,
         skipped: text(row, 5).is_some(),
         attempts: column(row, 6).ok(),
-        reason: String::from_utf8_lossy(&reason.data).into_owned(),
-        reason_cut: reason.size_bytes > reason.data.len() as u64,
-        key: excerpt(row, 9)?,
-        value: excerpt(row, 11)?,
-        headers: headers(text(row, 13).unwrap_or("[]"))?,
-        headers_omitted: text(row, 13).is_none() && text(row, 14).is_some(),
+        reason: reason.text,
+        reason_cut: reason.is_cut,
+        key: excerpt(row, 8)?,
+        value: excerpt(row, 10)?,
+        headers: headers(text(row, 12).unwrap_or("[]"))?,
+        headers_omitted: text(row, 12).is_none() && text(row, 13).is_some(),
     })
-}
-
-fn reason_count(row: &Columns) -> Result<wire::ReasonCount, BoxError> {
-    let key = hex::decode(text(row, 0).unwrap_or_default())?;
-    let reason = String::from_utf8_lossy(whole_characters(&key)).into_owned();
-    Ok(wire::ReasonCount { reason, count: column(row, 1)?, key })
 }
 
 /// Decodes the start of a column at `at`, which its size follows.

@@ -150,7 +150,13 @@ fn new_type_behind_the_record_on_trial_returns_to_the_member_that_selects_it() {
     rollout.history_shows("would ignore offset 3");
 
     assert_eq!(rollout.pipeline.db.sql(BILLS), "1 3");
-    rollout.pipeline.why_shows("would ignore this record");
+    let why = rollout.pipeline.why_shows("would ignore this record");
+    assert!(why.contains(&"tenure pause @ @ ".replace('@', &rollout.pipeline.name)), "{why}");
+
+    // The member stays stuck, so its rollout stays halted.
+    rollout.pipeline.operate("pause @ @");
+    rollout.pipeline.why_shows("other members would ignore, and its partition is paused");
+    rollout.pipeline.operate("resume @ @");
     rollout.fix_stores("1 3 4 5");
 }
 

@@ -67,6 +67,7 @@ fn bad_release_is_drained_within_45_s_and_stops_no_old_pod() {
                 && facts.verdict_count == 2
                 && facts.old_stopped_count + facts.stalled_count == 0
                 && facts.letter_count <= 30
+                && says(facts, "its last error: ")
                 && says(facts, "m03 has version=2, and m00 has version=1")
                 && !offers_skip(facts)
         });
@@ -107,6 +108,15 @@ fn new_type_of_record_returns_its_partition_to_the_drained_member() {
             check(script, |facts| facts.verdict_count == 1 && has_outcome(facts, Outcome::Ignored));
         }
     }
+}
+
+#[test]
+fn new_type_behind_each_trial_does_not_delay_the_verdict() {
+    busy(Kind::MixedTypes, Twist::Nothing, 90, |facts| {
+        is_drained_within(facts, 45)
+            && facts.old_stopped_count == 0
+            && has_outcome(facts, Outcome::Ignored)
+    });
 }
 
 #[test]

@@ -168,7 +168,13 @@ fn end_text(end: &v1::GrantEnd) -> Option<String> {
     let cause = cause(end.cause())?;
     Some(match (&end.operated, &end.finding) {
         (Some(by), _) => format!("{cause}: {} by {}: {}", by.action, by.actor, by.reason),
-        (None, Some(finding)) => finding.cause.clone(),
+        (None, Some(finding)) => {
+            let is_trial = matches!(
+                finding.kind(),
+                v1::FindingKind::TrialStarted | v1::FindingKind::TrialEnded
+            );
+            format!("{}: {}", if is_trial { "trial" } else { "verdict" }, finding.cause)
+        }
         (None, None) => cause,
     })
 }

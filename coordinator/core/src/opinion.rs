@@ -286,7 +286,7 @@ impl Group {
     pub(crate) fn inherit_loans(&mut self, from: &MemberId, to: &MemberId) {
         let earlier = self.members.get(from).and_then(|member| member.standing.clone());
         let later = self.members.get_mut(to).and_then(|member| member.standing.as_mut());
-        let (Some(earlier), Some(later)) = (earlier, later) else { return };
+        let Some((earlier, later)) = earlier.zip(later) else { return };
 
         for (partition, loan) in &earlier.loans {
             let inherited = Loan { record: loan.record, stage: Stage::Moved };

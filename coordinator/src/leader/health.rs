@@ -177,10 +177,10 @@ impl Health {
     }
 
     pub(super) fn halts_rollout(&self, named: &MemberRef, state: &State, now: ClusterTime) -> bool {
-        let Ok((_, record)) = state.member(&named.group, &named.member) else { return false };
+        let Ok(group) = state.group(&named.group) else { return false };
         self.groups
             .get(&named.group)
-            .is_some_and(|health| health.evidence.halts_rollout(&named.member, record, now))
+            .is_some_and(|health| health.evidence.halts_rollout(&named.member, group, now))
     }
 
     /// Adds what diagnoses need to the statuses of a group's members.
@@ -191,16 +191,18 @@ impl Health {
         state: &State,
         now: ClusterTime,
     ) {
-        let (Some(health), Ok(group)) = (self.groups.get(id), state.group(id)) else { return };
+        let Some(health) = self.groups.get(id) else { return };
+        let Ok(group) = state.group(id) else { return };
         let evidence = &health.evidence;
         let judge = Judge::new(evidence, group, now);
 
         for (name, status) in statuses {
-            if let Some((member, record)) = evidence.members.get(name).zip(group.members.get(name))
-            {
-                status.concern = evidence.concern(name, record, now);
+            if let Some(member) = evidence.members.get(name) {
+                status.concern = evidence.concern(name, group, now);
                 status.opinions = judge.opinions(name, member);
                 status.slowness = member.pace.slowness;
+                status.last_error.clone_from(&member.last_error);
+                status.backlog = status.backlog.or_else(|| member.pace.slow_backlog(&status.held));
             }
         }
     }

@@ -123,6 +123,8 @@ pub struct MemberStatus {
     pub concern: Option<Concern>,
     /// One for each of its partitions that fails at a record, if it takes part in second opinions.
     pub opinions: BTreeMap<Partition, Opinion>,
+    /// The text of its last failure at a record.
+    pub last_error: String,
     pub handlers: Option<Arc<HandlerReport>>,
     pub slowness: Option<Slowness>,
     pub breaks: BreakCounts,

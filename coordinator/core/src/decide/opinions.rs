@@ -4,7 +4,7 @@ use tenure_model::{GroupId, MemberId, Partition};
 
 use super::{Decided, Draft};
 use crate::level::Rule;
-use crate::opinion::{Finding, Objection, Trial};
+use crate::opinion::{Finding, Objection, Outcome, Trial};
 use crate::state::Group;
 use crate::{Event, Reply, State};
 
@@ -71,9 +71,17 @@ pub(super) fn object(
         return true;
     };
 
+    // The witness has passed the record on trial and met another one, before a heartbeat could report its success.
+    let mut running = member.loan(partition).and_then(|loan| loan.trial(partition));
+    if let Some(passed) = running.take_if(|trial| trial.record.is_some_and(|tried| tried < *offset))
+    {
+        let first = group.partitions.get(&partition).and_then(|state| state.records.first);
+        let outcome = if first > passed.record { Outcome::Recovered } else { Outcome::Succeeded };
+        record(id, group, lender, Finding::TrialEnded(passed, outcome), draft);
+    }
+
     let returns = may_send(id, group, partition, lender, draft);
-    let is_on_trial = member.loan(partition).is_some_and(|loan| loan.trial(partition).is_some());
-    if returns || is_on_trial {
+    if returns || running.is_some() {
         let trial = Trial { partition, record: Some(*offset), witness: owner.clone() };
         record(id, group, lender, Finding::TrialEnded(trial, *outcome), draft);
     }

@@ -55,6 +55,8 @@ pub(super) struct MemberEvidence {
     check_fails: bool,
     cut_off_from: Option<ClusterTime>,
     pub(super) failures: Failures,
+    /// The text of its last failure at a record, which outlasts its partitions.
+    pub(super) last_error: String,
     /// When it last reported a newly handled record. A verdict of failure clears this.
     pub(super) handled_at: Option<ClusterTime>,
     /// When a witness last handled a record at which it failed.
@@ -95,9 +97,10 @@ impl Evidence {
     pub(super) fn concern(
         &self,
         name: &MemberId,
-        record: &Member,
+        group: &Group,
         now: ClusterTime,
     ) -> Option<Concern> {
+        let record = group.members.get(name)?;
         let member = self.members.get(name)?;
         let drain = record.verdict().filter(|verdict| verdict.until.is_some());
         let probation = member.newcomer.and_then(|new| self.deaths.probation(new, now));
@@ -107,6 +110,11 @@ impl Evidence {
                     && self.tried(*partition, failure).map(|tried| tried.outcome) == outcome
             })
         };
+
+        // An operator pauses the topic to protect such a record, which must not let the rollout continue.
+        let is_ignored =
+            |at| self.tried.get(&at).is_some_and(|tried| tried.outcome == Outcome::Ignored);
+        let was_stuck = paused_loans(group, record).any(is_ignored);
 
         Some(if self.deaths.has_crashed(name, now) {
             Concern::Crashed
@@ -118,7 +126,7 @@ impl Evidence {
             Concern::CutOff
         } else if member.has_outage || member.check_fails || now < member.released_until {
             Concern::Unavailable
-        } else if fails_after(Some(Outcome::Ignored)) {
+        } else if fails_after(Some(Outcome::Ignored)) || was_stuck {
             Concern::Stuck
         } else if let Some(until) = probation {
             Concern::Probation { until }
@@ -132,17 +140,20 @@ impl Evidence {
     }
 
     /// Whether a rollout should halt at a member. A quiet minute in its retest must not let the rollout continue.
-    pub(super) fn halts_rollout(&self, name: &MemberId, record: &Member, now: ClusterTime) -> bool {
+    pub(super) fn halts_rollout(&self, name: &MemberId, group: &Group, now: ClusterTime) -> bool {
+        let Some(record) = group.members.get(name) else { return false };
+        let awaits_share = group.planned_count(name) > 0 || group.target_epoch != group.epoch;
+        let has_work = awaits_share || paused_loans(group, record).next().is_some();
         let is_unproven = record.verdict().is_some_and(|verdict| verdict.is_failure())
-            && !record.owned.is_empty()
+            && has_work
             && self.members.get(name).is_some_and(|member| member.handled_at.is_none());
-        is_unproven || self.concern(name, record, now).is_some_and(Concern::halts_rollout)
+        is_unproven || self.concern(name, group, now).is_some_and(Concern::halts_rollout)
     }
 
     pub(super) fn judgement(&self, group: &Group, now: ClusterTime) -> Judgement {
         let mut judgement = Judgement::default();
         for (name, record) in &group.members {
-            let concern = self.concern(name, record, now);
+            let concern = self.concern(name, group, now);
             judgement.concerns.extend(concern.map(|concern| (name.clone(), concern)));
 
             // A new leader knows the verdict before it hears which partitions fail.
@@ -201,6 +212,12 @@ impl Evidence {
             member.pace.report = Arc::clone(report);
         }
 
+        let has_error =
+            |held: &&Held| member.failures.contains_key(&held.partition) && !held.error.is_empty();
+        if let Some(held) = status.held.iter().find(has_error) {
+            member.last_error = held.error.to_string();
+        }
+
         let judged = if takes_part { status.held.as_slice() } else { &[] };
         if failures::update(&mut member.failures, judged, now) {
             member.handled_at = Some(now);
@@ -257,9 +274,14 @@ impl Evidence {
                 self.trials.insert(trial.partition, progress);
             }
             Finding::TrialEnded(trial, outcome) => {
-                self.trials.remove(&trial.partition);
                 self.trial_ended(name, record, trial, *outcome, now);
-                self.member(name).next_trial_at = now.after(TRIAL_GAP_MS);
+
+                // Outside of a trial, a partition returns for a record that only its lender selects. That excuses nobody.
+                if self.trials.remove(&trial.partition).is_some() {
+                    let member = self.member(name);
+                    member.next_trial_at = now.after(TRIAL_GAP_MS);
+                    member.struck_at.take_if(|_| trial.record.is_some() && !outcome.is_resolved());
+                }
             }
             Finding::Drained(_) | Finding::Retested | Finding::Cleared => {
                 member.proof = None;
@@ -294,9 +316,7 @@ impl Evidence {
                 self.tried.insert(trial.partition, tried);
 
                 // A trial of speed can end here too, at a record that only the lender selects.
-                let member = self.member(name);
-                member.next_speed_trial_at = now.after(SPEED_TRIAL_GAP_MS);
-                member.struck_at = None;
+                self.member(name).next_speed_trial_at = now.after(SPEED_TRIAL_GAP_MS);
             }
         }
     }
@@ -366,4 +386,8 @@ impl Evidence {
             self.members.values_mut().for_each(|member| member.pace.compare(&typical, now));
         }
     }
+}
+
+fn paused_loans(group: &Group, lender: &Member) -> impl Iterator<Item = Partition> {
+    lender.loans().map(|(at, _)| *at).filter(|at| group.paused_by(*at).is_some())
 }

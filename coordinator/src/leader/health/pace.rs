@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_model::{ClusterTime, Partition, TopicId};
 
 use crate::leader::handler_times::{HandlerReport, Slowness};
-use crate::leader::member_status::Held;
+use crate::leader::member_status::{Backlog, Held};
 
 /// A member is behind while records wait this long for it.
 const BEHIND_MS: u64 = 5_000;
@@ -65,6 +65,13 @@ impl Pace {
 
         let is_slow = self.is_behind && self.slowness.is_some();
         self.slow_since = is_slow.then(|| self.slow_since.unwrap_or(now));
+    }
+
+    /// The backlog of a slow member, which matters even if it has few records.
+    pub(super) fn slow_backlog(&self, report: &[Held]) -> Option<Backlog> {
+        let largest = self.slow_since.and(self.marker)?.partition;
+        let records = report.iter().map(Held::lag).fold(0, u64::saturating_add);
+        Some(Backlog { records, largest, growth: None })
     }
 
     /// The partitions of its slow topic, the slowest first.

@@ -279,7 +279,7 @@ fn witnesses<'a>(
         let Some(member) = evidence.members.get(name) else { continue };
         let is_live = member.has_reported && record.silent_until.is_none();
         let is_healthy = record.verdict().is_none()
-            && evidence.concern(name, record, now).is_none()
+            && evidence.concern(name, group, now).is_none()
             && evidence.untried(member).next().is_none();
         if is_live && is_healthy && group.takes_part(name) {
             witnesses.push((name, member));

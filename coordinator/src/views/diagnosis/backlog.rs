@@ -24,7 +24,7 @@ impl Known<'_> {
         let mut cause = format!("{who} is {records} records behind, most on {name}; {trend}");
 
         let mut advice = "wait".to_owned();
-        if problem == Problem::Lagging {
+        if problem == Problem::Lagging || (growth.is_none() && status.slowness.is_some()) {
             let evidence;
             (evidence, advice) =
                 self.explain(bottleneck::find(status, largest, records), member, status, &name);

@@ -54,7 +54,8 @@ impl Known<'_> {
                 ),
             });
         }
-        if let Some(verdict) = self.of_verdict(name, member) {
+        if let Some(verdict) = self.of_verdict(name, member).or_else(|| self.of_paused_record(name))
+        {
             return Some(verdict);
         }
         if let Some(selector) = group.cordoned_by(name) {

@@ -5,7 +5,7 @@ use tenure_core::state::Member;
 use tenure_model::{LabelName, MemberId, NextOffset, Partition};
 
 use super::{Diagnosis, Known, Problem, seconds};
-use crate::leader::concern::{Obstacle, Opinion};
+use crate::leader::concern::{Concern, Obstacle, Opinion};
 use crate::naming::partition_name;
 
 /// What is known about the cause of a failure at one record.
@@ -33,20 +33,36 @@ impl Known<'_> {
         if !member.owned.is_empty() {
             cause += &format!("; {} of its partitions have not moved", member.owned.len());
         }
+        let error = self.heard.status(self.id, name).map_or("", |status| &status.last_error);
+        if verdict.is_failure() && !error.is_empty() {
+            cause += &format!("; its last error: {error}");
+        }
 
         let selects_alike = |other: &Member| {
             let both = member.standing.as_ref().zip(other.standing.as_ref());
             both.is_some_and(|(own, other)| own.selection == other.selection)
         };
-        let last = match member.owned.is_empty() && self.group.members.values().all(selects_alike) {
-true => format!("{} keeps it drained", self.change("drain", Some(name.as_str()), &[])),
-false => "other members may ignore records that it selects, so pause their topics before you stop or drain it".to_owned(),
-};
+        let mut last = "other members may ignore records that it selects, so pause their topics before you stop or drain it".to_owned();
+        if member.owned.is_empty() && self.group.members.values().all(selects_alike) {
+            last = format!("{} keeps it drained", self.change("drain", Some(name.as_str()), &[]));
+        }
         let rebalance = self.change("rebalance", None, &[]);
         let next = format!(
             "{fix}; it is tested again in {wait}, after a restart, or after {rebalance}; {last}"
         );
         Some(Diagnosis::new(problem, cause, next))
+    }
+
+    /// A stuck member whose partitions are paused, and therefore show no failure.
+    pub(super) fn of_paused_record(&self, name: &MemberId) -> Option<Diagnosis> {
+        let status = self.heard.status(self.id, name)?;
+        (status.concern == Some(Concern::Stuck) && status.opinions.is_empty()).then(|| {
+            Diagnosis::new(
+                Problem::MemberFails,
+                format!("{} failed at a record that other members would ignore, and its partition is paused", self.who(name)),
+                "deploy a fixed release, and resume only when all members select such records",
+            )
+        })
     }
 
     /// Weighs a failure at `record`. `fix` is the general advice, and `is_plausible` whether the error can be the record's.
@@ -85,13 +101,13 @@ false => "other members may ignore records that it selects, so pause their topic
                     self.difference(owner, &witness)
                 ),
                 format!(
-                    "{fix}; before you stop {owner}, {} keeps other members from passing the record",
-                    self.change("pause", Some(name), &[])
+                    "{fix}; before you stop {owner}, {} keeps other members from passing such records; resume only when all members select them",
+                    self.change("pause", name.split('/').next(), &[])
                 ),
             ),
             (Opinion::Due | Opinion::Recovering | Opinion::Impossible(_), Some(verdict), None) => without_skip(
                 format!("; the member is at fault: {}", self.proof(owner, &verdict.evidence)),
-                format!("roll back the release of {owner}, or fix its host"),
+                format!("roll back the release of {owner}, or fix its host{}", self.held_by_intent(partition)),
             ),
             (Opinion::Recovering, ..) => without_skip(
                 "; other records have just recovered".to_owned(),
@@ -119,6 +135,16 @@ false => "other members may ignore records that it selects, so pause their topic
         }
     }
 
+    fn held_by_intent(&self, partition: Partition) -> String {
+        if !self.group.is_reserved(partition) {
+            return String::new();
+        }
+        format!(
+            "; a pin or a freeze keeps the partition there, and {} lists them",
+            self.query("describe", None)
+        )
+    }
+
     /// The owner of a failing partition, and the state of its second opinion.
     fn opinion(&self, partition: Partition) -> Option<(&MemberId, Opinion)> {
         let owner = self.group.partitions.get(&partition)?.ownership.owner()?;
@@ -132,6 +158,11 @@ false => "other members may ignore records that it selects, so pause their topic
         let total: usize = counts.iter().sum();
 
         let is_widespread = 2 * total > self.group.partitions.len();
+        // A lone member has no peer to compare with, but several bad records at once are unlikely.
+        if self.group.members.len() == 1 && total > 2 && total == self.group.partitions.len() {
+            return Some(format!("; the outage is shared: all {total} partitions fail"));
+        }
+
         let is_shared = counts.len() > 1 && (is_widespread || !self.do_others_advance(partition));
         is_shared.then(|| {
             format!("; the outage is shared: {total} partitions fail on {} members", counts.len())

@@ -30,6 +30,8 @@ pub enum Kind {
     OldSkipsSome,
     /// Release 2 fails all records of most partitions. It alone selects a type of record that appears later.
     NewType,
+    /// Release 2 fails every known record, and alone selects a new type that is mixed with them.
+    MixedTypes,
     /// Release 3 follows the bad release 2.
     Fix,
     Rollback,
@@ -202,7 +204,8 @@ impl Script {
 
     /// Whether the process alone selects the new type of record.
     pub(super) const fn selects_more(self, process: Process) -> bool {
-        matches!(self.kind, Kind::NewType | Kind::SlowNewType) && self.is_guilty(process)
+        matches!(self.kind, Kind::NewType | Kind::MixedTypes | Kind::SlowNewType)
+            && self.is_guilty(process)
     }
 
     pub(super) const fn is_of_0_1_5(self, process: Process) -> bool {
@@ -234,12 +237,14 @@ impl Script {
             Kind::OldSkipsSome if index.is_multiple_of(3) && !is_guilty => return Attempt::Skipped,
             Kind::NewType if is_new_type(55_000) && !is_guilty => return Attempt::Unselected,
             Kind::SlowNewType if is_new_type(170_000) && !is_guilty => return Attempt::Unselected,
+            Kind::MixedTypes if is_new_type(15_000) && !is_guilty => return Attempt::Unselected,
             Kind::Backoff if record.lot < 10 && age_ms < 20_000 => return Attempt::Paused,
 
             Kind::OldSkipsSome | Kind::Release | Kind::Fix | Kind::Rollback | Kind::Host => {
                 is_guilty
             }
             Kind::NewType => is_guilty && !index.is_multiple_of(3),
+            Kind::MixedTypes => is_guilty && !is_new_type(15_000),
             Kind::OldSkips => record.lot < 100,
             Kind::PartialRelease => is_guilty && record.lot < 50,
             Kind::HealingHost => is_guilty && since_ms < 60_000,

@@ -81,6 +81,39 @@ def service_scales_from_one_to_three_pods_and_back(shop):
         shop.audit()
 
 
+def deploy_release(shop, version, field):
+    """Rolls out a release whose handler reads this field of an order."""
+    program = f"exec(open('billing.py').read().replace('value.order', 'value.{field}'))"
+    container = {
+        "name": "billing",
+        "command": ["/venv/bin/python", "-c", program],
+        "env": [{"name": "TENURE_LABELS", "value": f"version={version}"}],
+    }
+    patch = json.dumps({"spec": {"template": {"spec": {"containers": [container]}}}})
+    shop.run(f"kubectl patch deployment billing --patch {shlex.quote(patch)}")
+
+
+def bad_rollout_halts_and_its_fix_rolls_out(shop):
+    status = "kubectl rollout status deployment/billing --timeout"
+    scale_service(shop, 3)
+    shop.run(f"{status} {TIMEOUT_SECONDS}s")
+    old = shop.pods("billing")
+
+    deploy_release(shop, "bad", "absent")
+    shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep 'is drained.*version=bad'")
+    shop.audit()
+
+    # This outlasts the probation, and then minReadySeconds.
+    assert shop.attempt(f"{status} 200s").returncode != 0
+    halted = shop.pods("billing")
+    assert len(halted) == 4 and old.items() <= halted.items(), (old, halted)
+
+    deploy_release(shop, "fixed", "order")
+    shop.run(f"{status} {TIMEOUT_SECONDS}s")
+    eventually(lambda: not shop.pods("billing").keys() & halted.keys())
+    scale_service(shop, 1)
+
+
 def pod_without_credentials_is_refused(shop):
     manifest = (ROOT / "deploy/kubernetes/backup-reader.yaml").read_text()
     shop.apply(manifest, setting("IMAGE"))
@@ -361,6 +394,7 @@ def plain_manifest_upgrades_that_of_the_last_release(shop):
 UNDER_LOAD = [
     commands_of_the_manual_install_a_cluster_and_a_service,
     service_scales_from_one_to_three_pods_and_back,
+    bad_rollout_halts_and_its_fix_rolls_out,
     pod_without_credentials_is_refused,
     operator_works_through_any_one_address,
     invalid_client_stops_no_node,

@@ -25,7 +25,7 @@ use crate::render::{count, line, shown};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Exit codes with --exit-code: 0 healthy, or the cause is temporary or intended; 1 the query failed; \
-3 the status is unknown; 4 there is a problem.
+3 the status is unknown; 4 there is a problem. Stored dead letters do not affect the code.
 
 Examples:
   tenure why

@@ -41,7 +41,7 @@ pub(crate) fn result(group: &str, info: &v1::PartitionInfo) -> Option<String> {
 pub(crate) fn instead_of_undo(group: &str, info: &v1::PartitionInfo) -> Option<String> {
     let retry = retry_command(group, info)?;
     Some(format!(
-        "next: to handle only the skipped record and repeat no other, run {retry} instead"
+        "next: to handle only the skipped record and repeat no other, run {retry} instead; if that finds no such record, it has already been retried or discarded"
     ))
 }
 

@@ -97,7 +97,9 @@ pub(super) fn change(args: &ChangeArgs, change: Change, result: &v1::ChangeLette
     line(format_args!("{verb}: {} of {group}", count(changed, selection.noun())));
 
     if repeated {
-        line("this omits what earlier calls with the same request ID have changed");
+        line(
+            "the request was repeated, as after an election, and this omits what its earlier attempts have changed",
+        );
     }
     if left > 0 && change == Change::Retry && !selection.deferred {
         line(format_args!(

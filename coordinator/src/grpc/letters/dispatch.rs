@@ -75,7 +75,10 @@ fn check_group(state: &State, id: &GroupId, is_change: bool) -> Result<(), CallE
     if !state.supports_letters() {
         return Err(unsupported("this requires feature level 6: upgrade all nodes"));
     }
-    if group.members.is_empty() || group.settings.home != Home::Sink {
+    if group.members.is_empty() {
+        return Err(unsupported(&format!("{id} has no members: start its service")));
+    }
+    if group.settings.home != Home::Sink {
         return Err(no_member(id));
     }
     if is_change && group.is_fenced() {
@@ -86,7 +89,7 @@ fn check_group(state: &State, id: &GroupId, is_change: bool) -> Result<(), CallE
 
 fn no_member(group: &GroupId) -> CallError {
     unsupported(&format!(
-        "no member of {group} serves dead letters: start a service newer than 0.1.5"
+        "no member of {group} serves dead letters: check that its service runs and is newer than 0.1.5"
     ))
 }
 

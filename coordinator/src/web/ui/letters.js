@@ -107,8 +107,17 @@ export class Letters {
    */
   #link(view, letter) {
     const request = { group: this.group, selection: { ids: [letter.id] }, content: true };
-    const open = () => void this.#show(call("Letters/List", request).then((opened) => ({ ...view, opened })));
+    const open = () => void this.#open(view, request);
     return [linkButton(letterName(letter), open), letter.skipped && h("span.tag", {}, "skipped")];
+  }
+
+  /**
+   * @param {View} view
+   * @param {object} request
+   */
+  async #open(view, request) {
+    await this.#show(call("Letters/List", request).then((opened) => ({ ...view, opened })));
+    requestAnimationFrame(() => document.getElementById("letter")?.scrollIntoView({ block: "nearest" }));
   }
 
   /**

@@ -74,7 +74,9 @@ function undoPreview(partitions, { moves }) {
     ],
     affected.slice(0, PREVIEW_ROWS_MAX),
   );
-  const advice = "The skipped record is kept. To repeat no other record, retry it under Dead letters instead.";
+  const advice =
+    "The skipped record was kept. To repeat no other record, retry it under Dead letters instead. " +
+    "If it is not listed there, it has already been retried or discarded.";
 
   return [
     h("p", {}, `Affects ${count(moves.length, "partition")}.`),

@@ -112,8 +112,10 @@ fn new_type_of_record_returns_its_partition_to_the_drained_member() {
 
 #[test]
 fn new_type_behind_each_trial_does_not_delay_the_verdict() {
-    busy(Kind::MixedTypes, Twist::Nothing, 90, |facts| {
+    busy(Kind::MixedTypes, Twist::Nothing, 240, |facts| {
         is_drained_within(facts, 45)
+            && facts.verdict_count == 2
+            && !has_outcome(facts, Outcome::Recovered)
             && facts.old_stopped_count == 0
             && has_outcome(facts, Outcome::Ignored)
     });

@@ -146,7 +146,10 @@ impl Evidence {
         let has_work = awaits_share || paused_loans(group, record).next().is_some();
         let is_unproven = record.verdict().is_some_and(|verdict| verdict.is_failure())
             && has_work
-            && self.members.get(name).is_some_and(|member| member.handled_at.is_none());
+            && self.members.get(name).is_some_and(|member| {
+                member.handled_at.is_none()
+                    || self.untried(member).any(|(_, failure)| failure.is_lasting(now))
+            });
         is_unproven || self.concern(name, group, now).is_some_and(Concern::halts_rollout)
     }
 

@@ -13,7 +13,7 @@ const LASTING_MS: u64 = 3_000;
 /// Failed attempts under one grant, with no commit between them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Failure {
-    epoch: Epoch,
+    pub(super) epoch: Epoch,
     committed: Option<NextOffset>,
     pub(super) since: ClusterTime,
     /// Set once the owner has narrowed the failure down.

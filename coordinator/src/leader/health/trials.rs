@@ -221,6 +221,11 @@ impl<'a> Judge<'a> {
         let mut trials = Vec::new();
         for (&partition, failure) in unit.iter().filter_map(|at| member.failures.get_key_value(at))
         {
+            // The partition has left and returned since the member's last heartbeat, so that record may be handled.
+            if self.group.partitions.get(&partition)?.epoch != Some(failure.epoch) {
+                return None;
+            }
+
             let record = Some(failure.record?);
             trials.push(Trial { partition, record, witness: witness.clone() });
         }

@@ -205,7 +205,7 @@ fn change_keeps_its_caller_and_its_request_id(secured: &Secured) {
 fn only_a_current_node_may_forward(secured: &Secured) {
     let Secured { leader, follower, .. } = *secured;
     let forward = |channel: &Channel, via: u64, method: &str| {
-        let mut request = Request::new(calls("load").pop().unwrap().1);
+        let mut request = Request::new(calls("load").remove(5).1);
         let headers = request.metadata_mut();
         headers.insert("tenure-via", via.into());
         headers.insert("tenure-caller", "client/root".parse().unwrap());

@@ -90,7 +90,7 @@ const LAYERS: &[Layer] = &[
         ours: &["tenure-identity", "tenure-model", "tenure-sdk", "tenure-text"],
         others: &[
             "bytes", "deadpool-postgres", "futures", "percent-encoding", "rustls", "rustls-native-certs",
-            "thiserror", "tokio", "tokio-postgres", "tokio-postgres-rustls", "tracing",
+            "serde", "thiserror", "tokio", "tokio-postgres", "tokio-postgres-rustls", "tracing",
         ],
     },
     Layer {

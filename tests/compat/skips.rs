@@ -28,7 +28,8 @@ fn skip(offset: u64) -> String {
 #[test]
 fn last_release_skips_without_a_copy_and_its_bulk_retries_leave_a_kept_record() {
     let Some(()) = LAST.require_source() else { return };
-    let (Some(kafka), Some(db)) = (broker(1), Database::postgres("")) else { return };
+    let Some(kafka) = broker(1) else { return };
+    let Some(db) = Database::postgres("") else { return };
     db.sql("CREATE TABLE bills (cents bigint CONSTRAINT odd CHECK (cents % 2 = 1))");
     let cluster = Cluster::start_with(1, LONG_DURATIONS);
     let variables = [

@@ -7,7 +7,7 @@ import shlex
 import ssl
 import urllib.request
 
-from namespace import ROOT, TIMEOUT_SECONDS, eventually
+from namespace import ROOT, TIMEOUT_SECONDS, Namespace, eventually
 
 LAST_RELEASE = "0ab0012"
 
@@ -93,15 +93,32 @@ def deploy_release(shop, version, field):
     shop.run(f"kubectl patch deployment billing --patch {shlex.quote(patch)}")
 
 
-def bad_rollout_halts_and_its_fix_rolls_out(shop):
-    status = "kubectl rollout status deployment/billing --timeout"
-    scale_service(shop, 3)
-    shop.run(f"{status} {TIMEOUT_SECONDS}s")
-    old = shop.pods("billing")
-
+def deploy_bad_release(shop: Namespace) -> None:
+    """Returns when its first member is drained, and the others have stored its orders."""
     deploy_release(shop, "bad", "absent")
     shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep 'is drained.*version=bad'")
     shop.audit()
+
+
+def settled_service(shop: Namespace) -> dict[str, tuple[str, int]]:
+    """Waits for the end of a rollout and for three pods with equal shares; returns the pods."""
+    scale_service(shop, 3)
+    shop.run(f"kubectl rollout status deployment/billing --timeout {TIMEOUT_SECONDS}s")
+    return shop.pods("billing")
+
+
+def bad_rollout_is_rolled_back_without_a_restart(shop: Namespace) -> None:
+    old = settled_service(shop)
+    deploy_bad_release(shop)
+
+    shop.run("kubectl rollout undo deployment/billing")
+    assert settled_service(shop) == old
+
+
+def bad_rollout_halts_and_its_fix_rolls_out(shop):
+    status = "kubectl rollout status deployment/billing --timeout"
+    old = settled_service(shop)
+    deploy_bad_release(shop)
 
     # This outlasts the probation, and then minReadySeconds.
     assert shop.attempt(f"{status} 200s").returncode != 0
@@ -394,6 +411,7 @@ def plain_manifest_upgrades_that_of_the_last_release(shop):
 UNDER_LOAD = [
     commands_of_the_manual_install_a_cluster_and_a_service,
     service_scales_from_one_to_three_pods_and_back,
+    bad_rollout_is_rolled_back_without_a_restart,
     bad_rollout_halts_and_its_fix_rolls_out,
     pod_without_credentials_is_refused,
     operator_works_through_any_one_address,

@@ -371,10 +371,16 @@ def failed_installation_is_repeated_and_lost_volumes_form_no_cluster(shop):
     assert_lost_volumes_form_no_cluster(shop)
 
 
+def apply_rendered(shop: Namespace, template: str) -> None:
+    """Applies the hook first, as the manual requires. Helm prints it after the StatefulSet."""
+    shop.run(f"{template} --show-only templates/configmap.yaml | kubectl apply -f -")
+    shop.run(f"{template} | kubectl apply -f -")
+
+
 def rendered_chart_forms_a_cluster_only_while_bootstrap_is_set(shop):
     template = "helm template tenure deploy/helm -f values.yaml"
     shop.uninstall()
-    shop.run(f"{template} | kubectl apply -f -")
+    apply_rendered(shop, template)
     assert voters(shop.healthy()) == [1, 3, 4]
 
     # GitOps tools apply hooks, but compare only the other objects.
@@ -382,7 +388,7 @@ def rendered_chart_forms_a_cluster_only_while_bootstrap_is_set(shop):
     done = shop.attempt(f"{template} --no-hooks | kubectl diff -f -")
     assert done.returncode == 1 and "checksum/configuration" in done.stdout, done
 
-    shop.run(f"{template} | kubectl apply -f -")
+    apply_rendered(shop, template)
     assert_lost_volumes_form_no_cluster(shop)
     shop.run(f"{template} | kubectl delete -f -")
 

@@ -7,7 +7,7 @@ use tenure_core::State;
 use tenure_model::{GroupId, MemberId, Timestamp};
 use tenure_proto::v1;
 
-use super::trend::Trend;
+use super::trend::{RecentBacklogs, Trend};
 use crate::leader::member_status::Statuses;
 use crate::leader::waits::Waits;
 use crate::views::heard::heard;
@@ -29,6 +29,7 @@ pub(crate) struct Series {
 struct GroupSeries {
     samples: VecDeque<v1::ActivitySample>,
     members: BTreeMap<MemberId, Trend>,
+    backlogs: RecentBacklogs,
     waits: Arc<Waits>,
 }
 
@@ -59,12 +60,14 @@ impl Series {
         for (id, GroupProgress { lag, members, partitions }) in groups {
             let mut series = previous.remove(&id).unwrap_or_default();
             series.waits = Arc::new(series.waits.after(partitions, steady_ms));
+            series.backlogs.expire(steady_ms);
 
             let mut trends = std::mem::take(&mut series.members);
             for progress in members {
                 let member = progress.member.clone();
                 let mut trend = trends.remove(&member).unwrap_or_default();
                 trend.record(progress, steady_ms, stalled_after_ms);
+                series.backlogs.follow(&mut trend, steady_ms);
                 series.members.insert(member, trend);
             }
 

@@ -3,7 +3,9 @@
 //! A member has a backlog if its lag stayed above the number of records that it read during a whole window.
 //! Positions are compared only within one grant, so a move or an offset reset is neither throughput nor growth.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+
+use tenure_model::{Epoch, Partition};
 
 use crate::leader::member_status::{Backlog, Growth};
 use crate::views::progress::{GrantProgress, MemberProgress};
@@ -21,11 +23,35 @@ const BACKLOG_RECORDS_MIN: u64 = 100;
 /// A lag of this size is reported without waiting for a whole window.
 const LARGE_RECORDS: u64 = 100_000;
 
+/// A measured backlog follows its partition for this many windows, which cover a move there and back.
+const FOLLOW_WINDOWS: u64 = 3;
+
 #[derive(Default)]
 pub(super) struct Trend {
     grants: Vec<GrantProgress>,
     steps: VecDeque<Step>,
     window_ms: u64,
+    /// Its largest lag was a backlog under an earlier grant, and is reported without waiting for a whole window.
+    is_inherited: bool,
+}
+
+/// The largest partition of each recently measured backlog in a group, with its grant and the end of its validity.
+#[derive(Default)]
+pub(super) struct RecentBacklogs(BTreeMap<Partition, (Epoch, u64)>);
+
+impl RecentBacklogs {
+    /// Notes the backlog of a member, or passes that of an earlier owner on to it.
+    pub(super) fn follow(&mut self, trend: &mut Trend, time_ms: u64) {
+        let Some(GrantProgress { partition, epoch, .. }) = trend.largest() else { return };
+        if trend.backlog().is_some_and(|backlog| backlog.growth.is_some()) {
+            self.0.insert(partition, (epoch, time_ms + FOLLOW_WINDOWS * trend.window_ms));
+        }
+        trend.is_inherited = self.0.get(&partition).is_some_and(|(measured, _)| *measured < epoch);
+    }
+
+    pub(super) fn expire(&mut self, time_ms: u64) {
+        self.0.retain(|_, (_, until_ms)| time_ms < *until_ms);
+    }
 }
 
 /// A sample, and the change since the one before.
@@ -73,13 +99,18 @@ impl Trend {
         let (records, total) = (self.steps.back()?.lag, self.total(self.window_ms)?);
         let tolerated = total.read.max(BACKLOG_RECORDS_MIN + self.grants.len() as u64);
         let has_lasted = total.time_ms >= self.window_ms && total.lag > tolerated;
-        if !has_lasted && records < tolerated.max(LARGE_RECORDS) {
+        let is_evident = self.is_inherited || records >= LARGE_RECORDS;
+        if !has_lasted && (records < tolerated || !is_evident) {
             return None;
         }
 
-        let largest = self.grants.iter().max_by_key(|grant| grant.lag)?.partition;
+        let largest = self.largest()?.partition;
         let growth = Growth { records: total.growth, within_ms: total.time_ms };
         Some(Backlog { records, largest, growth: has_lasted.then_some(growth) })
+    }
+
+    fn largest(&self) -> Option<GrantProgress> {
+        self.grants.iter().max_by_key(|grant| grant.lag).copied()
     }
 
     /// The newest steps that cover `duration_ms`, as one: their duration, lowest lag and total changes.
@@ -100,7 +131,7 @@ impl Trend {
 
 #[cfg(test)]
 mod tests {
-    use tenure_model::{Epoch, Partition, PartitionIndex, TopicId};
+    use tenure_model::{PartitionIndex, TopicId};
 
     use super::*;
 
@@ -146,6 +177,26 @@ mod tests {
     fn large_lag_is_reported_before_its_trend_is_known() {
         let backlog = observe(|second| (1, second, second / 60 * 4_500_000)).backlog().unwrap();
         assert_eq!((backlog.records, backlog.growth), (4_500_000, None));
+    }
+
+    #[test]
+    fn measured_backlog_follows_its_partition_for_a_while() {
+        let mut recent = RecentBacklogs::default();
+        recent.follow(&mut observe(|second| (1, second, 300)), 0);
+        let mut reported = |mut trend: Trend, time_ms| {
+            recent.expire(time_ms);
+            recent.follow(&mut trend, time_ms);
+            trend.backlog().map(|backlog| (backlog.records, backlog.growth))
+        };
+
+        let moved = || observe(|second| (2, 0, second / 58 * 350));
+        let caught_up = observe(|_| (2, 0, 5));
+        let burst_in_place = observe(|second| (1, 0, second / 58 * 350));
+
+        assert_eq!(reported(moved(), 45_000), Some((350, None)));
+        assert_eq!(reported(caught_up, 45_000), None);
+        assert_eq!(reported(burst_in_place, 45_000), None);
+        assert_eq!(reported(moved(), 90_000), None);
     }
 
     #[test]

@@ -215,9 +215,16 @@ fn recovered_member_and_static_successor_get_their_share() {
 fn members_and_nodes_of_0_1_5_take_no_part() {
     for twist in [Twist::OldVictim, Twist::OldNodes] {
         busy(Kind::Host, twist, 50, |facts| {
-            facts.findings.is_empty() && facts.move_count == 0 && says(facts, "no second opinion")
+            facts.findings.is_empty()
+                && facts.move_count == 0
+                && says(facts, "its owner gets no second opinion")
         });
     }
+}
+
+#[test]
+fn diagnosis_names_the_setting_that_prevents_a_second_opinion() {
+    busy(Kind::Host, Twist::SwitchedOff, 90, |facts| says(facts, "second_opinion=0"));
 }
 
 #[test]
@@ -273,7 +280,8 @@ fn slow_host_is_drained_and_stays_ready() {
 
 #[test]
 fn expensive_partition_and_slow_database_drain_nobody() {
-    busy(Kind::ExpensivePartition, Twist::Nothing, 200, |facts| {
+    // The cheapest of these partitions needs about 270 s for a lasting backlog.
+    busy(Kind::ExpensivePartition, Twist::Nothing, 320, |facts| {
         facts.move_count <= 2 && says(facts, "hot partition")
     });
     busy(Kind::Burst, Twist::Nothing, 200, |facts| facts.move_count <= 2);

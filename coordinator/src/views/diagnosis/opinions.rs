@@ -88,7 +88,7 @@ impl Known<'_> {
         };
 
         let Some((owner, opinion)) = self.opinion(partition) else {
-            return with_warning(obstacle_text(Obstacle::Off));
+            return with_warning(self.why_no_opinion(partition));
         };
         let verdict = self.group.members[owner].verdict().filter(|verdict| verdict.is_failure());
 
@@ -132,6 +132,19 @@ impl Known<'_> {
             },
             (Opinion::Given { witness, .. }, ..) => with_warning(&format!("its trial on {witness} had no result")),
             (Opinion::Impossible(obstacle), ..) => with_warning(obstacle_text(obstacle)),
+        }
+    }
+
+    fn why_no_opinion(&self, partition: Partition) -> &'static str {
+        let owner = self.group.partitions.get(&partition).and_then(|state| state.ownership.owner());
+        let owner = owner.and_then(|name| self.group.members.get(name));
+
+        if self.state.has_opinions_off {
+            "the cluster setting second_opinion=0 allows no second opinion"
+        } else if owner.is_some_and(|owner| owner.standing.is_none()) {
+            "its owner gets no second opinion (TENURE_SECOND_OPINION=off, a plain consumer, or an older member or cluster)"
+        } else {
+            obstacle_text(Obstacle::Off)
         }
     }
 

@@ -35,7 +35,7 @@ Examples:
 pub(crate) struct WhyArgs {
     /// Name of the group. Default: the nodes and all groups.
     pub(crate) group: Option<String>,
-    /// Partition, as TOPIC/INDEX, or member. Default: the most severe problem of the group.
+    /// Partition, as TOPIC/INDEX, or member, by ID or unique client name. Default: the most severe problem of the group.
     #[arg(value_name = "PARTITION|MEMBER")]
     pub(crate) subject: Option<String>,
     /// Exit with 4 if there is a problem, and with 3 if the status is unknown.
@@ -256,6 +256,9 @@ fn most_severe<'a>(
 
 /// A member and the partitions that it owns or is assigned.
 async fn of_member(cluster: &Cluster, group: &str, name: &str) -> Result<Evidence, Failure> {
+    let known = cluster.overview(group).await?.members;
+    let name = member_id(name, &known);
+
     let query = v1::QueryGroupRequest { member: name.to_owned(), ..whole(group) };
     let v1::DescribeGroupResponse { partitions, members, .. } = cluster.query(query).await?;
     let Some(member) = members.iter().find(|info| info.member == name) else {
@@ -275,6 +278,15 @@ async fn of_member(cluster: &Cluster, group: &str, name: &str) -> Result<Evidenc
         why: String::new(),
         next: None,
     })
+}
+
+/// Replaces a client name that only one member has with the ID of that member.
+fn member_id<'a>(name: &'a str, members: &'a [v1::MemberInfo]) -> &'a str {
+    let mut named = members.iter().filter(|info| info.member == name || info.client == name);
+    match (named.next(), named.next()) {
+        (Some(only), None) => &only.member,
+        _ => name,
+    }
 }
 
 /// A partition with its current, next and past owners.

@@ -72,6 +72,7 @@ pub(super) fn database_that_is_down_for_five_minutes_logs_at_most_300_lines(driv
     pipeline.audit();
 }
 
+#[allow(clippy::print_stdout, reason = "--show-output prints the count")]
 fn check_outage(driver: Driver, pipeline: &Pipeline, begin: impl FnOnce()) -> Worker {
     let worker = driver.start(pipeline, &[]);
     settle(&pipeline.cluster, &pipeline.name, 1);
@@ -81,6 +82,7 @@ fn check_outage(driver: Driver, pipeline: &Pipeline, begin: impl FnOnce()) -> Wo
     sleep(OUTAGE);
 
     let lines = worker.process.lines().split_off(before);
+    println!("{} lines", lines.len());
     assert!(lines.len() <= LINES_MAX, "{} lines:\n{}", lines.len(), lines.join("\n"));
     assert!(count(&worker, "a failure has repeated") >= 4);
     worker

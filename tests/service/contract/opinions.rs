@@ -18,8 +18,10 @@ pub(super) fn failing_member_is_drained_and_each_record_has_one_effect(driver: D
     drain(driver, 1, &[PATIENT]);
 }
 
+#[allow(clippy::print_stdout, reason = "--show-output prints the duration")]
 pub(super) fn failing_member_of_three_is_drained_within_45_s(driver: Driver) {
     let Some(elapsed) = drain(driver, 2, &[]) else { return };
+    println!("drained after {elapsed:.1?}");
     assert!(elapsed <= Duration::from_secs(45), "{elapsed:?}");
 }
 
@@ -57,6 +59,9 @@ fn drain(driver: Driver, healthy_count: usize, lease: &[(&str, &str)]) -> Option
 
     let why = pipeline.why_shows("is drained: it failed records");
     assert!(why.contains("has version=2, and") && !why.contains("offsets skip"), "{why}");
+    let by_client_name = pipeline.why("@ version=2");
+    assert!(by_client_name.contains("is drained: it failed records"), "{by_client_name}");
+
     eventually(|| bad.get("/ready?work"), |response| response.contains("not ready"));
     eventually(|| bad.get("/metrics"), |text| has_metric(text, "tenure_consumer_failing"));
     eventually(

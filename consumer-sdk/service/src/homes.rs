@@ -2,11 +2,11 @@
 
 pub(crate) mod combined;
 pub(crate) mod coordinator;
-#[cfg(feature = "mysql-own-tls")]
+#[cfg(feature = "mysql")]
 pub mod mysql;
-#[cfg(feature = "postgres-own-tls")]
+#[cfg(feature = "postgres")]
 pub mod postgres;
-#[cfg(feature = "postgres-sqlx-own-tls")]
+#[cfg(feature = "postgres-sqlx")]
 pub mod postgres_sqlx;
-#[cfg(feature = "sqlite-own-tls")]
+#[cfg(feature = "sqlite")]
 pub mod sqlite;

@@ -1,7 +1,7 @@
 #![doc = include_str!("overview.md")]
 #![warn(missing_docs)]
 
-#[cfg(feature = "postgres-own-tls")]
+#[cfg(feature = "postgres")]
 pub mod adapter;
 mod api;
 mod calls;
@@ -34,13 +34,13 @@ pub use api::service::Service;
 pub use api::topic::Topic;
 pub use home::Transaction;
 pub use homes::coordinator::NoTx;
-#[cfg(feature = "mysql-own-tls")]
+#[cfg(feature = "mysql")]
 pub use homes::mysql;
-#[cfg(feature = "postgres-own-tls")]
+#[cfg(feature = "postgres")]
 pub use homes::postgres;
-#[cfg(feature = "postgres-sqlx-own-tls")]
+#[cfg(feature = "postgres-sqlx")]
 pub use homes::postgres_sqlx;
-#[cfg(feature = "sqlite-own-tls")]
+#[cfg(feature = "sqlite")]
 pub use homes::sqlite;
 pub use outbox::publish::Publish;
 pub use outbox::record::OutputRecord;

@@ -1,6 +1,6 @@
 //! Publishing from a transaction: a record is a row of `tenure_outbox` until a relay has sent it to Kafka.
 
-#[cfg(feature = "postgres-own-tls")]
+#[cfg(feature = "postgres")]
 pub(crate) mod buffer;
 mod encode;
 pub(crate) mod limits;
@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 
 use anyhow::{Context, Result};
 use tenure_sdk::model::{GroupId, TopicName};
-#[cfg(any(feature = "postgres-own-tls", feature = "postgres-sqlx-own-tls"))]
+#[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
 use tenure_sdk::sink::SinkError;
 use tokio::sync::Notify;
 
@@ -78,7 +78,7 @@ impl Outbox {
     }
 
     /// The outbox of the running handler, if its service publishes to `topic`.
-    #[cfg(any(feature = "postgres-own-tls", feature = "postgres-sqlx-own-tls"))]
+    #[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
     pub(crate) fn current(topic: &str) -> Result<Arc<Self>, SinkError> {
         let found = CURRENT.try_with(|outbox| {
             outbox.topics().any(|known| known.as_str() == topic).then(|| Arc::clone(outbox))

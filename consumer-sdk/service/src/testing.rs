@@ -1,6 +1,6 @@
 //! Tests a service's handlers on a database, without Kafka or a coordinator.
 
-#[cfg(feature = "postgres-own-tls")]
+#[cfg(feature = "postgres")]
 mod adapter;
 mod faults;
 mod message;
@@ -14,7 +14,7 @@ use tenure_sdk::model::{NextOffset, TopicId};
 use tenure_sdk::sink::FenceStore;
 use tenure_sdk::source::{Payload, Record};
 
-#[cfg(feature = "postgres-own-tls")]
+#[cfg(feature = "postgres")]
 pub use self::adapter::AdapterCheck;
 use self::faults::{Observed, Observer, Stage};
 pub use self::message::{MessageBuilder, run_callbacks};

@@ -51,7 +51,7 @@ fn parse(traceparent: &str) -> Option<(TraceId, SpanId, TraceFlags)> {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sqlite-own-tls")]
+#[cfg(feature = "sqlite")]
 mod tests {
     use std::sync::Arc;
 

@@ -4,24 +4,24 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-/// Tenure was built without ring, and the application has not installed a provider.
+/// Tenure was built with `--cfg tenure_own_tls`, and the application has not installed a provider.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
-    "rustls has no provider: call `CryptoProvider::install_default` at the start of the program, or enable Tenure's \
-     default features"
+    "rustls has no provider: call `CryptoProvider::install_default` at the start of the program, or build without \
+     `--cfg tenure_own_tls`"
 )]
 #[non_exhaustive]
 pub struct MissingProvider;
 
-/// Returns ring with the feature `ring`, and otherwise the default provider of the process.
+/// Returns ring, or with `--cfg tenure_own_tls` the default provider of the process.
 ///
 /// # Errors
 ///
 /// [`MissingProvider`].
 pub fn crypto_provider() -> Result<Arc<CryptoProvider>, MissingProvider> {
-    #[cfg(feature = "ring")]
+    #[cfg(not(tenure_own_tls))]
     let provider = Some(Arc::new(rustls::crypto::ring::default_provider()));
-    #[cfg(not(feature = "ring"))]
+    #[cfg(tenure_own_tls)]
     let provider = CryptoProvider::get_default().cloned();
 
     provider.ok_or(MissingProvider)

@@ -36,10 +36,10 @@ pub trait Publish: Send {
     fn publish_record(&mut self, record: OutputRecord) -> BoxFuture<'_, Result<(), SinkError>>;
 }
 
-#[cfg(any(feature = "postgres-own-tls", feature = "postgres-sqlx-own-tls"))]
+#[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
 pub(crate) const PUBLISH: &str = "SELECT tenure_publish($1, $2, $3, $4, $5, $6)";
 
-#[cfg(any(feature = "postgres-own-tls", feature = "postgres-sqlx-own-tls"))]
+#[cfg(any(feature = "postgres", feature = "postgres-sqlx"))]
 pub(crate) fn header_arrays(record: &OutputRecord) -> (Vec<&str>, Vec<Option<&[u8]>>) {
     record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).unzip()
 }

@@ -36,7 +36,12 @@ impl Fault {
             "Kafka requires a client certificate that it trusts: check ssl.certificate.location and ssl.key.location"
                 .to_owned()
         } else if let Some(cause) = after("OAUTHBEARER token: ") {
-            format!("no OAuth token for Kafka: {cause}")
+            let message = format!("no OAuth token for Kafka: {cause}");
+            // The token command is slow once, for example while its node starts many processes.
+            if cause.contains(" timed out after ") {
+                return Self { message, is_permanent: false };
+            }
+            message
         } else if report.contains("Unsupported SASL mechanism") {
             let supported = after("supported mechanisms: ").unwrap_or("the broker's mechanisms");
             format!("Kafka rejects the SASL mechanism: set sasl.mechanism to one of {supported}")
@@ -73,6 +78,17 @@ pub fn missing_acl(operation: &str, resource_type: &str, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn token_command_is_retried_after_a_timeout_and_not_after_a_failure() {
+        let is_permanent = |cause| {
+            let report = format!("Failed to acquire SASL OAUTHBEARER token: the command {cause}");
+            Fault::from_report(&report).is_permanent
+        };
+
+        assert!(!is_permanent("timed out after 10s"));
+        assert!(is_permanent("failed (exit status: 1)"));
+    }
 
     #[test]
     fn interrupted_handshake_is_not_blamed_on_credentials() {

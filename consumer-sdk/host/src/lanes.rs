@@ -122,8 +122,7 @@ impl Lanes {
         self: &Arc<Self>,
         limit: Duration,
     ) -> Result<Lane, SinkError> {
-        let cause =
-            "all database connections are in use; if this persists, look for a stalled handler";
+        let cause = "all database connections are in use; if this persists, check the database, and look for a stalled handler";
         let lane = self.reconnect.timeout_unless_queued(limit, pin!(self.acquire())).await;
         lane.map_err(|_| SinkError::transient(cause))
     }

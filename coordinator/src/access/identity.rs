@@ -173,7 +173,7 @@ impl Caller {
         match &self.0.proof {
             Proof::PlainText if access.0.trusts_network => Ok(Identity::anybody()),
             Proof::PlainText => Err(Refusal::Unidentified(
-                "this port speaks TLS: pass the CA with --authority FILE, and a client certificate or token".to_owned(),
+                "this port speaks TLS: pass the CA with --authority FILE or TENURE_AUTHORITY, and a client certificate or token".to_owned(),
             )),
             Proof::Certificate { identity, .. } => Ok(Arc::clone(identity)),
             Proof::Refused(refusal) => Err(refusal.clone()),

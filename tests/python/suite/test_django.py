@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 import sys
+import time
 from contextlib import contextmanager, suppress
 
 import django
@@ -352,6 +353,41 @@ def test_handler_and_before_step_reconnect(db):
                 "WHERE application_name = 'service' AND datname = current_database()"
             )
     assert db.column(BILLS) == [0, 1]
+
+
+def test_one_closed_connection_renews_those_of_all_before_steps(db):
+    configure(default=postgres(db.url, application_name="steps"))
+    topic = Topic()
+    service = Service(topic.name, **topic.settings())
+    service.schema(SCHEMA)
+    failures = []
+
+    def look_up(_):
+        # The steps of a batch overlap, and so run in several threads.
+        time.sleep(0.1)
+        try:
+            Bill.objects.count()
+        except DatabaseError as error:
+            failures.append(error)
+            raise
+
+    @service.on(topic.name, before=look_up, concurrency=8)
+    def handler(order, tx: tenure.django.Connection):
+        Bill.objects.create(id=order.value)
+
+    with running(service):
+        topic.produce([1, 2, 3, 4])
+        db.has_committed(4)
+        db.sql(
+            "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity "
+            "WHERE application_name = 'steps' AND datname = current_database()"
+        )
+        topic.produce([0])
+        db.has_committed(5)
+        topic.produce([5, 6, 7, 8])
+        db.has_committed(9)
+
+    assert len(failures) <= 1
 
 
 @pytest.mark.parametrize(

@@ -64,10 +64,10 @@ def select(route: Route, database: object, configured: object, settings: Setting
     if not getattr(getattr(sys.modules.get("django.apps"), "apps", None), "ready", False):
         return driver
 
-    from . import django
+    from . import django_renewal
 
     logger.warning("Django's ORM is not fenced unless handlers take `tx: tenure.django.Connection`")
-    return django.with_cleanup(driver)
+    return django_renewal.with_cleanup(driver)
 
 
 def _select_other(route: Route, database: object, configured: object, settings: Settings) -> Driver:

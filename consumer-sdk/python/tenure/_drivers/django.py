@@ -1,13 +1,11 @@
 """Django's ORM on PostgreSQL or SQLite. Each lane's thread has its own connections."""
 
-import asyncio
 import logging
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial, wraps
 from typing import Any, NoReturn
 
-from asgiref.sync import sync_to_async
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 
 from .. import _effects, _fork
@@ -17,6 +15,7 @@ from .._unfenced import UnfencedWrites
 from .._wires import Rows, Wire, wire_of
 from .base import Callback, Driver, drain, run_blocking
 from .checkout import watch_psycopg_pool
+from .django_renewal import release, release_all, where_the_orm_runs, with_usable_connections
 from .django_tenancy import Tenancy
 from .layered import Attempt, Layered
 
@@ -196,7 +195,7 @@ class Django(Layered):
             self._database.execute_wrappers.insert(0, _note_statement)
 
         database = self._database
-        self._checkout.callback(_release, [database, *self._others])
+        self._checkout.callback(release, [database, *self._others])
         watch_psycopg_pool(getattr(database, "pool", None))
         database.ensure_connection()
         if database.vendor == "sqlite":
@@ -320,48 +319,6 @@ def _describe_read(alias: str, fenced: str) -> str:
     )
 
 
-def _release_connections() -> None:
-    _release(_outside_transactions())
-
-
-def _close_connections() -> None:
-    for each in _outside_transactions():
-        each.close()
-
-
-def _outside_transactions() -> list[Any]:
-    """Async code shares one thread with the rest of the application, or with a test."""
-    return [each for each in connections.all(initialized_only=True) if not each.in_atomic_block]
-
-
-def _release(databases: Iterable[Any]) -> None:
-    """Does what the end of a request does, but keeps connections whatever `CONN_MAX_AGE` is."""
-    for each in databases:
-        each.queries_log.clear()
-        if each.connection is None:
-            continue
-
-        if getattr(each, "pool", None) or (each.errors_occurred and not each.is_usable()):
-            each.close()
-        # Without an age limit, close_old_connections() keeps it too.
-        each.errors_occurred, each.close_at = False, None
-
-
-async def _where_the_orm_runs(function: Callable[[], None]) -> None:
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return function()
-    await sync_to_async(function)()
-
-
-def with_cleanup(other: Driver) -> Driver:
-    """Renews Django's connections for handlers that use the ORM without its `tx`."""
-    release = partial(_where_the_orm_runs, _release_connections)
-    close = partial(_where_the_orm_runs, _close_connections)
-    return other._replace(after_user_code=release, after_handlers=release, after_lane=close)
-
-
 def driver(alias: object) -> Driver:
     alias = DEFAULT_DB_ALIAS if alias is None else alias
     if not isinstance(alias, str) or alias not in connections:
@@ -383,6 +340,7 @@ def driver(alias: object) -> Driver:
         partial(Django, alias, wire_of(library), set()),
         pool.max_size if pool else None,
         renew_pool=lambda: drain(getattr(database, "pool", None)),
-        after_user_code=partial(_where_the_orm_runs, _release_connections),
-        after_lane=partial(_where_the_orm_runs, connections.close_all),
+        after_user_code=partial(where_the_orm_runs, release_all),
+        after_lane=partial(where_the_orm_runs, connections.close_all),
+        around=lambda call, _: with_usable_connections(call),
     )

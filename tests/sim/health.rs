@@ -75,6 +75,16 @@ fn bad_release_is_drained_within_45_s_and_stops_no_old_pod() {
 }
 
 #[test]
+fn bad_release_stays_unready_while_its_only_partition_is_on_trial() {
+    for seed in seeds(20) {
+        let script = Script { share: 2, ..Script::busy(Kind::Release, Twist::Nothing, seed, 260) };
+        check(script, |facts| {
+            facts.guilty_share_max == 1 && facts.verdict_count == 2 && facts.ready_again_count == 0
+        });
+    }
+}
+
+#[test]
 fn bad_release_is_found_amid_records_that_recover() {
     let scripts =
         seeds(100).map(|seed| Script::busy(Kind::NoisyRelease, Twist::Nothing, seed, 260));

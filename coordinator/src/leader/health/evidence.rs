@@ -144,12 +144,15 @@ impl Evidence {
         let Some(record) = group.members.get(name) else { return false };
         let awaits_share = group.planned_count(name) > 0 || group.target_epoch != group.epoch;
         let has_work = awaits_share || paused_loans(group, record).next().is_some();
+        let is_in_doubt = |member: &MemberEvidence| {
+            // Its only partition is at a witness, which may take as long as a pod needs to become available.
+            let awaits_verdict = record.trials().next().is_some() || member.proof.is_some();
+            let fails = self.untried(member).any(|(_, failure)| failure.is_lasting(now));
+            awaits_verdict || (has_work && (member.handled_at.is_none() || fails))
+        };
+
         let is_unproven = record.verdict().is_some_and(|verdict| verdict.is_failure())
-            && has_work
-            && self.members.get(name).is_some_and(|member| {
-                member.handled_at.is_none()
-                    || self.untried(member).any(|(_, failure)| failure.is_lasting(now))
-            });
+            && self.members.get(name).is_some_and(is_in_doubt);
         is_unproven || self.concern(name, group, now).is_some_and(Concern::halts_rollout)
     }
 

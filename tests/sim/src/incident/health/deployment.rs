@@ -25,6 +25,7 @@ struct Pod {
     process: Process,
     available_at_ms: u64,
     probe_passed_ms: u64,
+    is_failing: bool,
 }
 
 impl Deployment {
@@ -71,7 +72,11 @@ impl Deployment {
         truth.running.retain(|process| self.replicas[process.number].is_running());
 
         for pod in &mut self.pods {
-            if !self.replicas[pod.process.number].is_failing() {
+            let is_failing = self.replicas[pod.process.number].is_failing();
+            truth.facts.ready_again_count += usize::from(pod.is_failing && !is_failing);
+            pod.is_failing = is_failing;
+
+            if !is_failing {
                 pod.probe_passed_ms = now_ms;
             } else if now_ms - pod.probe_passed_ms >= PROBE_MS {
                 pod.available_at_ms = now_ms + MIN_READY_MS;
@@ -86,6 +91,11 @@ impl Deployment {
         truth.running.insert(process);
 
         self.replicas.push(replica);
-        self.pods.push(Pod { process, available_at_ms, probe_passed_ms: truth.now_ms });
+        self.pods.push(Pod {
+            process,
+            available_at_ms,
+            probe_passed_ms: truth.now_ms,
+            is_failing: false,
+        });
     }
 }

@@ -36,6 +36,8 @@ pub struct Facts {
     pub involves_old_member: bool,
     /// Pods of release 1 that the Deployment has stopped.
     pub old_stopped_count: usize,
+    /// How often the probe of a pod has passed after a failure.
+    pub ready_again_count: usize,
     /// Whether all pods run the Deployment's release and are ready.
     pub is_rolled_out: bool,
     /// The diagnosis of the group, every five seconds.

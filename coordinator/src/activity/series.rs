@@ -92,7 +92,9 @@ impl Series {
         for (id, members) in &mut statuses.members {
             let Some(series) = self.groups.get(id) else { continue };
             for (member, status) in members {
-                status.backlog = series.members.get(member).and_then(Trend::backlog);
+                // The leader knows the backlog of a slow member before the samples show a trend.
+                let sampled = series.members.get(member).and_then(Trend::backlog);
+                status.backlog = sampled.or(status.backlog);
             }
         }
     }

@@ -12,7 +12,8 @@ from .shape import Shape
 from .text import NUMBER, InvalidRecord, Path, replace_values
 
 _NUMBER = re.compile(NUMBER)
-_STANDALONE_NUMBER = re.compile(rb"(?<![\w.+-])" + NUMBER + rb"(?![\w.+-])")
+# A word that starts like a number. A leading set, unlike a lookbehind, lets the search skip text.
+_NUMERIC_WORD = re.compile(rb"[-0-9](?<![\w.+-].)[\w.+-]*+")
 
 # Searching a text of character classes is several times faster than a regular expression.
 _CLASSES = bytes.maketrans(b'123456789.+-E]}" \t\r\n', b"000000000000e,,,,,,,")
@@ -38,9 +39,11 @@ class ExactNumbers:
             or _EXPONENT.search(classes)
             or (self._has_decimal and _TRAILING_ZERO.search(text))
         )
-        if not is_suspect or all(map(self._is_safe, _STANDALONE_NUMBER.findall(text))):
+        if not is_suspect:
             return text
-        return replace_values(text, self._replace)
+
+        literals = filter(_NUMBER.fullmatch, _NUMERIC_WORD.findall(text))
+        return text if all(map(self._is_safe, literals)) else replace_values(text, self._replace)
 
     def _is_safe(self, literal: bytes) -> bool:
         """Whether every field of the type reads the literal unchanged."""

@@ -1,5 +1,9 @@
 //! The differences between the databases' SQL.
 
+/// The statistics of a queue are always out of date, so these fix PostgreSQL's plan to the index.
+pub(crate) const USE_INDEX: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
+    SET LOCAL enable_sort = off; SET LOCAL jit = off";
+
 /// A database's variant of SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -111,7 +111,7 @@ async fn count(store: &dyn LetterStore) -> Option<v1::StoredLetters> {
 async fn perform(store: &dyn LetterStore, task: v1::LetterTask) -> v1::LetterResult {
     bounded(store.perform(task)).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "an operator's request for dead letters has failed");
-        super::failure(ErrorCode::Internal, "the request failed in its database: see `tenure why` for an outage, and otherwise the member's log")
+        super::failure(ErrorCode::Internal, "the request failed in its database, or took too long: see `tenure why` for an outage, and otherwise the member's log, or select fewer letters")
     })
 }
 

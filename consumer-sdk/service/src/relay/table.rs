@@ -11,7 +11,7 @@ use tenure_sink_postgres::sql::{Fence, MAKE_DURABLE};
 use super::machine::{Batch, Claim, Selection};
 use super::pace::BATCH_RECORDS;
 use super::standby::RELEASED;
-use crate::dialect::Dialect;
+use crate::dialect::{Dialect, USE_INDEX};
 use crate::outbox::limits::Limits;
 use crate::outbox::record::OutputRecord;
 use crate::stored::OVERDUE_MS;
@@ -29,10 +29,6 @@ pub(super) const BATCH_BYTES: usize = 8 * 1024 * 1024;
 
 /// How long a new relay waits for the open transaction of a suspended one.
 const PATIENCE: Duration = Duration::from_millis(500);
-
-/// The statistics of a queue are always out of date, so these fix the plan to the index.
-const PLAN: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
-    SET LOCAL enable_sort = off; SET LOCAL jit = off";
 
 /// The bound on claimed IDs rises in steps of this size, so that it is rarely written.
 const HEADROOM: u32 = 100_000;
@@ -85,7 +81,7 @@ impl OutboxTable {
     pub(super) fn inspect(&self, fence_table: &str) -> String {
         let (Self { resource, ours, .. }, heartbeat) = (self, self.heartbeat_resource());
         format!(
-            "{PLAN}; SELECT (SELECT id {} LIMIT 1) IS NOT NULL, \
+            "{USE_INDEX}; SELECT (SELECT id {} LIMIT 1) IS NOT NULL, \
              EXISTS (SELECT FROM tenure_outbox WHERE {ours} AND error IS NOT NULL), \
              (SELECT sequence FROM {fence_table} WHERE resource = '{heartbeat}' \
                  AND holder = (SELECT holder FROM {fence_table} WHERE resource = '{resource}')); {}",
@@ -122,7 +118,7 @@ impl OutboxTable {
         let (Claim { epoch, sent, refused, clears_errors, batch, selection }, ours) =
             (claim, &self.ours);
         let mut statements = vec![
-            PLAN.to_owned(),
+            USE_INDEX.to_owned(),
             // A failover must not undo a claim, or an earlier commit, after its rows have been sent.
             MAKE_DURABLE.to_owned(),
             self.fence.begin(self.resource.as_str(), Some(Epoch::new(*epoch)?)),

@@ -8,6 +8,7 @@ use tenure_sdk::sink::rows::{Columns, text};
 
 use super::reasons::Reason;
 use super::{Letters, column};
+use crate::dialect::{Dialect, USE_INDEX};
 use crate::home::{Home, Transaction};
 use crate::stored::letter_table::RecordTable;
 
@@ -54,10 +55,16 @@ impl<X: Transaction> Letters<X> {
         after_id: &str,
         mut visit: impl FnMut(Found) -> ControlFlow<()> + Send,
     ) -> Result<(), BoxError> {
+        // After a flood of letters, PostgreSQL still expects few, and would sort all of them for each query.
+        let plan = match table.dialect {
+            Dialect::Postgres => format!("{USE_INDEX}; "),
+            Dialect::Mysql | Dialect::Sqlite => String::new(),
+        };
+
         let mut last_id = after_id.to_owned();
         loop {
             let query = format!(
-                "SELECT id, {}, {columns} {} AND id > {} ORDER BY id LIMIT {ROWS_MAX}",
+                "{plan}SELECT id, {}, {columns} {} AND id > {} ORDER BY id LIMIT {ROWS_MAX}",
                 self.reason_column(),
                 self.candidates(table, selection),
                 table.dialect.text(&last_id)

@@ -74,12 +74,11 @@ pub(super) struct Case {
 
 impl Case {
     pub(super) fn new(language: Language, row: Row, options: &Options) -> Self {
-        let warm_up_s = match (language, row) {
+        let warm_up_s = match language {
             _ if options.is_small => 1,
             // The JIT compiler competes with the listener for the cores.
-            (Language::Spring, Row::Loopback) => 30,
-            (Language::Spring, Row::Network | Row::Steps) => 10,
-            (Language::Rust | Language::Python, _) => 2,
+            Language::Spring => 30,
+            Language::Rust | Language::Python => 2,
         };
         Self {
             language,

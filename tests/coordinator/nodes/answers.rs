@@ -85,11 +85,10 @@ fn fill(other: &mut v1::DescribeGroupResponse, leader: &v1::DescribeGroupRespons
     }
 }
 
-/// Compares what `node` says between two equal answers of the raft leader, until that was possible often enough.
+/// Compares what `node` says between two equal answers of the raft leader.
 fn compare(cluster: &Cluster, leader: u64, node: u64, group: &str) {
     let (leader, node) = (cluster.client_address(leader), cluster.client_address(node));
-    let mut compared = 0;
-    until("enough comparisons", || {
+    until("a comparison", || {
         let (before, other, after) = (ask(&leader, group), ask(&node, group), ask(&leader, group));
         // A node that the raft leader does not answer within a second answers by itself, and knows less.
         let knows = other.as_ref().is_ok_and(|found| {
@@ -99,8 +98,7 @@ fn compare(cluster: &Cluster, leader: u64, node: u64, group: &str) {
             return false;
         }
         assert_eq!(other, before, "of a follower that reaches the raft leader");
-        compared += 1;
-        compared == COMPARED
+        true
     });
 }
 
@@ -115,7 +113,9 @@ fn other_nodes_say_of_a_group_what_the_raft_leader_says_or_that_they_do_not_know
     let mut others = cluster.running();
     others.retain(|node| *node != leader);
     for node in &others {
-        compare(&cluster, leader, *node, &group);
+        for _ in 0..COMPARED {
+            compare(&cluster, leader, *node, &group);
+        }
     }
 
     // What the raft leader says of each revision, and what one says then that hears nobody any more.

@@ -24,7 +24,8 @@ fn demo(flags: &[&str]) -> (Output, Value) {
 fn demo_loses_nothing_and_every_stale_owner_is_refused() {
     let (output, json) = demo(&[]);
     let told = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{told}");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{}\n{errors}\n{told}", output.status);
     for zero in ["lost", "duplicated", "out_of_order", "accepted_late_commits"] {
         assert_eq!(json[zero], 0, "{zero}: {told}");
     }

@@ -33,8 +33,7 @@ pub fn config(
     defaults: &[(&str, &str)],
     properties: &BTreeMap<String, String>,
 ) -> ClientConfig {
-    // If librdkafka initialized OpenSSL, OpenSSL would free its state at exit, while a client's threads may still use it.
-    openssl_sys::init();
+    initialize_openssl();
 
     let mut config = ClientConfig::new();
     for (key, value) in defaults {
@@ -56,6 +55,13 @@ pub fn config(
         config.set_log_level(RDKafkaLogLevel::Info);
     }
     config
+}
+
+/// Must precede the first client of the process, with or without TLS, because librdkafka takes random numbers from OpenSSL.
+///
+/// If librdkafka initialized OpenSSL, OpenSSL would free its state at exit, while a client's threads may still use it.
+pub(crate) fn initialize_openssl() {
+    openssl_sys::init();
 }
 
 /// Finds the system's CA certificates, whose location a vendored OpenSSL does not know.

@@ -58,3 +58,6 @@ pub use properties::PropertiesError;
 pub use properties::ServiceProperties;
 pub use settings::{KafkaSettings, SettingsError};
 pub use source::{KafkaSource, StartError};
+
+#[cfg(test)]
+mod exit_tests;

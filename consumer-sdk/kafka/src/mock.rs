@@ -6,6 +6,7 @@
 use rdkafka::error::KafkaError;
 use rdkafka::mocking::MockCluster;
 
+use crate::connect::initialize_openssl;
 use crate::ffi::SharedMock;
 
 /// Whether this is the ID of one of librdkafka's mock clusters.
@@ -31,6 +32,8 @@ impl MockKafka {
     ///
     /// [`MockError`] when librdkafka cannot make one.
     pub fn start(broker_count: u16) -> Result<Self, MockError> {
+        initialize_openssl();
+
         let cluster = MockCluster::new(i32::from(broker_count.max(1)))?;
         Ok(Self { cluster: SharedMock(cluster) })
     }

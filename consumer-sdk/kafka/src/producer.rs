@@ -10,6 +10,8 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext};
 use tenure_model::{PartitionIndex, TopicName};
 
+use crate::connect::initialize_openssl;
+
 /// Longest wait for the delivery of one call's records.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -88,6 +90,8 @@ impl Producer {
     ///
     /// [`ProduceError::Client`] when librdkafka refuses.
     pub fn new(bootstrap: &str) -> Result<Self, ProduceError> {
+        initialize_openssl();
+
         let client = ClientConfig::new()
             .set("bootstrap.servers", bootstrap)
             .set("linger.ms", "5")

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
+use tenure_kafka::connect;
 use tenure_kafka::mock::MockKafka;
 use tenure_kafka::producer::{NewRecord, Producer};
 use tenure_model::{PartitionIndex, TopicName};
@@ -108,10 +108,10 @@ fn order(partition: PartitionIndex, number: u64) -> NewRecord {
 }
 
 async fn create_topic(bootstrap: &str, name: &str, partitions: u16) -> Result<(), String> {
-    let admin: AdminClient<DefaultClientContext> = ClientConfig::new()
-        .set("bootstrap.servers", bootstrap)
-        .create()
-        .map_err(|error| error.to_string())?;
+    let admin: AdminClient<DefaultClientContext> =
+        connect::config(bootstrap, &[], &BTreeMap::new())
+            .create()
+            .map_err(|error| error.to_string())?;
     let topic = NewTopic::new(name, i32::from(partitions), TopicReplication::Fixed(1));
     let options = AdminOptions::new().operation_timeout(Some(Duration::from_secs(10)));
     let results = admin

@@ -146,7 +146,8 @@ impl Evidence {
         let has_work = awaits_share || paused_loans(group, record).next().is_some();
         let is_in_doubt = |member: &MemberEvidence| {
             // Its only partition is at a witness, which may take as long as a pod needs to become available.
-            let awaits_verdict = record.trials().next().is_some() || member.proof.is_some();
+            let awaits_verdict =
+                record.trials().chain(member.proof.clone()).any(|trial| trial.record.is_some());
             let fails = self.untried(member).any(|(_, failure)| failure.is_lasting(now));
             awaits_verdict || (has_work && (member.handled_at.is_none() || fails))
         };

@@ -38,7 +38,7 @@ impl Fault {
         } else if let Some(cause) = after("OAUTHBEARER token: ") {
             let message = format!("no OAuth token for Kafka: {cause}");
             // The token command is slow once, for example while its node starts many processes.
-            if cause.contains(" timed out after ") {
+            if cause.contains(crate::oauth::TIMED_OUT) {
                 return Self { message, is_permanent: false };
             }
             message

@@ -165,6 +165,9 @@ fn jwt_expiry(token: &str) -> Option<SystemTime> {
     UNIX_EPOCH.checked_add(Duration::try_from_secs_f64(claims.get("exp")?.as_f64()?).ok()?)
 }
 
+/// The words by which a report of librdkafka shows that the token command may succeed next time.
+pub(crate) const TIMED_OUT: &str = "timed out after";
+
 /// Runs a token command. Errors omit the command and its output, which may contain secrets.
 fn run(command: &str) -> Result<String, BoxError> {
     let mut shell = tokio::process::Command::new("sh");
@@ -174,7 +177,7 @@ fn run(command: &str) -> Result<String, BoxError> {
     let output =
         runtime.block_on(async { tokio::time::timeout(COMMAND_TIMEOUT, shell.output()).await });
     let output =
-        output.map_err(|_| format!("{TOKEN_COMMAND} timed out after {COMMAND_TIMEOUT:?}"))??;
+        output.map_err(|_| format!("{TOKEN_COMMAND} {TIMED_OUT} {COMMAND_TIMEOUT:?}"))??;
 
     if !output.status.success() {
         return Err(format!("{TOKEN_COMMAND} failed ({})", output.status).into());

@@ -27,6 +27,7 @@ use tenure_harness::pipeline::driver::Language::{Java, Python, Rust};
 groups! { $
     faults: scenario::each_record_has_one_effect_through_errors_and_faults;
     opinions: opinions::failing_member_is_drained_and_each_record_has_one_effect;
+    opt_out: opinions::member_that_opts_out_is_never_tried;
     letters: letters::operator_skips_lists_retries_and_discards_through_the_cluster;
     verdict_time: opinions::failing_member_of_three_is_drained_within_45_s;
     adapter: adapters::adapter_passes_the_conformance_checks, adapters::each_record_has_one_effect_behind_a_pooler;
@@ -84,7 +85,7 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
+        [faults, letters, opinions, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
         full [verdict_time, bounds, long_outages];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds];

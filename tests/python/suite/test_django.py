@@ -378,7 +378,7 @@ def test_one_closed_connection_renews_those_of_all_before_steps(db):
     with running(service):
         topic.produce([1, 2, 3, 4])
         db.has_committed(4)
-        db.sql(
+        terminated = db.column(
             "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity "
             "WHERE application_name = 'steps' AND datname = current_database()"
         )
@@ -387,6 +387,7 @@ def test_one_closed_connection_renews_those_of_all_before_steps(db):
         topic.produce([5, 6, 7, 8])
         db.has_committed(9)
 
+    assert len(terminated) > 2
     assert len(failures) <= 1
 
 

@@ -1,11 +1,13 @@
 //! A member that fails every record.
 
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::Handler;
 use tenure_harness::pipeline::driver::Driver;
 use tenure_harness::pipeline::{Pipeline, Script, TIMEOUT, eventually};
+use tenure_harness::process::{Process, tenure_bin};
 
 use crate::members::settle;
 
@@ -13,6 +15,7 @@ const PARTITION_COUNT: u16 = 6;
 
 /// A lease that survives a busy machine, with a heartbeat every few seconds.
 const PATIENT: (&str, &str) = ("TENURE_LEASE_TTL", "15s");
+const OPT_OUT: (&str, &str) = ("TENURE_SECOND_OPINION", "off");
 
 pub(super) fn failing_member_is_drained_and_each_record_has_one_effect(driver: Driver) {
     drain(driver, 1, &[PATIENT]);
@@ -48,11 +51,18 @@ fn drain(driver: Driver, healthy_count: usize, lease: &[(&str, &str)]) -> Option
             .unwrap()
     };
     let member = find().member;
+    let watchers = [&["--findings"][..], &[]].map(|flags| watch(&pipeline, flags));
+
+    let submit_round = || {
+        for index in 0..PARTITION_COUNT.into() {
+            pipeline.submit(index, &fails_on(&member, index));
+        }
+    };
+
     let started = Instant::now();
     while find().owned > 0 {
         assert!(started.elapsed() < 2 * TIMEOUT, "{}", pipeline.why("@"));
-        (0..PARTITION_COUNT.into())
-            .for_each(|index| pipeline.submit(index, &fails_on(&member, index)));
+        submit_round();
         sleep(Duration::from_secs(1));
     }
     let elapsed = started.elapsed();
@@ -64,10 +74,16 @@ fn drain(driver: Driver, healthy_count: usize, lease: &[(&str, &str)]) -> Option
 
     eventually(|| bad.get("/ready?work"), |response| response.contains("not ready"));
     eventually(|| bad.get("/metrics"), |text| has_metric(text, "tenure_consumer_failing"));
-    eventually(
-        || healthy[0].get("/metrics"),
-        |text| has_metric(text, "tenure_consumer_handler_records_total"),
-    );
+
+    // The mean time covers only the last 30 s.
+    let scrape_under_load = || {
+        submit_round();
+        healthy[0].get("/metrics")
+    };
+    for name in ["tenure_consumer_handler_records_total", "tenure_consumer_handler_seconds"] {
+        eventually(scrape_under_load, |text| has_metric(text, name));
+    }
+
     for response in [bad.get("/ready"), healthy[0].get("/ready?work")] {
         assert!(response.contains("200 OK"), "{response}");
     }
@@ -75,7 +91,41 @@ fn drain(driver: Driver, healthy_count: usize, lease: &[(&str, &str)]) -> Option
     pipeline.audit();
     let history = history(&pipeline);
     assert!(history.contains(&format!("keeps failing on {member}, and is tried on")), "{history}");
+    check_watchers(&watchers);
     Some(elapsed)
+}
+
+pub(super) fn member_that_opts_out_is_never_tried(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(2) else { return };
+    let _workers = [(); 2].map(|()| driver.start(&pipeline, &[PATIENT, OPT_OUT]));
+    settle(&pipeline.cluster, &pipeline.name, 2);
+
+    pipeline.submit(0, &Script::at(Handler).fail("broken"));
+
+    pipeline.why_shows("its owner gets no second opinion (TENURE_SECOND_OPINION=off");
+    let history = history(&pipeline);
+    assert!(history.contains("epoch") && !history.contains("is tried on"), "{history}");
+}
+
+/// Returns once the watch is open.
+fn watch(pipeline: &Pipeline, flags: &[&str]) -> Process {
+    let mut command = Command::new(tenure_bin());
+    command.args(["watch", &pipeline.name, "--output", "json"]).args(flags);
+    command.args(["--coordinators", &pipeline.cluster.addresses().join(",")]);
+
+    let watcher = Process::spawn("watch", &mut command);
+    watcher.wait_for_line(|line| line.contains("progress"), TIMEOUT).unwrap();
+    watcher
+}
+
+/// The second watcher sends the request of a released client, which knows no findings.
+fn check_watchers([informed, released]: &[Process; 2]) {
+    informed.wait_for_line(|line| line.contains("is tried on"), TIMEOUT).unwrap();
+
+    // The trial precedes the move that it causes.
+    released.wait_for_line(|line| line.contains("granted"), TIMEOUT).unwrap();
+    let lines = released.lines();
+    assert!(lines.iter().all(|line| !line.contains("finding")), "{lines:#?}");
 }
 
 /// Divides by zero while `member` holds the fence of the partition.

@@ -82,3 +82,48 @@ fn measure(status: &MemberStatus, largest: Partition) -> Option<Bottleneck> {
         Bottleneck::OutsideHandlers { occupied_percent }
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tenure_model::{PartitionIndex, TopicId};
+
+    use super::*;
+    use crate::leader::handler_times::{HandlerReport, HandlerTime};
+
+    /// The bottleneck of a member on four processors, whose partition has had 100 records in 10 s.
+    fn measured(cpu_percent: u32, handler_us: u64, before_us: u64) -> Option<Bottleneck> {
+        let partition =
+            Partition { topic_id: TopicId::from_bits(7), index: PartitionIndex::new(0).unwrap() };
+        let time = HandlerTime { window_ms: 10_000, records: 100, handler_us, before_us };
+        let report = HandlerReport {
+            partitions: [(partition, time)].into(),
+            cpu_percent,
+            cpu_percent_max: 400,
+            ..HandlerReport::default()
+        };
+
+        let status = MemberStatus { handlers: Some(Arc::new(report)), ..MemberStatus::default() };
+        measure(&status, partition)
+    }
+
+    #[test]
+    fn process_is_full_on_all_its_processors_or_on_one_thread() {
+        for percent in [100, 321] {
+            assert_eq!(measured(percent, 9_000_000, 0), Some(Bottleneck::Processor { percent }));
+        }
+    }
+
+    #[test]
+    fn process_with_idle_processors_is_limited_where_its_time_goes() {
+        let handlers = Bottleneck::Handlers { record_us: 90_000 };
+        assert_eq!(measured(200, 9_000_000, 0), Some(handlers));
+
+        let steps = Bottleneck::BeforeSteps { record_us: 90_000 };
+        assert_eq!(measured(20, 1_000_000, 8_000_000), Some(steps));
+
+        let outside = Bottleneck::OutsideHandlers { occupied_percent: 10 };
+        assert_eq!(measured(20, 1_000_000, 0), Some(outside));
+    }
+}

@@ -23,7 +23,11 @@ def custom_decoder(decoder: Callable[..., Any]) -> Step:
 
         decoder = adapt(decoder)
 
-    given, argument_count = Step(decoder), 2 if _takes_record(decoder) else 1
+    given = Step(decoder)
+    # An optional second parameter, as in `int` or `bytes.decode`, has another meaning.
+    argument_count = 1 if given.accepts(1) else 2
+    if not given.accepts(argument_count):
+        raise TypeError("a decoder must take (payload) or (payload, record)")
 
     def decode(record: Message[None]) -> Retained:
         value = decoder(*(record.payload, record)[:argument_count])
@@ -36,25 +40,3 @@ def custom_decoder(decoder: Callable[..., Any]) -> Step:
         return Retained(await decoder(*(record.payload, record)[:argument_count]))
 
     return Step(decode_async if given.is_async else decode)
-
-
-def _takes_record(decoder: Callable[..., Any]) -> bool:
-    """An optional second parameter, as in `int` or `bytes.decode`, has another meaning."""
-    try:
-        # A decorator may supply the second argument itself.
-        signature = inspect.signature(decoder, follow_wrapped=False)
-    except (TypeError, ValueError):
-        return False
-
-    accepted = [count for count in (1, 2) if _binds(signature, count)]
-    if not accepted:
-        raise TypeError("a decoder must take (payload) or (payload, record)")
-    return accepted == [2]
-
-
-def _binds(signature: inspect.Signature, count: int) -> bool:
-    try:
-        signature.bind(*[None] * count)
-    except TypeError:
-        return False
-    return True

@@ -38,6 +38,12 @@ class Route:
         # A drill's handlers get what a repeated attempt would get.
         self.is_drilled = False
 
+        if self.before and not self.before.accepts(1):
+            raise TypeError(
+                f"the before step {self.before.name} must take (message): "
+                "it runs outside the transaction"
+            )
+
         message_type, *rest = _parameter_types(self.handler)
         value_type = self._value_type(message_type)
         self.transaction_type = (get_origin(rest[0]) or rest[0]) if rest else None

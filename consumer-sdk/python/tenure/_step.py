@@ -21,6 +21,20 @@ class Step:
         candidates = function, inspect.unwrap(function), type(function).__call__
         self.is_async = any(map(inspect.iscoroutinefunction, candidates))
 
+    def accepts(self, count: int) -> bool:
+        """Whether the function takes `count` positional arguments, or has no known signature."""
+        try:
+            # A decorator may supply further arguments itself.
+            signature = inspect.signature(self.function, follow_wrapped=False)
+        except (TypeError, ValueError):
+            return True
+
+        try:
+            signature.bind(*[None] * count)
+        except TypeError:
+            return False
+        return True
+
     async def __call__(self, *arguments: object) -> Any:
         result = self.function(*arguments)
         if self.is_async:

@@ -400,6 +400,7 @@ async def blocks_the_loop(message, tx: Session): ...
         (lambda: service_of(takes_value), "annotate the first parameter"),
         (lambda: service_of(lambda message, tx: None), "annotate the second parameter"),
         (lambda: service_of(takes_too_much), r"must take \(message, tx\)"),
+        (lambda: Service("g").on("t", before=on_sqlite)(on_sqlite), r"must take \(message\)"),
         (lambda: service_of(blocks_the_loop), "define it with `def`"),
         (lambda: service_of(on_sqlite).on("orders")(on_sqlite), "two handlers"),
         (lambda: service_of(on_sqlite).on("other")(on_core), "same type of transaction"),

@@ -35,6 +35,15 @@ impl HandlerError {
         Self::FailedAt { offset: record.offset, source: source.into() }
     }
 
+    /// States that `last` or an earlier uncommitted record caused the failure, so that later ones are not retried singly.
+    ///
+    /// Only for an error policy that retries without a limit: another one would make a dead letter of `last`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failed_up_to(last: &Record, source: BoxError) -> BoxError {
+        Box::new(FailedUpTo { last: last.offset, source })
+    }
+
     /// Requests a restart of the handler after `length`, which does not count as a failure. Operators see `reason`
     /// meanwhile.
     pub fn pause_for(length: Duration, reason: impl Into<BoxError>) -> Self {
@@ -54,5 +63,19 @@ impl fmt::Display for HandlerError {
                 write!(f, "paused for {length:?}: {source}")
             }
         }
+    }
+}
+
+/// Has the message of its source, which may still name a record or request a pause.
+#[derive(Debug, thiserror::Error)]
+struct FailedUpTo {
+    last: NextOffset,
+    source: BoxError,
+}
+
+impl fmt::Display for FailedUpTo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Failure::declare(|failure| failure.record = Some(self.last));
+        self.source.fmt(f)
     }
 }

@@ -1,7 +1,8 @@
 //! The step outside the transaction.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use tenure::postgres::Tx;
@@ -82,6 +83,32 @@ fn failed_step_repeats_with_its_idempotency_key_before_its_successors_start() {
     assert_eq!(pipeline.db.sql("SELECT reason FROM tenure_dead_letter"), "declined");
     let (values, keys): (Vec<_>, BTreeSet<_>) = calls.lock().unwrap().started.drain(..).unzip();
     assert_eq!((values, keys.len()), (vec![1, -2, 1000, 1000, 1000, 1000, 3], 4));
+}
+
+#[test]
+fn steps_stay_concurrent_after_an_error_of_the_handler() {
+    static CALLS: LazyLock<Arc<Mutex<Calls>>> = LazyLock::new(Arc::default);
+    static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+
+    async fn fail_once(cents: Message<i64, i64>, tx: &mut Tx) -> Result<()> {
+        if *cents == 2 {
+            anyhow::ensure!(HAS_FAILED.swap(true, Ordering::SeqCst), "a bug");
+            CALLS.lock().unwrap().running_max = 0;
+        }
+        store(cents, tx).await
+    }
+
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    for value in (0..40).map(|value| value.to_string()) {
+        pipeline.send(0, &value, Some(&value));
+    }
+    pipeline.flush();
+
+    let topic = Topic::json(&pipeline.name).before(4, |cents| charge(cents, Arc::clone(&CALLS)));
+    let _running = start(pipeline.service(&[]).on(topic, fail_once));
+    pipeline.db.reaches("SELECT count(*), sum(cents) FROM bills", "40|1560");
+
+    assert!(CALLS.lock().unwrap().running_max > 1);
 }
 
 #[test]

@@ -263,7 +263,8 @@ impl<X: Transaction> Owner<'_, X> {
             Verdict::of(&cause, &self.worker.home)
         };
 
-        let progress = match (items.iter().any(|item| item.fate().is_none()), has_locked) {
+        let last_handled = items.iter().rfind(|item| item.fate().is_none());
+        let progress = match (last_handled.is_some(), has_locked) {
             (false, _) => Progress::NoHandler,
             (true, false) => Progress::BeforeFence,
             (true, true) => Progress::AfterFence,
@@ -273,7 +274,11 @@ impl<X: Transaction> Owner<'_, X> {
         match blame(Facts { is_outage, progress, is_stored: items[0].is_stored() }) {
             Blame::Record => match Fate::after(verdict, &cause, items[0].record()) {
                 Some(fate) => Failure::Settled(fate),
-                None => Failure::Other(cause),
+                // A handler fails once at the start of a batch. The rest of the batch must not run its steps singly.
+                None => {
+                    let last = last_handled.unwrap_or(&items[0]).record();
+                    Failure::Other(HandlerError::failed_up_to(last, cause))
+                }
             },
             Blame::Suspects => Failure::InHandler(cause),
             Blame::Operator => {

@@ -39,10 +39,7 @@ class Route:
         self.is_drilled = False
 
         if self.before and not self.before.accepts(1):
-            raise TypeError(
-                f"the before step {self.before.name} must take (message): "
-                "it runs outside the transaction"
-            )
+            raise TypeError(f"before={self.before.name} must take (message), and no transaction")
 
         message_type, *rest = _parameter_types(self.handler)
         value_type = self._value_type(message_type)

@@ -18,6 +18,7 @@ _NUMERIC_WORD = re.compile(rb"[-0-9](?<![\w.+-].)[\w.+-]*+")
 # Searching a text of character classes is several times faster than a regular expression.
 _CLASSES = bytes.maketrans(b'123456789.+-E]}" \t\r\n', b"000000000000e,,,,,,,")
 _LONG = b"0" * 16
+_LONG_RUN = re.compile(_LONG + rb"0*+")
 _EXPONENT = re.compile(rb"0e00*+(?![^,])")
 _TRAILING_ZERO = re.compile(rb"\.\d++(?<=0)(?![^\s,\]}])")
 
@@ -34,15 +35,15 @@ class ExactNumbers:
     def protect(self, text: bytes) -> bytes:
         """Returns a text from which pydantic reads each number unchanged."""
         classes = text.translate(_CLASSES)
-        is_suspect = (
-            _LONG in classes
-            or _EXPONENT.search(classes)
-            or (self._has_decimal and _TRAILING_ZERO.search(text))
-        )
-        if not is_suspect:
+        if _EXPONENT.search(classes) or (self._has_decimal and _TRAILING_ZERO.search(text)):
+            words = _NUMERIC_WORD.findall(text)
+        elif _LONG in classes:
+            # Many records have a long timestamp or ID. Their short numbers need no check.
+            words = [text[run.start() : run.end()] for run in _LONG_RUN.finditer(classes)]
+        else:
             return text
 
-        literals = filter(_NUMBER.fullmatch, _NUMERIC_WORD.findall(text))
+        literals = filter(_NUMBER.fullmatch, words)
         return text if all(map(self._is_safe, literals)) else replace_values(text, self._replace)
 
     def _is_safe(self, literal: bytes) -> bool:

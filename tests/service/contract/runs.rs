@@ -18,13 +18,14 @@ const PARTITIONS: u16 = 3;
 /// Partition 0 stops inside the link, after its commit; 1 in the handler; and 2 before the next commit.
 ///
 /// JDBC sends each statement separately, and only a link has the fence's position as parameters.
+/// A trigger on the fence inherits `enable_seqscan = off`, whose cost would have the server compile each scan of the gate.
 const GATES: &str = r"
     CREATE TABLE closed_gate ();
     CREATE FUNCTION note_link() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
         PERFORM set_config('test.is_linked', (current_query() ~ 'COMMIT; BEGIN|_open\(\$1')::text, true);
         RETURN NEW;
     END $$;
-    CREATE FUNCTION pass_gate() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
+    CREATE FUNCTION pass_gate() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET jit = off AS $$ BEGIN
         WHILE current_setting('test.is_linked') = 'true' AND EXISTS (SELECT FROM closed_gate) LOOP
             PERFORM pg_sleep(0.05);
         END LOOP;

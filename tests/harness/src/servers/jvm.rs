@@ -12,8 +12,8 @@ use crate::process::{Process, beside_this};
 const QUICK: [&str; 4] =
     ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx256m"];
 
-/// Bounds one JVM with all its JUnit tests.
-const JUNIT_TIMEOUT: Duration = Duration::from_secs(900);
+/// Bounds one JVM with all its JUnit tests, which shares the processors with two other suites and a build.
+const JUNIT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The classes, test classes and dependencies of a module.
 #[derive(Debug)]

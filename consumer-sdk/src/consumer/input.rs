@@ -275,7 +275,7 @@ impl Input {
     }
 
     /// Waits until the buffer holds what a batch needs. All that was received stays in `self` when it is dropped.
-    async fn fill(&mut self, limits: &Limits) {
+    pub(super) async fn fill(&mut self, limits: &Limits) {
         self.count();
         if let Some(tracker) = self.tracker.as_deref().filter(|tracker| tracker.room_left() == 0) {
             tracker.room().await;

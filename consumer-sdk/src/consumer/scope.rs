@@ -64,6 +64,11 @@ impl Scope {
 
     /// Ends the grant. While it is cut off, ends only the run of `journal`, so that it can be retried.
     pub(super) fn lose_source(&self, error: String, journal: &Journal) {
+        // A drain closes the source, and a handler on another thread can see that before it sees the drain.
+        if self.control.has_ended() {
+            return;
+        }
+
         if self.grant.lease.continuity() == Continuity::CutOff {
             *self.source_error.lock() = Some(error);
             journal.interrupt();

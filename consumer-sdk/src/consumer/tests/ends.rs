@@ -25,6 +25,27 @@ async fn nothing_is_delivered_after_the_release() {
     assert_eq!(bench.committed(0), Some(5));
 }
 
+#[tokio::test(start_paused = true)]
+async fn source_that_a_revocation_has_closed_does_not_fail_the_drain() {
+    let bench = Bench::new(1);
+    let handler = |owned: Owned<CoordinatorOffsets>| async move {
+        let (mut input, _offsets) = owned.split();
+        input.ended().await;
+
+        // On several threads, the closed stream can wake `next_batch` before the end of the grant does.
+        input.fill(&Limits::DEFAULT).await;
+        Ok(())
+    };
+    let _run = bench.run(bench.builder().build().unwrap(), handler).await;
+    let (epoch, _lease) = bench.grant(0);
+    bench.coordinator.logged("acquired 0 at e1").await;
+
+    bench.coordinator.revoke(&bench.member, bench.partitions[0], epoch, SECOND * 10);
+    bench.coordinator.logged("release 0 e1").await;
+
+    assert_eq!(bench.lines(&["release"]), ["release 0 e1 Revoked at 0: "]);
+}
+
 /// What a pause of the whole process leaves: the lease is over, and nobody has said so yet.
 fn let_lease_run_out(bench: &Bench, lease: &crate::lease::Lease) {
     lease.shorten(bench.clock.now());

@@ -97,7 +97,7 @@ drivers! {
     rusqlite_shared(Rust, Sqlite): [faults];
 
     diesel(Rust, Postgres): [faults, adapter, share, deadlines, interruptions], full [runs, local, read_only, slow, timeouts, latin1];
-    diesel_shared(Rust, Postgres): [], full [faults];
+    diesel_shared(Rust, Postgres): [faults];
     diesel_bb8(Rust, Postgres): [adapter], full [faults, runs, deadlines];
     sea_orm(Rust, Postgres): [faults, adapter, runs, deadlines, interruptions], full [share, local, read_only, slow, timeouts, latin1];
     sqlx08(Rust, Postgres): [faults, adapter, runs, deadlines, interruptions], full [share, local, read_only, slow, timeouts, latin1];

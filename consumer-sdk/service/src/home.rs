@@ -208,6 +208,12 @@ pub trait Home: Send + Sync + Sized + 'static {
         self.query(query)
     }
 
+    /// Returns the script for [`Home::execute_in`] that fails if the last call of a handler has ended the transaction.
+    /// `None` if it cannot have done so unnoticed.
+    fn take_open_check(_transaction: &Self::Tx) -> Option<&'static str> {
+        None
+    }
+
     /// Runs one statement without parameters in a handler's transaction.
     fn execute_in<'a>(_transaction: &'a mut Self::Tx, _statement: &'a str) -> Pending<'a, ()> {
         no_database()
@@ -337,6 +343,15 @@ async fn call_handlers<X: Transaction>(
         }
     }
     Ok(())
+}
+
+/// Precedes each call of a handler. After the `ROLLBACK` of an earlier message in a shared transaction, the call's writes
+/// would commit without the fence, and again at each retry.
+pub(crate) async fn ensure_open<X: Transaction>(transaction: &mut X) -> Result<(), SinkError> {
+    match X::Home::take_open_check(transaction) {
+        Some(check) => X::Home::execute_in(transaction, check).await,
+        None => Ok(()),
+    }
 }
 
 /// A grant for calls that concern no partition.

@@ -94,6 +94,7 @@ pub(super) fn in_the_transaction(dialect: Dialect) -> Vec<Script> {
     cases.extend(match dialect {
         Dialect::Postgres => vec![
             orphan,
+            ignored("a rollback on the driver's own connection").sql("ABORT"),
             ignored("an ignored disconnection")
                 .sql("SELECT pg_terminate_backend(pg_backend_pid())"),
         ],

@@ -110,12 +110,16 @@ impl<A: Adapter> Deref for Tx<A> {
     type Target = A::Transaction;
 
     fn deref(&self) -> &A::Transaction {
+        // Some libraries, such as SeaORM, run statements through a shared reference.
+        self.watch.note_raw_access();
         self.transaction.as_ref().expect(IS_OPEN)
     }
 }
 
 impl<A: Adapter> DerefMut for Tx<A> {
     fn deref_mut(&mut self) -> &mut A::Transaction {
+        self.watch.note_raw_access();
+
         let transaction = self.transaction.as_mut().expect(IS_OPEN);
         A::before_use(transaction);
         transaction

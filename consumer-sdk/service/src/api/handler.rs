@@ -8,6 +8,7 @@ use tracing::Instrument;
 
 use crate::api::message::Message;
 use crate::api::topic::Topic;
+use crate::home::{Transaction, ensure_open};
 use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
 use crate::route::rejection::is_skip;
@@ -108,7 +109,7 @@ impl<T, B, X> Route<X> for TypedRoute<T, B, X>
 where
     T: Send + Sync + 'static,
     B: Send + Sync + 'static,
-    X: Send + 'static,
+    X: Transaction,
 {
     fn decode<'a>(
         &'a self,
@@ -150,9 +151,14 @@ where
     fn handle<'a>(&'a self, transaction: &'a mut X, entries: Vec<Entry>) -> Handled<'a> {
         let messages: Vec<_> = entries.into_iter().map(|entry| self.topic.message(entry)).collect();
         match &self.call {
-            Call::PerBatch(call) => call(messages, transaction),
+            Call::PerBatch(call) => Box::pin(async move {
+                ensure_open(transaction).await?;
+                call(messages, transaction).await
+            }),
             Call::PerMessage(call) => Box::pin(async move {
                 for message in messages {
+                    ensure_open(transaction).await?;
+
                     let span = message.span();
                     call(message, transaction).instrument(span).await?;
                 }

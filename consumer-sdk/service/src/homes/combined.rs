@@ -150,6 +150,10 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         Box::pin(set_up::run(self.driver(), None, query))
     }
 
+    fn take_open_check(transaction: &X) -> Option<&'static str> {
+        D::watch(transaction)?.take_open_check()
+    }
+
     fn execute_in<'a>(transaction: &'a mut X, statement: &'a str) -> Pending<'a, ()> {
         Box::pin(D::execute_in(transaction, statement))
     }

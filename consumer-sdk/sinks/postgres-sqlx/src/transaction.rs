@@ -166,6 +166,7 @@ impl Deref for SqlxTransaction {
 impl DerefMut for SqlxTransaction {
     fn deref_mut(&mut self) -> &mut Self::Target {
         self.pending.note_raw_access();
+        self.watch.note_raw_access();
         open_for_handler(&mut self.transaction)
     }
 }

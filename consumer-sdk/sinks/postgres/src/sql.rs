@@ -73,7 +73,9 @@ pub fn next_step(sqlstate: &str) -> &'static str {
         "25P02" => {
             "; the handler ignored the error of a statement: return it instead of committing"
         }
-        "34000" => "; the handler ended the transaction: remove its COMMIT, ROLLBACK or CLOSE ALL",
+        "25P01" | "34000" => {
+            "; the handler ended the transaction: remove its COMMIT, ROLLBACK or CLOSE ALL"
+        }
         _ => "",
     }
 }

@@ -222,6 +222,7 @@ impl PgTransaction {
     #[must_use]
     pub fn client(&self) -> &tokio_postgres::Client {
         self.pending.note_raw_access();
+        self.watch.note_raw_access();
         self.pooled()
     }
 

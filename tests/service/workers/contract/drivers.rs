@@ -32,6 +32,10 @@ pub(crate) trait Driver: Transaction {
 
 impl Driver for postgres::Tx {
     async fn run_inside(&mut self, sql: &str) -> Result<()> {
+        if sql == "ABORT" {
+            return Ok(self.client().batch_execute(sql).await?);
+        }
+
         self.execute(sql, &[]).await?;
         Ok(())
     }

@@ -7,6 +7,7 @@
 use std::error::Error;
 use std::fmt;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_sdk::sink::SinkError;
@@ -68,11 +69,15 @@ impl Terms {
     }
 }
 
-/// Remembers the first imposed error of a transaction.
+/// Fails outside a transaction, whatever a handler has set or reset.
+const CHECK_OPEN: &str = "SAVEPOINT tenure_open; RELEASE tenure_open";
+
+/// Remembers the first imposed error of a transaction, and whether a handler may have ended it.
 #[derive(Debug, Default)]
 pub struct Watch {
     terms: OnceLock<Terms>,
     first: OnceLock<Imposed>,
+    has_raw_access: AtomicBool,
 }
 
 impl Watch {
@@ -101,6 +106,16 @@ impl Watch {
             self.first
                 .get_or_init(|| Imposed { sqlstate: sqlstate.into(), message: message.into() });
         }
+    }
+
+    /// Notes that a handler has the driver's own connection, on which Tenure cannot refuse a `ROLLBACK`.
+    pub fn note_raw_access(&self) {
+        self.has_raw_access.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the script that must succeed before the next call of a handler, if the last one had raw access.
+    pub fn take_open_check(&self) -> Option<&'static str> {
+        self.has_raw_access.swap(false, Ordering::Relaxed).then_some(CHECK_OPEN)
     }
 
     /// Fails after an imposed error.

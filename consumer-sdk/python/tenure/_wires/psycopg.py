@@ -110,10 +110,11 @@ class PsycopgWire(LibpqWire):
     def interrupt(self) -> None:
         super().interrupt()
 
-        # The lane's task is cancelled next, and psycopg then sends a cancel request. Before libpq
-        # 17, that call holds the GIL until the server responds, which a failed server never does.
-        if self.is_interrupted and not psycopg.capabilities.has_cancel_safe():
-            self.raw.cancel = lambda: None
+        # The lane's task is cancelled next, and psycopg would send a cancel request. On a failed
+        # server, that delays the next connection by 5 s, or holds the GIL before libpq 17. The
+        # service ends the server's session itself.
+        if self.is_interrupted and self._is_async:
+            self.raw.cancel_safe = _skip_cancel
 
     async def discard(self) -> None:
         if self._lock.locked():
@@ -180,3 +181,7 @@ def _rows(result: Any, encoding: str) -> Rows:
         values = (result.get_value(row, column) for column in range(result.nfields))
         rows.append([None if value is None else value.decode(encoding) for value in values])
     return rows
+
+
+async def _skip_cancel(*, timeout: float = 0) -> None:
+    """Replaces `AsyncConnection.cancel_safe`."""

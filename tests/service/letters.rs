@@ -61,14 +61,19 @@ fn count_outlasts_a_deployment_and_ends_with_the_letters() {
     eventually(|| pipeline.why("@"), |why| why.contains("nothing is wrong"));
 }
 
-#[test]
-#[ignore = "full tier"]
-fn count_of_a_million_letters_stops_early() {
-    let Some(pipeline) = bills_pipeline(1) else { return };
-    let _running = reject_two(&pipeline, &[]);
+/// An unoptimized member needs most of its time limit to read a million reasons.
+mod alone {
+    use super::*;
 
-    add_letters(&pipeline, 1_000_000);
+    #[test]
+    #[ignore = "full tier"]
+    fn count_of_a_million_letters_stops_early() {
+        let Some(pipeline) = bills_pipeline(1) else { return };
+        let _running = reject_two(&pipeline, &[]);
 
-    pipeline.why_shows("more than 10000 dead letters wait");
-    assert!(pipeline.printed("letters list @ --by-reason").contains("1000000"));
+        add_letters(&pipeline, 1_000_000);
+
+        pipeline.why_shows("more than 10000 dead letters wait");
+        assert!(pipeline.printed("letters list @ --by-reason").contains("1000000"));
+    }
 }

@@ -188,7 +188,13 @@ fn bad_record_costs_none_of_its_neighbours() {
             let group = policy.group(&pipeline.workers.topic);
             let skip =
                 format!("offsets skip {group} {}/{partition} --at 5", pipeline.workers.topic);
-            pipeline.why_shows(policy, &[&skip]);
+
+            // In the full tier, both members of the service fail until the first skip, so neither can try the other's record.
+            let mut diagnoses = vec![skip.as_str()];
+            if matches!(policy, Policy::Service) && partition == 0 {
+                diagnoses.push("the outage is shared");
+            }
+            pipeline.why_shows(policy, &diagnoses);
 
             let arguments = Vec::from_iter(skip.split(' ').chain(["--reason", "test"]));
             let output = pipeline.cluster.tenure(&arguments);

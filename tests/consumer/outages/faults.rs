@@ -191,7 +191,8 @@ fn bad_record_costs_none_of_its_neighbours() {
 
             // In the full tier, both members of the service fail until the first skip, so neither can try the other's record.
             let mut diagnoses = vec![skip.as_str()];
-            if matches!(policy, Policy::Service) && partition == 0 {
+            if Tier::current() == Tier::Full && matches!(policy, Policy::Service) && partition == 0
+            {
                 diagnoses.push("the outage is shared");
             }
             pipeline.why_shows(policy, &diagnoses);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tenure::backend::{Decision, Delivery, Entry, Value};
+use tenure::sdk::sink::{Comments, keywords};
 use tenure::sdk::source::Record;
 use tenure_host::{Command, Failure, Reply};
 
@@ -271,6 +272,12 @@ pub(crate) fn note_statement(statement: &Bound<'_, PyAny>) {
     if let Ok(text) = statement.extract::<&str>() {
         tenure_host::note_statement(text);
     }
+}
+
+/// Returns the first word of a PostgreSQL statement after its comments.
+#[pyfunction]
+pub(crate) fn first_keyword(statement: &str) -> &str {
+    keywords(statement, Comments::Postgres).next().unwrap_or_default()
 }
 
 /// Takes the code, detail and routine of each database error.

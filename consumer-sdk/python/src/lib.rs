@@ -88,6 +88,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<settings::Settings>()?;
     module.add_function(wrap_pyfunction!(call::decisive, module)?)?;
     module.add_function(wrap_pyfunction!(call::note_statement, module)?)?;
+    module.add_function(wrap_pyfunction!(call::first_keyword, module)?)?;
     module.add_function(wrap_pyfunction!(call::is_transient, module)?)?;
     module.add_function(wrap_pyfunction!(publish_sql, module)?)?;
     module.add_function(wrap_pyfunction!(metrics, module)?)?;

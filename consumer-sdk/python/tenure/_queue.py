@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-import re
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
@@ -14,13 +13,13 @@ from time import monotonic
 from typing import Any, NamedTuple
 
 from ._errors import Reject, describe
-from ._native import Error
+from ._native import Error, first_keyword
 from ._wires import diagnose, resolve
 
 Parameters = Sequence[Any] | Mapping[str, Any] | None
 
 # The writes after such a statement would commit without the fence.
-ENDS_TRANSACTION = re.compile(r"[\s;]*(abort|commit|end|rollback)\b", re.IGNORECASE)
+ENDS_TRANSACTION = frozenset({"abort", "commit", "end", "rollback"})
 
 # The number of statements that a traceback lists.
 NAMED_MAX = 5
@@ -225,7 +224,7 @@ def queue(
 
 @lru_cache(maxsize=256)
 def _ends_transaction(statement: str) -> bool:
-    return bool(ENDS_TRANSACTION.match(statement))
+    return first_keyword(statement).lower() in ENDS_TRANSACTION
 
 
 def _copy(parameters: Parameters) -> Parameters:

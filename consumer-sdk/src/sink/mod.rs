@@ -13,6 +13,7 @@ mod driver;
 mod error;
 mod fence;
 mod idle;
+mod keywords;
 mod legacy;
 mod login;
 mod owner;
@@ -36,6 +37,8 @@ pub use error::{BoxError, SinkError};
 pub use fence::{Fencing, Role, Standing};
 #[doc(hidden)]
 pub use idle::{IdleLimit, OwnPool};
+#[doc(hidden)]
+pub use keywords::{Comments, keywords};
 #[allow(deprecated, reason = "re-exports deprecated names")]
 pub use legacy::{epoch_from_column, epoch_to_column};
 pub use login::{LOGIN_FAILED, Login, LoginValues, Secret};

@@ -95,6 +95,7 @@ pub(super) fn in_the_transaction(dialect: Dialect) -> Vec<Script> {
         Dialect::Postgres => vec![
             orphan,
             ignored("a rollback on the driver's own connection").sql("ABORT"),
+            ignored("a ROLLBACK after a comment").sql("/* undo */ ROLLBACK"),
             ignored("an ignored disconnection")
                 .sql("SELECT pg_terminate_backend(pg_backend_pid())"),
         ],

@@ -135,3 +135,19 @@ async fn transaction_that_ended_from_inside_moves_no_offset_and_writes_nothing_m
     let (_, resumed) = owner(&sink, &grant("bob", 2)).await;
     assert_eq!((resumed, database.bills()), (at(0), vec![]));
 }
+
+#[tokio::test]
+async fn statement_that_commits_is_refused_and_writes_nothing() {
+    let Some(database) = Database::new() else { return };
+    let sink = database.sink(MysqlSettings::default()).await;
+    let (mut writer, _) = owner(&sink, &grant("ann", 1)).await;
+
+    for statement in ["COMMIT", "/* shop */ CREATE TABLE other (id INT)", "# shop\nCOMMIT"] {
+        let mut tx = writer.begin().await.unwrap();
+        tx.execute(insert(7, 1)).await.unwrap();
+        let refused = tx.execute(sqlx::query(statement)).await.unwrap_err();
+        assert!(refused.to_string().contains("must not send COMMIT"), "{statement}: {refused}");
+    }
+
+    assert_eq!(database.bills(), Vec::<u64>::new());
+}

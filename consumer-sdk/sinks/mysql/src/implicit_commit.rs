@@ -3,7 +3,7 @@
 use sqlx::mysql::MySqlArguments;
 use sqlx::query::Query;
 use sqlx::{Execute, MySql};
-use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::{Comments, SinkError, keywords};
 
 /// Returns `query` unless it starts like a statement that commits.
 pub(crate) fn refuse(
@@ -24,7 +24,7 @@ pub(crate) fn refuse(
 }
 
 fn commits(sql: &str) -> bool {
-    let words = sql.split(|c: char| c.is_whitespace() || c == ';').filter(|word| !word.is_empty());
+    let words = keywords(sql, Comments::Mysql);
     let words: Vec<String> = words.take(4).map(str::to_ascii_uppercase).collect();
 
     match words.first().map_or("", String::as_str) {

@@ -17,7 +17,7 @@ use tenure_sdk::grant::Grant;
 pub use tenure_sdk::sink::rows::{Columns, Rows, fence_row};
 use tenure_sdk::sink::rows::{leader_epoch, text};
 use tenure_sdk::sink::{
-    ErrorClass, FenceRow, LOGIN_FAILED, Reconnect, SinkError, StoredLeaderEpoch,
+    Comments, ErrorClass, FenceRow, LOGIN_FAILED, Reconnect, SinkError, StoredLeaderEpoch, keywords,
 };
 
 pub use self::advisory::{RELEASE_LOCKS, note_statement};
@@ -296,13 +296,8 @@ impl Statements {
 pub fn check_statement(statement: &str) -> Result<(), SinkError> {
     note_statement(statement);
 
-    let words =
-        statement.split(|c: char| c.is_whitespace() || c == ';').filter(|word| !word.is_empty());
-    let is = |word: &str, keywords: &[&str]| {
-        keywords.iter().any(|known| word.eq_ignore_ascii_case(known))
-    };
-
-    let mut words = words.take(3);
+    let is = |word: &str, known: &[&str]| known.iter().any(|it| word.eq_ignore_ascii_case(it));
+    let mut words = keywords(statement, Comments::Postgres).take(3);
     let is_end =
         words.next().is_some_and(|first| is(first, &["ROLLBACK", "ABORT", "COMMIT", "END"]));
     if is_end && !words.any(|word| is(word, &["TO"])) {
@@ -364,7 +359,14 @@ mod tests {
 
     #[test]
     fn only_statements_that_end_the_transaction_are_refused() {
-        for statement in ["ROLLBACK", " rollback work;", "abort", "COMMIT AND CHAIN", "end;"] {
+        for statement in [
+            "ROLLBACK",
+            " rollback work;",
+            "abort",
+            "COMMIT AND CHAIN",
+            "end;",
+            "-- undo\nROLLBACK /* TO a */",
+        ] {
             assert!(check_statement(statement).is_err(), "{statement}");
         }
         for statement in ["ROLLBACK TO a", "rollback work to savepoint a", "SELECT 'COMMIT'", ""] {

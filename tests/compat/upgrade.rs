@@ -9,11 +9,8 @@ use tenure_proto::v1::ownership_client::OwnershipClient;
 use tenure_proto::{error_of_status, v1};
 
 use crate::nodes::Nodes;
-use crate::release::{
-    CURRENT, FIFTH, FIRST, FOURTH, LAST, Release, SECOND, SIXTH, THIRD, UPGRADABLE,
-    WITH_FORWARDED_CALLS, succeed,
-};
-use crate::workers::Workers;
+use crate::release::{CURRENT, LAST, RELEASES, Release, UPGRADABLE, WITH_FORWARDED_CALLS, succeed};
+use crate::workers::{PARTITION_COUNT, Workers};
 
 /// The default lease duration.
 const TTL_MS: u64 = 10_000;
@@ -72,32 +69,28 @@ fn upgrade_under_load((release, level): (Release, u32)) {
 #[test]
 #[ignore = "full tier"]
 fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
+    // Each member needs a partition, including the current one.
+    RELEASES.chunks(PARTITION_COUNT - 1).for_each(share_groups);
+}
+
+fn share_groups(releases: &[Release]) {
     let nodes = Nodes::start(CURRENT, 3, RAFT);
     let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
-    for (name, release) in [
-        ("first", FIRST),
-        ("second", SECOND),
-        ("third", THIRD),
-        ("fourth", FOURTH),
-        ("fifth", FIFTH),
-        ("sixth", SIXTH),
-        ("current", CURRENT),
-    ] {
-        workers.start(&nodes, name, release);
+    for &release in releases.iter().chain([&CURRENT]) {
+        workers.start(&nodes, release.0, release);
         workers.wait_for_commits(&nodes, 5);
     }
 
-    for (leader, release) in
-        [(1, FIRST), (2, SECOND), (3, THIRD), (1, FOURTH), (2, FIFTH), (3, SIXTH)]
-    {
+    let oldest = releases[0].0;
+    let drain = format!("drain rows {oldest} -r test");
+    let owns = || nodes.partitions("rows").iter().any(|partition| partition.member == oldest);
+    for (leader, &release) in (1..=3).cycle().zip(releases) {
         transfer_leadership(&nodes, leader);
-        for command in ["describe rows", "cluster", "lock job -- true", "drain rows first -r test"]
-        {
+        for command in ["describe rows", "cluster", "lock job -- true", &drain] {
             nodes.retry(release, command);
         }
-        let owns = || nodes.partitions("rows").iter().any(|partition| partition.member == "first");
         nodes.wait_for("the drain", || !owns());
-        nodes.retry(release, "undrain rows first -r test");
+        nodes.retry(release, &format!("undrain rows {oldest} -r test"));
         nodes.wait_for("the end of the drain", owns);
     }
 

@@ -80,6 +80,10 @@ class Queue(ABC):
     def _is_connection_busy(self) -> bool:
         """Whether a statement of the handler is running."""
 
+    def text_of(self, statement: object) -> str:
+        """Returns the SQL of a statement, without the identifiers and values that it contains."""
+        return statement if isinstance(statement, str) else "?"
+
     def add(self, write: Write) -> None:
         self.was_used = True
         self._writes.append(write)
@@ -215,7 +219,7 @@ def queue(
             "queue() takes the psycopg or asyncpg connection of a handler, not "
             f"{type(tx).__name__}: execute the statement instead"
         )
-    if isinstance(statement, str) and _ends_transaction(statement):
+    if _ends_transaction(attempt.queue.text_of(statement)):
         raise Error("COMMIT and ROLLBACK cannot be queued: use tx.transaction() to undo writes")
 
     attempt.check()

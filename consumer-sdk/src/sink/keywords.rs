@@ -41,6 +41,11 @@ fn skip_comment(text: &str, comments: Comments) -> Option<&str> {
         return Some(text.split_once(['\n', '\r']).map_or("", |(_, after)| after));
     }
 
+    // The end of `/*! ... */`, whose start was skipped.
+    if is_mysql && text.starts_with("*/") {
+        return text.strip_prefix("*/");
+    }
+
     let inside = text.strip_prefix("/*")?;
     if !is_mysql {
         return Some(skip_nested(inside));
@@ -94,6 +99,8 @@ mod tests {
             (Mysql, "# a\n-- b\n/* c /* d */ COMMIT", "COMMIT"),
             (Mysql, "/*!50001 CREATE VIEW", "CREATE VIEW"),
             (Mysql, "/*M!100100DROP TABLE", "DROP TABLE"),
+            (Mysql, "/*!COMMIT*/", "COMMIT"),
+            (Mysql, "/*!*/CREATE/*!32302 TEMPORARY*/TABLE", "CREATE TEMPORARY TABLE"),
             (Mysql, "/* COMMIT", ""),
         ];
 

@@ -142,7 +142,9 @@ async fn statement_that_commits_is_refused_and_writes_nothing() {
     let sink = database.sink(MysqlSettings::default()).await;
     let (mut writer, _) = owner(&sink, &grant("ann", 1)).await;
 
-    for statement in ["COMMIT", "/* shop */ CREATE TABLE other (id INT)", "# shop\nCOMMIT"] {
+    let statements =
+        ["COMMIT", "/* shop */ CREATE TABLE other (id INT)", "# shop\nCOMMIT", "/*!COMMIT*/"];
+    for statement in statements {
         let mut tx = writer.begin().await.unwrap();
         tx.execute(insert(7, 1)).await.unwrap();
         let refused = tx.execute(sqlx::query(statement)).await.unwrap_err();

@@ -129,9 +129,11 @@ impl fmt::Display for SinkError {
                 write!(f, "offset conflict: expected {expected}, found {found}")
             }
             Self::Unknown(source) => write!(f, "outcome unknown: {source}"),
-            Self::Transient { source, .. } => {
-                write!(f, "failed for now, nothing was written: {source}")
-            }
+            Self::Transient { source, .. } => match source.downcast_ref() {
+                // A handler has passed on the error of its transaction.
+                Some(inner @ Self::Transient { .. }) => fmt::Display::fmt(inner, f),
+                _ => write!(f, "failed for now, nothing was written: {source}"),
+            },
             Self::Rejected(source) => write!(f, "data refused: {source}"),
             Self::Misconfigured(problem) => write!(f, "misconfigured: {problem}"),
             Self::FenceRegressed { ours, seen } => write!(
@@ -174,5 +176,18 @@ impl fmt::Display for Seen {
             Some(epoch) => fmt::Display::fmt(&epoch, f),
             None => f.write_str("not known"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outage_that_a_handler_passes_on_is_described_once() {
+        let passed_on = SinkError::transient("deadlock detected");
+        let error = SinkError::from_handler(passed_on.into(), |_| None);
+
+        assert_eq!(error.to_string(), "failed for now, nothing was written: deadlock detected");
     }
 }

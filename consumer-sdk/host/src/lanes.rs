@@ -103,7 +103,7 @@ impl Lanes {
             needs_rollback: false,
             cleanup: "",
             is_reusable: true,
-            user_code_since: None,
+            running: Running::Other,
             callbacks: Arc::default(),
         }
     }
@@ -122,7 +122,8 @@ impl Lanes {
         self: &Arc<Self>,
         limit: Duration,
     ) -> Result<Lane, SinkError> {
-        let cause = "all database connections are in use; if this persists, check the database, and look for a stalled handler";
+        let cause =
+            "no database connection is free: the database is down or slow, or a handler is stalled";
         let lane = self.reconnect.timeout_unless_queued(limit, pin!(self.acquire())).await;
         lane.map_err(|_| SinkError::transient(cause))
     }
@@ -131,11 +132,11 @@ impl Lanes {
         let rolled_back = self.mailbox.send(lane.id, Command::RollBack(cleanup));
         match self.reconnect.timeout(CLEANUP_MAX, rolled_back).await {
             Ok(Ok(Ok(_))) => self.idle.lock().push(lane),
-            Ok(_) | Err(_) => self.close(lane.id, permits, None).await,
+            Ok(_) | Err(_) => self.close(lane.id, permits, Running::Other).await,
         }
     }
 
-    async fn close(self: Arc<Self>, id: u64, permits: Permits, user_code_since: Option<Instant>) {
+    async fn close(self: Arc<Self>, id: u64, permits: Permits, running: Running) {
         let mut closed = self.mailbox.send(id, Command::Close);
         if self.reconnect.timeout(CLEANUP_MAX, &mut closed).await.is_ok() {
             return;
@@ -145,14 +146,20 @@ impl Lanes {
         drop(permits.claim);
 
         let replacements_left = self.replacements.available_permits();
-        tracing::warn!(
-            replacements_left,
-            "a cancelled call is still running; give blocking calls a timeout"
-        );
+        // While the database is down, a pool can keep its callers waiting. The outage has its own report.
+        if running == Running::Opening {
+            tracing::debug!(replacements_left, "a cancelled call still waits for a connection");
+        } else {
+            tracing::warn!(
+                replacements_left,
+                "a cancelled call is still running; give blocking calls a timeout"
+            );
+        }
+
         let _replacement = tokio::select! {
             replacement = self.replacements.acquire() => replacement,
             _ = &mut closed => return,
-            () = self.count_as_lost(user_code_since) => return,
+            () = self.count_as_lost(running) => return,
         };
 
         drop(permits.lane);
@@ -160,9 +167,9 @@ impl Lanes {
     }
 
     /// Counts a lane that has no replacement, once its call is hung. Never returns.
-    async fn count_as_lost(&self, user_code_since: Option<Instant>) {
+    async fn count_as_lost(&self, running: Running) {
         // A lane that connects to the database returns when the outage ends.
-        let Some(since) = user_code_since else { return pending().await };
+        let Running::UserCode { since } = running else { return pending().await };
         sleep(self.deadline.saturating_sub(since.elapsed())).await;
 
         let _lost = self.not_lost.acquire().await;
@@ -184,9 +191,32 @@ pub(crate) struct Lane {
     cleanup: &'static str,
     /// False during a command, and after the connection has failed.
     is_reusable: bool,
-    /// The start of the running command, if that calls a decoder, a `before` step or a handler.
-    user_code_since: Option<Instant>,
+    running: Running,
     callbacks: Arc<ForeignCallbacks>,
+}
+
+/// The kind of a lane's running command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Running {
+    /// The first command of a transaction, which may have to wait for a connection.
+    Opening,
+    /// A decoder, a `before` step or a handler.
+    UserCode { since: Instant },
+    /// Another command, or none.
+    Other,
+}
+
+impl Running {
+    fn of(command: &Command) -> Self {
+        if matches!(command, Command::Run(_) | Command::Begin(_)) {
+            Self::Opening
+        } else if matches!(command, Command::Decode(..) | Command::Before(..) | Command::Handle(..))
+        {
+            Self::UserCode { since: Instant::now() }
+        } else {
+            Self::Other
+        }
+    }
 }
 
 /// What a lane keeps until it has returned its connection.
@@ -230,16 +260,14 @@ impl Lane {
         if open.as_ref().is_some_and(|open| open.watch.releases_locks()) {
             self.cleanup = RELEASE_LOCKS;
         }
-        let is_user_code =
-            matches!(command, Command::Decode(..) | Command::Before(..) | Command::Handle(..));
 
         self.is_reusable = false;
-        self.user_code_since = is_user_code.then(Instant::now);
+        self.running = Running::of(&command);
         let callbacks = Some(Arc::clone(&self.callbacks));
         let response =
             self.pool.mailbox.send_within(self.started.id, open, callbacks, command).await;
         let response = response.map_err(|_| Failure::new("the call was interrupted"))?;
-        self.user_code_since = None;
+        self.running = Running::Other;
         self.is_reusable = true;
 
         let mut reply = response?;
@@ -304,7 +332,7 @@ impl Drop for Lane {
         let permits = std::mem::take(&mut self.permits);
 
         if !self.is_reusable {
-            runtime.spawn(pool.close(self.started.id, permits, self.user_code_since));
+            runtime.spawn(pool.close(self.started.id, permits, self.running));
         } else if self.needs_rollback {
             runtime.spawn(pool.roll_back(self.started, permits, self.cleanup));
         } else {

@@ -31,7 +31,7 @@ const USER_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for the response to a ping.
 const PING_MAX: Duration = Duration::from_secs(2);
 
-const SILENT: &str = "the open connections to the database have stopped responding, or a pooler has no free server connection";
+const SILENT: &str = "the database has stopped responding: it is down or unreachable, or a pooler has no free server connection";
 
 /// What a sink knows about its connections.
 #[derive(Debug, Default)]

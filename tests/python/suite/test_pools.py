@@ -1,6 +1,8 @@
-"""Pools that test a connection before they hand it over."""
+"""Pools that test a connection, or wait for one, before they hand it over."""
 
 import asyncio
+import logging
+from contextlib import ExitStack
 
 import pytest
 import sqlalchemy
@@ -8,7 +10,7 @@ from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
 from proxy import Proxy
 from stacks import ASYNC_PSYCOPG_POOL, BILLS, PSYCOPG_POOL, SESSIONS, consuming, resolve
-from world import DEFAULT_PAUSES, Topic
+from world import DEFAULT_PAUSES, Topic, eventually, running
 
 
 async def check_recovery(stack, database, proxy):
@@ -57,3 +59,27 @@ def test_check_of_a_silent_connection_is_interrupted(db, stack):
         await resolve(pool.close())
 
     asyncio.run(run())
+
+
+def test_wait_for_a_stopped_database_is_not_blamed_on_the_handler(db, caplog):
+    async def body(order, tx):
+        tx.execute("INSERT INTO bills VALUES (%s)", [order.value])
+
+    caplog.set_level(logging.DEBUG, "tenure")
+    topic = Topic()
+
+    with ExitStack() as server:
+        pool = ConnectionPool(server.enter_context(Proxy(db)).url, open=False)
+        service = PSYCOPG_POOL.service(body, pool, topic.name, **topic.settings(**DEFAULT_PAUSES))
+        pool.open(wait=True)
+
+        with running(service), pool:
+            topic.produce([1])
+            db.has_committed(1)
+
+            server.close()
+            topic.produce([2])
+            eventually(lambda: "a cancelled call" in caplog.text)
+
+    assert "still waits for a connection" in caplog.text
+    assert "give blocking calls a timeout" not in caplog.text

@@ -10,7 +10,7 @@ from ._caller import refuse_atomic, refuse_atomic_async, refuse_uncommitted
 from ._capture import Capture, Published
 from ._drivers import package_of
 from ._letters import DeadLetter
-from ._native import Host, Message, Plan
+from ._native import Error, Host, Message, Plan
 from ._publish import encode
 from ._route import Route
 from ._service import Service, block_on
@@ -133,6 +133,10 @@ class Drill:
         token = _unfenced.drilled.set(unfenced)
         try:
             result = await service._perform(self._start, self._database, self._routes(service))
+        except Error as error:
+            if "DATABASE_URL" in str(error):
+                error.add_note("In a drill, the argument of Drill() replaces DATABASE_URL.")
+            raise
         finally:
             _unfenced.drilled.reset(token)
 

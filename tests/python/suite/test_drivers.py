@@ -385,6 +385,14 @@ def test_pool_behind_a_pooler_gets_its_threshold_back(db):
         assert {pool.getconn().prepare_threshold for _ in range(3)} == {2}
 
 
+def test_drill_on_the_wrong_kind_of_database_names_its_argument(db):
+    async def body(_, tx):
+        pass
+
+    with pytest.raises(Error, match=r"(?s)invalid PostgreSQL URL.*argument of Drill\(\)"):
+        Drill().send("orders", 1).run(stacks.PSYCOPG.service(body, db.url))
+
+
 def test_failure_in_an_autoflush_is_described_by_its_cause(db):
     async def body(_, tx):
         tx.add(Bill(id=2**40))

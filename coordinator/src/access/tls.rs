@@ -75,6 +75,7 @@ fn server_config(
     authorities: Arc<RootCertStore>,
     pair: &KeyPair,
 ) -> Result<ServerConfig, String> {
+    #[allow(deprecated, reason = "rustls deprecates ring from 0.23.48 on")]
     let provider = Arc::new(ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(authorities, Arc::clone(&provider));
     let verifier = match port {

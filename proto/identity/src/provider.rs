@@ -18,6 +18,7 @@ pub struct MissingProvider;
 /// # Errors
 ///
 /// [`MissingProvider`].
+#[allow(deprecated, reason = "rustls deprecates ring from 0.23.48 on")]
 pub fn crypto_provider() -> Result<Arc<CryptoProvider>, MissingProvider> {
     #[cfg(not(tenure_own_tls))]
     let provider = Some(Arc::new(rustls::crypto::ring::default_provider()));

@@ -58,6 +58,7 @@ pub use transaction::ObjectTransaction;
 /// Chooses ring as the TLS library of this process, unless one is chosen already. Call it before a client of an S3 API is
 /// built: without a choice that panics.
 #[cfg(feature = "s3")]
+#[allow(deprecated, reason = "rustls deprecates ring from 0.23.48 on")]
 pub fn choose_tls() {
     // Refused where the program has chosen, and its choice stands.
     let _chosen = rustls::crypto::ring::default_provider().install_default();

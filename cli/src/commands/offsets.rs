@@ -53,7 +53,7 @@ Examples:
     /// Skip the record at which a partition is stalled.
     #[command(after_help = "\
 This skips the first unprocessed record. A handler that failed on a whole batch is stalled at the first record \
-of that batch. Let it retry once first: it then receives the records one at a time.
+of that batch. Let it retry first: its batches then shrink until the bad record is alone.
 
 A service with dead letters stores the record, and `tenure letters retry --id ID` handles it later.
 

@@ -151,9 +151,9 @@ impl Input {
         }
     }
 
-    /// One record at a time where an earlier run of the handler failed.
+    /// Small batches where an earlier run of the handler failed.
     fn limits_here(&self, limits: &Limits) -> Limits {
-        if self.position() < self.singly_before {
+        if self.position() < self.singly_before && !self.ramp.is_search() {
             Limits { records: 1, ..*limits }
         } else {
             Limits { records: limits.records.min(self.ramp.records()), ..*limits }

@@ -70,6 +70,8 @@ pub(super) struct Failures {
     at: Option<NextOffset>,
     skipped: BTreeSet<NextOffset>,
     singly_before: NextOffset,
+    /// How the next run gets the records before that offset, if not one at a time.
+    search: Option<Ramp>,
     /// The offset when records were last handed out one by one to get to a failing one.
     led_up_from: Option<NextOffset>,
     /// The offset when a failed batch was last split into single records.
@@ -106,6 +108,7 @@ impl Failures {
             at: None,
             skipped: BTreeSet::new(),
             singly_before: NextOffset::ZERO,
+            search: None,
             led_up_from: None,
             split_at: None,
             letter: None,
@@ -154,6 +157,7 @@ impl Failures {
     pub(super) fn rewound(&mut self) {
         self.skipped.clear();
         self.open = None;
+        self.search = None;
         (self.at, self.split_at, self.in_a_row) = (None, None, 0);
     }
 
@@ -180,6 +184,7 @@ impl Failures {
         };
         let error = failure.error.clone();
         if self.in_a_row <= self.policy.retries {
+            self.search = self.search_after(failure, resume);
             (self.open, self.is_retry) = (None, true);
             let error = match self.policy.retries {
                 u32::MAX => format!("retry {}: {error}", self.in_a_row),
@@ -197,6 +202,16 @@ impl Failures {
             AfterRetries::Park => Decision::Park { error },
             AfterRetries::DeadLetter | AfterRetries::DeadLetterAtHome => Decision::Open,
         }
+    }
+
+    /// `None` for a single suspect, and under a limited policy, which must spend its retries on the bad record alone.
+    fn search_after(&self, failure: &Failure, resume: NextOffset) -> Option<Ramp> {
+        let suspect_count = self.singly_before.get().saturating_sub(resume.get());
+        let suspect_count = usize::try_from(suspect_count).unwrap_or(usize::MAX);
+        if self.policy.retries < u32::MAX || suspect_count <= 1 {
+            return None;
+        }
+        Some(Ramp::search(failure.last?.len.min(suspect_count)))
     }
 
     /// The record to hand over before the handler runs again, with the source open from `resume` on.
@@ -221,7 +236,7 @@ impl Failures {
             skipped: self.skipped.clone(),
             singly_before: self.singly_before,
             is_retry: std::mem::take(&mut self.is_retry),
-            ramp,
+            ramp: self.search.take().unwrap_or(ramp),
         }
     }
 

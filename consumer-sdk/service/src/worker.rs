@@ -85,6 +85,8 @@ pub(crate) struct Worker<X: Transaction> {
     /// `None` without a database server.
     pub(crate) deadline: Option<Duration>,
     limits_pauses: bool,
+    /// The part of a shutdown that `before` steps may plan to use.
+    step_drain_time: Duration,
     admission: Option<Admission>,
     pub(crate) dead_letters_in_a_row: u32,
     cutters: Mutex<HashMap<Partition, Cutter>>,
@@ -139,6 +141,7 @@ impl<X: Transaction> Worker<X> {
             is_one_at_a_time: settings.one_at_a_time,
             deadline: dialect.is_some_and(Dialect::has_server).then(|| settings.deadline()),
             limits_pauses: settings.has_idle_timeout,
+            step_drain_time: settings.shutdown_timeout / 2,
             dead_letters_in_a_row: dialect.map_or(0, |_| settings.dead_letters_in_a_row),
             cutters: Mutex::default(),
             last_letters: LastLetters::default(),

@@ -1,5 +1,7 @@
 //! Runs the `before` steps of a batch concurrently, while the finished records commit in order.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,7 +54,8 @@ impl<X: Transaction> Owner<'_, X> {
             .iter()
             .enumerate()
             .filter_map(|(at, entry)| Some((at, entry.as_ref()?.record.key.as_deref())));
-        let window = watch::Sender::new(Window::new(keys, permits.count));
+        let window =
+            watch::Sender::new(Window::new(keys, permits.count, self.worker.step_drain_time));
         let steps = Steps {
             home: &self.worker.home,
             route: &*topic.route,
@@ -160,14 +163,23 @@ impl<H: Home> Steps<'_, '_, H> {
         let admitted = stream::unfold((), |()| async move {
             let (at, permit) = tokio::select! {
                 biased;
-                () = self.ending.clone() => None,
                 () = self.until(Window::is_exhausted) => None,
                 admitted = self.admit() => admitted.map_err(|error| self.fail(0, error.into())).ok(),
             }?;
             Some((self.step(at, permit, finished).boxed(), ()))
         });
 
-        admitted.boxed().buffer_unordered(usize::MAX).collect::<()>().boxed().await;
+        tokio::select! {
+            biased;
+            never = self.drain_at_ending() => match never {},
+            () = admitted.boxed().buffer_unordered(usize::MAX).collect::<()>().boxed() => {}
+        }
+    }
+
+    async fn drain_at_ending(&self) -> Infallible {
+        self.ending.clone().await;
+        self.window.send_modify(Window::drain);
+        pending().await
     }
 
     /// Waits until a step may start.
@@ -208,7 +220,7 @@ impl<H: Home> Steps<'_, '_, H> {
         let entry = self.entries[at].as_ref().expect("the window has only records with a step");
         match self.attempts(entry, permit).await {
             Ok(result) => {
-                self.window.send_modify(|window| window.finish(at));
+                self.window.send_modify(|window| window.finish(at, self.origin.elapsed()));
                 // After a failed commit, nothing receives it.
                 finished.send((at, result)).ok();
             }

@@ -16,6 +16,7 @@ use crate::error::Failure;
 use crate::render::reset::{Effect, effect_cell, reset_state, target_text};
 use crate::render::tables::{name_of, reset_json};
 use crate::render::{Table, count, line, optional, or_dash, skip};
+use crate::sinks::stored::may_have_rows;
 
 type Group = v1::DescribeGroupResponse;
 
@@ -210,7 +211,7 @@ impl Reset<'_> {
                 after
                     .partitions
                     .iter()
-                    .filter_map(|info| skip::result(self.group, info))
+                    .filter_map(|info| skip::result(self.group, info, may_have_rows(after)))
                     .for_each(line);
             }
 
@@ -266,7 +267,7 @@ impl Reset<'_> {
             line(&effect);
             if self.is_skip() {
                 line(skip::preview(skip::would_keep(before)));
-            } else if self.targets.is_empty() {
+            } else if self.targets.is_empty() && may_have_rows(before) {
                 planned
                     .iter()
                     .filter_map(|one| skip::instead_of_undo(self.group, one.info))

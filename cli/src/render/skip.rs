@@ -25,13 +25,14 @@ pub(crate) const fn preview(would_keep: Option<bool>) -> &'static str {
 }
 
 /// `None` while the skip is pending, and if it has skipped nothing.
-pub(crate) fn result(group: &str, info: &v1::PartitionInfo) -> Option<String> {
+pub(crate) fn result(group: &str, info: &v1::PartitionInfo, has_database: bool) -> Option<String> {
     let found = info.offset_reset.as_ref().filter(|reset| reset.done)?.found?;
     if found.from == Some(found.to) {
         return None;
     }
 
     Some(match retry_command(group, info) {
+        Some(_) if !has_database => "the record is kept in the service's dead-letter topic".to_owned(),
         Some(retry) => format!("the record is kept as a dead letter; {retry} handles it"),
         None => "the record was not kept: its owner stores no skipped records, or has logged why it could not".to_owned(),
     })

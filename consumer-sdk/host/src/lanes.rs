@@ -52,6 +52,16 @@ impl Lanes {
         Self::connected(context, settings, count, &Arc::default())
     }
 
+    /// Creates the one lane of a file. A hung call keeps the file's lock, so under a deadline it ends the service instead of
+    /// being replaced.
+    pub(crate) fn single_writer(context: &Context, settings: &Settings) -> Arc<Self> {
+        let lanes = Self::new(context, settings, 1);
+        if settings.chosen_deadline().is_some() {
+            lanes.replacements.forget_permits(1);
+        }
+        lanes
+    }
+
     /// Creates a pool that closes a lane when `reconnect` has retired its connection.
     pub(crate) fn connected(
         context: &Context,

@@ -35,7 +35,7 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    pub(crate) fn limit_calls(&mut self, count: u16, topics: &[String]) -> Result<()> {
+    pub(crate) fn limit_calls(&mut self, count: u16, names: &[String]) -> Result<()> {
         let pattern = |topic: &String| {
             if topic.starts_with('^') {
                 topic.clone()
@@ -43,10 +43,10 @@ impl Terms {
                 format!("^{}$", regex::escape(topic))
             }
         };
-        let topics = RegexSetBuilder::new(topics.iter().map(pattern))
+        let topics = RegexSetBuilder::new(names.iter().map(pattern))
             .unicode(false)
             .build()
-            .context("a topic pattern is invalid")?;
+            .with_context(|| format!("invalid topic pattern among {names:?}"))?;
 
         let selects = Arc::new(move |topic: &TopicName| topics.is_match(topic.as_str().as_bytes()));
         self.limits.push(CallLimit { count: count.into(), selects });

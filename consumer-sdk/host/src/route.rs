@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure::Transaction;
-use tenure::backend::{Condition, Delivery, Entry, Route, Sharing, Value, decide};
+use tenure::backend::{
+    Condition, Deadline, Delivery, Entry, Overdue, Route, Sharing, Value, decide,
+};
 use tenure::sdk::HandlerError;
 use tenure::sdk::sink::BoxError;
 
@@ -24,10 +26,43 @@ pub(crate) struct LaneRoute<X> {
     pub(crate) takes_batches: bool,
     pub(crate) sharing: Sharing,
     pub(crate) deadline: Option<Duration>,
+    /// Of the decoder and the `before` step. It starts when a call has its lane.
+    pub(crate) step_deadline: Deadline,
     pub(crate) concurrency: Option<u16>,
     pub(crate) decoder_lanes: Arc<Lanes>,
     pub(crate) before_lanes: Arc<Lanes>,
     pub(crate) handler_lanes: Arc<Lanes>,
+}
+
+type Decoded = Vec<Result<Value, BoxError>>;
+
+impl<X> LaneRoute<X> {
+    /// Decodes `records`, of which there is at least one, in one command.
+    async fn decode_together(&self, records: &[Arc<Delivery>]) -> Result<Decoded, Overdue> {
+        let mut lane = self.decoder_lanes.acquire().await;
+        let call = lane.call(Command::Decode(self.index, records.to_vec()));
+
+        Ok(match self.step_deadline.limit("decoder", &records[0], call).await? {
+            Ok(reply) => reply.decoded.into_iter().map(|each| each.map_err(user_error)).collect(),
+            // Not known to concern the first record, so it is never a rejection.
+            Err(failure) => vec![Err(failure.into())],
+        })
+    }
+
+    /// Gives each record the whole deadline, up to the first that misses it.
+    async fn decode_singly(&self, records: &[Arc<Delivery>]) -> Decoded {
+        let mut decoded = Vec::new();
+        for record in records.chunks(1) {
+            match self.decode_together(record).await {
+                Ok(one) => decoded.extend(one),
+                Err(overdue) => {
+                    decoded.push(Err(overdue.into()));
+                    break;
+                }
+            }
+        }
+        decoded
+    }
 }
 
 impl<X: Transaction> Route<X> for LaneRoute<X> {
@@ -40,13 +75,11 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
                 return Vec::new();
             }
 
-            let command = Command::Decode(self.index, records.to_vec());
-            match self.decoder_lanes.acquire().await.call(command).await {
-                Ok(reply) => {
-                    reply.decoded.into_iter().map(|each| each.map_err(user_error)).collect()
-                }
-                // Not known to concern the first record, so it is never a rejection.
-                Err(failure) => vec![Err(failure.into())],
+            match self.decode_together(records).await {
+                Ok(decoded) => decoded,
+                Err(overdue) if records.len() == 1 => vec![Err(overdue.into())],
+                // Either one call hangs, or the calls only add up to the deadline.
+                Err(_) => self.decode_singly(records).await,
             }
         })
     }
@@ -61,9 +94,12 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
         let command = Command::Before(self.index, entry.clone());
+        let record = Arc::clone(&entry.record);
+
         Box::pin(async move {
-            let reply =
-                self.before_lanes.acquire().await.call(command).await.map_err(user_error)?;
+            let mut lane = self.before_lanes.acquire().await;
+            let call = self.step_deadline.limit("before step", &record, lane.call(command));
+            let reply = call.await?.map_err(user_error)?;
             Ok(reply.value.ok_or("the binding returned no result")?)
         })
     }

@@ -1,11 +1,11 @@
 //! Builds a [`Service`] over lanes.
 
-use std::io;
 use std::time::Duration;
+use std::{io, slice};
 
 use anyhow::{Result, bail, ensure};
-use tenure::backend::{Condition, Home, Sharing, maintain_metrics};
-use tenure::sdk::sink::FenceStore;
+use tenure::backend::{Condition, Deadline, Home, Sharing, maintain_metrics};
+use tenure::sdk::sink::{CallLimit, FenceStore};
 use tenure::testing::Drill;
 use tenure::{NoTx, Service, Settings, Transaction};
 
@@ -118,7 +118,7 @@ impl Plan {
         self.terms.get_or_insert_default().pool = Some(pool);
     }
 
-    /// Runs at most `count` PostgreSQL transactions of `topics` at once. These are names or patterns of handlers.
+    /// Runs at most `count` calls of `topics` at once, except on SQLite. These are names or patterns of handlers.
     ///
     /// # Errors
     ///
@@ -172,17 +172,16 @@ impl Plan {
     }
 
     fn stall_policy(&self) -> Option<stall::Policy> {
-        let deadline = self.settings.deadline();
-        match self.store {
-            _ if self.leaves_when_stalled => Some(stall::Policy::Leave {
-                after: Duration::from_millis(self.settings.lease.ttl_ms),
-            }),
-            Store::Postgres | Store::PostgresPool => Some(stall::Policy::Fail {
-                deadline,
-                owns_process: !self.settings.shares_http_listen,
-            }),
-            Store::Sqlite | Store::Coordinator => None,
+        if self.leaves_when_stalled {
+            let after = Duration::from_millis(self.settings.lease.ttl_ms);
+            return Some(stall::Policy::Leave { after });
         }
+
+        let deadline = match self.store {
+            Store::Postgres | Store::PostgresPool => self.settings.deadline(),
+            Store::Sqlite | Store::Coordinator => self.settings.chosen_deadline()?,
+        };
+        Some(stall::Policy::Fail { deadline, owns_process: !self.settings.shares_http_listen })
     }
 
     async fn perform(self, task: Task, context: &Context) -> Result<Outcome> {
@@ -204,12 +203,22 @@ impl Plan {
                 let call: Caller<NoTx> = |_, lanes, command| {
                     Box::pin(async move { lanes.acquire().await.call(command).await })
                 };
-                run(self.service((), call, context), context).await
+                let limits = self.limits_without_pool()?;
+                run(self.service((), call, context).limit_calls(limits), context).await
             }
             (Store::Coordinator, _) => {
                 bail!("dead letters and drills need handlers that take a transaction")
             }
         }
+    }
+
+    /// The user's limits, and then each handler's lanes. The wait for a lane must not count towards the deadline of a call.
+    fn limits_without_pool(&self) -> Result<Vec<CallLimit>> {
+        let mut terms = self.terms.clone().unwrap_or_default();
+        for topic in &self.topics {
+            terms.limit_calls(self.settings.connections_max, slice::from_ref(&topic.name))?;
+        }
+        Ok(terms.limits)
     }
 
     fn service<X: Transaction>(
@@ -230,6 +239,7 @@ impl Plan {
                 takes_batches,
                 sharing: Sharing::new(shares, takes_batches, &self.settings),
                 deadline,
+                step_deadline: Deadline::of(&self.settings),
                 concurrency,
                 decoder_lanes: Lanes::new(context, &self.settings, lane_count),
                 before_lanes: Lanes::new(context, &self.settings, concurrency.unwrap_or(0)),

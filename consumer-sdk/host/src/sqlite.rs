@@ -28,7 +28,7 @@ pub(crate) struct Sqlite {
 
 impl Sqlite {
     pub(crate) fn new(context: &Context, settings: &Settings) -> Self {
-        Self { settings: SqliteSettings::default(), lanes: Lanes::new(context, settings, 1) }
+        Self { settings: SqliteSettings::default(), lanes: Lanes::single_writer(context, settings) }
     }
 
     async fn connection(&self) -> Result<Tx, SinkError> {

@@ -1,5 +1,6 @@
 //! What a service needs from the place that stores its offsets.
 
+mod abilities;
 mod inspection;
 
 use std::error::Error;
@@ -21,6 +22,7 @@ use tenure_sdk::sink::{
 use tenure_sink_postgres::Runs;
 use tenure_stored::{Change, Tables};
 
+pub use self::abilities::Abilities;
 pub(crate) use self::inspection::{Ending, report_unfenced};
 use crate::calls::Calls;
 use crate::dialect::Dialect;
@@ -43,13 +45,13 @@ pub struct Work<X> {
     pub(crate) entries: Vec<Entry>,
     /// What becomes of dead letters and deferred records.
     pub(crate) changes: Vec<Change>,
-    /// Where those are stored. `None` without a database.
+    /// Where those are stored. `None` without a database, where the worker has sent the letters to Kafka instead.
     pub(crate) tables: Option<Arc<Tables>>,
     /// Whether it skips the wait for other partitions.
     pub(crate) is_urgent: bool,
     /// Whether it is one message, which no other work may join.
     pub(crate) is_own: bool,
-    /// When a call is cancelled; `None` without a database server.
+    /// When a call is cancelled, if ever.
     pub(crate) deadline: Option<Duration>,
     /// What the database enforces.
     pub(crate) limits: CallLimits,
@@ -133,8 +135,11 @@ pub trait Home: Send + Sync + Sized + 'static {
     /// The consumer's home.
     type Sink: FencedSink;
 
-    /// `None` without a database. The methods that take SQL then fail.
+    /// How its SQL is written. `None` without a database; the methods that take SQL then fail.
     const DIALECT: Option<Dialect>;
+
+    /// What it can do.
+    const ABILITIES: Abilities = Abilities::of(Self::DIALECT);
 
     /// Connects to `DATABASE_URL`.
     fn connect(settings: &Settings) -> Pending<'_, Self::Pool>;

@@ -5,10 +5,12 @@
 pub mod adapter;
 mod api;
 mod calls;
+mod deadline;
 mod gauge;
 mod home;
 mod homes;
 mod json;
+mod letter_topic;
 mod outbox;
 mod relay;
 mod resume;
@@ -66,9 +68,10 @@ pub mod prelude {
 #[doc(hidden)]
 pub mod backend {
     pub use crate::api::probes::{Status, maintain_metrics, render_metrics};
+    pub use crate::deadline::{Deadline, Overdue};
     pub use crate::dialect::Dialect;
     pub use crate::home::Work;
-    pub use crate::home::{Home, Pending, write_separately};
+    pub use crate::home::{Abilities, Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::json::json_parts;
     pub use crate::resume::resume_here;

@@ -18,6 +18,7 @@ use tenure_sdk::sink::{Login, SinkError};
 use tenure_sdk::source::ResetPolicy;
 
 use self::consumer::ConsumerSettings;
+use crate::home::Abilities;
 
 /// Kafka's default of `max.poll.interval.ms`.
 pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(5 * 60);
@@ -91,8 +92,11 @@ pub struct Settings {
     /// It also limits the service's share of the application's pool, where the default is half, between 2 and 16.
     pub connections_max: u16,
     pub(crate) has_connections_max: bool,
-    /// `TENURE_CALL_DEADLINE`: how long a call of a handler may take on PostgreSQL and MySQL. With `None`, it is 5 minutes,
-    /// or Kafka's `max.poll.interval.ms` or `idle_in_transaction_timeout` if that is longer.
+    /// `TENURE_CALL_DEADLINE`: how long a call of a decoder, a `before` step or a handler may take.
+    ///
+    /// With `None`, a handler on PostgreSQL or MySQL has 5 minutes, or Kafka's `max.poll.interval.ms` or
+    /// `idle_in_transaction_timeout` if that is longer. Any other call has `max.poll.interval.ms` if that is set, and otherwise
+    /// no limit.
     pub call_deadline: Option<Duration>,
     /// `TENURE_IDLE_IN_TRANSACTION_TIMEOUT`: longest pause between a handler's statements. The default, 3 s, applies only to
     /// `on` handlers that share transactions.
@@ -100,6 +104,9 @@ pub struct Settings {
     pub(crate) has_idle_timeout: bool,
     /// `TENURE_DEAD_LETTERS_IN_A_ROW`: one more stops the partition; 0 disables the table. Default 10.
     pub dead_letters_in_a_row: u32,
+    /// `TENURE_DEAD_LETTER_TOPIC`: where a service without a database keeps its dead letters. Default: none, so a rejection
+    /// stops its partition.
+    pub dead_letter_topic: Option<TopicName>,
     /// `TENURE_REPORT_REASONS`: whether the reasons of rejections, which may quote records, reach the coordinator. Default `on`.
     pub report_reasons: bool,
     /// `TENURE_REPORT_RECORDS`: whether operators can read the keys, headers and values of letters through the coordinator.
@@ -169,6 +176,7 @@ impl Settings {
             idle_in_transaction_timeout: Duration::from_secs(3),
             has_idle_timeout: false,
             dead_letters_in_a_row: 10,
+            dead_letter_topic: None,
             report_reasons: true,
             report_records: false,
             second_opinion: true,
@@ -208,13 +216,27 @@ impl Settings {
     #[doc(hidden)]
     #[must_use]
     pub fn deadline(&self) -> Duration {
-        let poll_interval = self.kafka.extra.get("max.poll.interval.ms");
-        let poll_interval_ms = poll_interval.and_then(|text| text.trim().parse().ok()).unwrap_or(0);
-
         let default = CALL_DEADLINE
-            .max(Duration::from_millis(poll_interval_ms))
+            .max(self.poll_interval().unwrap_or_default())
             .max(self.idle_in_transaction_timeout);
         self.call_deadline.unwrap_or(default)
+    }
+
+    /// The deadline that the user has set. Only a handler on a database server has one by default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn chosen_deadline(&self) -> Option<Duration> {
+        self.call_deadline.or_else(|| self.poll_interval())
+    }
+
+    /// The deadline of a handler on a home with these abilities.
+    pub(crate) fn handler_deadline(&self, abilities: Abilities) -> Option<Duration> {
+        if abilities.has_server { Some(self.deadline()) } else { self.chosen_deadline() }
+    }
+
+    fn poll_interval(&self) -> Option<Duration> {
+        let text = self.kafka.extra.get("max.poll.interval.ms")?;
+        text.trim().parse().ok().map(Duration::from_millis)
     }
 
     /// How many connections the service uses of the application's pool of `size`.
@@ -305,6 +327,18 @@ mod tests {
             deadline_seconds(&[idle, ("TENURE_CALL_DEADLINE", "7s")], "1200000").unwrap(),
             7
         );
+    }
+
+    #[test]
+    fn call_outside_a_database_server_has_only_the_deadline_that_is_set() {
+        let mut settings = Settings::new("mailer").unwrap();
+        assert_eq!(settings.handler_deadline(Abilities::NONE), None);
+
+        settings.kafka = KafkaSettings::from_properties("max.poll.interval.ms=7000").unwrap();
+        assert_eq!(settings.handler_deadline(Abilities::NONE), Some(Duration::from_secs(7)));
+
+        settings.call_deadline = Some(Duration::from_secs(9));
+        assert_eq!(settings.handler_deadline(Abilities::NONE), settings.call_deadline);
     }
 
     #[test]

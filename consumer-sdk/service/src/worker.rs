@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
 use tenure_sdk::report::Reporter;
-use tenure_sdk::sink::{BoxError, CallLimits, SinkError, causes};
+use tenure_sdk::sink::{BoxError, CallLimit, CallLimits, SinkError, causes};
 use tenure_sdk::source::Record;
 use tenure_sdk::{HandlerError, Limits, Owned};
 use tenure_stored::{Change, Tables};
@@ -49,10 +49,10 @@ use self::permits::Permits;
 use self::replays::LastLetters;
 pub(crate) use self::series::Series;
 use self::timing::Timed;
-use crate::dialect::Dialect;
 use crate::gauge::Gauge;
 use crate::home::Work;
 use crate::home::{Home, Transaction, Writer};
+use crate::letter_topic::LetterTopic;
 use crate::outbox::Outbox;
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::{self, Fate};
@@ -72,6 +72,8 @@ pub(crate) struct Worker<X: Transaction> {
     /// `None` without a database, like `deferred`.
     pub(crate) tables: Option<Arc<Tables>>,
     pub(crate) deferred: Option<Deferred>,
+    /// Only without a database.
+    letter_topic: Option<Arc<LetterTopic>>,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) monitor: Monitor,
     unfenced: Arc<UnfencedAttempts>,
@@ -82,12 +84,13 @@ pub(crate) struct Worker<X: Transaction> {
     limits: Limits,
     shares_transactions: bool,
     is_one_at_a_time: bool,
-    /// `None` without a database server.
+    /// Of a handler that has none of its own.
     pub(crate) deadline: Option<Duration>,
     limits_pauses: bool,
     /// The part of a shutdown that `before` steps may plan to use.
     step_drain_time: Duration,
-    admission: Option<Admission>,
+    admission: Admission,
+    /// 0 if the service has no place for dead letters.
     pub(crate) dead_letters_in_a_row: u32,
     cutters: Mutex<HashMap<Partition, Cutter>>,
     last_letters: LastLetters,
@@ -120,29 +123,35 @@ pub(crate) struct Owner<'a, X: Transaction> {
 
 impl<X: Transaction> Worker<X> {
     pub(crate) fn new(home: X::Home, routes: Routes<X>, settings: &Settings) -> Self {
-        let dialect = X::Home::DIALECT;
+        let abilities = X::Home::ABILITIES;
         let monitor = Monitor::new(&settings.group, settings.report_reasons);
+        let dialect = X::Home::DIALECT.filter(|_| abilities.stores_records);
         let tables = dialect.map(|dialect| Arc::new(Tables::new(dialect, &settings.group)));
         Self {
-            admission: home.unscheduled_pool_size().map(Admission::new),
+            admission: Admission::new(home.unscheduled_pool_size()),
             home,
             group: settings.group.clone(),
             deferred: tables.as_ref().map(|tables| Deferred::new(tables.deferred.clone())),
             tables,
+            letter_topic: None,
             outbox: Arc::new(Outbox::new(&settings.group, Vec::new())),
             // Without a database nothing counts the attempts.
-            attempts_max: dialect.map_or(u32::MAX, |_| settings.attempts_max),
+            attempts_max: if abilities.stores_records { settings.attempts_max } else { u32::MAX },
             unfenced: Arc::new(UnfencedAttempts::new(&settings.group, &monitor.reporter)),
             monitor,
             routes,
             subscriptions: Mutex::default(),
             limits: settings.batch,
-            shares_transactions: settings.shared_transactions && dialect == Some(Dialect::Postgres),
+            shares_transactions: settings.shared_transactions && abilities.combines_partitions,
             is_one_at_a_time: settings.one_at_a_time,
-            deadline: dialect.is_some_and(Dialect::has_server).then(|| settings.deadline()),
+            deadline: settings.handler_deadline(abilities),
             limits_pauses: settings.has_idle_timeout,
             step_drain_time: settings.shutdown_timeout / 2,
-            dead_letters_in_a_row: dialect.map_or(0, |_| settings.dead_letters_in_a_row),
+            dead_letters_in_a_row: if abilities.stores_records {
+                settings.dead_letters_in_a_row
+            } else {
+                0
+            },
             cutters: Mutex::default(),
             last_letters: LastLetters::default(),
             owned: Gauge::default(),
@@ -160,6 +169,20 @@ impl<X: Transaction> Worker<X> {
         Self { outbox: Arc::new(outbox), ..self }
     }
 
+    pub(crate) fn limit_calls(&mut self, limits: Vec<CallLimit>) {
+        limits.into_iter().for_each(|limit| self.admission.add(limit));
+    }
+
+    pub(crate) fn send_letters_to(&mut self, topic: LetterTopic, settings: &Settings) {
+        self.letter_topic = Some(Arc::new(topic));
+        self.dead_letters_in_a_row = settings.dead_letters_in_a_row;
+    }
+
+    /// Whether a rejected record can become a dead letter, in the database or in a topic.
+    pub(crate) const fn keeps_letters(&self) -> bool {
+        self.dead_letters_in_a_row > 0
+    }
+
     pub(crate) fn work(
         &self,
         route: &Arc<dyn Route<X>>,
@@ -173,9 +196,8 @@ impl<X: Transaction> Worker<X> {
         // With one transaction at a time, no other partition could join.
         let is_urgent = is_urgent || self.is_one_at_a_time;
 
-        let deadlines =
-            |default| entries.iter().map(|entry| route.deadline(entry).unwrap_or(default)).max();
-        let deadline = self.deadline.and_then(deadlines);
+        let deadlines = entries.iter().map(|entry| route.deadline(entry).or(self.deadline));
+        let deadline = deadlines.reduce(|one, other| Some(one?.max(other?))).flatten();
         // The messages of `on` handlers that share a transaction keep the short limits, so that none delays the others.
         let is_one_call =
             is_own || entries.iter().any(|entry| route.sharing(entry).takes_batches());
@@ -205,7 +227,7 @@ impl<X: Transaction> Worker<X> {
     /// Whether `entry` gets its own transaction.
     fn needs_own(&self, route: &dyn Route<X>, entry: &Entry) -> bool {
         // Without a rollback, a failure would repeat the effects of the messages before it.
-        let has_no_rollback = self.tables.is_none() && !route.takes_batches();
+        let has_no_rollback = !X::Home::ABILITIES.rolls_back && !route.takes_batches();
         has_no_rollback
             || !route.sharing(entry).is_shared()
             || self.unfenced.count(&entry.record).is_some()
@@ -220,10 +242,14 @@ impl<X: Transaction> Worker<X> {
         next: NextOffset,
         series: &mut Series,
     ) -> Result<(), SinkError> {
+        // The letters precede the handler, so that a failed send repeats no effect.
+        if let Some(topic) = &self.letter_topic {
+            letters::send(topic, &work.changes, series).await?;
+        }
+
         let takes_turn = self.is_one_at_a_time && !work.entries.is_empty();
         let turn = OptionFuture::from(takes_turn.then_some(series.take_turn())).await;
-        let admission = self.admission.as_ref().map(|admission| admission.enter(&grant.topic));
-        let _admitted = OptionFuture::from(admission).await;
+        let _admitted = self.admission.enter(&grant.topic).await;
 
         let work = Work { runs: Some(Arc::clone(&series.runs)), ..work };
         let written = watchdog::write(&self.home, grant, writer, work, next).await;
@@ -344,7 +370,7 @@ impl<X: Transaction> Worker<X> {
         let (Some(tables), Some(deferred)) = (&self.tables, &self.deferred) else {
             return Ok(None);
         };
-        let letters = (self.dead_letters_in_a_row > 0).then_some(&tables.letters);
+        let letters = self.keeps_letters().then_some(&tables.letters);
         self.last_letters.of(grant, &self.home, letters, deferred).await
     }
 
@@ -439,7 +465,7 @@ impl<X: Transaction> Owner<'_, X> {
     fn keeping(&self, fate: Fate, record: &Record) -> Fate {
         if let Fate::Unselected(unselected) = &fate
             && unselected.is_near_miss()
-            && self.worker.dead_letters_in_a_row > 0
+            && self.worker.keeps_letters()
         {
             return Fate::NearMiss(unselected.reason(record));
         }

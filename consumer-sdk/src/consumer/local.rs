@@ -1,8 +1,10 @@
 //! Grants all partitions to the only member of a group, without a coordinator. Not part of the public API.
 //!
 //! The fences of the home are its only state. One more fence, the *claim*, names the local member that started last.
+//! Without a database, the fences are in memory.
 
 mod grants;
+mod memory;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +19,7 @@ use tokio::time::timeout;
 
 use self::grants::{Decision, LocalGrants};
 pub use self::grants::{Fences, check_no_cluster, claim_resource};
+use self::memory::MemoryFences;
 use super::home::AnyHome;
 use super::owned::{AnyHandler, any_handler};
 use super::{Consumer, ConsumerError, Member, Owned, Stopped};
@@ -36,24 +39,26 @@ pub type ReadFences = Box<dyn Fn() -> BoxFuture<'static, Result<Fences, SinkErro
 
 impl<S: FencedSink> Consumer<S> {
     /// As [`Consumer::run`], as the only member of its group. It neither succeeds a Kafka group nor mirrors offsets.
+    ///
+    /// `read_fences` is `None` if the coordinator is the home.
     #[doc(hidden)]
     pub fn run_local<F, Fut>(
         self,
-        read_fences: ReadFences,
+        read_fences: impl Into<Option<ReadFences>>,
         handler: F,
     ) -> BoxFuture<'static, Result<Stopped, ConsumerError>>
     where
         F: Fn(Owned<S>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        self.member.run_local(read_fences, any_handler(handler))
+        self.member.run_local(read_fences.into(), any_handler(handler))
     }
 }
 
 impl Member {
     fn run_local(
         mut self,
-        read_fences: ReadFences,
+        read_fences: Option<ReadFences>,
         handler: AnyHandler,
     ) -> BoxFuture<'static, Result<Stopped, ConsumerError>> {
         self.parts.predecessor = None;
@@ -62,6 +67,7 @@ impl Member {
 
         let coordinator = Arc::new(LocalCoordinator {
             grants: Mutex::new(LocalGrants::new(self.session.group.clone())),
+            memory: Mutex::default(),
             topics_reported: Notify::new(),
             has_ended: AtomicBool::new(false),
         });
@@ -74,7 +80,7 @@ impl Member {
                 Box::pin(self.run_on(Arc::clone(&coordinator) as _, received, handler, topics));
             let cause = tokio::select! {
                 stopped = &mut running => return stopped,
-                cause = coordinator.serve(&*home, &read_fences, &events) => cause,
+                cause = coordinator.serve(&*home, read_fences.as_ref(), &events) => cause,
             };
 
             coordinator.abandon();
@@ -86,6 +92,8 @@ impl Member {
 
 struct LocalCoordinator {
     grants: Mutex<LocalGrants>,
+    /// Empty with a database.
+    memory: Mutex<MemoryFences>,
     topics_reported: Notify,
     has_ended: AtomicBool,
 }
@@ -95,13 +103,16 @@ impl LocalCoordinator {
     async fn serve(
         &self,
         home: &dyn AnyHome,
-        read_fences: &ReadFences,
+        read_fences: Option<&ReadFences>,
         events: &mpsc::UnboundedSender<SessionEvent>,
     ) -> String {
         drop(events.send(SessionEvent::Joined { member_epoch: MemberEpoch(1) }));
 
         loop {
-            let decision = read_fences().await.map(|fences| self.grants.lock().decide(&fences));
+            let decision = match read_fences {
+                Some(read) => read().await.map(|fences| self.grants.lock().decide(&fences)),
+                None => Ok(self.decide_in_memory()),
+            };
             match decision {
                 Ok(Decision::Stop(cause)) => return cause,
                 Ok(Decision::Claim(claim)) => match home.register_only(&claim).await {
@@ -124,6 +135,21 @@ impl LocalCoordinator {
 
             let _is_early = timeout(POLL_INTERVAL, self.topics_reported.notified()).await;
         }
+    }
+
+    /// No other member can see these fences, so the group needs no claim.
+    fn decide_in_memory(&self) -> Decision {
+        let mut memory = self.memory.lock();
+        let mut grants = self.grants.lock();
+        grants.note_claim();
+
+        let changes = grants.assign(&memory.rows);
+        for change in &changes {
+            if let SessionEvent::Granted(grant) = change {
+                memory.register(grant);
+            }
+        }
+        Decision::Announce(changes)
     }
 }
 
@@ -179,8 +205,10 @@ impl Coordinator for LocalCoordinator {
         _deadline: Duration,
     ) -> Result<(Verified, Option<PendingReset>, Terms), CallError> {
         let is_new = self.grants.lock().has_appeared(grant.partition);
+        let next_offset = self.memory.lock().next_offset(grant);
+        let is_initialised = grant.home_initialised || next_offset.is_some();
         Ok((
-            Verified::new(None, grant.home_initialised).starting_at_earliest(is_new),
+            Verified::new(next_offset, is_initialised).starting_at_earliest(is_new),
             None,
             Terms::default(),
         ))
@@ -199,11 +227,12 @@ impl Coordinator for LocalCoordinator {
 
     async fn commit(
         &self,
-        _grant: &Grant,
-        _mark: OffsetMark,
+        grant: &Grant,
+        mark: OffsetMark,
         _deadline: Duration,
     ) -> Result<(), CallError> {
-        Err(stores_no_offsets())
+        let is_stored = self.memory.lock().commit(grant, mark.next_offset);
+        is_stored.then_some(()).ok_or_else(stores_no_offsets)
     }
 
     async fn committed_metadata(
@@ -227,5 +256,5 @@ impl Coordinator for LocalCoordinator {
 }
 
 fn stores_no_offsets() -> CallError {
-    CallError::Unknown { attempts: 1, last: "in the local mode, only a sink stores offsets".into() }
+    CallError::Unknown { attempts: 1, last: "the local mode cannot store this offset".into() }
 }

@@ -8,6 +8,7 @@ use tracing::Instrument;
 
 use crate::api::message::Message;
 use crate::api::topic::Topic;
+use crate::deadline::Deadline;
 use crate::home::{Transaction, ensure_open};
 use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
@@ -103,6 +104,7 @@ pub(crate) struct TypedRoute<T, B, X> {
     pub(crate) topic: Topic<T, B>,
     pub(crate) call: Call<Message<T, B>, X>,
     pub(crate) sharing: Sharing,
+    pub(crate) deadline: Deadline,
 }
 
 impl<T, B, X> Route<X> for TypedRoute<T, B, X>
@@ -118,7 +120,9 @@ where
         Box::pin(async move {
             let mut values = Vec::with_capacity(records.len());
             for record in records {
-                values.push(self.topic.run_decoder(record).await);
+                let decoded =
+                    self.deadline.limit("decoder", record, self.topic.run_decoder(record));
+                values.push(decoded.await.unwrap_or_else(|overdue| Err(overdue.into())));
                 // After an outage, the next call would probably wait for it too.
                 if matches!(values.last(), Some(Err(error)) if !is_skip(error)) {
                     break;
@@ -137,7 +141,9 @@ where
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
-        self.topic.run_before(entry)
+        let record = Arc::clone(&entry.record);
+        let step = self.topic.run_before(entry);
+        Box::pin(async move { self.deadline.limit("before step", &record, step).await? })
     }
 
     fn takes_batches(&self) -> bool {

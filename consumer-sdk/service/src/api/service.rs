@@ -11,6 +11,7 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::offsets::CoordinatorOffsets;
+use tenure_sdk::sink::CallLimit;
 use tenure_sdk::source::RecordSource;
 
 use crate::api::dead_letters::DeadLetters;
@@ -19,7 +20,7 @@ use crate::api::message::Message;
 use crate::api::metrics::Metrics;
 use crate::api::probes::{self, SharedState, Status};
 use crate::api::topic::Topic;
-use crate::dialect::Dialect;
+use crate::deadline::Deadline;
 use crate::home::{Home, Transaction};
 use crate::outbox::Outbox;
 use crate::route::Route;
@@ -45,6 +46,7 @@ pub(crate) struct Plan<X: Transaction> {
     pub(crate) routes: Vec<Added<X>>,
     /// A topic whose batch handler must not share transactions, which is a contradiction.
     unshared_batches: Option<String>,
+    call_limits: Vec<CallLimit>,
     outputs: Vec<String>,
     schema: Vec<String>,
     sink: Option<X::Sink>,
@@ -71,6 +73,7 @@ impl<X: Transaction> Service<X> {
             settings,
             routes: Vec::new(),
             unshared_batches: None,
+            call_limits: Vec::new(),
             outputs: Vec::new(),
             schema: Vec::new(),
             sink: None,
@@ -102,7 +105,8 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
         let (topic, state) = (topic.into(), self.state.clone());
         let call = Call::PerMessage(Box::new(move |input, tx| handler.call(input, tx, &state)));
         let sharing = Sharing::new(topic.shares, false, &self.plan.settings);
-        self.route(topic.name.clone(), TypedRoute { topic, call, sharing })
+        let deadline = Deadline::of(&self.plan.settings);
+        self.route(topic.name.clone(), TypedRoute { topic, call, sharing, deadline })
     }
 
     /// Calls `handler` for each batch. A batch is never empty, and may hold messages of several partitions.
@@ -121,13 +125,21 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
             self.plan.unshared_batches = Some(topic.name.clone());
         }
         let sharing = Sharing::new(None, true, &self.plan.settings);
-        self.route(topic.name.clone(), TypedRoute { topic, call, sharing })
+        let deadline = Deadline::of(&self.plan.settings);
+        self.route(topic.name.clone(), TypedRoute { topic, call, sharing, deadline })
     }
 
     /// Adds the handler of a language binding.
     #[doc(hidden)]
     pub fn route(mut self, topic: String, route: impl Route<X>) -> Self {
         self.plan.routes.push((topic, Arc::new(route)));
+        self
+    }
+
+    /// Makes calls of handlers wait for their turn, before their deadline starts. For a language binding without a pool.
+    #[doc(hidden)]
+    pub fn limit_calls(mut self, limits: Vec<CallLimit>) -> Self {
+        self.plan.call_limits.extend(limits);
         self
     }
 
@@ -186,8 +198,8 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     /// Runs until SIGTERM or SIGINT. Unless a `tracing` subscriber is set, logs to standard error as `TENURE_LOG` or
     /// `RUST_LOG` selects.
     ///
-    /// On PostgreSQL and MySQL, the process exits with 1 if all threads of the runtime are blocked beyond the deadline of a
-    /// call.
+    /// The process exits with 1 if all threads of the runtime are blocked beyond the [deadline](Settings::call_deadline) of a
+    /// handler.
     ///
     /// # Errors
     ///
@@ -201,8 +213,7 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
             drop(tenure_kafka::ServiceProperties::from_file(file.as_ref()));
         }
 
-        let has_deadline = X::Home::DIALECT.is_some_and(Dialect::has_server);
-        let deadline = has_deadline.then(|| self.plan.settings.deadline());
+        let deadline = self.plan.settings.handler_deadline(X::Home::ABILITIES);
         let _watchdog = deadline.map(blocked::exit_when_blocked).transpose()?;
         self.run_until(run::termination()?).await
     }
@@ -249,8 +260,11 @@ impl<X: Transaction> Plan<X> {
         }
 
         let outbox = Outbox::parse(&self.settings.group, &self.outputs)?;
-        let routes = Routes::new(&self.routes, outbox.topics().cloned().collect())?;
+        let written = outbox.topics().chain(&self.settings.dead_letter_topic).cloned().collect();
+        let routes = Routes::new(&self.routes, written)?;
+
         startup::outbox::check_home::<X::Home>(&outbox)?;
+        startup::letter_topic::validate(&self.settings, X::Home::ABILITIES, &routes.named())?;
         Ok((routes, outbox))
     }
 }

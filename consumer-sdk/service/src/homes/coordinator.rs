@@ -12,8 +12,8 @@ use crate::settings::Settings;
 
 /// The second argument of a handler that has no database.
 ///
-/// The coordinator stores the offsets, and the handler's effects are at least once. There is no dead-letter table, so a
-/// rejected record stops its partition.
+/// The coordinator stores the offsets, and the handler's effects are at least once. A rejected record goes to
+/// [`Settings::dead_letter_topic`], or else stops its partition.
 #[derive(Debug)]
 pub struct NoTx(());
 

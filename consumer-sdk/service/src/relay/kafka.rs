@@ -13,7 +13,7 @@ use tenure_sink_kafka::rdkafka::admin::{AdminClient, AdminOptions, ResourceSpeci
 use tenure_sink_kafka::rdkafka::client::DefaultClientContext;
 use tenure_sink_kafka::rdkafka::message::Header;
 use tenure_sink_kafka::rdkafka::producer::BaseRecord;
-use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter};
+use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, KafkaWriter, Sender};
 
 use super::placement;
 use crate::home::placeholder;
@@ -26,7 +26,7 @@ const DESCRIBE_MAX: Duration = Duration::from_secs(10);
 /// The database has already refused a stale relay, so a takeover need not wait for the stamp.
 const PEEK_MAX: Duration = Duration::from_millis(100);
 
-/// An output topic that has passed the startup checks.
+/// A topic to which a service writes.
 pub(crate) struct Output {
     pub(crate) topic: TopicName,
     /// As of startup.
@@ -39,6 +39,14 @@ pub(crate) struct Output {
 impl Output {
     /// Checks the ACLs of the transactional ID and of the group that stores the last batch.
     pub(crate) async fn open(service: &Settings, topic: &TopicName) -> Result<Self, SinkError> {
+        let mut output = Self::new(service, topic);
+        output.limits = output.describe().await?.unwrap_or(Limits::UNKNOWN);
+        output.sink(output.limits, None)?.check_access(&placeholder()).await?;
+        Ok(output)
+    }
+
+    /// Checks nothing, and leaves the limits unknown.
+    pub(crate) fn new(service: &Settings, topic: &TopicName) -> Self {
         let mut settings = KafkaSinkSettings::from(&service.kafka);
         settings.prefix = format!("tenure/{}", service.group);
         settings.anchor = Some(topic.to_string());
@@ -46,17 +54,18 @@ impl Output {
             settings = settings.with_java_partitioner();
         }
 
-        let (topic, cluster_id) = (topic.clone(), OnceLock::new());
-        let mut output = Self {
-            topic,
+        Self {
+            topic: topic.clone(),
             limits: Limits::UNKNOWN,
             settings,
             reading: service.kafka.clone(),
-            cluster_id,
-        };
-        output.limits = output.describe().await?.unwrap_or(Limits::UNKNOWN);
-        output.sink(output.limits, None)?.check_access(&placeholder()).await?;
-        Ok(output)
+            cluster_id: OnceLock::new(),
+        }
+    }
+
+    /// A producer without transactions.
+    pub(crate) fn sender(&self) -> Result<Sender, SinkError> {
+        Sender::new(&self.settings)
     }
 
     /// Warns if another partitioner has placed the topic's keys.
@@ -78,7 +87,7 @@ impl Output {
     }
 
     /// The current limits; `None` without `DESCRIBE_CONFIGS` on the topic, and on a mock cluster.
-    pub(super) async fn describe(&self) -> Result<Option<Limits>, SinkError> {
+    pub(crate) async fn describe(&self) -> Result<Option<Limits>, SinkError> {
         let admin = self.connect().await?;
         if self.cluster_id.get().is_some_and(|id| is_mock(id)) {
             tokio::task::spawn_blocking(move || drop(admin));

@@ -56,6 +56,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_CALL_DEADLINE" => call_deadline = Some(deadline(text)?),
     "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?; has_idle_timeout,
     "TENURE_DEAD_LETTERS_IN_A_ROW" => dead_letters_in_a_row = number(text, 0..=u32::MAX)?,
+    "TENURE_DEAD_LETTER_TOPIC" => dead_letter_topic = Some(text.parse()?),
     "TENURE_ATTEMPTS_MAX" => attempts_max = number(text, 1..=u32::MAX)?,
     "TENURE_REPORT_REASONS" => report_reasons = switch(text)?,
     "TENURE_REPORT_RECORDS" => report_records = switch(text)?,

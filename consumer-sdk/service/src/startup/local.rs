@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use tenure_kafka::KafkaSettings;
 use tenure_kafka::connect::{self, Tokens};
 use tenure_sdk::consumer::local::{Fences, check_no_cluster, claim_resource};
@@ -28,20 +28,19 @@ const OUTBOX_NAME: &str = "SELECT 'local-' || to_hex(hashtextextended(\
     concat_ws('/', system_identifier, oid, 'tenure_outbox'::regclass::oid), 0)) \
     FROM pg_control_system(), pg_database WHERE datname = current_database()";
 
-/// Refuses a service without a database, and warns of the mode.
-pub(crate) fn announce<H: Home>(settings: &Settings) -> Result<()> {
-    ensure!(
-        H::DIALECT.is_some(),
-        "the local mode requires a database, which fences the service and stores its offsets: \
-         let the handlers take a transaction, or start a coordinator with `tenure serve --dev`"
-    );
+/// Warns of the mode.
+pub(crate) fn announce<H: Home>(settings: &Settings) {
+    let limit = if H::ABILITIES.stores_records {
+        "a second one stops it"
+    } else {
+        "its offsets end with it"
+    };
 
     tracing::warn!(
         group = %settings.group,
-        "the local mode is not for production: this process owns all partitions, a second one stops it, and \
+        "the local mode is not for production: this process owns all partitions, {limit}, and \
          succession and mirroring are off"
     );
-    Ok(())
 }
 
 /// Refuses a database in which a cluster has the group. Writes nothing.

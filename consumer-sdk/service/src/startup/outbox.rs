@@ -9,7 +9,6 @@ use tenure_sink_postgres::tables;
 
 use super::retry::{Kind, Problem, retry};
 use super::{describe_missing, needs_administrator, topic_exists};
-use crate::dialect::Dialect;
 use crate::home::Home;
 use crate::outbox::Outbox;
 use crate::relay::Output;
@@ -20,7 +19,7 @@ use crate::settings::Settings;
 /// Refuses a home that has no outbox.
 pub(crate) fn check_home<H: Home>(outbox: &Outbox) -> Result<()> {
     ensure!(
-        H::DIALECT == Some(Dialect::Postgres) || outbox.topics().next().is_none(),
+        H::ABILITIES.publishes || outbox.topics().next().is_none(),
         "publishing requires PostgreSQL: remove `publishes`, or let the handlers take a PostgreSQL transaction"
     );
     Ok(())
@@ -49,7 +48,10 @@ pub(crate) async fn open_outputs(
     try_join_all(topics.iter().map(open)).await
 }
 
-async fn require_topic(source: &dyn RecordSource, topic: &TopicName) -> Result<(), Problem> {
+pub(super) async fn require_topic(
+    source: &dyn RecordSource,
+    topic: &TopicName,
+) -> Result<(), Problem> {
     if topic_exists(source, topic).await? {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use humantime::format_duration;
 use tenure_sdk::consumer::FailurePolicy;
 use tenure_sdk::model::Takeover;
 
-use crate::dialect::Dialect;
+use crate::home::Abilities;
 use crate::settings::{CALL_DEADLINE, CONTINUE_FOR, SILENCE_MAX, Settings};
 
 const IN_CODE: &str = "set in code";
@@ -13,7 +13,7 @@ const IN_CODE: &str = "set in code";
 pub(crate) struct PolicyInputs<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) policy: FailurePolicy,
-    pub(crate) dialect: Option<Dialect>,
+    pub(crate) abilities: Abilities,
     pub(crate) has_before_step: bool,
 }
 
@@ -65,7 +65,7 @@ impl PolicyInputs<'_> {
         match continue_for.is_zero() {
             _ if variables.continue_for == Some(continue_for) => "TENURE_CONTINUE_FOR",
             false if continue_for == CONTINUE_FOR && !self.has_before_step => "default",
-            true if self.dialect.is_none() => "no database",
+            true if !self.abilities.rolls_back => "no database",
             true if self.has_before_step => "a before step without TENURE_CONTINUE_FOR",
             true if variables.takeover.is_some() => "TENURE_TAKEOVER",
             true | false => IN_CODE,
@@ -73,13 +73,13 @@ impl PolicyInputs<'_> {
     }
 
     fn deadline(&self) -> String {
-        if !self.dialect.is_some_and(Dialect::has_server) {
-            return "no deadline for a call (no database server)".to_owned();
-        }
+        let Some(deadline) = self.settings.handler_deadline(self.abilities) else {
+            return "no deadline for a call (TENURE_CALL_DEADLINE is not set)".to_owned();
+        };
 
-        let deadline = self.settings.deadline();
         let cause = match self.settings.call_deadline {
             Some(_) => "TENURE_CALL_DEADLINE",
+            None if !self.abilities.has_server => "max.poll.interval.ms",
             None if deadline == CALL_DEADLINE => "default",
             None if deadline == self.settings.idle_in_transaction_timeout => {
                 "TENURE_IDLE_IN_TRANSACTION_TIMEOUT"
@@ -95,6 +95,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::dialect::Dialect;
 
     const DEFAULT: FailurePolicy = FailurePolicy {
         lease_ttl: Duration::from_secs(10),
@@ -106,8 +107,8 @@ mod tests {
     fn describe(variable: &str, policy: FailurePolicy, has_before_step: bool) -> String {
         let lookup = |name: &str| Some(variable.strip_prefix(name)?.strip_prefix('=')?.to_owned());
         let settings = &Settings::from_variables("billing", lookup).unwrap();
-        PolicyInputs { settings, policy, dialect: Some(Dialect::Postgres), has_before_step }
-            .describe()
+        let abilities = Abilities::of(Some(Dialect::Postgres));
+        PolicyInputs { settings, policy, abilities, has_before_step }.describe()
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub(crate) async fn warn<H: Home>(
     topics: &[TopicName],
     group: &GroupId,
 ) {
-    if H::DIALECT.is_none() {
+    if !H::ABILITIES.stores_records {
         return;
     }
     let fence = database.fence_sql().map_or(FENCE_DEFAULT.to_owned(), |(table, _)| table);

@@ -318,7 +318,7 @@ where
     }
 
     fn letters(&self) -> Option<&LetterTable> {
-        (self.worker.dead_letters_in_a_row > 0).then(|| &self.worker.stored_tables().letters)
+        self.worker.keeps_letters().then(|| &self.worker.stored_tables().letters)
     }
 
     async fn new_owner(&self) -> Result<Claim<H>> {

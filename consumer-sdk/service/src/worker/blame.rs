@@ -23,7 +23,7 @@ pub(super) enum Progress {
 pub(super) enum Blame {
     /// The error decides the fate of one of the records, if it is one that gives a fate.
     Record,
-    /// The records are retried one at a time, because one of them may have caused the outage.
+    /// The records are retried in small transactions, because one of them may have caused the outage.
     Suspects,
     /// An operator has changed the stored records since they were read.
     Operator,

@@ -11,8 +11,8 @@ use tenure_sdk::repeats;
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
 
 use super::blame::{Blame, Facts, Progress, blame};
-use super::{Monitor, Owner, Series, watchdog};
-use crate::home::{Transaction, Work};
+use super::{Owner, Series, Worker, watchdog};
+use crate::home::{Home, Transaction, Work};
 use crate::route::Item;
 use crate::route::rejection::{Fate, Verdict, describe};
 use crate::unfenced::{self, Consequence, consequence};
@@ -55,12 +55,12 @@ impl<X: Transaction> Owner<'_, X> {
             let (count, streak) = match cutter.cut(candidates.iter().map(is_rejected), streak_max) {
                 Cut::Write { count, streak } => (count, streak),
                 Cut::Stop { streak } => {
-                    return Err(stop(first, Some(streak), &self.worker.monitor).into());
+                    return Err(stop(first, Some(streak), self.worker).into());
                 }
                 Cut::Doubt => {
                     cutter.doubted();
                     self.keep(cutter);
-                    return Err(stop(first, None, &self.worker.monitor).into());
+                    return Err(stop(first, None, self.worker).into());
                 }
             };
             let count = self.prepare_deferrals(&items[..count]).await?;
@@ -89,7 +89,10 @@ impl<X: Transaction> Owner<'_, X> {
                     }
                 }
                 Err(Failure::InHandler(error)) => {
-                    let is_named = cutter.met_outage(count, next) || first.record().is_trial();
+                    // A call for each record would flood a store that has just failed. The consumer's ramp finds a bad one.
+                    let takes_batches = self.topic.route.takes_batches();
+                    let end = if takes_batches { first.record().next() } else { next };
+                    let is_named = cutter.met_outage(count, end) || first.record().is_trial();
                     self.keep(cutter);
                     let named = |error| HandlerError::failed_at(first.record(), error).into();
                     return Err(if is_named { named(error) } else { error });
@@ -220,7 +223,7 @@ impl<X: Transaction> Owner<'_, X> {
             // An error that a handler has caught must not count against a later record.
             recorder.forget_failures();
             if let Some(handled) =
-                calls.succeeded().filter(|_| could_share && self.worker.tables.is_some())
+                calls.succeeded().filter(|_| could_share && X::Home::ABILITIES.rolls_back)
             {
                 self.worker.monitor.note_own_commit(&handled);
             }
@@ -243,7 +246,7 @@ impl<X: Transaction> Owner<'_, X> {
         let record = item.record();
         let count = self.worker.unfenced.count(record).unwrap_or(0);
         let is_final = matches!(failure, Failure::Settled(Fate::Letter(_) | Fate::Skipped));
-        let can_become_letter = item.is_stored() && self.worker.dead_letters_in_a_row > 0;
+        let can_become_letter = item.is_stored() && self.worker.keeps_letters();
 
         let reason =
             format!("in {count} attempts at offset {}, {}", record.offset, unfenced::PROBLEM);
@@ -357,7 +360,8 @@ fn is_rejected(item: &Item) -> Option<bool> {
 }
 
 /// `streak` is `None` for a rejection during a retest.
-fn stop(item: &Item, streak: Option<u32>, monitor: &Monitor) -> HandlerError {
+fn stop<X: Transaction>(item: &Item, streak: Option<u32>, worker: &Worker<X>) -> HandlerError {
+    let monitor = &worker.monitor;
     let reason = if let Some(Fate::Letter(reason)) = item.fate() { reason } else { "" };
     let reason = monitor.reported(reason).unwrap_or_else(|| {
         if repeats::is_new(monitor.group.as_str(), "record was rejected", reason) {
@@ -369,6 +373,9 @@ fn stop(item: &Item, streak: Option<u32>, monitor: &Monitor) -> HandlerError {
     let message = match streak {
         None => format!(
             "rejected by a member that has failed before, so it waits for a second opinion: {reason}"
+        ),
+        Some(0) if !X::Home::ABILITIES.stores_records => format!(
+            "rejected, and the service keeps no dead letters; set TENURE_DEAD_LETTER_TOPIC: {reason}"
         ),
         Some(0) => format!("rejected, and the service keeps no dead letters: {reason}"),
         Some(streak) => format!(

@@ -1,5 +1,7 @@
 //! What the consumer and the coordinator need of the dead letters. None of it runs the user's code.
 
+mod in_topic;
+
 use std::any::Any;
 use std::sync::Arc;
 
@@ -12,6 +14,8 @@ use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sdk::source::Record;
 use tenure_stored::{Change, Disclosure};
 
+use self::in_topic::LettersInTopic;
+pub(super) use self::in_topic::send;
 use super::Worker;
 use crate::home::{Home, Transaction, Writer};
 use crate::settings::Settings;
@@ -20,24 +24,34 @@ use crate::stored::deferred::Deferred;
 /// Each process counts every few seconds, so it stops at this number.
 const COUNT_MAX: u64 = 10_000;
 
-/// The dead letters of a running service.
-pub(crate) struct Letters<X: Transaction> {
+/// The dead letters of a running service; `None` if it keeps none.
+pub(crate) fn store<X: Transaction>(
+    worker: &Arc<Worker<X>>,
+    settings: &Settings,
+) -> Option<Arc<dyn LetterStore>> {
+    if !worker.keeps_letters() {
+        return None;
+    }
+
+    let disclosure = Disclosure::Limited {
+        has_reasons: settings.report_reasons,
+        has_records: settings.report_records,
+    };
+    Some(match &worker.letter_topic {
+        Some(topic) => Arc::new(LettersInTopic(Arc::clone(topic))),
+        None => Arc::new(Letters { worker: Arc::clone(worker), disclosure }),
+    })
+}
+
+/// The dead letters in a database.
+struct Letters<X: Transaction> {
     worker: Arc<Worker<X>>,
     disclosure: Disclosure,
 }
 
 impl<X: Transaction> Letters<X> {
-    /// `None` if the service keeps no dead letters.
-    pub(crate) fn new(worker: &Arc<Worker<X>>, settings: &Settings) -> Option<Self> {
-        let disclosure = Disclosure::Limited {
-            has_reasons: settings.report_reasons,
-            has_records: settings.report_records,
-        };
-        (worker.dead_letters_in_a_row > 0).then(|| Self { worker: Arc::clone(worker), disclosure })
-    }
-
     fn deferred(&self) -> &Deferred {
-        self.worker.deferred.as_ref().expect("a service with dead letters has a database")
+        self.worker.deferred.as_ref().expect("these letters are in a database")
     }
 }
 

@@ -45,7 +45,7 @@ impl Orphans {
     }
 
     async fn sweep<X: Transaction>(&self, worker: &Worker<X>) -> Result<()> {
-        let deferred = worker.deferred.as_ref().filter(|_| worker.dead_letters_in_a_row > 0);
+        let deferred = worker.deferred.as_ref().filter(|_| worker.keeps_letters());
         let Some(deferred) = deferred else { return Ok(()) };
         if !deferred.check(&worker.home).await? {
             return Ok(());

@@ -1,7 +1,9 @@
 //! What a partition keeps between the transactions of one batch.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tenure_sdk::model::NextOffset;
 use tenure_sink_postgres::Runs;
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -14,6 +16,8 @@ type Turn = MutexGuard<'static, ()>;
 #[derive(Default)]
 pub(crate) struct Series {
     pub(super) runs: Arc<Runs>,
+    /// The records whose letters are in the dead-letter topic. A batch that is split does not send them again.
+    pub(super) sent_letters: BTreeSet<NextOffset>,
     turn: Option<Turn>,
 }
 

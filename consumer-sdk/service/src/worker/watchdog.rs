@@ -16,9 +16,11 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use crate::calls::Calls;
+use crate::deadline::{Overdue, warn_of_hang};
 use crate::home::{Home, Work};
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::root_cause;
+use crate::settings::CALL_DEADLINE;
 
 /// How long a write may wait for a connection once its partition is ending.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -45,7 +47,7 @@ pub(super) async fn write<H: Home>(
         }
         error = silence::cuts_off(home, grant, &calls).boxed() => error,
         never = cancel_abandoned(home, grant, &calls) => match never {},
-        deadline = overdue(&calls, deadline) => overdue_error(&calls, first.as_deref().filter(|_| has_one_record), deadline),
+        deadline = overdue(&calls, deadline, first.as_deref()) => overdue_error(&calls, first.as_deref().filter(|_| has_one_record), deadline),
     };
 
     session.first = None;
@@ -83,16 +85,20 @@ async fn cancel_abandoned(home: &impl Home, grant: &Grant, calls: &Calls) -> Inf
     }
 }
 
-/// Returns `deadline` when a call has run for that long.
-async fn overdue(calls: &Calls, deadline: Option<Duration>) -> Duration {
-    let Some(deadline) = deadline else { return pending().await };
-
-    let mut left = deadline;
+/// Returns `deadline` when a call has run for that long. Without one, it only logs a call that seems to hang.
+async fn overdue(calls: &Calls, deadline: Option<Duration>, first: Option<&Delivery>) -> Duration {
+    let limit = deadline.unwrap_or(CALL_DEADLINE);
+    let mut left = limit;
     while !left.is_zero() {
         sleep(left).await;
         let elapsed = calls.running_since().map(|since| since.elapsed());
-        left = deadline.saturating_sub(elapsed.unwrap_or_default());
+        left = limit.saturating_sub(elapsed.unwrap_or_default());
     }
+
+    let Some(deadline) = deadline else {
+        first.inspect(|record| warn_of_hang("handler", record));
+        return pending().await;
+    };
     deadline
 }
 
@@ -102,10 +108,7 @@ fn overdue_error(calls: &Calls, record: Option<&Delivery>, deadline: Duration) -
         return SinkError::transient("the database did not respond before the handler's deadline");
     }
 
-    let cause = format!(
-        "the handler was cancelled at its deadline of {}; give its calls a timeout, or raise TENURE_CALL_DEADLINE",
-        humantime::format_duration(deadline)
-    );
+    let cause = Overdue { code: "handler", deadline };
     SinkError::Rejected(match record {
         Some(record) => HandlerError::failed_at(record, cause).into(),
         None => format!("{cause}; for smaller batches, lower TENURE_BATCH_RECORDS").into(),

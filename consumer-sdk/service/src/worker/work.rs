@@ -64,7 +64,7 @@ impl<X: Transaction> Owner<'_, X> {
         }
 
         // In this order, a letter that an operator is moving is found in one of the tables.
-        let has_letters = self.worker.dead_letters_in_a_row > 0;
+        let has_letters = self.worker.keeps_letters();
         let letters = has_letters.then(|| Change::ForgetLetters(replayed.clone()));
         let deferred = deferred.is_usable().then_some(Change::ForgetDeferred(replayed));
         letters.into_iter().chain(deferred).collect()
@@ -74,9 +74,7 @@ impl<X: Transaction> Owner<'_, X> {
         let record = || Record::clone(delivery);
         let (delay, reason, attempts, has_failed) = match fate {
             Fate::Skipped | Fate::Unselected(_) => return None,
-            Fate::Letter(reason) | Fate::NearMiss(reason)
-                if self.worker.dead_letters_in_a_row > 0 =>
-            {
+            Fate::Letter(reason) | Fate::NearMiss(reason) if self.worker.keeps_letters() => {
                 return Some(Change::Letter { record: record(), reason: reason.clone() });
             }
             Fate::Deferred(delay, reason) => (*delay, reason, delivery.attempt(), false),
@@ -114,9 +112,7 @@ impl<X: Transaction> Owner<'_, X> {
 
             let (topic, partition, offset) = (&record.topic, record.partition.index, record.offset);
             match fate {
-                Fate::Letter(reason) | Fate::NearMiss(reason)
-                    if self.worker.dead_letters_in_a_row > 0 =>
-                {
+                Fate::Letter(reason) | Fate::NearMiss(reason) if self.worker.keeps_letters() => {
                     tracing::warn!(%topic, %partition, %offset, reason, "record became a dead letter");
                     self.worker.monitor.dead_letter(record, reason);
                     self.worker.unfenced.forget(record);

@@ -34,6 +34,7 @@
 mod client;
 mod error;
 mod events;
+mod sender;
 mod settings;
 mod sink;
 mod stamp;
@@ -44,6 +45,8 @@ pub use client::Step;
 #[doc(hidden)]
 pub use error::Refusal;
 pub use rdkafka;
+#[doc(hidden)]
+pub use sender::Sender;
 pub use settings::KafkaSinkSettings;
 pub use sink::KafkaSink;
 pub use tenure_kafka::{KafkaSettings, OAuthToken, TokenProvider};

@@ -180,6 +180,20 @@ impl KafkaSinkSettings {
         config
     }
 
+    pub(crate) fn sender(&self) -> ClientConfig {
+        let mut config = self.base();
+        config.set("enable.idempotence", "true").set("acks", "all");
+        config.set("message.timeout.ms", self.call_timeout.as_millis().to_string());
+
+        // The broker applies the topic's current limit to a whole batch, so it must get each record alone.
+        config.set("message.max.bytes", "1000000000").set("batch.num.messages", "1");
+        // The first two could contradict the settings above, and the third would hide the acknowledgement.
+        for key in ["retries", "linger.ms", "delivery.report.only.error"] {
+            config.remove(connect::canonical(key));
+        }
+        config
+    }
+
     /// Reads the private group's offset, and only what is decided: with `read_committed` the brokers hold the answer
     /// back while a transaction that moves the offset is open.
     pub(crate) fn reader(&self, id: &str) -> ClientConfig {

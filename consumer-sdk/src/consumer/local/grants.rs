@@ -143,7 +143,7 @@ impl LocalGrants {
         }
     }
 
-    fn assign(&mut self, fences: &Fences) -> Vec<SessionEvent> {
+    pub(super) fn assign(&mut self, fences: &Fences) -> Vec<SessionEvent> {
         let mut events = Vec::new();
         self.granted.retain(|&partition, grant| {
             let exists = self.partitions.contains_key(&partition);

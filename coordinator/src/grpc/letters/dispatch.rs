@@ -65,6 +65,9 @@ impl Services {
             if let Some(selected) = selected {
                 return Ok(selected);
             }
+
+            // Most groups without a database never attach a member, and the others only name their topic.
+            self.0.raft.with_machine(|machine| check_home(machine.state(), group))?;
             sleep(ATTACH_POLL).await;
         }
         Err(no_member(group))
@@ -92,13 +95,21 @@ fn check_group(state: &State, id: &GroupId, change: Option<LetterChange>) -> Res
     if group.members.is_empty() {
         return Err(unsupported(&format!("{id} has no members: start its service")));
     }
-    if group.settings.home != Home::Sink {
-        return Err(no_member(id));
-    }
     if change.is_some() && group.is_fenced() {
         return Err(unsupported("the members of a fenced group must not write: unfence it"));
     }
     Ok(())
+}
+
+fn check_home(state: &State, group: &GroupId) -> Result<(), CallError> {
+    if state.group(group)?.settings.home == Home::Sink {
+        return Ok(());
+    }
+
+    let message = format!(
+        "no database has dead letters of {group}: a service without one keeps them in Kafka if TENURE_DEAD_LETTER_TOPIC is set"
+    );
+    Err(CallError::new(ErrorCode::Unsupported, message))
 }
 
 fn no_member(group: &GroupId) -> CallError {

@@ -16,6 +16,9 @@ const NO_PROGRESS_MS_MIN: u64 = 20_000;
 /// A batch that takes this long can make other partitions time out while they wait for a connection.
 const SLOW_BATCH_MS: u64 = 4_000;
 
+/// A call that has outlasted the default deadline of a handler on a database server probably has none.
+const HUNG_BATCH_MS: u64 = 300_000;
+
 /// How long a commit of another partition counts as evidence that the sink works.
 const SINK_PROVEN_MS: u64 = 60_000;
 
@@ -265,6 +268,10 @@ impl Known<'_> {
         let (step, fix) = match handling {
             0 => ("decoder or `before` step", "give its calls a timeout"),
             _ => ("handler", "give its calls a timeout, and move slow ones to a `before` step"),
+        };
+        let fix = match oldest_ms {
+            HUNG_BATCH_MS.. => "set TENURE_CALL_DEADLINE, which cancels a call that hangs",
+            _ => fix,
         };
         let records = if oldest_records == 1 { "record" } else { "records" };
         let unfinished = describe_call(&work.slow_calls, name).unwrap_or_else(|| {

@@ -26,9 +26,8 @@ use crate::resume::resumable;
 use crate::settings::{CONTINUE_FOR, SILENCE_MAX, Settings};
 use crate::startup;
 use crate::startup::policy::PolicyInputs;
-use crate::worker::Worker;
-use crate::worker::letters::Letters;
 use crate::worker::orphans::Orphans;
+use crate::worker::{Worker, letters};
 
 /// Pauses between the retries of a failing handler.
 const RETRIES: Backoff =
@@ -73,7 +72,7 @@ impl<X: Transaction> Plan<X> {
             };
 
             let stopper = consumer.stopper();
-            let read_fences = is_local.then(|| fence_reader(Arc::clone(&worker)));
+            let read_fences = is_local.then(|| fence_reader(&worker));
             let serve = move |owned| resumable(Box::pin(Arc::clone(&worker).serve(owned)));
             let mut running = match read_fences {
                 Some(read_fences) => consumer.run_local(read_fences, serve),
@@ -101,13 +100,12 @@ impl<X: Transaction> Plan<X> {
         self,
     ) -> Result<(Consumer<<X::Home as Home>::Sink>, Arc<Worker<X>>, Background)> {
         let (routes, outbox) = self.validate()?;
-        let Self { mut settings, schema, sink, source, configure, state, .. } = self;
+        let Self { mut settings, schema, sink, source, configure, state, call_limits, .. } = self;
         settings.started_at = Some(Instant::now());
         let topics = routes.named();
         let pattern = routes.pattern();
         settings.has_one_topic = topics.len() == 1 && pattern.is_none();
-        let has_database = sink.is_some() || settings.database_url.is_some();
-        let source = source.map_or_else(|| kafka_source(&settings, has_database), Ok)?;
+        let source = source.map_or_else(|| kafka_source(&settings), Ok)?;
         ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
 
         let open_home = Box::pin(startup::open_home::<X>(sink, &schema, &outbox, &settings));
@@ -116,13 +114,15 @@ impl<X: Transaction> Plan<X> {
                 Box::pin(startup::check_inputs(&*source, &topics, &settings)),
                 Box::pin(startup::list_matches(&*source, pattern.as_ref(), &settings)),
                 Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
+                Box::pin(startup::letter_topic::open(&*source, &settings)),
             )
         };
-        let (home, (missing, matched, outputs)) = if settings.local {
+        let (home, (missing, matched, outputs, letter_topic)) = if settings.local {
             // The database comes first, because a service that it refuses must create no topic.
-            startup::local::announce::<X::Home>(&settings)?;
+            startup::local::announce::<X::Home>(&settings);
             let home = open_home.await?;
-            let all_topics = topics.iter().chain(outbox.topics()).cloned().collect();
+            let written = outbox.topics().chain(&settings.dead_letter_topic);
+            let all_topics = topics.iter().chain(written).cloned().collect();
             startup::local::request_topics(all_topics, &settings).await;
             (home, check_kafka.await?)
         } else {
@@ -144,9 +144,8 @@ impl<X: Transaction> Plan<X> {
 
         let orphans = Orphans::new(Arc::clone(&source), &settings);
         let awaited = topics.iter().filter(|topic| settings.awaits(topic)).cloned().collect();
-        let mut builder = builder(&settings, topics, source)?
-            .hand_over(X::Home::DIALECT.is_some())
-            .await_topics(awaited, missing);
+        let mut builder =
+            builder(&settings, topics, source)?.hand_over(true).await_topics(awaited, missing);
         for (name, selects) in routes.named_patterns() {
             builder = builder.topics_where_named(name, selects);
         }
@@ -164,44 +163,43 @@ impl<X: Transaction> Plan<X> {
         let policy = PolicyInputs {
             settings: &settings,
             policy: consumer.failure_policy(),
-            dialect: X::Home::DIALECT,
+            abilities: X::Home::ABILITIES,
             has_before_step: routes.has_before_step(),
         };
         tracing::info!(group = %settings.group, "{}", policy.describe());
         state.readiness.get_or_init(|| consumer.readiness());
 
         let mut worker = Worker::new(home, routes, &settings).publishing(outbox);
+        worker.limit_calls(call_limits);
+        if let Some(topic) = letter_topic {
+            worker.send_letters_to(topic, &settings);
+        }
         worker.report_to(consumer.reporter());
         let worker = Arc::new(worker);
-        if let Some(letters) = Letters::new(&worker, &settings) {
-            consumer.set_letter_store(Arc::new(letters));
+        if let Some(store) = letters::store(&worker, &settings) {
+            consumer.set_letter_store(store);
         }
         let background = Background::start(&worker, outputs, consumer.inspector(), orphans)?;
         Ok((consumer, worker, background))
     }
 }
 
-fn fence_reader<X: Transaction>(worker: Arc<Worker<X>>) -> ReadFences {
-    Box::new(move || {
+/// `None` if the home stores no fences.
+fn fence_reader<X: Transaction>(worker: &Arc<Worker<X>>) -> Option<ReadFences> {
+    let worker = X::Home::ABILITIES.stores_records.then(|| Arc::clone(worker))?;
+    Some(Box::new(move || {
         let worker = Arc::clone(&worker);
         Box::pin(async move { startup::local::read_fences(&worker.home, &worker.group).await })
-    })
+    }))
 }
 
-fn kafka_source(settings: &Settings, has_database: bool) -> Result<Arc<dyn RecordSource>> {
+fn kafka_source(settings: &Settings) -> Result<Arc<dyn RecordSource>> {
     ensure!(
         !settings.kafka.bootstrap.is_empty(),
         "no Kafka brokers are set: set KAFKA_BOOTSTRAP, or KAFKA_CONFIG to a file with bootstrap.servers"
     );
 
-    // Without a database as the bottleneck, taking turns would lower the throughput.
-    let kafka = settings.kafka.clone();
-    let source = if has_database {
-        KafkaSource::with_budget(kafka, READ_AHEAD_BYTES)
-    } else {
-        KafkaSource::new(kafka)
-    };
-    Ok(Arc::new(source?))
+    Ok(Arc::new(KafkaSource::with_budget(settings.kafka.clone(), READ_AHEAD_BYTES)?))
 }
 
 fn builder(

@@ -1,0 +1,125 @@
+//! Keeps the dead letters of a service without a database in a Kafka topic.
+
+use std::collections::HashMap;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tenure_sdk::HandlerError;
+use tenure_sdk::model::{GroupId, Partition, TopicName};
+use tenure_sdk::redact::redact_urls;
+use tenure_sdk::sink::SinkError;
+use tenure_sdk::source::Record;
+use tenure_sink_kafka::rdkafka::error::RDKafkaErrorCode;
+use tenure_sink_kafka::rdkafka::message::{Header, OwnedHeaders};
+use tenure_sink_kafka::rdkafka::producer::FutureRecord;
+use tenure_sink_kafka::{Refusal, Sender};
+
+use crate::outbox::limits::Limits;
+use crate::relay::Output;
+use crate::settings::Settings;
+
+const REASON_BYTES_MAX: usize = 1024;
+
+/// The topic of `TENURE_DEAD_LETTER_TOPIC`, with the one producer of its service.
+pub(crate) struct LetterTopic {
+    group: GroupId,
+    output: Output,
+    sender: Sender,
+    /// The ID of each partition's last skipped record that Kafka has acknowledged. The topic cannot be queried for it.
+    skipped: Mutex<HashMap<Partition, String>>,
+}
+
+impl LetterTopic {
+    pub(crate) fn new(settings: &Settings, topic: &TopicName) -> Result<Self, SinkError> {
+        let output = Output::new(settings, topic);
+        let sender = output.sender()?;
+        Ok(Self { group: settings.group.clone(), output, sender, skipped: Mutex::default() })
+    }
+
+    pub(crate) const fn name(&self) -> &TopicName {
+        &self.output.topic
+    }
+
+    /// `None` if the service may not read the topic's settings.
+    pub(crate) async fn limits(&self) -> Result<Option<Limits>, SinkError> {
+        self.output.describe().await
+    }
+
+    /// Returns when Kafka has acknowledged a letter for each record and reason. The error is that of the first that failed.
+    pub(crate) async fn send(&self, letters: &[(&Record, &str)]) -> Result<(), SinkError> {
+        let sends = letters.iter().map(|(record, reason)| self.send_one(record, reason));
+        join_all(sends).await.into_iter().collect()
+    }
+
+    /// Sends the record that an operator has skipped.
+    pub(crate) async fn send_skipped(
+        &self,
+        record: &Record,
+        reason: &str,
+    ) -> Result<(), SinkError> {
+        self.send_one(record, reason).await?;
+        self.skipped.lock().insert(record.partition, record.idempotency_key());
+        Ok(())
+    }
+
+    pub(crate) fn has_skipped(&self, id: &str) -> bool {
+        self.skipped.lock().values().any(|known| known == id)
+    }
+
+    async fn send_one(&self, record: &Record, reason: &str) -> Result<(), SinkError> {
+        let mut letter = FutureRecord::<[u8], [u8]>::to(self.name().as_str());
+        letter.key = record.key.as_deref();
+        letter.payload = record.value.as_deref();
+        letter.headers = Some(headers(record, &self.group, reason));
+
+        match self.sender.send(letter).await {
+            Ok(()) => Ok(()),
+            Err(SinkError::Rejected(cause)) => {
+                let code = cause.downcast_ref::<Refusal>().map(|refusal| refusal.code);
+                let problem = match code {
+                    Some(RDKafkaErrorCode::MessageSizeTooLarge) => self.describe_limit().await,
+                    Some(_) | None => format!("Kafka refuses its dead letter: {cause}"),
+                };
+                Err(SinkError::Rejected(HandlerError::failed_at(record, problem).into()))
+            }
+            // A skip would continue without its copy after a missing topic or ACL, unless that is an outage too.
+            Err(error) => Err(SinkError::transient(format!("cannot send a dead letter: {error}"))),
+        }
+    }
+
+    async fn describe_limit(&self) -> String {
+        let limits = self.limits().await.ok().flatten();
+        let value = limits.map(|limits| format!("={}", limits.bytes_max)).unwrap_or_default();
+        format!(
+            "its dead letter exceeds max.message.bytes{value} of topic {}: raise that limit",
+            self.name()
+        )
+    }
+}
+
+/// The record's own headers, and then Tenure's. These replace those of an earlier letter, so that a letter cannot keep growing.
+fn headers(record: &Record, group: &GroupId, reason: &str) -> OwnedHeaders {
+    let mut reason = redact_urls(reason);
+    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+
+    let added = [
+        ("tenure-id", Some(record.idempotency_key())),
+        ("tenure-group", Some(group.to_string())),
+        ("tenure-topic", Some(record.topic.to_string())),
+        ("tenure-partition", Some(record.partition.index.to_string())),
+        ("tenure-offset", Some(record.offset.to_string())),
+        ("tenure-timestamp", record.timestamp_ms.map(|ms| ms.to_string())),
+        ("tenure-reason", Some(reason)),
+    ];
+
+    let mut headers = OwnedHeaders::new();
+    for (key, value) in &record.headers {
+        if added.iter().all(|(name, _)| name != key) {
+            headers = headers.insert(Header { key, value: value.as_deref() });
+        }
+    }
+    for (key, value) in &added {
+        headers = headers.insert(Header { key, value: value.as_deref() });
+    }
+    headers
+}

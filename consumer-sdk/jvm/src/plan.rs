@@ -14,13 +14,14 @@ use crate::{record, settings};
 /// In the order of SLF4J's levels.
 pub(crate) const LEVELS: [Level; 4] = [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG];
 
-/// `pool` identifies the `DataSource`.
+/// `pool` identifies the `DataSource`, and is 0 without one.
 pub(crate) fn start(pool: u64, input: &mut Reader<'_>) -> Result<Host> {
     // First, because reading the settings warns of ignored Kafka properties.
     log::set_level(LEVELS[input.optional().unwrap_or(0_usize)]);
 
     let settings = settings::read(input)?;
-    let mut plan = Plan::new(settings, Store::PostgresPool, input.list(Reader::text));
+    let store = if pool == 0 { Store::Coordinator } else { Store::PostgresPool };
+    let mut plan = Plan::new(settings, store, input.list(Reader::text));
     plan.leave_when_stalled();
     plan.share_pool(pool);
 

@@ -14,7 +14,7 @@ import org.postgresql.core.TransactionState;
 import org.postgresql.jdbc.PSQLSavepoint;
 
 /** One transaction of handlers, from its start to its callbacks. */
-final class Attempt {
+final class Attempt implements Handling {
   private static final ThreadLocal<Attempt> HANDLING = new ThreadLocal<>();
 
   private static final String SAVEPOINT = "tenure_start";
@@ -82,18 +82,20 @@ final class Attempt {
     return isCommitted;
   }
 
-  boolean isTrial() {
+  @Override
+  public boolean isTrial() {
     return isTrial;
   }
 
-  void afterCommit(Runnable callback) {
+  @Override
+  public void afterCommit(Runnable callback) {
     callbacks.add(callback);
   }
 
-  /** As {@link Service#outage}. */
-  Optional<SQLException> outage(@Nullable Throwable failure) {
+  @Override
+  public Optional<SQLException> outage(@Nullable Throwable failure) {
     if (Lane.isCancelled()) {
-      return Optional.of(new SQLException("the call was cancelled", Failure.CONNECTION_FAILURE));
+      return Lane.cancellation();
     }
 
     Optional<SQLException> found =
@@ -252,7 +254,7 @@ final class Attempt {
     return isNeeded ? script + "; SAVEPOINT " + SAVEPOINT : script;
   }
 
-  private static void runCallback(Call call, Runnable callback) {
+  static void runCallback(Call call, Runnable callback) {
     call.noteCallback();
     try {
       callback.run();

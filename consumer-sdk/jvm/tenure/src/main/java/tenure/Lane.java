@@ -6,6 +6,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
@@ -68,6 +69,13 @@ final class Lane {
   static boolean isCancelled() {
     Lane lane = CURRENT.get();
     return lane != null && lane.isClosing;
+  }
+
+  /** Returns an outage if the call on this thread has been cancelled. */
+  static Optional<SQLException> cancellation() {
+    return isCancelled()
+        ? Optional.of(new SQLException("the call was cancelled", Failure.CONNECTION_FAILURE))
+        : Optional.empty();
   }
 
   /** Logs a commit callback that has failed, and counts it if a lane runs it. */
@@ -210,7 +218,8 @@ final class Lane {
       }
       case BEGIN, EXECUTE, HANDLE, COMMIT, CHAIN, ROLL_BACK, CLOSE, IS_WAITING -> {
         transact(call);
-        boolean canChain = call.kind() == Call.Kind.HANDLE && open().canChain();
+        boolean canChain =
+            call.kind() == Call.Kind.HANDLE && plan.hasDatabase() && open().canChain();
         following = call.returnAndContinue(canChain, List.of(), values);
       }
     }
@@ -282,14 +291,23 @@ final class Lane {
         subject = "a batch of " + call.entries().get(0).record().topic();
       }
 
-      Attempt running = open();
-      try {
-        running.handle(call, route.handler(), messages);
-      } catch (Throwable error) {
-        running.reportUnfenced(call, start, size);
-        throw error;
+      if (plan.hasDatabase()) {
+        handleInTransaction(call, messages, start);
+      } else {
+        PlainCall.run(call, route.handler(), messages);
       }
       checkOpen();
+    }
+  }
+
+  private void handleInTransaction(Call call, List<Message<@Nullable Object>> messages, int start)
+      throws Exception {
+    Attempt running = open();
+    try {
+      running.handle(call, route(call).handler(), messages);
+    } catch (Throwable error) {
+      running.reportUnfenced(call, start, messages.size());
+      throw error;
     }
   }
 

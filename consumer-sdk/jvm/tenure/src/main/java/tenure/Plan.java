@@ -20,7 +20,7 @@ import org.jspecify.annotations.Nullable;
 /** The description of a service, as {@code plan.rs} reads it. */
 final class Plan {
   final String group;
-  final DataSource dataSource;
+  private final @Nullable DataSource dataSource;
   final Map<String, String> settings = new LinkedHashMap<>();
   final Map<String, String> kafka = new LinkedHashMap<>();
   final List<String> schema = new ArrayList<>();
@@ -32,10 +32,18 @@ final class Plan {
   boolean waitsForServers;
   @Nullable List<String> awaitedTopics;
 
-  Plan(String group, DataSource dataSource) {
+  Plan(String group, @Nullable DataSource dataSource) {
     this.group = group;
     this.dataSource = dataSource;
-    transactions = () -> JdbcTransaction.begin(dataSource);
+    transactions = () -> JdbcTransaction.begin(dataSource());
+  }
+
+  boolean hasDatabase() {
+    return dataSource != null;
+  }
+
+  DataSource dataSource() {
+    return Objects.requireNonNull(dataSource, "Rust runs no SQL without a database");
   }
 
   /**
@@ -51,7 +59,7 @@ final class Plan {
         .text(group)
         .pairs(settings.entrySet())
         .pairs(kafka.entrySet())
-        .integer((int) poolSetting("getMaximumPoolSize"))
+        .integer(hasDatabase() ? (int) poolSetting("getMaximumPoolSize") : -1)
         .list(schema, WireWriter::text)
         .list(routes, (out, route) -> route.write(out))
         .list(outputs, WireWriter::text)
@@ -122,11 +130,11 @@ final class Plan {
 
   private Object askHikari(String getter) throws ReflectiveOperationException, SQLException {
     Class<?> type = hikariClass("HikariDataSource");
-    return type.getMethod(getter).invoke(dataSource.unwrap(type));
+    return type.getMethod(getter).invoke(dataSource().unwrap(type));
   }
 
   private Class<?> hikariClass(String name) throws ClassNotFoundException {
-    ClassLoader loader = dataSource.getClass().getClassLoader();
+    ClassLoader loader = dataSource().getClass().getClassLoader();
     return Class.forName("com.zaxxer.hikari." + name, false, loader);
   }
 }

@@ -27,7 +27,7 @@ final class Reserved {
 
   private static long lastNumber;
 
-  /** Names the pool in Rust, where the services take turns with the connection. */
+  /** Names the pool in Rust, where the services take turns with the connection. 0: none. */
   final long number;
 
   private final Plan plan;
@@ -49,8 +49,12 @@ final class Reserved {
 
   /** The caller must {@link #leave}. */
   static synchronized Reserved join(Plan plan) {
+    if (!plan.hasDatabase()) {
+      return new Reserved(plan, 0);
+    }
+
     Reserved reserved =
-        IN_USE.computeIfAbsent(plan.dataSource, unused -> new Reserved(plan, ++lastNumber));
+        IN_USE.computeIfAbsent(plan.dataSource(), unused -> new Reserved(plan, ++lastNumber));
     reserved.userCount++;
     return reserved;
   }
@@ -58,10 +62,10 @@ final class Reserved {
   /** The last user returns the connection to the pool. */
   void leave() {
     synchronized (Reserved.class) {
-      if (--userCount > 0) {
+      if (!plan.hasDatabase() || --userCount > 0) {
         return;
       }
-      IN_USE.remove(plan.dataSource);
+      IN_USE.remove(plan.dataSource());
     }
 
     synchronized (this) {
@@ -82,7 +86,7 @@ final class Reserved {
     }
 
     checkLogin();
-    return JdbcTransaction.begin(plan.dataSource);
+    return JdbcTransaction.begin(plan.dataSource());
   }
 
   /** Keeps a connection, unless a newer one has arrived while a lane had it. */
@@ -151,7 +155,7 @@ final class Reserved {
     long started = System.nanoTime();
     Refusal found = null;
     try {
-      return JdbcTransaction.begin(plan.dataSource);
+      return JdbcTransaction.begin(plan.dataSource());
     } catch (SQLException error) {
       // It must outlast the next request. If the pool fails at once, lanes see the error
       // themselves.

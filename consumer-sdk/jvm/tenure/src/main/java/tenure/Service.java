@@ -53,11 +53,27 @@ public final class Service implements AutoCloseable {
    * @throws TenureException if the native library cannot be loaded
    */
   public Service(String group, DataSource dataSource) {
-    NativeLibrary.load();
-    plan =
+    this(
         new Plan(
             Objects.requireNonNull(group, "group"),
-            Objects.requireNonNull(dataSource, "dataSource"));
+            Objects.requireNonNull(dataSource, "dataSource")));
+  }
+
+  private Service(Plan plan) {
+    NativeLibrary.load();
+    this.plan = plan;
+  }
+
+  /**
+   * Creates a member of {@code group} whose offsets the coordinator stores.
+   *
+   * <p>The effects of its handlers are at least once, and their {@code tx} refuses every use. A
+   * rejected record goes to the setting {@code dead-letter-topic}, or else stops its partition.
+   *
+   * @throws TenureException if the native library cannot be loaded
+   */
+  public static Service withoutDatabase(String group) {
+    return new Service(new Plan(Objects.requireNonNull(group, "group"), null));
   }
 
   /**
@@ -163,6 +179,10 @@ public final class Service implements AutoCloseable {
    * database.
    */
   public Service transactions(Transactions transactions) {
+    if (!plan.hasDatabase()) {
+      throw new IllegalStateException("the service has no database: create it with a DataSource");
+    }
+
     changeable().transactions = Objects.requireNonNull(transactions, "transactions");
     return this;
   }
@@ -318,7 +338,7 @@ public final class Service implements AutoCloseable {
    * @throws TenureException unless a handler runs on this thread
    */
   public static void afterCommit(Runnable callback) {
-    Attempt.current().afterCommit(Objects.requireNonNull(callback, "callback"));
+    Handling.current().afterCommit(Objects.requireNonNull(callback, "callback"));
   }
 
   /**
@@ -332,7 +352,7 @@ public final class Service implements AutoCloseable {
    * @throws TenureException unless a handler runs on this thread
    */
   public static Optional<SQLException> outage(@Nullable Throwable failure) {
-    return Attempt.current().outage(failure);
+    return Handling.current().outage(failure);
   }
 
   /**
@@ -343,7 +363,7 @@ public final class Service implements AutoCloseable {
    * @throws TenureException unless a handler runs on this thread
    */
   public static boolean isTrial() {
-    return Attempt.current().isTrial();
+    return Handling.current().isTrial();
   }
 
   /**

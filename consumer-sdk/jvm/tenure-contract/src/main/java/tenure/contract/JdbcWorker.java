@@ -16,7 +16,8 @@ public final class JdbcWorker implements Driver {
 
   @Override
   public Service service(Worker worker, String group, DataSource pool) {
-    return worker.subscribe(new Service(group, pool));
+    return worker.subscribe(
+        worker.hasDatabase() ? new Service(group, pool) : Service.withoutDatabase(group));
   }
 
   @Override

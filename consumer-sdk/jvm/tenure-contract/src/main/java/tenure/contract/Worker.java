@@ -3,6 +3,7 @@ package tenure.contract;
 import com.zaxxer.hikari.HikariDataSource;
 import java.net.URI;
 import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.List;
 import java.util.Objects;
 import java.util.function.Function;
@@ -27,9 +28,11 @@ public final class Worker {
   private final DataSource database;
   private final DataSource pool;
   private final Interpreter interpreter;
+  private final boolean hasDatabase;
   private volatile boolean hasRun;
 
-  private Worker(Driver driver, DataSource database, boolean isRetry) {
+  private Worker(Driver driver, DataSource database, boolean isRetry, boolean hasDatabase) {
+    this.hasDatabase = hasDatabase;
     this.driver = driver;
     this.database = database;
     pool = pool(database);
@@ -40,7 +43,7 @@ public final class Worker {
   public static void run(Driver driver, String[] arguments) throws Exception {
     boolean isRetry = List.of(arguments).contains("retry");
     DataSource database = database(URI.create(variable("DATABASE_URL")));
-    Worker worker = new Worker(driver, database, isRetry);
+    Worker worker = new Worker(driver, database, isRetry, !arguments[0].endsWith("_no_database"));
     Service service = driver.service(worker, variable("GROUP"), worker.pool);
 
     if (isRetry) {
@@ -59,6 +62,11 @@ public final class Worker {
       service.start();
       worker.hasRun = true;
     }
+  }
+
+  /** Whether the service fences the database. Otherwise that stands for any other system. */
+  public boolean hasDatabase() {
+    return hasDatabase;
   }
 
   /** Adds a plain handler for each topic. */
@@ -108,14 +116,7 @@ public final class Worker {
 
   /** Runs a stage whose statements each have a new connection. */
   public Script outside(Script script, String stage) throws Exception {
-    interpreter.run(
-        script,
-        stage,
-        sql -> {
-          try (Connection connection = database.getConnection()) {
-            new JdbcWorker().execute(connection, sql);
-          }
-        });
+    interpreter.run(script, stage, this::executeOutside);
     return script;
   }
 
@@ -127,11 +128,29 @@ public final class Worker {
       return;
     }
 
-    driver.surround(() -> insertAndRun(script, record, tx));
+    if (hasDatabase) {
+      driver.surround(() -> insertAndRun(script, record, tx));
+      return;
+    }
+
+    // Nothing would roll back the row of a failed script.
+    outside(script, "handler");
+    executeOutside(insert(record));
   }
 
   private void insertAndRun(Script script, RawRecord record, @Nullable Connection tx)
       throws Exception {
+    driver.execute(tx, insert(record));
+    interpreter.run(script, "handler", sql -> driver.execute(tx, sql));
+  }
+
+  private void executeOutside(String sql) throws SQLException {
+    try (Connection connection = database.getConnection()) {
+      new JdbcWorker().execute(connection, sql);
+    }
+  }
+
+  private static String insert(RawRecord record) {
     String values =
         "'"
             + record.topic()
@@ -141,12 +160,9 @@ public final class Worker {
             + record.offset()
             + ", "
             + record.timestampMs();
-    driver.execute(
-        tx,
-        "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) VALUES ("
-            + values
-            + ")");
-    interpreter.run(script, "handler", sql -> driver.execute(tx, sql));
+    return "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) VALUES ("
+        + values
+        + ")";
   }
 
   private static DataSource database(URI url) {

@@ -22,6 +22,7 @@ import tenure.spring.internal.method.ListenerScanner;
 import tenure.spring.internal.method.TenureMethod;
 import tenure.spring.internal.support.Findings;
 import tenure.spring.internal.support.Report;
+import tenure.spring.internal.transaction.NoDatabase;
 
 /**
  * The groups of all listeners.
@@ -192,9 +193,18 @@ final class Groups implements Services.Source, SmartLifecycle, DisposableBean {
     var settings = new HashMap<String, String>();
     for (var source :
         List.of(properties.service(), properties.groups().getOrDefault(group, Map.of()))) {
-      source.forEach((name, value) -> findings.check(() -> settings.put(settingName(name), value)));
+      source.forEach((name, value) -> findings.check(() -> put(settings, name, value)));
     }
     return settings;
+  }
+
+  private static void put(Map<String, String> settings, String name, String value) {
+    if (!name.equals(NoDatabase.SETTING)) {
+      settings.put(settingName(name), value);
+    } else if (!value.equals(NoDatabase.NONE)) {
+      throw new IllegalArgumentException(
+          "its setting database can only be none; remove it to use the transaction manager's");
+    }
   }
 
   /** Accepts the relaxed forms of a name, such as the one from an environment variable. */

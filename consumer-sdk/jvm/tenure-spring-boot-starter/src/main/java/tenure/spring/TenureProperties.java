@@ -8,7 +8,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 /**
  * The properties whose names begin with {@code tenure}.
  *
- * @param service settings of every service, such as {@code lease-ttl}
+ * @param service settings of every service, such as {@code lease-ttl}; {@code database=none} runs
+ *     listeners without a fence
  * @param groups settings of single groups, which override those of every service
  * @param listenerGroups the groups whose {@code @KafkaListener} methods Tenure runs, or {@code *}
  * @param publishes the topics to which those methods publish exactly once

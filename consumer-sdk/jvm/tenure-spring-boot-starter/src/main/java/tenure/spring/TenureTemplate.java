@@ -126,7 +126,7 @@ public final class TenureTemplate {
                             + topic
                             + " is not declared; add it to tenure.publishes, or to publishes of a"
                             + " @TenureListener"));
-    return new Outbox(
-        group.publisher(), group.database, new JdbcTemplate(group.database.dataSource));
+    var database = group.database.orElseThrow();
+    return new Outbox(group.publisher(), database, new JdbcTemplate(database.dataSource));
   }
 }

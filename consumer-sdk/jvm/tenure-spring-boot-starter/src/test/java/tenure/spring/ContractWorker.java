@@ -42,7 +42,7 @@ public final class ContractWorker implements Driver {
   }
 
   public static void main(String[] arguments) throws Exception {
-    var name = arguments[0];
+    var name = arguments[0].replace("_no_database", "");
     Driver driver =
         switch (name) {
           case "spring_kafka_listener" -> new ListenerDriver(true);

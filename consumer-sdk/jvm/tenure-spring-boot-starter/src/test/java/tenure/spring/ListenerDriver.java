@@ -79,7 +79,12 @@ final class ListenerDriver implements Driver {
     var context = new AnnotationConfigApplicationContext();
     context.register(TenureAutoConfiguration.class);
     context.registerBean(Worker.class, () -> worker);
-    context.registerBean(PlatformTransactionManager.class, () -> new JdbcTransactionManager(pool));
+    if (worker.hasDatabase()) {
+      context.registerBean(
+          PlatformTransactionManager.class, () -> new JdbcTransactionManager(pool));
+    } else {
+      System.setProperty("tenure.service.database", "none");
+    }
     context.registerBean(
         "kafkaListenerContainerFactory",
         ConcurrentKafkaListenerContainerFactory.class,

@@ -20,11 +20,13 @@ import tenure.Pause;
 import tenure.Service;
 import tenure.Skip;
 import tenure.spring.internal.support.Rejections;
+import tenure.spring.internal.transaction.CallTransaction;
 import tenure.spring.internal.transaction.FencedTransaction;
+import tenure.spring.internal.transaction.NoDatabase;
 import tenure.spring.internal.transaction.OtherConnections;
 
 /**
- * One attempt of a listener, in a fenced transaction.
+ * One attempt of a listener, in a fenced transaction unless its group has no database.
  *
  * <table>
  *   <caption>The first row that applies decides what follows a failure</caption>
@@ -51,7 +53,8 @@ public final class ContainerCall {
   private final ListenerContainer container;
   private final List<Input> inputs;
   private final List<ConsumerRecord<Object, Object>> records;
-  private final FencedTransaction transaction = FencedTransaction.required();
+  private final Optional<FencedTransaction> fenced;
+  private final CallTransaction transaction;
   private final boolean isTrial = Service.isTrial();
   private final CallAcknowledgment acknowledgment;
   private final Delivery delivery;
@@ -72,6 +75,8 @@ public final class ContainerCall {
     this.inputs = inputs;
     this.records = inputs.stream().map(Input::record).toList();
     this.sends = sends;
+    fenced = container.hasDatabase() ? Optional.of(FencedTransaction.required()) : Optional.empty();
+    transaction = fenced.isPresent() ? fenced.get() : new NoDatabase();
     acknowledgment = new CallAcknowledgment(container.takesBatches());
     delivery = new Delivery(container, records, acknowledgment);
   }
@@ -81,6 +86,11 @@ public final class ContainerCall {
     return Optional.ofNullable(CURRENT.get());
   }
 
+  /** Returns the transaction of the call that runs on this thread. */
+  static CallTransaction transaction() {
+    return current().orElseThrow().transaction;
+  }
+
   public List<Input> inputs() {
     return inputs;
   }
@@ -88,11 +98,9 @@ public final class ContainerCall {
   void run() throws Exception {
     var description = container.description();
     container.retries().checkDue(records);
-    transaction.separate(container.listener().separation());
+    fenced.ifPresent(this::enter);
 
     CURRENT.set(this);
-    sends.enter(transaction);
-    OtherConnections.enter(description.name());
     KafkaUtils.setConsumerGroupId(description.group());
     try {
       attempt();
@@ -105,6 +113,12 @@ public final class ContainerCall {
       Sends.leave();
       KafkaUtils.clearConsumerGroupId();
     }
+  }
+
+  private void enter(FencedTransaction fenced) {
+    fenced.separate(container.listener().separation());
+    sends.enter(fenced);
+    OtherConnections.enter(container.description().name());
   }
 
   /** Runs the invocation of one of the listener's methods. */
@@ -121,8 +135,10 @@ public final class ContainerCall {
     try {
       result =
           description.transaction().supplied().contains(method)
-              ? transaction.supply(
-                  description.name(), container.retries().hadOwnFailure(records), invocation)
+              ? fenced
+                  .orElseThrow()
+                  .supply(
+                      description.name(), container.retries().hadOwnFailure(records), invocation)
               : invocation.call();
       hasUndoneBatch = false;
     } catch (Exception error) {
@@ -162,7 +178,9 @@ public final class ContainerCall {
   private void attempt() throws Exception {
     var description = container.description();
     var start =
-        container.hasErrorHandler() && !transaction.isIndependent() ? transaction.mark() : null;
+        container.hasErrorHandler() && !transaction.isIndependent()
+            ? fenced.orElseThrow().mark()
+            : null;
     try {
       container.tracing().receive(description.name(), description.group(), records, this::deliver);
     } catch (Exception error) {
@@ -221,9 +239,9 @@ public final class ContainerCall {
     }
 
     if (start != null) {
-      transaction.undo(start);
+      fenced.orElseThrow().undo(start);
     }
-    transaction.checkNotAborted();
+    fenced.ifPresent(FencedTransaction::checkNotAborted);
     sends.beginRecovery();
     var failed = delivery.delivered().size() == 1 ? delivery.delivered().get(0) : records.get(0);
     var outcome = container.retries().handle(container, failed, decorate(error));
@@ -265,6 +283,13 @@ public final class ContainerCall {
   }
 
   private RuntimeException hold(CallAcknowledgment.Nack nack, String reason) {
+    // The records before it could only commit in a second call, which would repeat their effects.
+    if (nack.index() > 0 && fenced.isEmpty()) {
+      return transaction.refusal(
+          "nack within a batch needs a rollback, and the group has no database; use a record"
+              + " listener, or throw an exception to have the whole batch retried");
+    }
+
     var record = delivery.delivered().get(nack.index());
     return container.retries().hold(records, record, nack.delay(), reason);
   }

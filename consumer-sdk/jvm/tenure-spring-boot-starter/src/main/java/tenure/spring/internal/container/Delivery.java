@@ -59,7 +59,7 @@ final class Delivery {
       return;
     }
     if (consumed.size() > records.size()) {
-      FencedTransaction.required()
+      ContainerCall.transaction()
           .refuse("a ConsumerInterceptor cannot add records; split the record in the listener");
     }
 
@@ -202,6 +202,7 @@ final class Delivery {
   private static RuntimeException refuse(String method) {
     var reason = "there is no Kafka consumer; remove the call of Consumer." + method;
     FencedTransaction.current().ifPresent(transaction -> transaction.refuse(reason));
+    ContainerCall.current().ifPresent(call -> ContainerCall.transaction().refuse(reason));
     return new UnsupportedOperationException(reason);
   }
 }

@@ -15,7 +15,7 @@ import org.springframework.kafka.listener.CommonErrorHandler;
 import tenure.Service;
 import tenure.spring.internal.kafka.Records;
 import tenure.spring.internal.support.Proxies;
-import tenure.spring.internal.transaction.FencedTransaction;
+import tenure.spring.internal.transaction.CallTransaction;
 
 /**
  * Passes one failed record to an error handler, and observes what the handler decides.
@@ -61,7 +61,7 @@ final class HandlerCall {
   private final ListenerContainer container;
   private final ConsumerRecord<?, ?> record;
   private final TopicPartition partition;
-  private final FencedTransaction transaction = FencedTransaction.required();
+  private final CallTransaction transaction = ContainerCall.transaction();
 
   /** The offset that a consumer would return next. */
   private long position;
@@ -148,8 +148,10 @@ final class HandlerCall {
       case "assignment" -> Set.of(partition);
       // The offset commits with the transaction.
       case "commitSync", "commitAsync" -> null;
-      // A DeadLetterPublishingRecoverer checks its partition, which the outbox ignores.
-      case "partitionsFor" -> null;
+      // A DeadLetterPublishingRecoverer checks its partition, which the outbox ignores. Without
+      // one,
+      // an empty list makes it leave the choice to its producer.
+      case "partitionsFor" -> container.hasDatabase() ? null : List.of();
       default -> Delivery.answerWithoutConsumer(proxy, method, arguments);
     };
   }

@@ -26,6 +26,7 @@ import tenure.spring.internal.support.Findings;
 import tenure.spring.internal.support.PrivateField;
 import tenure.spring.internal.transaction.FencedTransaction;
 import tenure.spring.internal.transaction.ListenerTransaction;
+import tenure.spring.internal.transaction.NoDatabase;
 
 /** A {@code @KafkaListener}, whose container the application's factory has built. */
 final class KafkaMethod implements Listener {
@@ -74,8 +75,10 @@ final class KafkaMethod implements Listener {
   @Override
   public Endpoint.Description describe(ListenerContainer container, Findings findings) {
     var properties = context.getBean(TenureProperties.class);
+    var group = Objects.requireNonNullElse(container.getGroupId(), "");
+    var hasDatabase = !NoDatabase.isRequested(context, group);
     findings.refuseIf(
-        !properties.checks(),
+        hasDatabase && !properties.checks(),
         "it needs the proxy of its transaction manager; remove tenure.checks=false");
     findings.check(EndpointHooks::checkVersion);
     if (!properties.publishes().isEmpty()) {
@@ -93,9 +96,10 @@ final class KafkaMethod implements Listener {
             + " it after ten attempts; throw Reject for an invalid record, which keeps it as a dead"
             + " letter");
     findings.warnIf(
-        container.takesBatches()
-            ? container.batchInterceptor().isPresent()
-            : container.recordInterceptor().isPresent(),
+        hasDatabase
+            && (container.takesBatches()
+                ? container.batchInterceptor().isPresent()
+                : container.recordInterceptor().isPresent()),
         "an attempt that is undone also rolls back its interceptor's writes and stored records,"
             + " even those of the method failure; record failures in a recoverer");
 
@@ -106,14 +110,14 @@ final class KafkaMethod implements Listener {
     return new Endpoint.Description(
         Endpoint.Kind.KAFKA_LISTENER,
         nameOf(endpoint),
-        Objects.requireNonNullElse(container.getGroupId(), ""),
+        group,
         topics(container.getContainerProperties()),
         container.getContainerProperties().isMissingTopicsFatal(),
         properties.publishes(),
         consumerProperties,
         container.getConcurrency(),
         findings
-            .attempt(() -> checkMethods(container.takesBatches(), findings))
+            .attempt(() -> checkMethods(container.takesBatches(), hasDatabase, findings))
             .orElse(ListenerTransaction.UNUSED));
   }
 
@@ -130,7 +134,8 @@ final class KafkaMethod implements Listener {
   }
 
   /** Returns what the listener's methods request of the transaction. */
-  private ListenerTransaction checkMethods(boolean takesBatches, Findings findings) {
+  private ListenerTransaction checkMethods(
+      boolean takesBatches, boolean hasDatabase, Findings findings) {
     var type = AopProxyUtils.ultimateTargetClass(endpoint.getBean());
 
     // Spring Kafka's default for a dead-letter topic only logs, and belongs to another listener.
@@ -142,6 +147,11 @@ final class KafkaMethod implements Listener {
         endpoint instanceof MultiMethodKafkaListenerEndpoint<?, ?> multi
             ? multi.getMethods()
             : List.of(endpoint.getMethod());
+    if (!hasDatabase) {
+      methods.forEach(method -> checkMethod(type, method, findings));
+      return ListenerTransaction.UNUSED;
+    }
+
     var isNamed =
         context.getBean(TenureProperties.class).transactionalListeners().stream()
             .anyMatch(names::hasName);

@@ -43,6 +43,7 @@ import tenure.spring.internal.kafka.Records;
 import tenure.spring.internal.support.Findings;
 import tenure.spring.internal.support.PrivateField;
 import tenure.spring.internal.support.Tracing;
+import tenure.spring.internal.transaction.NoDatabase;
 
 /**
  * The container of a listener of either annotation, with its group's service in place of consumers.
@@ -85,6 +86,7 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
   /** A refused container may lack its deserializers, and never runs. */
   private record Setup(
       Description description,
+      boolean hasDatabase,
       Findings findings,
       Optional<Deserializers> deserializers,
       ConsumerInterceptors interceptors,
@@ -205,6 +207,10 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
   /** Reveals a stop even if the container has started again. */
   long stopCount() {
     return stopCount.get();
+  }
+
+  boolean hasDatabase() {
+    return setup.get().hasDatabase();
   }
 
   Listener listener() {
@@ -428,6 +434,12 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
             + " consumer; use a ConsumerInterceptor");
     Tracing.detach(getContainerProperties().getMessageListener());
 
+    var hasDatabase = !NoDatabase.isRequested(context, description.group());
+    findings.refuseIf(
+        !hasDatabase && takesBatches() && getCommonErrorHandler() != null,
+        "the error handler of a batch needs a rollback to find its record, and the group has no"
+            + " database; use a record listener, or remove the error handler");
+
     var handler =
         Optional.ofNullable(getCommonErrorHandler())
             .flatMap(
@@ -447,6 +459,7 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
 
     return new Setup(
         description,
+        hasDatabase,
         findings,
         deserializers,
         interceptors,

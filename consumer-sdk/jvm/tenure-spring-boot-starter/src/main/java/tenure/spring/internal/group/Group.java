@@ -34,6 +34,7 @@ import tenure.spring.internal.transaction.Database;
 import tenure.spring.internal.transaction.FenceChecks;
 import tenure.spring.internal.transaction.FencedTransaction;
 import tenure.spring.internal.transaction.ListenerTransaction;
+import tenure.spring.internal.transaction.NoDatabase;
 import tenure.spring.internal.transaction.TransactionEnds;
 
 /** The listeners of one group, and the settings of their service. */
@@ -48,7 +49,7 @@ public final class Group {
   public final String name;
   public final List<Endpoint> endpoints;
   public final List<String> publishes;
-  public final Database database;
+  public final Optional<Database> database;
   public final Map<String, Object> clientProperties;
 
   private final Findings findings;
@@ -105,15 +106,39 @@ public final class Group {
             .map(Description::transaction)
             .reduce(ListenerTransaction::merge)
             .orElseThrow();
-    database = new Database(Database.manager(context, transaction.manager()));
-    database.checkOverrides(findings);
+    if (NoDatabase.isRequested(context, name)) {
+      database = Optional.empty();
+      prepareWithoutDatabase();
+    } else {
+      database = Optional.of(findDatabase(properties));
+    }
+  }
+
+  private Database findDatabase(TenureProperties properties) {
+    var found = new Database(Database.manager(context, transaction.manager()));
+    found.checkOverrides(findings);
 
     // The declared type of a bean may have hidden its listeners while the manager was created.
-    TransactionEnds.watch(database.manager);
+    TransactionEnds.watch(found.manager);
     findings.warnIf(
-        properties.checks() && !FenceChecks.intercepts(database.manager),
+        properties.checks() && !FenceChecks.intercepts(found.manager),
         "its transaction manager has no proxy, as with tenure.checks=false; set tenure.checks=true,"
             + " and inject the manager into no BeanPostProcessor");
+    return found;
+  }
+
+  private void prepareWithoutDatabase() {
+    findings.refuseIf(
+        !publishes.isEmpty(),
+        "publishing exactly once needs a database; declare no topics to publish to, and wait for"
+            + " the result of each send of a KafkaTemplate");
+
+    if (setting("call-deadline").isEmpty()) {
+      numbers(ConsumerConfig.MAX_POLL_INTERVAL_MS_CONFIG)
+          .map(interval -> Math.min(interval, Duration.ofDays(1).toMillis()))
+          .max()
+          .ifPresent(interval -> settings.put("call-deadline", interval + "ms"));
+    }
   }
 
   /**
@@ -130,9 +155,11 @@ public final class Group {
         publisher()
             .publishes(recoveryTopics.toArray(String[]::new))
             .kafka(clientProperties)
-            .waitForTopics(awaitedTopics())
-            .transactions(
-                () -> FencedTransaction.begin(database, definition).withSavepoint(needsSavepoint));
+            .waitForTopics(awaitedTopics());
+    database.ifPresent(
+        used ->
+            service.transactions(
+                () -> FencedTransaction.begin(used, definition).withSavepoint(needsSavepoint)));
     settings.forEach(service::set);
 
     var all = new HashSet<>(publishes);
@@ -155,10 +182,12 @@ public final class Group {
     return service;
   }
 
-  /** Returns the topics to which the error handlers are known to send. */
+  /** Returns the topics to which the error handlers are known to send through the outbox. */
   public Set<String> recoveryTopics() {
     var topics = new TreeSet<String>();
-    endpoints.forEach(endpoint -> topics.addAll(endpoint.recoveryTopics()));
+    if (database.isPresent()) {
+      endpoints.forEach(endpoint -> topics.addAll(endpoint.recoveryTopics()));
+    }
     return topics;
   }
 
@@ -195,7 +224,7 @@ public final class Group {
    */
   Set<String> existingRecoveryTopics(Duration timeout) {
     var topics = recoveryTopics();
-    if (endpoints.stream().anyMatch(Endpoint::hasErrorHandler)) {
+    if (database.isPresent() && endpoints.stream().anyMatch(Endpoint::hasErrorHandler)) {
       topics.addAll(unsentTopics());
     }
 
@@ -211,7 +240,10 @@ public final class Group {
 
   /** Returns a service that only publishes, and need not start. */
   public Service publisher() {
-    return new Service(name, database.dataSource).publishes(publishes.toArray(String[]::new));
+    return database
+        .map(used -> new Service(name, used.dataSource))
+        .orElseGet(() -> Service.withoutDatabase(name))
+        .publishes(publishes.toArray(String[]::new));
   }
 
   /**
@@ -225,9 +257,10 @@ public final class Group {
     return context.getBean(TenureProperties.class).waitForServers() && !isLocal();
   }
 
+  /** Returns an empty text without a database. */
   String databaseUrl() {
     ConnectionCallback<String> url = connection -> connection.getMetaData().getURL();
-    return String.valueOf(new JdbcTemplate(database.dataSource).execute(url));
+    return database.map(used -> new JdbcTemplate(used.dataSource).execute(url)).orElse("");
   }
 
   /** Returns the Kafka group to succeed if it exists, unless the settings name another. */
@@ -252,7 +285,7 @@ public final class Group {
 
   /** An earlier process may have declared a topic at a send, and ended before its relay sent. */
   private List<String> unsentTopics() {
-    var jdbc = new JdbcTemplate(database.dataSource);
+    var jdbc = new JdbcTemplate(database.orElseThrow().dataSource);
     if (jdbc.queryForList(
             "SELECT 1 WHERE has_table_privilege(to_regclass('tenure_outbox'), 'SELECT')")
         .isEmpty()) {

@@ -37,6 +37,7 @@ import tenure.spring.internal.support.Rejections;
 import tenure.spring.internal.support.Tracing;
 import tenure.spring.internal.transaction.FencedTransaction;
 import tenure.spring.internal.transaction.ListenerTransaction;
+import tenure.spring.internal.transaction.NoDatabase;
 
 /** A {@link TenureListener} whose attributes have been resolved and checked. */
 public final class TenureMethod implements Listener {
@@ -99,8 +100,10 @@ public final class TenureMethod implements Listener {
             findings
                 .attempt(
                     () ->
-                        ListenerTransaction.of(
-                            context, name, found.type(), found.method(), findings))
+                        NoDatabase.isRequested(context, group)
+                            ? ListenerTransaction.UNUSED
+                            : ListenerTransaction.of(
+                                context, name, found.type(), found.method(), findings))
                 .orElse(ListenerTransaction.UNUSED));
     autoStartup = expressions.value(annotation.autoStartup(), Boolean.class);
 

@@ -80,7 +80,8 @@ public final class Database {
     if (manager == null) {
       throw new IllegalArgumentException(
           "it needs one transaction manager; set spring.datasource.url, or name a manager in the"
-              + " @Transactional of its listeners");
+              + " @Transactional of its listeners; to run without a fence, set"
+              + " tenure.service.database=none");
     }
     return manager;
   }

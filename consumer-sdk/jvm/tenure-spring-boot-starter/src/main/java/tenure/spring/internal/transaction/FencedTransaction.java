@@ -32,7 +32,7 @@ import tenure.TenureException;
 import tenure.Transaction;
 
 /** A transaction of the application's manager, in which Tenure fences and stores the offset. */
-public final class FencedTransaction implements Transaction {
+public final class FencedTransaction implements Transaction, CallTransaction {
   private static final Logger LOG = LoggerFactory.getLogger(FencedTransaction.class);
 
   private static final ThreadLocal<FencedTransaction> CURRENT = new ThreadLocal<>();
@@ -133,7 +133,7 @@ public final class FencedTransaction implements Transaction {
     // An earlier call may have left its lookup key on this thread.
     database.routing.check();
 
-    IS_LISTENER_THREAD.set(true);
+    noteListenerThread();
     var status = InitSql.commitWhile(() -> database.manager.getTransaction(definition));
     try {
       var transaction = new FencedTransaction(database, status);
@@ -161,6 +161,10 @@ public final class FencedTransaction implements Transaction {
   /** Whether a service may be waiting for this thread, which therefore cannot wait for it. */
   public static boolean isListenerThread() {
     return IS_LISTENER_THREAD.get();
+  }
+
+  static void noteListenerThread() {
+    IS_LISTENER_THREAD.set(true);
   }
 
   static void rebind(Object key, Object resource) {
@@ -250,6 +254,7 @@ public final class FencedTransaction implements Transaction {
     setApplication(null);
   }
 
+  @Override
   public boolean isIndependent() {
     return separation == Separation.INDEPENDENT;
   }
@@ -438,6 +443,7 @@ public final class FencedTransaction implements Transaction {
   }
 
   /** Sends buffered writes, so that their failure is that of the record which caused them. */
+  @Override
   public void flush() {
     checkFailure();
     if (ownFailure != null) {
@@ -455,12 +461,12 @@ public final class FencedTransaction implements Transaction {
     status.flush();
   }
 
-  /** Returns the refusal or the outage that fails the attempt, even if the listener caught it. */
+  @Override
   public Optional<RuntimeException> failure() {
     return Optional.ofNullable(failure);
   }
 
-  /** Returns the failure that Spring Kafka would not have had, which no error handler may see. */
+  @Override
   public Optional<RuntimeException> ownFailure() {
     return Optional.ofNullable(ownFailure);
   }
@@ -476,13 +482,7 @@ public final class FencedTransaction implements Transaction {
     }
   }
 
-  /** Fails the attempt, even if the application catches the exception. */
-  @SuppressWarnings("DoNotCallSuggester") // Throwing is its purpose.
-  public void refuse(String message) {
-    throw refusal(message);
-  }
-
-  /** As {@link #refuse}, but returns the exception. */
+  @Override
   public RuntimeException refusal(String message) {
     return fail(new IllegalTransactionStateException(message));
   }

@@ -7,12 +7,15 @@ use std::fs;
 use std::path::Path;
 
 /// The columns after the second, with the directory of their binding and a part of their rows in `service/contract.rs`.
-const LANGUAGES: [(&str, &str, &str); 4] = [
+const LANGUAGES: [(&str, &str, &str); 5] = [
     ("Rust", "service", "(Rust,"),
     ("Python", "python", "(Python,"),
     ("Java", "jvm", " jdbc(Java,"),
     ("Spring", "jvm", " spring_"),
+    (NO_DATABASE, "service", "_no_database("),
 ];
+
+const NO_DATABASE: &str = "Without a database";
 
 const LOSSES: &str = "### Lost, repeated or changed records";
 
@@ -91,6 +94,7 @@ fn every_language_has_a_test_or_a_reason_for_each_protection() {
                 ["", test, ""] => functions.contains(test),
                 ["Contract ", group, ""] => runs_group(&contract, marker, group),
                 ["As Rust"] => language != "Rust",
+                ["As with one"] => language == NO_DATABASE,
                 ["As Java"] => language == "Spring",
                 _ => cell.starts_with("Not applicable: "),
             };

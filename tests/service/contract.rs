@@ -11,6 +11,7 @@ mod isolation;
 mod letters;
 mod local;
 mod logs;
+mod no_database;
 mod opinions;
 mod programs;
 pub(crate) mod queued;
@@ -43,6 +44,13 @@ groups! { $
     deadlines:
         deadline::call_is_cancelled_at_its_deadline_and_retried,
         deadline::suspended_owner_with_row_locks_is_replaced;
+    hangs: deadline::any_call_is_cancelled_at_a_deadline_that_is_set;
+    blocked: deadline::process_exits_when_calls_block_all_its_threads;
+    at_least_once: no_database::each_record_is_handled_or_in_the_letter_topic;
+    in_memory: no_database::local_service_keeps_its_offsets_in_memory;
+    deployment: no_database::deployment_repeats_no_effect;
+    threads: no_database::wait_for_a_thread_does_not_count_towards_the_deadline;
+    verdict: no_database::failing_member_is_drained;
     reports:
         deadline::process_exits_when_calls_block_all_its_threads,
         deadline::slow_call_that_blocks_another_is_named_instead_of_its_lock;
@@ -91,7 +99,7 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, letters, opinions, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
+        [faults, hangs, letters, opinions, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
         full [verdict_time, bounds, long_outages, programs, pooled_programs, statistics];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds, programs, pooled_programs, statistics];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
@@ -99,7 +107,7 @@ drivers! {
     sqlx_postgres_shared(Rust, Postgres): [faults], full [latin1, partitions, programs, pooled_programs, statistics];
     sqlx_mysql(Rust, Mysql): [faults, letters, local, slow, deadlines, interruptions], full [batches, programs];
     sqlx_mysql_shared(Rust, Mysql): [faults], full [programs];
-    rusqlite(Rust, Sqlite): [faults, letters, local], full [programs];
+    rusqlite(Rust, Sqlite): [faults, hangs, letters, local], full [programs];
     rusqlite_shared(Rust, Sqlite): [faults], full [programs];
 
     diesel(Rust, Postgres): [faults, adapter, share, deadlines, interruptions], full [runs, local, read_only, slow, timeouts, latin1, programs, pooled_programs, statistics];
@@ -111,7 +119,7 @@ drivers! {
 
     psycopg(Python, Postgres):
         [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions, repeats, statistics],
-        full [verdict_time, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds, long_outages, programs, pooled_programs];
+        full [hangs, verdict_time, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds, long_outages, programs, pooled_programs];
     psycopg_shared(Python, Postgres): [faults, abandoned], full [shared_timeouts, latin1, partitions, bounds, programs, pooled_programs, statistics];
     psycopg_async(Python, Postgres): [faults, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds, programs, pooled_programs, statistics];
     psycopg_queued(Python, Postgres): [faults, pooler, latin1], full [abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
@@ -129,7 +137,7 @@ drivers! {
     django(Python, Postgres): [faults, latin1, deadlines], full [read_only, slow, interruptions, timeouts, partitions, counters, programs, pooled_programs, statistics];
     django_shared(Python, Postgres): [faults], full [latin1, partitions, programs, pooled_programs, statistics];
     django_sqlite(Python, Sqlite): [faults], full [programs];
-    sqlite3(Python, Sqlite): [faults, letters, local], full [programs];
+    sqlite3(Python, Sqlite): [faults, hangs, letters, local], full [programs];
 
     // Drivers from above, with a pool of the application. Those of Python have ten idle connections.
     sqlx_postgres_pool(Rust, Postgres): [programs, pooled_programs], full [statistics];
@@ -137,11 +145,19 @@ drivers! {
     asyncpg_pool(Python, Postgres): [], full [silent_pool, programs, pooled_programs, statistics];
     django_pool(Python, Postgres): [], full [silent_pool, programs, pooled_programs, statistics];
 
-    jdbc(Java, Postgres): [faults, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence, repeats, pooled_programs, statistics], full [batches, blocked_batches, settings, latin1, partitions, counters, long_outages, programs];
+    jdbc(Java, Postgres): [faults, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence, repeats, pooled_programs, statistics], full [hangs, batches, blocked_batches, settings, latin1, partitions, counters, long_outages, programs];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions, programs, pooled_programs, statistics];
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters, programs, pooled_programs, statistics];
     spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters, programs, pooled_programs, statistics];
     spring_kafka_listener(Java, Postgres): [faults, letters, opinions, repeats], full [verdict_time, long_outages, programs, pooled_programs, statistics];
     spring_tenure_listener(Java, Postgres): [faults], full [programs, pooled_programs, statistics];
+
+    // Their handlers write to PostgreSQL as to any other system.
+    rust_no_database(Rust, Postgres): [at_least_once, in_memory, deployment, blocked], full [verdict, slow, batches, settings, repeats];
+    psycopg_no_database(Python, Postgres): [at_least_once], full [threads, in_memory, deployment, verdict, slow, settings, repeats];
+    psycopg_async_no_database(Python, Postgres): [], full [at_least_once, in_memory, deployment, threads, slow];
+    jdbc_no_database(Java, Postgres): [at_least_once], full [in_memory, deployment, threads, verdict, slow, batches, settings, repeats];
+    spring_kafka_listener_no_database(Java, Postgres): [at_least_once], full [in_memory, deployment, verdict, slow, repeats];
+    spring_tenure_listener_no_database(Java, Postgres): [], full [at_least_once, in_memory, deployment];
 }

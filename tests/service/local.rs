@@ -2,8 +2,6 @@
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
-use tenure::NoTx;
-use tenure::prelude::*;
 use tenure_harness::pipeline::{Database, Output, Pipeline, TIMEOUT};
 
 use crate::embedded::{BILLS, Embed, bill, bills_database, bills_pipeline, start};
@@ -20,19 +18,6 @@ fn local_pipeline() -> Option<Pipeline> {
     let mut pipeline = bills_pipeline(1)?;
     pipeline.auditor = None;
     Some(pipeline)
-}
-
-#[test]
-fn service_without_a_database_is_refused() {
-    async fn ignore(_cents: Message<i64>, _tx: &mut NoTx) -> Result<()> {
-        Ok(())
-    }
-    let Some(pipeline) = local_pipeline() else { return };
-
-    let error =
-        start(pipeline.service(&[LOCAL, ("DATABASE_URL", "")]).on(&*pipeline.name, ignore)).error();
-
-    assert!(error.contains("the local mode requires a database"), "{error}");
 }
 
 #[test]

@@ -24,6 +24,7 @@ mod local;
 mod members;
 mod messages;
 mod neighbour;
+mod no_database;
 mod operating;
 mod opinions;
 mod outages;

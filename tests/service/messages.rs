@@ -80,7 +80,7 @@ fn without_a_database_offsets_survive_a_restart_and_a_rejection_stops_the_partit
 
     pipeline.produce(0, &["3", "-4", "5"]);
     let _second = start(service());
-    pipeline.why_shows("keeps no dead letters");
+    pipeline.why_shows("keeps no dead letters; set TENURE_DEAD_LETTER_TOPIC");
     assert_eq!(*seen.lock().unwrap(), [1, 2, 3]);
 }
 

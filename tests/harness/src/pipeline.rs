@@ -47,6 +47,8 @@ pub struct Pipeline {
     pub topics: Vec<String>,
     /// Has the table `handled`, into which [`Worker`]s write.
     pub db: Database,
+    /// The dead-letter topic of workers without a database, which write to `db` without a fence.
+    pub letters: Option<Output>,
     /// The shared broker.
     pub kafka: &'static Kafka,
     /// The shared node.
@@ -83,11 +85,21 @@ impl Pipeline {
             name,
             topics,
             db,
+            letters: None,
             kafka,
             cluster,
             producer,
             script_count: AtomicU64::new(0),
         }
+    }
+
+    /// Prepares for services without a database.
+    #[must_use]
+    pub fn with_letter_topic(mut self) -> Self {
+        // It would compare the group with the fences of the database.
+        self.auditor = None;
+        self.letters = Some(Output::new(self.kafka, 2, &[]));
+        self
     }
 
     /// Creates another topic for the workers that start afterwards.

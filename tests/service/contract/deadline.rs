@@ -3,8 +3,10 @@
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::Handler;
-use tenure_harness::pipeline::driver::{BATCHES, Driver, STEPS};
-use tenure_harness::pipeline::{Database, Dialect, LONG_LEASE, Pipeline, Script, TIMEOUT, Worker};
+use tenure_harness::pipeline::driver::{BATCHES, Driver, Language, STEPS};
+use tenure_harness::pipeline::{
+    Database, Dialect, LONG_LEASE, Pipeline, Script, Stage, TIMEOUT, Worker,
+};
 use tenure_harness::proxy::{Direction, Proxy};
 use tenure_harness::servers::{PgBouncer, SERVICE, require};
 use tenure_harness::wait::assert_elapsed;
@@ -14,6 +16,8 @@ use super::queued::with_trusted_superuser;
 /// Twice the default lease, and more than every limit of Tenure's own statements.
 const SLOW: Duration = Duration::from_secs(20);
 const HOUR: Duration = Duration::from_secs(3600);
+
+pub(super) const HANG_DEADLINE: (&str, &str) = ("TENURE_CALL_DEADLINE", "4s");
 
 const TAKEOVER_MAX: Duration = Duration::from_secs(5);
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
@@ -56,6 +60,34 @@ pub(super) fn call_is_cancelled_at_its_deadline_and_retried(driver: Driver) {
     pipeline.audit();
     worker.prints("cancelled at its deadline of 3");
     pipeline.db.reaches(sleepers(driver), "0");
+}
+
+/// The decoder and the `before` step, and on SQLite the handler, have a deadline only if it is set.
+pub(super) fn any_call_is_cancelled_at_a_deadline_that_is_set(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(2) else { return };
+    submit_hanging_calls(&pipeline, &[Stage::Decoder, Stage::Before]);
+    let mut worker = driver.start(&pipeline, &[STEPS, HANG_DEADLINE]);
+    pipeline.audit();
+
+    submit_hanging_calls(&pipeline, &[Handler]);
+
+    // A blocked thread keeps the lock of the file, so no replacement could write.
+    if driver.language == Language::Python && driver.dialect == Dialect::Sqlite {
+        worker.prints("hang beyond TENURE_CALL_DEADLINE");
+        assert_eq!(worker.process.wait(TIMEOUT).unwrap().code(), Some(1));
+    } else {
+        pipeline.audit();
+    }
+}
+
+/// Gives each stage a partition, with a record whose first call never returns between two others.
+pub(super) fn submit_hanging_calls(pipeline: &Pipeline, stages: &[Stage]) {
+    for (partition, stage) in (0..).zip(stages) {
+        pipeline.submit(partition, &Script::default());
+        pipeline.submit(partition, &Script::at(*stage).sleep(HOUR).times(1));
+        pipeline.submit(partition, &Script::default());
+    }
+    pipeline.flush();
 }
 
 /// The Rust worker has two threads.

@@ -1,6 +1,6 @@
 //! Compares the rows and the dead letters with the scripts in the topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -8,7 +8,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::{Message, Offset, TopicPartitionList};
 use serde::Deserialize;
 
-use super::{Dialect, Outcome, Pipeline, TIMEOUT, eventually};
+use super::{Dialect, Outcome, Output, Pipeline, TIMEOUT, eventually};
 use crate::servers::kafka::wait_for_markers;
 
 /// A record's topic, partition and offset.
@@ -22,6 +22,9 @@ const PROBLEMS_MAX: usize = 30;
 struct Expectation {
     name: String,
     outcome: Outcome,
+    /// The whole value of its record.
+    #[serde(skip)]
+    bytes: Vec<u8>,
 }
 
 /// What the database holds.
@@ -47,18 +50,20 @@ pub(super) fn schema(dialect: Dialect) -> String {
 impl Pipeline {
     /// Waits until every script of the topics is stored, and requires that each has its outcome exactly once, and that
     /// the rows of each partition were inserted in offset order.
+    ///
+    /// With a dead-letter topic, a row or a letter may repeat, and each letter must have the bytes of its record.
     #[track_caller]
     pub fn audit(&self) {
         let expected = self.read_topics();
         assert!(!expected.is_empty(), "the topics are empty");
 
         let read = || {
-            let stored = self.stored();
+            let stored = self.stored(&expected);
             (missing(&expected, &stored), wrong(&expected, &stored))
         };
         eventually(read, |(missing, _)| missing.is_empty());
 
-        let stored = self.stored();
+        let stored = self.stored(&expected);
         let mut problems = [wrong(&expected, &stored), misordered(&stored.rows)].concat();
         problems.truncate(PROBLEMS_MAX);
         assert!(problems.is_empty(), "the audit failed:\n{}", problems.join("\n"));
@@ -75,14 +80,22 @@ impl Pipeline {
         Duration::from_millis(delay_ms.parse().expect("a row satisfies the condition"))
     }
 
-    fn stored(&self) -> Stored {
+    fn stored(&self, expected: &BTreeMap<Position, Expectation>) -> Stored {
         let read = |source: &str| {
             let query = format!("SELECT topic, partition_index, record_offset FROM {source}");
             Vec::from_iter(
                 self.db.rows(&query).iter().map(|row| position(row).expect("the row is complete")),
             )
         };
-        let (rows, letters) = (read("handled ORDER BY id"), read("tenure_dead_letter"));
+        let mut rows = read("handled ORDER BY id");
+        let letters = match &self.letters {
+            None => read("tenure_dead_letter"),
+            Some(topic) => {
+                let mut seen = BTreeSet::new();
+                rows.retain(|row| seen.insert(row.clone()));
+                distinct_letters(topic, expected)
+            }
+        };
 
         let mut counts = BTreeMap::<_, (usize, usize)>::new();
         for row in &rows {
@@ -103,9 +116,10 @@ impl Pipeline {
             assert!(started.elapsed() < TIMEOUT, "cannot read the topics");
             match consumer.poll(Duration::from_millis(100)) {
                 Some(Ok(record)) => {
-                    let script = serde_json::from_slice(record.payload().unwrap_or_default());
+                    let bytes = record.payload().unwrap_or_default().to_vec();
+                    let script = serde_json::from_slice(&bytes).expect("the record is a script");
                     let position = (record.topic().to_owned(), record.partition(), record.offset());
-                    records.insert(position, script.expect("the record is a script"));
+                    records.insert(position, Expectation { bytes, ..script });
                 }
                 Some(Err(KafkaError::PartitionEOF(_))) => remaining -= 1,
                 Some(Err(_)) | None => {}
@@ -138,6 +152,25 @@ impl Pipeline {
     }
 }
 
+/// The records that the headers of the letters name.
+fn distinct_letters(topic: &Output, expected: &BTreeMap<Position, Expectation>) -> Vec<Position> {
+    let mut found = BTreeSet::new();
+    for (_, letter) in topic.wait_for(0) {
+        let header = |name: &str| {
+            let (_, value) = letter.headers.iter().find(|(key, _)| key == name)?;
+            String::from_utf8(value.clone()?).ok()
+        };
+        let columns = ["tenure-topic", "tenure-partition", "tenure-offset"];
+        let row = columns.map(|name| header(name).unwrap_or_default()).join("|");
+        let position = position(&row).expect("the letter names its record");
+
+        let original = expected.get(&position).map(|script| &script.bytes);
+        assert_eq!(letter.value.as_ref(), original, "the letter of {position:?}");
+        found.insert(position);
+    }
+    Vec::from_iter(found)
+}
+
 fn position(row: &str) -> Option<Position> {
     let mut columns = row.split('|');
     Some((columns.next()?.to_owned(), columns.next()?.parse().ok()?, columns.next()?.parse().ok()?))
@@ -154,7 +187,7 @@ fn missing(expected: &BTreeMap<Position, Expectation>, stored: &Stored) -> Vec<S
 fn wrong(expected: &BTreeMap<Position, Expectation>, stored: &Stored) -> Vec<String> {
     let mut problems = Vec::new();
     for (position, (row_count, letter_count)) in &stored.counts {
-        let Some(Expectation { name, outcome }) = expected.get(position) else {
+        let Some(Expectation { name, outcome, .. }) = expected.get(position) else {
             problems.push(format!("{position:?} is not in the topic"));
             continue;
         };

@@ -45,6 +45,11 @@ impl Driver {
             .any(|library| self.name.starts_with(library))
     }
 
+    /// Without one, its handlers write to PostgreSQL as to any other system.
+    pub fn has_database(self) -> bool {
+        !self.name.ends_with("_no_database")
+    }
+
     /// Whether its handlers queue their writes.
     pub fn queues_writes(self) -> bool {
         self.name.ends_with("_queued")
@@ -66,7 +71,9 @@ impl Driver {
             Language::Python => _ = require(Package::shared())?,
             Language::Java => _ = require(Module::built(self.java_worker().0))?,
         }
-        Pipeline::new(db, partition_count)
+
+        let pipeline = Pipeline::new(db, partition_count)?;
+        Some(if self.has_database() { pipeline } else { pipeline.with_letter_topic() })
     }
 
     pub fn start(self, pipeline: &Pipeline, variables: &[(&str, &str)]) -> Worker {

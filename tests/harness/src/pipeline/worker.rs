@@ -70,6 +70,9 @@ impl Pipeline {
             fs::write(gates.path().join(name), "").expect("the directory is writable");
         }
 
+        if let Some(letters) = &self.letters {
+            program.env("TENURE_DEAD_LETTER_TOPIC", &letters.topic);
+        }
         program.env("GROUP", &self.name).env("TOPICS", self.topics.join(","));
         program.env("GATES", gates.path()).envs(self.variables()).envs(overrides.iter().copied());
         Worker { process: Process::spawn("worker", &mut program), gates, address: String::new() }

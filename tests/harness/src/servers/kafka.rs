@@ -136,6 +136,12 @@ impl Kafka {
         Self { bootstrap, server: None, attached_pid }
     }
 
+    /// A second handle, with which a pipeline uses a broker that its test restarts.
+    #[must_use]
+    pub fn leak_handle(&self) -> &'static Self {
+        Box::leak(Box::new(Self::attach(self.bootstrap.clone(), None)))
+    }
+
     /// Value for `bootstrap.servers`.
     #[must_use]
     pub fn bootstrap(&self) -> &str {

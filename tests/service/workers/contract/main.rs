@@ -7,6 +7,7 @@ mod adapters;
 mod drivers;
 #[cfg(feature = "libraries")]
 mod libraries;
+mod no_database;
 mod program;
 mod script;
 mod sessions;
@@ -14,6 +15,7 @@ mod sessions;
 use std::env;
 
 use tenure::prelude::*;
+use tenure::sdk::source::Record;
 use tenure::{adapter, mysql, postgres, postgres_sqlx, sqlite};
 
 use crate::drivers::Driver;
@@ -34,15 +36,7 @@ async fn handle<X: Driver>(script: Message<Script>, tx: &mut X) -> Result<()> {
         return program.run(tx).await;
     }
 
-    let record = script.record();
-    let insert = format!(
-        "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) VALUES ('{}', {}, {}, {})",
-        record.topic,
-        record.partition.index,
-        record.offset,
-        record.timestamp_ms.unwrap_or_default()
-    );
-    write(tx, &insert, false).await?;
+    write(tx, &insert(script.record()), false).await?;
 
     if let Some(text) = script.callback.clone() {
         script.after_commit(async move {
@@ -51,6 +45,16 @@ async fn handle<X: Driver>(script: Message<Script>, tx: &mut X) -> Result<()> {
         });
     }
     script.run(Stage::Handler, Some(tx)).await
+}
+
+fn insert(record: &Record) -> String {
+    format!(
+        "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) VALUES ('{}', {}, {}, {})",
+        record.topic,
+        record.partition.index,
+        record.offset,
+        record.timestamp_ms.unwrap_or_default()
+    )
 }
 
 async fn handle_batch<X: Driver>(scripts: Vec<Message<Script>>, tx: &mut X) -> Result<()> {
@@ -70,11 +74,7 @@ async fn service<X: Driver>() -> Result<Service<X>> {
     if let Some(sink) = X::sink().await? {
         service = service.sink(sink);
     }
-    for name in env::var("TOPICS")?.split(',') {
-        let mut topic = Topic::decoded(name, decode::<X>);
-        if let Ok(concurrency) = env::var("STEPS") {
-            topic = topic.before(concurrency.parse()?, before::<X>);
-        }
+    for topic in topics::<X>()? {
         service = if env::var_os("BATCHES").is_some() {
             service.on_batch(topic, handle_batch::<X>)
         } else {
@@ -82,6 +82,18 @@ async fn service<X: Driver>() -> Result<Service<X>> {
         };
     }
     Ok(service)
+}
+
+fn topics<X: Driver>() -> Result<Vec<Topic<Script>>> {
+    let mut topics = Vec::new();
+    for name in env::var("TOPICS")?.split(',') {
+        let mut topic = Topic::decoded(name, decode::<X>);
+        if let Ok(concurrency) = env::var("STEPS") {
+            topic = topic.before(concurrency.parse()?, before::<X>);
+        }
+        topics.push(topic);
+    }
+    Ok(topics)
 }
 
 fn is_retry() -> bool {
@@ -126,6 +138,8 @@ async fn main() -> Result<()> {
         "tokio_postgres" | "tokio_postgres_queued" => run!(postgres::Tx),
         "sqlx_postgres" | "sqlx_postgres_pool" => run!(postgres_sqlx::Tx),
         "sqlx_mysql" => run!(mysql::Tx),
+        "rust_no_database" => no_database::run_scripts().await,
+        "counter" => no_database::count_records().await,
         "rusqlite" => run!(sqlite::Tx),
         "diesel" => run!(adapter::Tx<adapters::Deadpool>),
         #[cfg(feature = "libraries")]

@@ -16,7 +16,8 @@ import program
 import script
 from sessions import resolve
 
-driver = getattr(drivers, sys.argv[1].removesuffix("_queued"))()
+driver = getattr(drivers, sys.argv[1].removesuffix("_queued").removesuffix("_no_database"))()
+has_database = not sys.argv[1].endswith("_no_database")
 is_queued = sys.argv[1].endswith("_queued")
 is_async = inspect.iscoroutinefunction(driver.outside)
 
@@ -66,12 +67,25 @@ async def handle_async(message: tenure.Message, tx: driver.transaction):
         else:
             await resolve(driver.inside(tx, sql))
 
-    insert = (
+    await inside(insert(message), reject=False)
+    await script.run(message.value, "handler", inside, sleep)
+
+
+def insert(message: tenure.Message) -> str:
+    return (
         "INSERT INTO handled (topic, partition_index, record_offset, timestamp_ms) "
         f"VALUES ('{message.topic}', {message.partition}, {message.offset}, {message.timestamp_ms})"
     )
-    await inside(insert, reject=False)
-    await script.run(message.value, "handler", inside, sleep)
+
+
+async def handle_alone_async(message: tenure.Message) -> None:
+    """Inserts the row last, because nothing would roll it back."""
+    await script.run(message.value, "handler", outside, sleep)
+    await outside(insert(message))
+
+
+def handle_alone(message: tenure.Message) -> None:
+    finish(handle_alone_async(message))
 
 
 def before(message):
@@ -97,7 +111,10 @@ def create_service(database):
     if concurrency := os.environ.get("STEPS"):
         step = {"before": before_async if is_async else before, "concurrency": int(concurrency)}
     for topic in os.environ["TOPICS"].split(","):
-        if "BATCHES" in os.environ:
+        if not has_database:
+            register = service.on(topic, decoder=decode, **step)
+            register(handle_alone_async if is_async else handle_alone)
+        elif "BATCHES" in os.environ:
             register = service.on_batch(topic, decoder=decode, **step)
             register(handle_batch_async if is_async else handle_batch)
         else:

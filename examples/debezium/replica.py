@@ -34,7 +34,7 @@ class Change(BaseModel):
     after: Product | None
 
 
-service = tenure.Service.from_env("replica")
+service = tenure.Service.from_env("replica", call_deadline="1m")
 service.schema(
     "CREATE TABLE IF NOT EXISTS products (id bigint PRIMARY KEY, price numeric, description text)"
 )

@@ -1,6 +1,7 @@
 //! A web application that also consumes orders, with one sqlx pool, one metrics endpoint and one shutdown.
 
 use std::env;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -84,7 +85,9 @@ async fn main() -> Result<()> {
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:8080".into());
 
     let pool = PgPool::connect(&env::var("DATABASE_URL")?).await?;
-    let service = Service::from_env("billing")?.schema(SCHEMA).on(&topic, bill).sink(pool.clone());
+    let mut settings = Settings::from_env("billing")?;
+    settings.call_deadline.get_or_insert(Duration::from_secs(60));
+    let service = Service::new(settings).schema(SCHEMA).on(&topic, bill).sink(pool.clone());
 
     let (keep_serving, stopped) = oneshot::channel::<()>();
     let server = axum::serve(TcpListener::bind(address).await?, routes(&service, pool.clone())?);

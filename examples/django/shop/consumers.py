@@ -15,7 +15,7 @@ class Order:
     amount: Decimal
 
 
-service = tenure.Service.from_env("django-billing")
+service = tenure.Service.from_env("django-billing", call_deadline="1m")
 
 
 @service.on(settings.ORDERS_TOPIC)

@@ -15,7 +15,7 @@ class Order(BaseModel):
     amount: Decimal
 
 
-service = tenure.Service.from_env("fastapi-billing", database=sessions)
+service = tenure.Service.from_env("fastapi-billing", database=sessions, call_deadline="1m")
 
 
 @service.on(os.environ.get("ORDERS_TOPIC", "orders"))

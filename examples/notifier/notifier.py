@@ -1,6 +1,7 @@
 """Posts each mail to an HTTP API, without a database.
 
 `notifier.py retry` handles the dead letters again, each under the key in its header `tenure-id`.
+Create the topic `mails.dead` first, and `mails.dead.dead` for the retry.
 """
 
 import os

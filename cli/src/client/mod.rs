@@ -4,6 +4,7 @@ mod cluster;
 pub(crate) mod connect;
 pub(crate) mod contexts;
 pub(crate) mod handshake;
+pub(crate) mod home;
 pub(crate) mod intent;
 pub(crate) mod kafka;
 pub(crate) mod lookup;

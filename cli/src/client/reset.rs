@@ -10,13 +10,13 @@ use tenure_proto::convert::{offset_target, offset_target_to_wire};
 use tenure_proto::v1;
 use tokio::time::Instant;
 
+use crate::client::home::may_have_rows;
 use crate::client::operator::{OperatorArgs, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 use crate::render::reset::{Effect, effect_cell, reset_state, target_text};
 use crate::render::tables::{name_of, reset_json};
 use crate::render::{Table, count, line, optional, or_dash, skip};
-use crate::sinks::stored::may_have_rows;
 
 type Group = v1::DescribeGroupResponse;
 

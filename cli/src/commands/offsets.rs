@@ -18,6 +18,7 @@ use tenure_sdk::source::{RecordSource as _, find_offset};
 
 use self::export::ExportArgs;
 use self::targets::TargetArgs;
+use crate::client::home::may_have_rows;
 use crate::client::kafka::kafka_settings;
 use crate::client::operator::OperatorArgs;
 use crate::client::reset::{Reset, Targets, earlier_targets};
@@ -29,7 +30,7 @@ use crate::render::refresh::repeat;
 use crate::render::reset::reset_state;
 use crate::render::tables::{lag_cells, partition_name, reset_json, stands_still};
 use crate::render::{Table, line, optional, or_dash, shown, when};
-use crate::sinks::stored::{may_have_rows, note_unchecked};
+use crate::sinks::stored::note_unchecked;
 
 /// Show and change the offsets of a group.
 #[derive(Debug, Subcommand)]

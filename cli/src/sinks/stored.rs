@@ -14,6 +14,7 @@ pub(crate) use tenure_stored::letter_table::TABLE as LETTERS;
 
 use super::home::{Origin, check_home, suspect_copy};
 use super::{Database, SinkUrl};
+use crate::client::home::may_have_rows;
 use crate::error::Failure;
 use crate::input::address::{Address, Ways};
 use crate::render::{complain, count};
@@ -95,12 +96,6 @@ impl Database {
         Ok(!Stored::count(self, group, &[]).await?.is_empty()
             || !self.resources(table, group).await?.is_empty())
     }
-}
-
-/// Only a service whose home is a database stores rows.
-pub(crate) fn may_have_rows(group: &v1::DescribeGroupResponse) -> bool {
-    let settings = group.summary.as_ref().and_then(|summary| summary.settings.as_ref());
-    settings.is_some_and(|settings| settings.home() == v1::Home::Sink)
 }
 
 pub(crate) fn note_unchecked(subject: &str, advice: &str) {

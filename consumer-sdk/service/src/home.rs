@@ -1,6 +1,5 @@
 //! What a service needs from the place that stores its offsets.
 
-mod abilities;
 mod inspection;
 
 use std::error::Error;
@@ -22,8 +21,8 @@ use tenure_sdk::sink::{
 use tenure_sink_postgres::Runs;
 use tenure_stored::{Change, Tables};
 
-pub use self::abilities::Abilities;
 pub(crate) use self::inspection::{Ending, report_unfenced};
+use crate::abilities::Abilities;
 use crate::calls::Calls;
 use crate::dialect::Dialect;
 use crate::outbox::Outbox;

@@ -1,6 +1,7 @@
 #![doc = include_str!("overview.md")]
 #![warn(missing_docs)]
 
+mod abilities;
 #[cfg(feature = "postgres")]
 pub mod adapter;
 mod api;
@@ -67,11 +68,12 @@ pub mod prelude {
 /// What a language binding implements. Not part of the public API.
 #[doc(hidden)]
 pub mod backend {
+    pub use crate::abilities::Abilities;
     pub use crate::api::probes::{Status, maintain_metrics, render_metrics};
     pub use crate::deadline::{Deadline, Overdue};
     pub use crate::dialect::Dialect;
     pub use crate::home::Work;
-    pub use crate::home::{Abilities, Home, Pending, write_separately};
+    pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::json::json_parts;
     pub use crate::resume::resume_here;

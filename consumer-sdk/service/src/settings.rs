@@ -18,7 +18,7 @@ use tenure_sdk::sink::{Login, SinkError};
 use tenure_sdk::source::ResetPolicy;
 
 use self::consumer::ConsumerSettings;
-use crate::home::Abilities;
+use crate::abilities::Abilities;
 
 /// Kafka's default of `max.poll.interval.ms`.
 pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(5 * 60);

@@ -7,12 +7,13 @@ use tenure_sink_postgres::PostgresUrl;
 use super::TargetArgs;
 use super::direct::Direct;
 use super::remote::{self, Remote};
+use crate::client::home::may_have_rows;
 use crate::client::lookup::whole;
 use crate::error::Failure;
 use crate::render::shown;
 use crate::sinks::SinkUrl;
 use crate::sinks::home::{Origin, check_home, suspect_copy};
-use crate::sinks::stored::{DATABASE, DEFERRED, LETTERS, may_have_rows};
+use crate::sinks::stored::{DATABASE, DEFERRED, LETTERS};
 
 /// How long a command that has a database waits for the cluster.
 const CHECK_MS_MAX: u64 = 3_000;

@@ -6,7 +6,7 @@ use tenure_sdk::source::RecordSource;
 
 use super::outbox::require_topic;
 use super::retry::retry;
-use crate::home::Abilities;
+use crate::abilities::Abilities;
 use crate::letter_topic::LetterTopic;
 use crate::settings::Settings;
 

@@ -4,7 +4,7 @@ use humantime::format_duration;
 use tenure_sdk::consumer::FailurePolicy;
 use tenure_sdk::model::Takeover;
 
-use crate::home::Abilities;
+use crate::abilities::Abilities;
 use crate::settings::{CALL_DEADLINE, CONTINUE_FOR, SILENCE_MAX, Settings};
 
 const IN_CODE: &str = "set in code";

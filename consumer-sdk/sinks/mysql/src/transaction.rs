@@ -280,6 +280,11 @@ impl MysqlTransaction {
         let statements = format!("{}{}{statements}{more}", self.before_unlock, self.unlock);
         let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
 
+        // The handler has ignored the error of the statement that found this.
+        if self.has_ended == Some(true) {
+            return Err(ended_by_sqlx());
+        }
+
         // At any other depth, sqlx's commit would send nothing, or only release a savepoint.
         let connection = self.open_connection()?;
         if MySqlTransactionManager::get_transaction_depth(connection) != 1 {

@@ -285,7 +285,7 @@ impl FenceStore for SqlxSink {
         let (mut transaction, mut rows) =
             self.open(grant, READ_COMMITTED, self.statements.protection(), text).await?;
         if self.statements.is_pooled() {
-            transaction.forget_statements().await?;
+            transaction.forget_statements(grant.epoch).await?;
         }
         Ok((transaction, fence_row(&rows.pop().unwrap_or_default())?))
     }
@@ -354,7 +354,7 @@ impl Driver for SqlxSink {
         let (mut transaction, _) =
             self.open(grant, "BEGIN", self.statements.protection(), text.to_owned()).await?;
         if self.statements.is_pooled() {
-            transaction.forget_statements().await?;
+            transaction.forget_statements(grant.epoch).await?;
         }
         Ok(transaction)
     }
@@ -375,7 +375,7 @@ impl Driver for SqlxSink {
         text: &str,
     ) -> Result<(), SinkError> {
         if self.statements.is_pooled() {
-            transaction.forget_statements().await?;
+            transaction.forget_statements(grant.epoch).await?;
         }
 
         if !transaction.watch.is_protected {
@@ -401,7 +401,7 @@ impl Driver for SqlxSink {
         text: &str,
     ) -> Result<SqlxTransaction, SinkError> {
         if self.statements.is_pooled() {
-            transaction.forget_statements().await?;
+            transaction.forget_statements(grant.epoch).await?;
         }
 
         transaction.call(text.to_owned(), grant.epoch).await?;

@@ -137,9 +137,10 @@ impl SqlxTransaction {
     }
 
     /// Drops the connection's cache of prepared statements.
-    pub(crate) async fn forget_statements(&mut self) -> Result<(), SinkError> {
+    pub(crate) async fn forget_statements(&mut self, ours: Epoch) -> Result<(), SinkError> {
         let clear = open(&mut self.transaction).clear_cached_statements();
-        let cleared = answer_within(self.limit, clear, classify).await;
+        // It also reads the responses that a handler has left unread, which may show that the transaction has ended.
+        let cleared = answer_within(self.limit, clear, |error| of_call(error, ours)).await;
         self.reconnect.observe(cleared)
     }
 

@@ -91,6 +91,30 @@ fn letter_has_the_bytes_of_its_record_and_one_set_of_headers() {
 }
 
 #[test]
+fn letter_that_is_rejected_again_keeps_its_origin() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let letters = Output::new(pipeline.kafka, 1, &[]);
+    let origin = [("tenure-id", "first/0/7"), ("tenure-topic", "mails")];
+
+    let producer: BaseProducer = pipeline.kafka.client_config().create().unwrap();
+    let add = |all: OwnedHeaders, (key, value)| all.insert(Header { key, value: Some(value) });
+    let given = origin.into_iter().chain([("tenure-reason", "old")]).fold(OwnedHeaders::new(), add);
+    let record = BaseRecord::<str, str>::to(&pipeline.name).payload("-1").headers(given);
+    producer.send(record).map_err(|(error, _)| error).unwrap();
+    producer.flush(TIMEOUT).unwrap();
+
+    let _running = start(noting(&pipeline, &letters.topic, &Calls::default()));
+    let (_, letter) = letters.wait_for(1).remove(0);
+
+    let headers =
+        Vec::from_iter(letter.headers.iter().map(|(name, value)| {
+            (name.as_str(), str::from_utf8(value.as_deref().unwrap()).unwrap())
+        }));
+    assert_eq!(headers[..2], origin);
+    assert!(matches!(headers[2..], [("tenure-group", _), ("tenure-reason", new)] if new != "old"));
+}
+
+#[test]
 fn oversized_letter_stops_its_partition_until_the_limit_is_raised() {
     let Some(pipeline) = bills_pipeline(2) else { return };
     let letters = Output::new(pipeline.kafka, 1, &[("max.message.bytes", "2000")]);

@@ -97,12 +97,12 @@ impl LetterTopic {
     }
 }
 
-/// The record's own headers, and then Tenure's. These replace those of an earlier letter, so that a letter cannot keep growing.
+/// The record's own headers, and then Tenure's. A letter that is rejected again keeps its origin, and does not grow.
 fn headers(record: &Record, group: &GroupId, reason: &str) -> OwnedHeaders {
     let mut reason = redact_urls(reason);
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
 
-    let added = [
+    let mut added = vec![
         ("tenure-id", Some(record.idempotency_key())),
         ("tenure-group", Some(group.to_string())),
         ("tenure-topic", Some(record.topic.to_string())),
@@ -111,6 +111,9 @@ fn headers(record: &Record, group: &GroupId, reason: &str) -> OwnedHeaders {
         ("tenure-timestamp", record.timestamp_ms.map(|ms| ms.to_string())),
         ("tenure-reason", Some(reason)),
     ];
+    if record.headers.iter().any(|(key, _)| key == "tenure-id") {
+        added.retain(|(name, _)| matches!(*name, "tenure-group" | "tenure-reason"));
+    }
 
     let mut headers = OwnedHeaders::new();
     for (key, value) in &record.headers {

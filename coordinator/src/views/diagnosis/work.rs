@@ -1,6 +1,7 @@
 //! Dead letters, outbox rows and deferred rows, as the members of a group report them.
 
 use tenure_core::state::Group;
+use tenure_model::Home;
 use tenure_proto::v1;
 
 use super::{Diagnosis, Known, Problem, seconds};
@@ -77,15 +78,17 @@ impl Known<'_> {
         }
 
         let reason = if last_reason.is_empty() { last_reason } else { format!(": {last_reason}") };
+        let place = if self.group.settings.home == Home::Sink {
+            format!("{} lists them", self.query("letters list", None))
+        } else {
+            "they are in the topic of TENURE_DEAD_LETTER_TOPIC".to_owned()
+        };
         Some(Diagnosis::new(
             Problem::DeadLetters,
             format!(
                 "{last_minute} records became dead letters in the last minute, and {count} since the members started; the last was {last_record}{reason}"
             ),
-            format!(
-                "fix the producer or the handler, and then retry the letters; {} lists them",
-                self.query("letters list", None)
-            ),
+            format!("fix the producer or the handler, and then retry the letters; {place}"),
         ))
     }
 }

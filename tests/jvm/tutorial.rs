@@ -27,13 +27,13 @@ mkdir tmp
 export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djava.io.tmpdir=$PWD/tmp"
 "#;
 
-/// Does the work of Maven with the classes that the tests have compiled.
+/// Does the work of Maven with the classes that the tests have compiled. Its first compilation covers all steps.
 const PREBUILT_MAVEN: &str = r#"
 mvn() {
     case $* in
     *install*)
         bash "$CLONE/consumer-sdk/jvm/tenure-native/build-library" target/classes/tenure/native "$LIBRARY" ;;
-    *compile*)
+    *compile\ dependency*)
         mkdir target/dependency
         tr : '\n' <<< "$CLASSES" | grep '\.jar$' | xargs ln -s -t target/dependency
         cp -r "$(cut -d : -f 2 <<< "$CLASSES")"/* target/classes
@@ -103,6 +103,7 @@ fn follow(maven: &str) {
     for line in ["0 lost, 0 duplicated", "drill passed"] {
         assert!(output.lines().any(|found| found.trim_start_matches(RESET) == line), "{output}");
     }
+    assert!(output.contains("late write refused"), "{output}");
 
     let mut left = fs::read_dir(work.path().join("tmp")).unwrap().flatten();
     let is_ours = |file: &fs::DirEntry| file.file_name().to_string_lossy().starts_with("tenure");

@@ -116,7 +116,9 @@ def test_tutorial_prints_what_it_shows(tmp_path):
 
     for language, block in tutorial_blocks():
         if language == "console":
-            assert block.partition("\n")[2] in (tmp_path / "shell.log").read_text()
+            # The partition and the epochs of a refused write vary.
+            shown = block.partition("\n")[2].partition(" topic=")[0]
+            assert shown in (tmp_path / "shell.log").read_text()
 
 
 def test_tutorial_passes_its_drill_on_postgresql(db, spawn):

@@ -7,6 +7,7 @@ import java.sql.SQLException;
 import java.util.List;
 import java.util.Objects;
 import java.util.function.Function;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.ds.PGSimpleDataSource;
@@ -43,7 +44,8 @@ public final class Worker {
   public static void run(Driver driver, String[] arguments) throws Exception {
     boolean isRetry = List.of(arguments).contains("retry");
     DataSource database = database(URI.create(variable("DATABASE_URL")));
-    Worker worker = new Worker(driver, database, isRetry, !arguments[0].endsWith("_no_database"));
+    boolean hasDatabase = Stream.of(arguments).noneMatch(name -> name.endsWith("_no_database"));
+    Worker worker = new Worker(driver, database, isRetry, hasDatabase);
     Service service = driver.service(worker, variable("GROUP"), worker.pool);
 
     if (isRetry) {

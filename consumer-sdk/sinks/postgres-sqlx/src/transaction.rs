@@ -75,7 +75,9 @@ impl SqlxTransaction {
         let _pending = self.pending.enter();
         let limit = self.watch.response_max(self.limit);
         let connection = open_for_handler(&mut self.transaction, &self.watch).as_mut();
-        let result = answer_within(limit, query.execute(connection), noting(&self.watch)).await;
+        let meaning = noting(&self.watch, &self.recorder);
+        let statement = answer_within(limit, query.execute(connection), meaning);
+        let result = self.watch.recover(&self.recorder, statement).await;
         Ok(self.recorder.record(self.reconnect.observe(result))?.rows_affected())
     }
 
@@ -94,7 +96,9 @@ impl SqlxTransaction {
         let _pending = self.pending.enter();
         let limit = self.watch.response_max(self.limit);
         let connection = open_for_handler(&mut self.transaction, &self.watch).as_mut();
-        let result = answer_within(limit, query.fetch_all(connection), noting(&self.watch)).await;
+        let meaning = noting(&self.watch, &self.recorder);
+        let statement = answer_within(limit, query.fetch_all(connection), meaning);
+        let result = self.watch.recover(&self.recorder, statement).await;
         self.recorder.record(self.reconnect.observe(result))
     }
 
@@ -258,11 +262,12 @@ fn open_for_handler<'t>(
 }
 
 /// Classifies the error of a statement that starts now, and notes it in `watch`.
-fn noting(watch: &Watch) -> impl FnOnce(sqlx::Error) -> SinkError {
+fn noting(watch: &Watch, recorder: &Recorder) -> impl FnOnce(sqlx::Error) -> SinkError {
     let started = Instant::now();
     move |error| {
         if let Some(cause) = server_error(&error) {
             watch.note(cause.code(), cause.message(), started.elapsed());
+            watch.note_unrecorded(cause.code(), recorder);
         }
         classify(error)
     }

@@ -186,7 +186,9 @@ impl PgTransaction {
     where
         T: ?Sized + ToStatement,
     {
-        self.run(self.pooled().execute(statement, parameters)).await
+        self.watch
+            .recover(&self.recorder, self.run(self.pooled().execute(statement, parameters)))
+            .await
     }
 
     /// Runs one query and returns its rows.
@@ -202,7 +204,9 @@ impl PgTransaction {
     where
         T: ?Sized + ToStatement,
     {
-        self.run(self.pooled().query(statement, parameters)).await
+        self.watch
+            .recover(&self.recorder, self.run(self.pooled().query(statement, parameters)))
+            .await
     }
 
     /// Prepares a statement, once per connection; behind a pooler, once per transaction.
@@ -260,6 +264,7 @@ impl PgTransaction {
         let meaning = |error: Error| {
             if let Some(cause) = error.as_db_error() {
                 self.watch.note(cause.code().code(), cause.message(), started.elapsed());
+                self.watch.note_unrecorded(cause.code().code(), &self.recorder);
             }
             self.failed(error, classify)
         };

@@ -10,13 +10,13 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure_sdk::sink::{Comments, SinkError, keywords};
+use tenure_sdk::sink::{Comments, Recorder, SinkError, keywords};
 
 use super::{REFUSED_END, check_statement};
 
 use super::Lock;
 use crate::settings::Timeouts;
-use crate::sqlstate::{QUERY_CANCELED, is_conflict};
+use crate::sqlstate::{LOCK_NOT_AVAILABLE, QUERY_CANCELED, is_conflict};
 
 /// A queued write takes its locks, and reports its error, only when it is sent.
 const FLUSH_AFTER_MAX: Duration = Duration::from_secs(1);
@@ -88,6 +88,8 @@ pub struct Watch {
     needs_open_check: AtomicBool,
     has_ended: AtomicBool,
     has_refused_rollback: AtomicBool,
+    /// Whether the last statement has timed out, and no other outage is recorded.
+    has_only_timed_out: AtomicBool,
     /// Whether the session is read-only once the transaction has rolled back. See [`Statements::protection`](super::Statements::protection).
     pub is_protected: bool,
 }
@@ -123,6 +125,29 @@ impl Watch {
             self.first
                 .get_or_init(|| Imposed { sqlstate: sqlstate.into(), message: message.into() });
         }
+    }
+
+    /// Notes the error of a statement, before `recorder` gets it.
+    pub fn note_unrecorded(&self, sqlstate: &str, recorder: &Recorder) {
+        let is_timeout = [QUERY_CANCELED, LOCK_NOT_AVAILABLE].contains(&sqlstate);
+        let is_only = is_timeout && self.terms().is_some() && !recorder.has_sink_failure();
+        self.has_only_timed_out.store(is_only, Ordering::Relaxed);
+    }
+
+    /// Runs a statement of the handler, and forgets a timeout from which it has recovered.
+    pub async fn recover<T>(
+        &self,
+        recorder: &Recorder,
+        statement: impl Future<Output = Result<T, SinkError>>,
+    ) -> Result<T, SinkError> {
+        let follows_timeout = self.has_only_timed_out.swap(false, Ordering::Relaxed);
+        let response = statement.await?;
+
+        // The handler has returned to a savepoint after `NOWAIT`, and will defer its record. An outage would overrule that.
+        if follows_timeout {
+            recorder.forget_failures();
+        }
+        Ok(response)
     }
 
     /// Notes that a handler has the driver's own connection, on which Tenure cannot refuse a `ROLLBACK`.

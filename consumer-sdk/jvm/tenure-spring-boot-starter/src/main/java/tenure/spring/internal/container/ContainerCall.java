@@ -166,12 +166,18 @@ public final class ContainerCall {
 
   /** Returns the exception that goes straight to Tenure, past every error handler and a nack. */
   private Optional<Exception> verdict(Exception error) {
+    // The listener has caught a NOWAIT under its own savepoint, and then defers its record.
+    var decision = container.listener().verdict(error).or(() -> Rejections.decision(error));
+    if (decision.isPresent() && fenced.filter(FencedTransaction::hasUndoneTimeout).isPresent()) {
+      return decision;
+    }
+
     return transaction
         .failure()
         .<Exception>map(failure -> failure)
         .or(() -> container.listener().verdict(error))
         .or(() -> Service.outage(error))
-        .or(() -> Rejections.decision(error))
+        .or(() -> decision)
         .or(() -> Rejections.cause(error, KafkaBackoffException.class).map(this::untilDue));
   }
 

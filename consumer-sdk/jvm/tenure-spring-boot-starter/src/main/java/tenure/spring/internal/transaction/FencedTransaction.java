@@ -64,6 +64,9 @@ public final class FencedTransaction implements Transaction, CallTransaction {
     INDEPENDENT
   }
 
+  /** The SQLSTATEs of a statement timeout, and of a lock timeout or {@code NOWAIT}. */
+  private static final Set<String> TIMEOUTS = Set.of("57014", "55P03");
+
   /** Stands for an outermost method whose propagation begins no transaction. */
   private static final class NoTransaction extends SimpleTransactionStatus {
     NoTransaction() {
@@ -386,6 +389,15 @@ public final class FencedTransaction implements Transaction, CallTransaction {
     checkFailure();
     contexts.undo();
     deferred.undo();
+  }
+
+  /** Whether the only outage is a timeout, which a savepoint of the listener's own has undone. */
+  public boolean hasUndoneTimeout() {
+    return Service.outage(null)
+            .filter(outage -> TIMEOUTS.contains(String.valueOf(outage.getSQLState())))
+            .filter(outage -> failure == null || outage.equals(failure.getCause()))
+            .isPresent()
+        && !isAborted();
   }
 
   /** Whether a statement has failed, after which PostgreSQL can only roll back. */

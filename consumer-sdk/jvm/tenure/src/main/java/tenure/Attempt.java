@@ -5,7 +5,6 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.sql.Statement;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
@@ -14,9 +13,7 @@ import org.postgresql.core.TransactionState;
 import org.postgresql.jdbc.PSQLSavepoint;
 
 /** One transaction of handlers, from its start to its callbacks. */
-final class Attempt implements Handling {
-  private static final ThreadLocal<Attempt> HANDLING = new ThreadLocal<>();
-
+final class Attempt extends Handling {
   private static final String SAVEPOINT = "tenure_start";
 
   /** Returns a row in a transaction that has not locked the fence. */
@@ -27,7 +24,6 @@ final class Attempt implements Handling {
   private final Connection connection;
   private final BaseConnection physical;
   private final Guard guard;
-  private final List<Runnable> callbacks = new ArrayList<>();
 
   /** Whether the pool or the manager has run statements in the transaction, such as a SET LOCAL. */
   private boolean hasPreamble;
@@ -36,7 +32,6 @@ final class Attempt implements Handling {
   private boolean isAtSavepoint;
 
   private boolean isPrepared;
-  private boolean isTrial;
   private volatile boolean isCommitted;
 
   private Attempt(Transaction transaction, BaseConnection physical) throws SQLException {
@@ -56,22 +51,12 @@ final class Attempt implements Handling {
     }
   }
 
-  /** Returns the attempt whose handler runs on this thread. */
-  static Attempt current() {
-    Attempt attempt = HANDLING.get();
-    if (attempt == null) {
-      throw new TenureException(
-          "only a running handler can call afterCommit() or outage(), on its own thread");
-    }
-    return attempt;
-  }
-
   /** As {@link Service#initialSavepoint}. */
   static Optional<Savepoint> initialSavepoint() {
     // After a statement, such as an interceptor's insert, a rollback to it would undo too much.
-    return Optional.ofNullable(HANDLING.get())
-        .filter(attempt -> attempt.isAtSavepoint && !attempt.guard.isUsed())
-        .map(attempt -> new PSQLSavepoint(SAVEPOINT));
+    return find() instanceof Attempt attempt && attempt.isAtSavepoint && !attempt.guard.isUsed()
+        ? Optional.of(new PSQLSavepoint(SAVEPOINT))
+        : Optional.empty();
   }
 
   Connection connection() {
@@ -83,17 +68,7 @@ final class Attempt implements Handling {
   }
 
   @Override
-  public boolean isTrial() {
-    return isTrial;
-  }
-
-  @Override
-  public void afterCommit(Runnable callback) {
-    callbacks.add(callback);
-  }
-
-  @Override
-  public Optional<SQLException> outage(@Nullable Throwable failure) {
+  Optional<SQLException> outage(@Nullable Throwable failure) {
     if (Lane.isCancelled()) {
       return Lane.cancellation();
     }
@@ -128,8 +103,7 @@ final class Attempt implements Handling {
   void handle(
       Call call, BatchHandler<@Nullable Object> handler, List<Message<@Nullable Object>> messages)
       throws Exception {
-    HANDLING.set(this);
-    isTrial = call.entries().get(0).isTrial();
+    enter(call);
     try {
       transaction.beforeHandler(guard.connection());
       handler.handle(messages, guard.connection());
@@ -140,7 +114,7 @@ final class Attempt implements Handling {
       guard.checkOpen();
       transaction.afterHandler();
 
-      int callbackCount = callbacks.size() + transaction.callbackCount();
+      int callbackCount = callbackCount() + transaction.callbackCount();
       if (callbackCount > 0) {
         call.notePendingCallbacks(callbackCount);
       }
@@ -149,7 +123,7 @@ final class Attempt implements Handling {
       guard.throwImposed(call);
       throw error;
     } finally {
-      HANDLING.remove();
+      leave();
     }
   }
 
@@ -214,7 +188,7 @@ final class Attempt implements Handling {
     if (!isCommitted) {
       throw new TenureException("the transaction manager has not committed the offset");
     }
-    callbacks.forEach(callback -> runCallback(call, callback));
+    runCallbacks(call);
   }
 
   /** Whether {@link #chain} can replace {@link #commit}. */
@@ -252,14 +226,5 @@ final class Attempt implements Handling {
 
   private static String withSavepoint(String script, boolean isNeeded) {
     return isNeeded ? script + "; SAVEPOINT " + SAVEPOINT : script;
-  }
-
-  static void runCallback(Call call, Runnable callback) {
-    call.noteCallback();
-    try {
-      callback.run();
-    } catch (Throwable error) {
-      Lane.noteFailedCallback(error);
-    }
   }
 }

@@ -135,6 +135,24 @@ fn oversized_letter_stops_its_partition_until_the_limit_is_raised() {
 }
 
 #[test]
+fn skip_of_an_oversized_letter_promises_no_copy() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let letters = Output::new(pipeline.kafka, 1, &[("max.message.bytes", "2000")]);
+    pipeline.produce(0, &[&"x".repeat(3000), "2"]);
+    let calls = Calls::default();
+    let _running = start(noting(&pipeline, &letters.topic, &calls));
+    pipeline.why_shows("max.message.bytes=2000");
+
+    let skip = "offsets skip @ @/0 --at 0 --reason large --timeout-ms 60000";
+    let preview = pipeline.printed(&format!("{skip} --dry-run"));
+    assert!(preview.contains("may not be kept") && preview.contains("max.message"), "{preview}");
+
+    let result = pipeline.printed(skip);
+    assert!(result.contains("was not kept"), "{result}");
+    await_call(&calls, 2);
+}
+
+#[test]
 fn partition_stops_after_ten_letters_in_a_row() {
     let Some(pipeline) = bills_pipeline(1) else { return };
     let letters = Output::new(pipeline.kafka, 1, &[]);

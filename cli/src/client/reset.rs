@@ -246,9 +246,11 @@ impl Reset<'_> {
             .collect();
         let effect = Effect::of(planned.iter().map(|one| (one.at, one.offset)));
 
+        let has_database = may_have_rows(before);
+        let would_keep = skip::would_keep(before, has_database);
         let mut head = self.json(response, &effect);
         if self.is_skip() {
-            head["kept"] = json!(skip::would_keep(before));
+            head["kept"] = json!(would_keep);
         }
 
         self.cluster.print_rows(head, "partitions", planned.iter().map(Planned::json), || {
@@ -266,8 +268,8 @@ impl Reset<'_> {
 
             line(&effect);
             if self.is_skip() {
-                line(skip::preview(skip::would_keep(before)));
-            } else if self.targets.is_empty() && may_have_rows(before) {
+                line(skip::preview(would_keep, has_database));
+            } else if self.targets.is_empty() && has_database {
                 planned
                     .iter()
                     .filter_map(|one| skip::instead_of_undo(self.group, one.info))

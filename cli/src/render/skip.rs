@@ -3,20 +3,25 @@
 use tenure_proto::v1;
 
 /// Whether a skip in `group`, which lists one partition, would store the record. `None` if that is uncertain.
-pub(crate) fn would_keep(group: &v1::DescribeGroupResponse) -> Option<bool> {
+pub(crate) fn would_keep(group: &v1::DescribeGroupResponse, has_database: bool) -> Option<bool> {
     let keeps = group.summary.as_ref()?.keeps_skipped_records?;
     let is_unreadable = group.partitions.iter().any(|info| {
         info.fault.is_some_and(|fault| fault.kind() == v1::FaultKind::Source)
             || info.diagnosis.as_ref().is_some_and(|found| found.problem == "unreadable")
     });
-    if keeps && is_unreadable { None } else { Some(keeps) }
+
+    // Only the owner learns whether the record fits into its dead-letter topic.
+    if keeps && (is_unreadable || !has_database) { None } else { Some(keeps) }
 }
 
-pub(crate) const fn preview(would_keep: Option<bool>) -> &'static str {
+pub(crate) const fn preview(would_keep: Option<bool>, has_database: bool) -> &'static str {
     match would_keep {
         Some(true) => "the record would be kept as a dead letter",
         Some(false) => {
             "the record would not be kept: that needs a service with dead letters, and members and nodes newer than 0.1.5"
+        }
+        None if !has_database => {
+            "the record may not be kept: Kafka must be able to deliver it, and its next owner needs a dead-letter topic whose max.message.bytes admits it"
         }
         None => {
             "the record may not be kept: Kafka must be able to deliver it, and its next owner must be a service with dead letters that is newer than 0.1.5"

@@ -51,6 +51,7 @@ spec:
             - {name: KAFKA_CONFIG, value: /etc/billing/client.properties}
             - {name: DATABASE_URL, valueFrom: {secretKeyRef: {name: billing, key: database-url}}}
             - {name: TENURE_HTTP_LISTEN, value: "0.0.0.0:8080"}
+            - {name: TENURE_CALL_DEADLINE, value: 5m}
             - {name: TENURE_SHUTDOWN_TIMEOUT, value: 20s}
             # Per pod. The database must allow this many for every replica and for the pods of a rollout.
             - {name: TENURE_CONNECTIONS_MAX, value: "16"}

@@ -1,6 +1,7 @@
 //! Decodes Avro records with the schema registry at `SCHEMA_REGISTRY_URL`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use schema_registry_converter::async_impl::avro::AvroDecoder;
@@ -47,7 +48,10 @@ fn service(settings: Settings, registry: Arc<AvroDecoder>) -> Service<Tx> {
 #[tokio::main]
 async fn main() -> Result<()> {
     let url = std::env::var("SCHEMA_REGISTRY_URL").context("set SCHEMA_REGISTRY_URL")?;
-    service(Settings::from_env("billing")?, connect(url)).run().await
+    let mut settings = Settings::from_env("billing")?;
+    settings.call_deadline.get_or_insert(Duration::from_secs(60));
+
+    service(settings, connect(url)).run().await
 }
 
 #[cfg(test)]

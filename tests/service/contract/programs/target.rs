@@ -103,8 +103,15 @@ impl Target {
         // JDBC begins one with the next statement.
         let has_second = has_run(&[SqlBegin, SqlBeginReadWrite, SqlRollbackAndChain])
             || (self.driver.language == Java && has_run(&[SqlRollbackAndWrite]));
-        let is_disguised =
-            self.has_read_only_default() || has_run(&[Duplicate, TimeOut, MissingTable]);
+
+        // The second transaction lacks the savepoint of the block in which it has begun, so the end of that block aborts it.
+        let endings = [SqlBegin, SqlBeginReadWrite, SqlRollbackAndChain, SqlRollbackAndWrite];
+        let has_lost_savepoint = results.iter().any(|(step, mark)| {
+            matches!((step, mark), (Step::In(Nest, _), Mark::Failed))
+                && endings.iter().any(|action| contains(step.body(), *action))
+        });
+        let is_aborted = has_lost_savepoint || has_run(&[Duplicate, TimeOut, MissingTable]);
+        let is_disguised = self.has_read_only_default() || is_aborted;
 
         // Tenure has cancelled the call, as at the time limit of a shared transaction.
         let is_cancelled =

@@ -251,12 +251,19 @@ async fn raft_leader_moves_on_request_and_commits_go_on() {
     let grant = ann.assigned(0).unwrap();
     ann.acquire(&grant).await;
     assert_eq!(client.commit("ann", &grant, 1, 10).await, Ok(()));
-    let (old, to) = (rig.leader().await, rig.follower().await);
+
+    // The commit needed only one follower, and one that lacks its entry would lose the election.
+    rig.level().await;
+    let old = rig.leader().await;
+    let to = rig.follower().await;
     let request = v1::TransferLeaderRequest { change: change("a restart"), to };
     let asked = Instant::now();
     let mut nodes = rig.nodes_client().await;
     let moved = nodes.transfer_leader(request.clone()).await.unwrap().into_inner();
     assert_eq!(moved.leader, to);
+
+    // The old leader can learn the result before the new one has published it to its own services.
+    assert_eq!(rig.leader().await, to);
     let mut client = Client::of(&rig.nodes[&to]).await;
     assert_eq!(client.commit("ann", &grant, 2, 20).await, Ok(()));
     // Without an election: that would take a second at least.
@@ -264,15 +271,16 @@ async fn raft_leader_moves_on_request_and_commits_go_on() {
     // The old one forwards the call to the new one, which has nothing to do.
     assert_eq!(nodes.transfer_leader(request).await.unwrap().into_inner().leader, to);
 
-    // The commit needed only one follower, but the removal is refused until both have responded to the new leader.
-    until_some("responses of both followers", || async {
-        let nodes = rig.nodes[&to].raft().status().nodes;
-        nodes.iter().all(|node| node.node.0 == to || node.acked_ago.is_some()).then_some(())
-    })
-    .await;
-
-    // A raft leader that is to be removed hands over first.
-    remove(&mut client_of(&rig.nodes[&to]).await, to).await.unwrap();
+    // A raft leader that is to be removed hands over first, and forwards the call. Its successor refuses that until it has
+    // published its election, and has heard from the remaining voter.
+    let nodes = client_of(&rig.nodes[&to]).await;
+    let removal = until_some("a response to the removal", || async {
+        match remove(&mut nodes.clone(), to).await {
+            Err(error) if ["NO_LEADER", "OVERLOADED"].contains(&error.code.as_str()) => None,
+            response => Some(response),
+        }
+    });
+    removal.await.unwrap();
     assert_ne!(rig.leader().await, to);
     assert!(!rig.voters().await.contains(&to));
     assert!(rig.voters().await.contains(&old));

@@ -78,6 +78,27 @@ class TenantTest extends World {
         "AbstractRoutingDataSource selects another database, schema or role for the key schema");
   }
 
+  static class NoResolver {
+    @Bean
+    PlatformTransactionManager transactionManager(DataSource dataSource) {
+      var factory = new LocalContainerEntityManagerFactoryBean();
+      factory.setDataSource(dataSource);
+      factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
+      factory.setManagedTypes(PersistenceManagedTypes.of(Document.class.getName()));
+      factory.afterPropertiesSet();
+      return new JpaTransactionManager(factory.getObject());
+    }
+  }
+
+  @Test
+  void transactionThatCannotBeginLogsItsCause() throws Exception {
+    start(Scripted.class, NoResolver.class);
+
+    send("first");
+
+    awaitLog("no tenant identifier specified");
+  }
+
   static class Connections
       extends AbstractDataSourceBasedMultiTenantConnectionProviderImpl<String> {
     private static final long serialVersionUID = 1;

@@ -17,6 +17,7 @@ import org.springframework.core.Ordered;
 import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.support.SQLExceptionSubclassTranslator;
+import org.springframework.transaction.CannotCreateTransactionException;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionException;
@@ -137,7 +138,7 @@ public final class FencedTransaction implements Transaction, CallTransaction {
     database.routing.check();
 
     noteListenerThread();
-    var status = InitSql.commitWhile(() -> database.manager.getTransaction(definition));
+    var status = open(database, definition);
     try {
       var transaction = new FencedTransaction(database, status);
       TransactionSynchronizationManager.registerSynchronization(transaction.new SuspensionGuard());
@@ -148,6 +149,18 @@ public final class FencedTransaction implements Transaction, CallTransaction {
       return transaction;
     } catch (RuntimeException error) {
       database.manager.rollback(status);
+      throw error;
+    }
+  }
+
+  private static TransactionStatus open(Database database, TransactionDefinition definition) {
+    try {
+      return InitSql.commitWhile(() -> database.manager.getTransaction(definition));
+    } catch (CannotCreateTransactionException error) {
+      // Spring's message omits the cause, and the service adds only that of a database error.
+      if (!error.contains(SQLException.class)) {
+        Service.logFailure("a transaction cannot begin", error.getMostSpecificCause());
+      }
       throw error;
     }
   }

@@ -94,7 +94,8 @@ class NoDatabaseTest extends World {
             .properties(
                 NO_DATABASE,
                 "spring.autoconfigure.exclude="
-                    + "org.springframework.boot.autoconfigure.jdbc.DataSourceAutoConfiguration",
+                    + "org.springframework.boot.autoconfigure.jdbc.DataSourceAutoConfiguration,"
+                    + "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration",
                 "spring.main.banner-mode=off",
                 "spring.kafka.bootstrap-servers=" + Servers.BROKERS,
                 "spring.kafka.consumer.auto-offset-reset=earliest",
@@ -116,6 +117,16 @@ class NoDatabaseTest extends World {
     assertThatThrownBy(() -> startAlone("tenure.service.lease-ttl=2m", Mailer.class))
         .hasStackTraceContaining("it needs one transaction manager")
         .hasStackTraceContaining(NO_DATABASE);
+  }
+
+  @Test
+  void reportNamesTheTopicThatRejectNeeds() throws Exception {
+    createTopics();
+
+    startAlone(NO_DATABASE, Mailer.class);
+
+    assertThat(log())
+        .anyMatch(line -> line.contains("dead letter if TENURE_DEAD_LETTER_TOPIC is set"));
   }
 
   @Test

@@ -94,7 +94,8 @@ final class KafkaMethod implements Listener {
         container.getCommonErrorHandler() == null,
         "without an error handler, a failing record stops its partition, whereas Spring Kafka drops"
             + " it after ten attempts; throw Reject for an invalid record, which keeps it as a dead"
-            + " letter");
+            + " letter"
+            + (hasDatabase ? "" : " if TENURE_DEAD_LETTER_TOPIC is set"));
     findings.warnIf(
         hasDatabase
             && (container.takesBatches()

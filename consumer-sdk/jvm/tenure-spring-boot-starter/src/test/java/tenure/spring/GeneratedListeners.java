@@ -6,6 +6,7 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.function.Predicate;
@@ -54,18 +55,24 @@ class GeneratedListeners extends Comparison {
                 round * PROGRAMS.size() / ROUND_COUNT, (round + 1) * PROGRAMS.size() / ROUND_COUNT)
             .mapToObj(index -> listener(index, usesJpa))
             .toList();
-    sendRecords(listeners);
+    var references = new ArrayList<>(listeners);
+    listeners.forEach(each -> divided(each).ifPresent(references::add));
+    sendRecords(references);
 
-    var kafka = onSpringKafka(listeners, manager);
+    var kafka = onSpringKafka(references, manager);
     var throwing =
         listeners.stream().filter(each -> ((ListenerProgram) each.body()).hasThrown()).toList();
     var tenure = onTenure(listeners, manager);
 
     var differences = new ArrayList<String>();
     for (var listener : listeners) {
-      var pair =
-          new Pair(
-              listener, throwing.contains(listener), kafka.get(listener), tenure.get(listener));
+      var hasThrown = throwing.contains(listener);
+      var pair = new Pair(listener, hasThrown, kafka.get(listener), tenure.get(listener));
+      if (!hasThrown && pair.hasFailed()) {
+        var reference = divided(listener).orElse(listener);
+        pair = new Pair(listener, false, kafka.get(reference), pair.tenure());
+      }
+
       COUNTS.merge(pair.category(), 1, Integer::sum);
       if (!pair.isPermitted()) {
         differences.add(pair.toString());
@@ -82,6 +89,21 @@ class GeneratedListeners extends Comparison {
         Intake.values()[index % Intake.values().length],
         Handler.values()[index % Handler.values().length],
         new ListenerProgram(PROGRAMS.get(index), usesJpa));
+  }
+
+  /**
+   * Returns the record listener that a batch listener must equal after it has caught a failure.
+   *
+   * <p>A caught statement aborts an annotated batch, so the next record throws. Spring Kafka then
+   * recovers that valid record and loses the earlier ones, whereas Tenure divides the batch.
+   */
+  private static Optional<ComparedListener> divided(ComparedListener batch) {
+    if (batch.form() != Form.ANNOTATED || batch.intake() != Intake.INDEXED_BATCH) {
+      return Optional.empty();
+    }
+    return Optional.of(
+        new ComparedListener(
+            batch.id() + "divided", batch.form(), Intake.RECORD, batch.handler(), batch.body()));
   }
 
   /** Both results of a listener, and whether its program has thrown under Spring Kafka. */

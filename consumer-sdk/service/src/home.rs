@@ -250,6 +250,11 @@ pub trait Home: Send + Sync + Sized + 'static {
         None
     }
 
+    /// Whether that script must also follow the last call, which may have undone earlier ones.
+    fn needs_last_check(_transaction: &Self::Tx) -> bool {
+        false
+    }
+
     /// Returns an error of the last call that fails its attempt even if the handler has ignored it.
     fn check_call(_transaction: &Self::Tx) -> Result<(), SinkError> {
         Ok(())
@@ -413,6 +418,10 @@ async fn call_handlers<X: Transaction>(
         if let Some(restore) = restore {
             X::Home::execute_in(transaction, restore).await?;
         }
+    }
+
+    if X::Home::needs_last_check(transaction) {
+        ensure_open(transaction).await?;
     }
     Ok(())
 }

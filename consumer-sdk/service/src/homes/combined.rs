@@ -176,6 +176,10 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         D::watch(transaction)?.take_open_check()
     }
 
+    fn needs_last_check(transaction: &X) -> bool {
+        D::watch(transaction).is_some_and(Watch::has_mark)
+    }
+
     fn check_call(transaction: &X) -> Result<(), SinkError> {
         D::watch(transaction).map_or(Ok(()), Watch::check)
     }

@@ -74,6 +74,19 @@ impl Terms {
 /// Fails outside a transaction, whatever a handler has set or reset.
 pub const CHECK_OPEN: &str = "SAVEPOINT tenure_open; RELEASE tenure_open";
 
+/// A cursor marks the end of a call, and a rollback to an earlier savepoint closes it. sqlx reuses the names of its
+/// savepoints, so a cancelled nested `commit` would otherwise undo the rows of other messages unnoticed.
+macro_rules! mark {
+    () => {
+        r#""a handler must not return to a savepoint of another message""#
+    };
+}
+
+/// Both fail outside a transaction.
+const SET_MARK: &str =
+    concat!("SAVEPOINT tenure_open; RELEASE tenure_open; DECLARE ", mark!(), " CURSOR FOR SELECT");
+const MOVE_MARK: &str = concat!("CLOSE ", mark!(), "; DECLARE ", mark!(), " CURSOR FOR SELECT");
+
 /// Fails in another transaction than the one that has locked the fence. After `RESET ALL`, only its lock identifies that.
 pub const CHECK_FENCED: &str = "SELECT (CASE WHEN current_setting('tenure.resource', true) <> '' \
     OR EXISTS (SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'advisory') \
@@ -86,6 +99,7 @@ pub struct Watch {
     first: OnceLock<Imposed>,
     has_raw_access: AtomicBool,
     needs_open_check: AtomicBool,
+    has_mark: AtomicBool,
     has_ended: AtomicBool,
     has_refused_rollback: AtomicBool,
     /// Whether the last statement has timed out, and no other outage is recorded.
@@ -173,7 +187,14 @@ impl Watch {
 
     /// Returns the script that must succeed before the next call of a handler, if the last one had raw access.
     pub fn take_open_check(&self) -> Option<&'static str> {
-        self.needs_open_check.swap(false, Ordering::Relaxed).then_some(CHECK_OPEN)
+        let script =
+            || if self.has_mark.swap(true, Ordering::Relaxed) { MOVE_MARK } else { SET_MARK };
+        self.needs_open_check.swap(false, Ordering::Relaxed).then(script)
+    }
+
+    /// Whether an earlier call may have left a savepoint. The last call then needs that script too.
+    pub fn has_mark(&self) -> bool {
+        self.has_mark.load(Ordering::Relaxed)
     }
 
     /// As [`check_statement`]. A handler that ignores the refusal of its rollback must not commit what it meant to undo.

@@ -7,7 +7,10 @@ use std::error::Error;
 use std::time::Duration;
 
 use diesel_async::pooled_connection::{AsyncDieselConnectionManager, deadpool};
-use diesel_async::{AsyncConnection, AsyncPgConnection, SimpleAsyncConnection};
+use diesel_async::{
+    AnsiTransactionManager, AsyncConnection, AsyncPgConnection, SimpleAsyncConnection,
+    TransactionManager,
+};
 use tenure::adapter::{Adapter, BoxError, DeadpoolTransaction, ErrorClass, ServerError, Tx};
 use tenure::prelude::*;
 use tenure::testing::{AdapterCheck, Drill};
@@ -61,6 +64,22 @@ fn handler_cannot_commit() {
 
     assert!(problem.contains("COMMIT"), "{problem}");
     assert_eq!(db.sql("SELECT count(*) FROM bills"), "0");
+}
+
+#[test]
+fn rollback_ends_a_transaction_of_which_diesel_does_not_know() {
+    let Some(db) = with_bills() else { return };
+    let pool = pool(&db.url);
+
+    block_on(async {
+        let mut transaction = Adapter::begin(&pool).await.unwrap();
+        AnsiTransactionManager::rollback_transaction(&mut *transaction).await.unwrap();
+        transaction.batch_execute("BEGIN").await.unwrap();
+        drop(<Pool as Adapter>::rollback(transaction).await);
+
+        pool.get().await.unwrap().batch_execute(INSERT).await.unwrap();
+    });
+    assert_eq!(db.sql("SELECT count(*) FROM bills"), "1");
 }
 
 #[test]

@@ -41,6 +41,11 @@ macro_rules! connection_methods {
         }
 
         async fn rollback(mut transaction: Self::Transaction) -> Result<(), BoxError> {
+            // A handler has ended Diesel's transaction, and may have sent `BEGIN`. The pool would lend that one out.
+            let status = Manager::transaction_manager_status_mut(&mut *transaction);
+            if matches!(status.transaction_depth(), Ok(None)) {
+                return Ok(transaction.batch_execute("ROLLBACK").await?);
+            }
             Ok(Manager::rollback_transaction(&mut *transaction).await?)
         }
 

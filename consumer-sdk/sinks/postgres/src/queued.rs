@@ -20,6 +20,7 @@ use tokio_postgres::Statement;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 
 use crate::error::class_of;
+use crate::statements::CHECK_OPEN;
 use crate::transaction::{Boxed, PgTransaction};
 
 /// Writes without a result. Bounds the memory of a handler that queues without end.
@@ -111,7 +112,18 @@ impl Pipeline {
 
     /// Runs statements of Tenure after the writes.
     pub async fn call(&self, text: &str) -> Result<(), SinkError> {
-        self.flushed().await?.call(text).await.map(drop)
+        let Err(failed) = self.flushed().await else {
+            return self.transaction.call(text).await.map(drop);
+        };
+
+        // After a handler's `ROLLBACK`, a pooler sent the write to a session that had not prepared it.
+        if self.transaction.watch.has_raw_access()
+            && let Err(error) = self.transaction.call(CHECK_OPEN).await
+            && error.is_ended_by_handler()
+        {
+            return Err(error);
+        }
+        Err(failed.into())
     }
 
     /// Returns the transaction if all writes have succeeded.

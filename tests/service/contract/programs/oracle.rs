@@ -102,7 +102,10 @@ fn has_refused_rollback(target: Target, steps: &[Step], trace: &Trace) -> bool {
     let is_rollback = |step: &Step| {
         matches!(step, Step::Do(Action::Rollback | Action::SqlRollback | Action::SqlAbort))
     };
-    let mut results = flatten(steps).into_iter().zip(&trace.0);
+
+    // sqlx fails the next statement with the error of a cancelled one, without sending it.
+    let is_read = |(_, mark): &(_, &Mark)| !target.uses_sqlx() || **mark != Mark::Interrupted;
+    let mut results = flatten(steps).into_iter().zip(&trace.0).take_while(is_read);
 
     !target.driver.name.contains("django")
         && results.any(|(step, mark)| is_rollback(step) && *mark == Mark::Failed)

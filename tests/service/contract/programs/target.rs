@@ -181,7 +181,7 @@ impl Target {
         self.uses_sqlx() && self.driver.dialect == Postgres && !self.has_pooler
     }
 
-    fn uses_sqlx(self) -> bool {
+    pub(crate) fn uses_sqlx(self) -> bool {
         self.is(&["sqlx", "sea_orm"])
     }
 

@@ -58,6 +58,8 @@ pub mod redact;
 pub mod repeats;
 pub mod report;
 pub mod resource;
+#[doc(hidden)]
+pub mod rollout;
 pub mod session;
 pub mod sink;
 pub mod source;

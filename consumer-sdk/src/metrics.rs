@@ -43,6 +43,8 @@ const PARTITIONS_FROZEN: &str = "tenure_consumer_partitions_frozen";
 const READY: &str = "tenure_consumer_ready";
 /// 1 while the coordinator finds that the consumer fails records through its own fault, else 0.
 const FAILING: &str = "tenure_consumer_failing";
+/// 1 while a rollout should halt at this consumer, else 0.
+const HALTS_ROLLOUT: &str = "tenure_consumer_halts_rollout";
 /// Time since the member's lease ended without a renewal.
 const UNCONFIRMED_SECONDS: &str = "tenure_consumer_unconfirmed_seconds";
 /// Longest time for which a running partition stands still: its handler holds records, or some wait for it.
@@ -66,6 +68,7 @@ pub fn all() -> Vec<Metric> {
         PARTITIONS_FROZEN,
         READY,
         FAILING,
+        HALTS_ROLLOUT,
         UNCONFIRMED_SECONDS,
         STILL_SECONDS,
         LAG_MAX_RECORDS,
@@ -84,6 +87,7 @@ pub(crate) struct Gauges {
     pub(crate) frozen_count: usize,
     pub(crate) is_ready: bool,
     pub(crate) is_failing: bool,
+    pub(crate) halts_rollout: bool,
     pub(crate) unconfirmed: Duration,
     pub(crate) stalled_max: Duration,
     /// Largest and total lag, in records.
@@ -120,6 +124,7 @@ impl Metrics {
         self.set(PARTITIONS_FROZEN, gauges.frozen_count as f64);
         self.set(READY, f64::from(u8::from(gauges.is_ready)));
         self.set(FAILING, f64::from(u8::from(gauges.is_failing)));
+        self.set(HALTS_ROLLOUT, f64::from(u8::from(gauges.halts_rollout)));
         self.set(UNCONFIRMED_SECONDS, gauges.unconfirmed.as_secs_f64());
         self.set(STILL_SECONDS, gauges.stalled_max.as_secs_f64());
         // Nothing for a source that does not tell: 0 would be a claim.

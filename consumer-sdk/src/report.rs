@@ -2,6 +2,8 @@
 
 #[doc(hidden)]
 pub mod times;
+#[doc(hidden)]
+pub mod totals;
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -54,6 +56,8 @@ struct Figures {
     recent_deferrals: Rate,
     recent_handled: Rate,
     recent_lost_callbacks: Rate,
+    recent_absorbed: Rate,
+    last_absorbed: String,
     last_unfenced_at: Option<Instant>,
     /// The longest first.
     slow_calls: Vec<v1::SlowCall>,
@@ -217,6 +221,14 @@ impl Reporter {
         self.0.lock().recent_lost_callbacks.add(count, Instant::now());
     }
 
+    /// Counts a failure that a framework's error handler has absorbed.
+    #[doc(hidden)]
+    pub fn absorbed(&self, error: &str) {
+        let mut figures = self.0.lock();
+        figures.recent_absorbed.add(1, Instant::now());
+        figures.last_absorbed = truncate(error);
+    }
+
     /// Counts an attempt whose rows may have committed outside the fence. It had `record_count` records, from `first` on.
     #[doc(hidden)]
     pub fn unfenced_attempt(&self, first: &Record, record_count: usize) {
@@ -320,7 +332,7 @@ impl Reporter {
 
     /// Sets the handler times, and measures the load of the process since the last call.
     #[doc(hidden)]
-    pub fn set_handler_times(&self, times: &HandlerTimes) {
+    pub fn set_handler_times(&self, times: &HandlerTimes, totals: Vec<v1::PartitionTotals>) {
         let used = processor::used();
         let cpu_percent_max = processor::percent_max();
 
@@ -334,6 +346,9 @@ impl Reporter {
             handled: figures.handled_count,
             cpu_percent: percent.and_then(|percent| percent.try_into().ok()).unwrap_or(0),
             cpu_percent_max,
+            totals,
+            absorbed_last_minute: figures.recent_absorbed.total(Instant::now()),
+            last_absorbed: figures.last_absorbed.clone(),
         });
     }
 

@@ -1,9 +1,9 @@
-//! Partitions by the names of their topics, as people know them. The state knows topics by their ids.
+//! Partitions, findings and commands as operators read them. The state knows topics only by their IDs.
 
 use std::borrow::Cow;
 
 use tenure_core::State;
-use tenure_core::opinion::{Finding, Outcome, Trial, Verdict};
+use tenure_core::opinion::{Finding, Outcome, Symptom, Trial, Verdict};
 use tenure_model::{GroupId, MemberId, Partition, TopicId};
 
 /// Characters of a topic id.
@@ -39,11 +39,7 @@ pub(crate) fn finding_text(
     member: &MemberId,
     finding: &Finding,
 ) -> String {
-    let subject = |trial: &Trial| {
-        let name = partition_name(state, group, trial.partition);
-        trial.record.map_or_else(|| name.clone(), |record| format!("offset {record} of {name}"))
-    };
-
+    let subject = |trial| subject_of(state, group, trial);
     match finding {
         Finding::TrialStarted(trial) => {
             let fault = if trial.record.is_some() { "keeps failing" } else { "is slow" };
@@ -52,13 +48,61 @@ pub(crate) fn finding_text(
         Finding::TrialEnded(trial, outcome) => {
             outcome_text(trial, *outcome, &subject(trial), member)
         }
-        Finding::Drained(Verdict { evidence, .. }) => {
-            let proof = outcome_text(evidence, Outcome::Succeeded, &subject(evidence), member);
-            format!("{member} is drained: {proof}")
+        Finding::Drained(verdict) => {
+            format!("{member} is drained: {}", verdict_text(state, group, member, verdict))
         }
         Finding::Retested => format!("{member} gets partitions again, and is tested"),
         Finding::Cleared => format!("the verdict on {member} has ended"),
+        Finding::Settled => format!("{member} is no longer new"),
+        Finding::Accepted => format!(
+            "the release of {member} is accepted: it passed a record that had stopped a settled member"
+        ),
+        Finding::Hung => format!("the calls of {member} hang, so moves no longer wait for them"),
     }
+}
+
+/// The evidence for a verdict on `member`.
+pub(crate) fn verdict_text(
+    state: &State,
+    group: &GroupId,
+    member: &MemberId,
+    verdict: &Verdict,
+) -> String {
+    let subject = subject_of(state, group, &verdict.evidence);
+    match verdict.symptom {
+        None => outcome_text(&verdict.evidence, Outcome::Succeeded, &subject, member),
+        Some(Symptom::Hang) => format!("its calls hung, for example on {subject}"),
+        Some(Symptom::Setbacks { count, record_count }) => format!(
+            "it rejected or deferred {count} of {record_count} records, far more than the settled members"
+        ),
+    }
+}
+
+/// A command for `group`, or for `subject` in it, ready to paste into a POSIX shell.
+pub(crate) fn command(verb: &str, group: &GroupId, subject: Option<&str>, flags: &str) -> String {
+    let names: Vec<String> = [group.as_str()].into_iter().chain(subject).map(quote).collect();
+    if names.iter().any(|name| name.starts_with('-')) {
+        return format!("`tenure {verb}{flags} -- {}`", names.join(" "));
+    }
+    format!("`tenure {verb} {}{flags}`", names.join(" "))
+}
+
+/// The command that lets a halted rollout continue.
+pub(crate) fn accept_command(group: &GroupId) -> String {
+    command("rebalance", group, None, " --accept-release --reason TEXT")
+}
+
+/// Quotes one argument. The `=` of `NAME=VALUE` needs no quotes.
+pub(crate) fn quote(word: &str) -> String {
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    let parts: Vec<_> =
+        word.splitn(2, '=').map(|part| quoter.quote(part).unwrap_or_default()).collect();
+    parts.join("=")
+}
+
+fn subject_of(state: &State, group: &GroupId, trial: &Trial) -> String {
+    let name = partition_name(state, group, trial.partition);
+    trial.record.map_or_else(|| name.clone(), |record| format!("offset {record} of {name}"))
 }
 
 fn outcome_text(trial: &Trial, outcome: Outcome, subject: &str, lender: &MemberId) -> String {

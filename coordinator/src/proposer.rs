@@ -214,6 +214,7 @@ const fn takes_space(command: &Command) -> bool {
         | Command::AnnounceStop { .. }
         | Command::FenceForgotten { .. }
         | Command::ChangeLetters { .. }
+        | Command::OverrideRollout { .. }
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)
         | Command::ResetOffsets(_)
@@ -244,6 +245,7 @@ fn weight(command: &Command) -> usize {
             1024 + (join.topics.len() + join.labels.len()) * MEMBER
                 + reports(&join.report)
                 + join.selection.as_ref().map_or(0, String::len)
+                + join.declared_types.as_ref().map_or(0, String::len)
         }
         Command::LeaveGroup(leave) => {
             leave.partitions.iter().map(|release| LINE + release.failure.error.len()).sum()
@@ -272,6 +274,7 @@ fn weight(command: &Command) -> usize {
         | Command::AnnounceStop { .. }
         | Command::FenceForgotten { .. }
         | Command::ChangeLetters { .. }
+        | Command::OverrideRollout { .. }
         | Command::AdvanceReset(_)
         | Command::MovePartition(_)
         | Command::ChangeIntent(_)

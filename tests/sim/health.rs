@@ -172,7 +172,7 @@ fn bad_host_is_drained_in_every_kind_of_group() {
 }
 
 #[test]
-fn verdict_needs_two_successful_trials_with_a_retry_between_them() {
+fn verdict_on_a_settled_member_needs_three_successful_trials() {
     for twist in [Twist::Nothing, Twist::CoPartitioned] {
         busy(Kind::Host, twist, 45, |facts| {
             let before = facts
@@ -180,8 +180,7 @@ fn verdict_needs_two_successful_trials_with_a_retry_between_them() {
                 .iter()
                 .take_while(|(.., found)| !matches!(found, Finding::Drained(_)));
             let ended = before.filter(|(.., found)| matches!(found, Finding::TrialEnded(..)));
-            let times = Vec::from_iter(ended.map(|(at_ms, ..)| *at_ms));
-            facts.verdict_count == 1 && times[times.len() - 1] - times[0] >= 13_000
+            facts.verdict_count == 1 && ended.count() >= 3
         });
     }
 }
@@ -200,12 +199,18 @@ fn trial_whose_witness_hangs_or_dies_is_abandoned_and_repeated() {
 
 #[test]
 fn drained_member_keeps_what_is_pinned_or_fits_nowhere_else() {
-    for twist in [Twist::Pin, Twist::Capped] {
-        busy(Kind::Host, twist, 80, |facts| {
-            facts.verdict_count == 1
-                && facts.stalled_count == 1
-                && says(facts, "the member is at fault")
-        });
+    for seed in seeds(20) {
+        for twist in [Twist::Pin, Twist::Capped] {
+            // Three of its four partitions can have a trial.
+            let script =
+                Script { member_count: 4, share: 4, ..Script::busy(Kind::Host, twist, seed, 80) };
+            check(script, |facts| {
+                facts.verdict_count == 1
+                    && !facts.blames_innocent
+                    && facts.stalled_count == 1
+                    && says(facts, "the member is at fault")
+            });
+        }
     }
 }
 
@@ -238,16 +243,16 @@ fn diagnosis_names_the_setting_that_prevents_a_second_opinion() {
 }
 
 #[test]
-fn poison_record_costs_two_moves_for_each_term() {
+fn poison_record_costs_two_trials_for_each_term() {
     for seed in seeds(60) {
         let script = Script { end_ms: 200_000, ..Script::draw(Kind::Poison, seed) };
         let term_count = 1 + usize::from(script.twist == Twist::Election);
-        check(script, |facts| facts.move_count <= 2 * term_count && facts.verdict_count == 0);
+        check(script, |facts| facts.move_count <= 4 * term_count && facts.verdict_count == 0);
     }
 
     busy(Kind::Poison, Twist::Nothing, 60, |facts| {
         let mut offers = facts.diagnoses.iter().filter(|each| each.skip_offset.is_some());
-        facts.move_count == 2
+        matches!(facts.move_count, 2 | 4)
             && offers_skip(facts)
             && offers.all(|each| each.cause.contains("the record is the likely cause"))
     });

@@ -3,6 +3,7 @@
 mod controls;
 mod health;
 mod incidents;
+mod rollouts;
 mod wire;
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -137,6 +137,12 @@ impl Host {
         self.outcome().is_none() && self.status.get().is_some_and(Status::is_ready)
     }
 
+    /// As [`Status::rollout_halt`].
+    #[must_use]
+    pub fn rollout_halt(&self) -> Option<String> {
+        self.status.get()?.rollout_halt()
+    }
+
     /// `None` while the task runs. Afterwards the binding closes the remaining lanes.
     #[must_use]
     pub fn outcome(&self) -> Option<&Outcome> {

@@ -1,12 +1,12 @@
 //! The calls that wait for a response from Java, as in `Call.java`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure::backend::{Decision, Entry, Value};
+use tenure::backend::{Decision, Delivery, Entry, Value};
 use tenure::sdk::sink::SinkError;
 use tenure_host::{Call, Command, Failure, Reply};
 
@@ -14,8 +14,15 @@ use crate::record;
 use crate::task::Released;
 use crate::wire::{Reader, Writer};
 
-static PENDING: Mutex<BTreeMap<i64, (Call, Released)>> = Mutex::new(BTreeMap::new());
+static PENDING: Mutex<BTreeMap<i64, Pending>> = Mutex::new(BTreeMap::new());
 static LAST_ID: AtomicI64 = AtomicI64::new(0);
+
+struct Pending {
+    call: Call,
+    released: Released,
+    /// The records of a handler.
+    records: Vec<Weak<Delivery>>,
+}
 
 /// Stands for a decoded value or the result of a `before` step, which Java keeps until this is dropped.
 struct Object {
@@ -86,13 +93,17 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
     out.count(route);
 
     // A stalled handler must not keep the Kafka client's buffers, so the records are taken out of the call.
+    let mut records = Vec::new();
     match std::mem::replace(&mut call.command, Command::Close) {
         Command::Decode(_, records) => out.list(records, |out, delivery| {
             record::write_delivery(&delivery, out);
             write_objects([None, None], out);
         }),
         Command::Before(_, entry) => out.list([entry], write_entry),
-        Command::Handle(_, entries) => out.list(entries, write_entry),
+        Command::Handle(_, entries) => {
+            records.extend(entries.iter().map(|entry| Arc::downgrade(&entry.record)));
+            out.list(entries, write_entry);
+        }
         other @ (Command::Run(_)
         | Command::Begin(_)
         | Command::Execute(_)
@@ -108,12 +119,12 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
             out.count(0);
         }
     }
-    PENDING.lock().insert(id, (call, Arc::clone(released)));
+    PENDING.lock().insert(id, Pending { call, released: Arc::clone(released), records });
 }
 
 /// Reads a failure, or else the fields of a [`Reply`]. Writes the lane's next call if that follows at once.
 pub(crate) fn respond(id: i64, input: &mut Reader<'_>, out: &mut Writer) {
-    let Some((call, released)) = PENDING.lock().remove(&id) else { return };
+    let Some(Pending { call, released, .. }) = PENDING.lock().remove(&id) else { return };
     if input.flag() {
         return call.respond(Err(read_failure(input)));
     }
@@ -141,29 +152,29 @@ pub(crate) fn abandon(id: i64) {
 
 /// Fails the calls of the task that `released` belongs to.
 pub(crate) fn abandon_all(released: &Released) {
-    PENDING.lock().retain(|_, (_, other)| !Arc::ptr_eq(other, released));
+    PENDING.lock().retain(|_, pending| !Arc::ptr_eq(&pending.released, released));
 }
 
 pub(crate) fn is_imposed(id: i64, input: &mut Reader<'_>) -> bool {
     let sqlstate = input.text();
     let took = Duration::from_nanos(input.long().unsigned_abs());
-    PENDING.lock().get(&id).is_some_and(|(call, _)| call.is_imposed(&sqlstate, took))
+    PENDING.lock().get(&id).is_some_and(|pending| pending.call.is_imposed(&sqlstate, took))
 }
 
 pub(crate) fn note_callback(id: i64) {
-    if let Some((call, _)) = PENDING.lock().get(&id) {
+    if let Some(Pending { call, .. }) = PENDING.lock().get(&id) {
         call.note_callback();
     }
 }
 
 pub(crate) fn note_pending_callbacks(id: i64, input: &mut Reader<'_>) {
-    if let Some((call, _)) = PENDING.lock().get(&id) {
+    if let Some(Pending { call, .. }) = PENDING.lock().get(&id) {
         call.note_pending_callbacks(input.optional().unwrap_or(0));
     }
 }
 
 pub(crate) fn note_failed_callback(id: i64) {
-    if let Some((call, _)) = PENDING.lock().get(&id) {
+    if let Some(Pending { call, .. }) = PENDING.lock().get(&id) {
         call.note_failed_callback();
     }
 }
@@ -172,8 +183,19 @@ pub(crate) fn note_failed_callback(id: i64) {
 pub(crate) fn note_unfenced(id: i64, input: &mut Reader<'_>) {
     let first: u32 = input.optional().unwrap_or(0);
     let count: u32 = input.optional().unwrap_or(0);
-    if let Some((call, _)) = PENDING.lock().get_mut(&id) {
+    if let Some(Pending { call, .. }) = PENDING.lock().get_mut(&id) {
         call.note_unfenced(first..first + count);
+    }
+}
+
+/// Reads the idempotency key of a record, and its error.
+pub(crate) fn note_absorbed(id: i64, input: &mut Reader<'_>) {
+    let (key, error) = input.pair();
+    let records = PENDING.lock().get(&id).map(|pending| pending.records.clone());
+
+    let mut records = records.iter().flatten().filter_map(Weak::upgrade);
+    if let Some(record) = records.find(|record| record.idempotency_key() == key) {
+        record.note_absorbed(error);
     }
 }
 

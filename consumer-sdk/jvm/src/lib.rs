@@ -41,6 +41,7 @@ mod operation {
     pub(super) const IS_NEW_FAILURE: i32 = 19;
     pub(super) const IS_NEW_TRACEBACK: i32 = 20;
     pub(super) const NOTE_UNFENCED: i32 = 21;
+    pub(super) const NOTE_ABSORBED: i32 = 22;
 }
 
 /// Performs an operation on the task, call or pool `id`.
@@ -69,6 +70,7 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
         operation::NOTE_PENDING_CALLBACKS => call::note_pending_callbacks(id, request),
         operation::NOTE_FAILED_CALLBACK => call::note_failed_callback(id),
         operation::NOTE_UNFENCED => call::note_unfenced(id, request),
+        operation::NOTE_ABSORBED => call::note_absorbed(id, request),
         operation::IS_OUTAGE => response.flag(call::is_outage(request)),
         operation::NOTE_STATEMENT => tenure_host::note_statement(&request.text()),
         operation::IS_NEW_FAILURE => {

@@ -74,7 +74,8 @@ pub(crate) fn release(id: i64) {
 pub(crate) fn write_status(id: i64, out: &mut Writer) {
     let task = find(id);
     out.flag(task.as_ref().is_some_and(|task| task.host.has_started()));
-    out.flag(task.is_some_and(|task| task.host.is_ready()));
+    out.flag(task.as_ref().is_some_and(|task| task.host.is_ready()));
+    out.text(&task.and_then(|task| task.host.rollout_halt()).unwrap_or_default());
 }
 
 fn find(id: i64) -> Option<Arc<Task>> {

@@ -67,6 +67,10 @@ impl Host {
         self.own().map(tenure_host::Host::is_ready)
     }
 
+    fn rollout_halt(&self) -> PyResult<Option<String>> {
+        self.own().map(tenure_host::Host::rollout_halt)
+    }
+
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         match self.own()?.outcome() {
             None | Some(Outcome::Done | Outcome::Stalled) => Ok(py.None()),

@@ -407,6 +407,12 @@ class Service:
         return host is not None and not host.is_inherited() and host.is_ready()
 
     @property
+    def rollout_halt(self) -> str | None:
+        """Why a rollout should halt at this process, as `/ready?work` reports, or `None`."""
+        host = self._host
+        return None if host is None or host.is_inherited() else host.rollout_halt()
+
+    @property
     def failure(self) -> Exception | None:
         """The error that has ended the service. A liveness check must fail unless it is `None`."""
         return self._failure

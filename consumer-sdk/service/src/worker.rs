@@ -12,6 +12,7 @@ pub(crate) mod letters;
 pub(crate) mod loans;
 mod locks;
 mod monitor;
+pub(crate) mod new_types;
 pub(crate) mod orphans;
 mod permits;
 mod replays;
@@ -31,6 +32,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
+use tenure_sdk::consumer::Input;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
 use tenure_sdk::report::Reporter;
@@ -45,6 +47,7 @@ use self::batch::Cutter;
 use self::before::Ending;
 use self::loans::Loans;
 use self::monitor::Monitor;
+use self::new_types::NewTypes;
 use self::permits::Permits;
 use self::replays::LastLetters;
 pub(crate) use self::series::Series;
@@ -117,6 +120,7 @@ pub(crate) struct Owner<'a, X: Transaction> {
     /// Whether the next write skips the wait for other partitions.
     pub(crate) is_urgent: bool,
     pub(crate) loans: Loans,
+    pub(crate) new_types: NewTypes,
     /// Whether no other partition can need the permits of its `before` step.
     pub(crate) is_only_partition: bool,
 }
@@ -292,14 +296,27 @@ impl<X: Transaction> Worker<X> {
             last_letter: self.last_letter(&grant).await?,
             is_urgent: true,
             loans: Loans::new(input.terms(), &grant.topic),
+            new_types: NewTypes::new(
+                &input,
+                self.routes.types_of(&grant.topic),
+                self.keeps_letters(),
+            ),
             is_only_partition: false,
         };
         self.monitor.timing.begin(&grant, !owner.loans.terms.loans.is_empty());
 
         let _counted = self.count_partition(&topic);
+        match self.consume(&mut owner, &mut input).await {
+            Ok(()) => Ok(()),
+            Err(error) => owner.new_types.wait_after(error, &mut input).await,
+        }
+    }
+
+    /// Takes turns between the records of the topic and the due ones, until the partition ends.
+    async fn consume(&self, owner: &mut Owner<'_, X>, input: &mut Input) -> Result<(), BoxError> {
         let mut limits = self.limits(false);
         let mut idle_max = GAP_CHECKS[0];
-        let due = self.deferred.as_ref().map(|deferred| deferred.watch(&grant));
+        let due = self.deferred.as_ref().map(|deferred| deferred.watch(owner.grant));
         let mut turn_records = due::FIRST_TURN_RECORDS;
         let mut suspect_count = if input.follows_lost_owners() { self.limits.records } else { 0 };
         let has_stored = self.deferred.as_ref().is_some_and(Deferred::is_usable);
@@ -325,7 +342,7 @@ impl<X: Transaction> Worker<X> {
                     Some(()) = OptionFuture::from(due.as_ref().map(|due| due.notified())), if !is_on_trial => None,
                 }
             };
-            owner.is_only_partition = topic.permits.is_some() && input.is_only_partition();
+            owner.is_only_partition = owner.topic.permits.is_some() && input.is_only_partition();
             let Some(fetched) = fetched else {
                 let ending = input.ended().map(drop).boxed().shared();
                 if input.ending().is_some() {
@@ -440,7 +457,7 @@ impl<X: Transaction> Owner<'_, X> {
             let rest = &records[items.len()..];
             for (decoded, record) in self.topic.route.decode(rest).await.into_iter().zip(rest) {
                 let record = Arc::clone(record);
-                items.push(match decoded {
+                let mut item = match decoded {
                     Ok(value) => Item::Accepted(Entry { record, value, before: None }),
                     Err(error) => match self.fate_of_undecoded(&record, &error) {
                         Some(fate) => match self.loans.permit(&record, &fate) {
@@ -449,7 +466,12 @@ impl<X: Transaction> Owner<'_, X> {
                         },
                         None => return (items, Some(decoder_failure(&record, &error))),
                     },
-                });
+                };
+
+                if let Err(awaited) = self.new_types.protect(&mut item) {
+                    return (items, Some(awaited.into()));
+                }
+                items.push(item);
             }
         }
         (items, None)

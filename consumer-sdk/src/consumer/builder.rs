@@ -414,6 +414,14 @@ impl<S: FencedSink> ConsumerBuilder<S> {
         self
     }
 
+    /// Declares the conditions of the handlers, which must observe [`Input::rollout`](super::Input::rollout).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn declare_types(mut self, text: String) -> Self {
+        self.draft.member.extensions.declared_types = Some(text);
+        self
+    }
+
     /// Sets the measure by which members are balanced. Default: their number of partitions.
     ///
     /// If members differ in this setting, the most recently joined member's applies to the group.

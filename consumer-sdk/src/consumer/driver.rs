@@ -79,6 +79,7 @@ pub(super) async fn serve(
             source_error: Mutex::default(),
             terms: Mutex::default(),
             objection: Mutex::default(),
+            awaited_type: Mutex::default(),
         }),
     };
     driver.run().await;
@@ -197,6 +198,8 @@ impl Driver {
         let fault = running.or_else(|| self.machine.fault().cloned());
         let mut status = self.scope.status(committed, fault);
         status.hindrance = self.scope.running.parts.source.hindrance(self.scope.grant.partition);
+        status.failed_runs = self.machine.failed_runs();
+        status.awaited_type.clone_from(&self.scope.awaited_type.lock());
         self.send_status(status);
     }
 

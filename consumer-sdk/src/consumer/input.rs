@@ -15,6 +15,7 @@ use crate::journal::Journal;
 use crate::offsets::Tracker;
 use crate::opinion::Terms;
 use crate::partition::{End, LostCause, Phase, Ramp};
+use crate::rollout::{AwaitedType, Rollout};
 use crate::source::{Record, RecordStream};
 
 /// Limits on the size of a batch.
@@ -243,6 +244,19 @@ impl Input {
     #[must_use]
     pub fn terms(&self) -> Arc<Terms> {
         Arc::clone(&self.scope.terms.lock())
+    }
+
+    /// The state of the group's rollout; `None` without a coordinator.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rollout(&self) -> Option<tokio::sync::watch::Receiver<Rollout>> {
+        Some(self.scope.running.coordinator.session()?.rollout())
+    }
+
+    /// Reports that the rest of this run waits for a member that selects the next record.
+    #[doc(hidden)]
+    pub fn await_type(&self, awaited: AwaitedType) {
+        *self.scope.awaited_type.lock() = Some(Box::new(awaited));
     }
 
     /// Reports the handler's activity, so that a partition that loads state is not reported as stalled. It applies

@@ -74,6 +74,7 @@ use crate::offsets::CoordinatorOffsets;
 #[doc(inline)]
 pub use crate::partition::End;
 use crate::report::Reporter;
+use crate::rollout::Rollout;
 use crate::session::{
     CoordinatorClient, EndCause, Extensions, Session, SessionConfig, SessionEvent,
 };
@@ -379,7 +380,9 @@ impl Readiness {
     /// for all.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.is_in_group() && self.setups.iter().all(|setup| setup.is_ready())
+        self.is_in_group()
+            && self.rollouts().all(|rollout| rollout.is_announced())
+            && self.setups.iter().all(|setup| setup.is_ready())
     }
 
     /// Whether the source or a sink has failed to log in for 15 seconds, because of credentials or certificates.
@@ -388,13 +391,27 @@ impl Readiness {
         self.setups.iter().any(|setup| setup.is_refused())
     }
 
-    /// Whether the coordinator has found that a consumer fails records which another member has handled, or would ignore.
-    /// Only a `Service` is judged in this way. It does not affect [`Readiness::is_ready`].
+    /// Whether the coordinator has found that a consumer does clearly worse than other members, or fails at a record that
+    /// they would ignore. Only a `Service` is judged in this way. It does not affect [`Readiness::is_ready`].
     #[must_use]
     pub fn is_failing(&self) -> bool {
-        let mut running =
-            self.coordinators.iter().filter_map(|each| each.borrow().as_ref()?.upgrade());
-        running.any(|coordinator| coordinator.is_failing())
+        self.rollouts().any(|rollout| rollout.is_failing)
+    }
+
+    /// Why a rollout should halt at this process, with the next step. It does not affect [`Readiness::is_ready`].
+    #[must_use]
+    pub fn rollout_halt(&self) -> Option<String> {
+        self.rollouts().find_map(|rollout| rollout.halt)
+    }
+
+    /// Whether a `Service` is unready because another member may still skip an event type that it adds.
+    #[must_use]
+    pub fn awaits_other_members(&self) -> bool {
+        self.is_in_group() && self.rollouts().any(|rollout| !rollout.is_announced())
+    }
+
+    fn rollouts(&self) -> impl Iterator<Item = Rollout> {
+        self.coordinators.iter().filter_map(|each| each.borrow().as_ref()?.upgrade()?.rollout())
     }
 
     fn is_in_group(&self) -> bool {

@@ -13,6 +13,7 @@ use crate::journal::Journal;
 use crate::offsets::Tracker;
 use crate::opinion::{Objection, Terms};
 use crate::partition::{Continuity, End, LostCause, Phase};
+use crate::rollout::AwaitedType;
 use crate::session::machine::Act;
 use crate::source::SourceError;
 
@@ -34,6 +35,8 @@ pub(super) struct Scope {
     pub(super) terms: Mutex<Arc<Terms>>,
     /// Set if the last run has ended with one.
     pub(super) objection: Mutex<Option<Box<Objection>>>,
+    /// Set while the run waits for another member.
+    pub(super) awaited_type: Mutex<Option<Box<AwaitedType>>>,
 }
 
 impl Scope {

@@ -181,6 +181,7 @@ impl Scope {
             }
         };
 
+        *self.awaited_type.lock() = None;
         let raised = result.as_ref().ok().and_then(|returned| returned.as_ref().err());
         let raised = raised.and_then(|error| error.downcast_ref::<Objection>()).cloned();
         let end = handler_end(result, journal.failure(), &self.running.parts.sinks());

@@ -15,6 +15,7 @@ use self::batcher::{Queued, send_batches};
 use crate::grant::Grant;
 use crate::opinion::Terms;
 use crate::partition::PendingReset;
+use crate::rollout::Rollout;
 use crate::session::machine::Act;
 use crate::session::{CallError, OffsetCommit, SessionHandle, Verdict};
 use crate::sink::Verified;
@@ -37,9 +38,9 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
         None
     }
 
-    /// Whether the coordinator has found that the member fails records through its own fault.
-    fn is_failing(&self) -> bool {
-        false
+    /// What the coordinator has reported about the group's rollout; `None` without a session.
+    fn rollout(&self) -> Option<Rollout> {
+        Some(self.session()?.rollout().borrow().clone())
     }
 
     /// The time since the member's lease ended.
@@ -184,10 +185,6 @@ impl Coordinator for SessionCoordinator {
 
     fn session(&self) -> Option<SessionHandle> {
         Some(self.session.clone())
-    }
-
-    fn is_failing(&self) -> bool {
-        self.session.is_failing()
     }
 
     fn unconfirmed_for(&self) -> Duration {

@@ -207,6 +207,12 @@ impl Machine {
         self.step_fault.as_ref().or(self.stall.fault())
     }
 
+    /// The number of runs that have failed at a record, or may have.
+    #[must_use]
+    pub const fn failed_runs(&self) -> u32 {
+        self.stall.failed_runs
+    }
+
     /// Returns the retry that the last input has caused.
     pub(crate) fn take_retry(&mut self) -> Option<Retry> {
         self.retry.take()

@@ -25,6 +25,8 @@ pub(super) struct Stall {
     delivered: NextOffset,
     /// When and where the current run started.
     run: (Tick, NextOffset),
+    /// Those of the whole grant, except for outages that name no record.
+    pub(super) failed_runs: u32,
 }
 
 impl Stall {
@@ -35,6 +37,7 @@ impl Stall {
             pauses: OUTAGE.seeded(seed),
             delivered: NextOffset::ZERO,
             run: (Tick(0), NextOffset::ZERO),
+            failed_runs: 0,
         }
     }
 
@@ -48,6 +51,7 @@ impl Stall {
 
     /// Records a failure of the handler or its data.
     pub(super) fn handler_failed(&mut self, error: &str, delivered: NextOffset) {
+        self.failed_runs = self.failed_runs.saturating_add(1);
         self.fault = Some(FaultKind::Handler { record: None }.with(error));
         (self.outage_since, self.delivered) = (None, delivered);
     }
@@ -67,6 +71,8 @@ impl Stall {
         delivered: NextOffset,
         now: Tick,
     ) -> Duration {
+        self.failed_runs = self.failed_runs.saturating_add(record.is_some().into());
+
         // A retry may fail on a whole batch before it gets to the record again.
         let earlier = self.fault.as_ref().map(|fault| fault.kind);
         let earlier = earlier.filter(|kind| matches!(kind, FaultKind::SinkAt { .. }));

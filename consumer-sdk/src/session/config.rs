@@ -63,6 +63,7 @@ pub(crate) struct Extensions {
     pub(crate) silence_max: Duration,
     pub(crate) hands_over: bool,
     pub(crate) selection: Option<String>,
+    pub(crate) declared_types: Option<String>,
     pub(crate) drain: Duration,
     /// Whether it may join without a topic.
     pub(crate) has_patterns: bool,

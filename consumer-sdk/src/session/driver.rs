@@ -118,7 +118,7 @@ impl Prepared {
             contact: Arc::default(),
             continue_for: extensions.continue_for,
             may_drop_topics: false.into(),
-            is_failing: false.into(),
+            rollout: tokio::sync::watch::Sender::default(),
         });
         let client = CoordinatorClient::by(config.coordinators.clone(), transport.clone());
         let handle = SessionHandle::new(orders, Arc::clone(&view), client.clone());
@@ -282,6 +282,7 @@ impl Driver {
             silence_max: extensions.silence_max,
             hands_over: extensions.hands_over,
             selection: extensions.selection,
+            declared_types: extensions.declared_types,
             drain: extensions.drain,
             weight: config.weight,
             labels: config.labels.clone(),
@@ -322,11 +323,7 @@ impl Driver {
             contact.set_displaced(machine.is_displaced());
             contact.permit(machine.may_continue(), machine.may_hand_over());
             self.view.may_drop_topics.store(machine.may_drop_topics(), Ordering::Relaxed);
-            if !self.view.is_failing.swap(machine.is_failing(), Ordering::Relaxed)
-                && machine.is_failing()
-            {
-                tracing::error!(group = %self.config.group, "this member fails records that other members do not; see `tenure why`");
-            }
+            self.publish_rollout();
             for output in outputs {
                 self.apply(output);
             }
@@ -338,6 +335,29 @@ impl Driver {
             lease.stop();
         }
         self.view.contact.confirm_until(None);
+    }
+
+    /// Shares the rollout's state before any grant of the same response starts, and before its acknowledgement.
+    fn publish_rollout(&self) {
+        let rollout = self.machine.rollout();
+        if *self.view.rollout.borrow() == *rollout {
+            return;
+        }
+
+        let earlier = self.view.rollout.send_replace(rollout.clone());
+        let group = &self.config.group;
+        match &rollout.halt {
+            Some(halt) if earlier.halt.is_none() || rollout.is_failing && !earlier.is_failing => {
+                tracing::warn!(%group, "the rollout halts at this member: {halt}");
+            }
+            None if earlier.halt.is_some() => {
+                tracing::info!(%group, "this member no longer halts the rollout");
+            }
+            Some(_) | None => {}
+        }
+        if rollout.is_failing && !earlier.is_failing {
+            tracing::error!(%group, "this member does clearly worse than others; see `tenure why`");
+        }
     }
 
     async fn next_input(&mut self) -> Input {

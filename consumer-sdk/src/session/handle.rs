@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use tenure_model::{Clock, MemberId};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::client::CoordinatorClient;
 use super::machine::Act;
 use crate::lease::Contact;
+use crate::rollout::Rollout;
 
 /// Time for the goodbye of a session that nobody waits for.
 pub(super) const DROPPED_LEAVE: Duration = Duration::from_secs(2);
@@ -43,7 +44,7 @@ pub(super) struct View {
     pub(super) contact: Arc<Contact>,
     pub(super) continue_for: Duration,
     pub(super) may_drop_topics: AtomicBool,
-    pub(super) is_failing: AtomicBool,
+    pub(super) rollout: watch::Sender<Rollout>,
 }
 
 /// State behind a [`View`].
@@ -123,8 +124,8 @@ impl SessionHandle {
         self.view.may_drop_topics.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn is_failing(&self) -> bool {
-        self.view.is_failing.load(Ordering::Relaxed)
+    pub(crate) fn rollout(&self) -> watch::Receiver<Rollout> {
+        self.view.rollout.subscribe()
     }
 
     /// Id of the present membership.

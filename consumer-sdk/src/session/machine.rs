@@ -43,6 +43,7 @@ use super::event::{EndCause, Failure, LostCause, Phase, Preparing, Progress, Rel
 use super::secret::Secret;
 use super::wire;
 use crate::backoff::{Backoff, Pauses};
+use crate::rollout::Rollout;
 use crate::source::TopicInfo;
 
 /// Settings of a [`Machine`].
@@ -80,6 +81,8 @@ pub struct Settings {
     pub hands_over: bool,
     /// What the member's handlers select, if it takes part in second opinions.
     pub selection: Option<String>,
+    /// The conditions of its handlers, if it observes the event types of its group.
+    pub declared_types: Option<String>,
     /// How long a planned move waits for it; zero: the cluster's drain deadline.
     pub drain: Duration,
     /// Share of partitions relative to others.
@@ -353,9 +356,8 @@ struct Agreed {
     may_continue: bool,
     may_hand_over: bool,
     is_replaced_early: bool,
-    /// The join was made at a feature level that has second opinions and declared drains.
-    has_opinions: bool,
-    is_failing: bool,
+    /// The feature level of the last join; 0: below 6.
+    joined_at_level: u32,
     /// The feature level at which the member has last repeated its join.
     asked_at_level: u32,
 }
@@ -386,6 +388,7 @@ pub struct Machine {
     grants: Grants,
     acts: Acts,
     reports: Reports,
+    rollout: Rollout,
     /// What the topics looked like last; goes with every `Join`.
     topics: Vec<TopicInfo>,
     /// From the last response to a heartbeat; 0: unknown.
@@ -413,6 +416,7 @@ impl Machine {
             grants: Grants::default(),
             acts: Acts::new(settings.seed, settings.lease.ttl()),
             reports: Reports::default(),
+            rollout: Rollout::default(),
             topics: Vec::new(),
             feature_level: 0,
             settings,
@@ -475,10 +479,10 @@ impl Machine {
         self.agreed.may_continue
     }
 
-    /// Whether the coordinator has found that the member fails records through its own fault.
+    /// What the coordinator has reported about the group's rollout.
     #[must_use]
-    pub const fn is_failing(&self) -> bool {
-        self.agreed.is_failing
+    pub const fn rollout(&self) -> &Rollout {
+        &self.rollout
     }
 
     /// Whether sinks have refused its last grants, and the coordinator has not answered since.

@@ -15,6 +15,7 @@ use crate::home_offset::HomeOffset;
 use crate::intent::{IntentId, Scope};
 use crate::lineage::ClusterId;
 use crate::opinion::{Finding, Objection};
+use crate::rollout::Override;
 
 /// What the log says of the entry that a command came in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -111,6 +112,8 @@ pub enum Command {
         change: LetterChange,
         subject: String,
     },
+    /// An operator overrules a protection of rollouts.
+    OverrideRollout { operator: OperatorContext, group: GroupId, decision: Override },
 }
 
 /// Join of one member.
@@ -156,6 +159,9 @@ pub struct JoinGroup {
     /// How long a planned move waits for its release. From feature level 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain_ms: Option<u64>,
+    /// See [`crate::event_types`]. From feature level 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declared_types: Option<String>,
 }
 
 /// A topic as one member sees it.
@@ -504,6 +510,7 @@ impl Command {
             | Self::AnnounceStop { group, .. }
             | Self::FenceForgotten { group, .. }
             | Self::ChangeLetters { group, .. }
+            | Self::OverrideRollout { group, .. }
             | Self::ResumeGroup { group, .. }
             | Self::DeleteGroup { group, .. }
             | Self::DeleteTopic { group, .. } => Some(group),

@@ -240,6 +240,29 @@ impl Group {
         is_faulty || self.is_fenced() || self.paused_by(partition).is_some()
     }
 
+    /// The drains of a hung member that could end sooner, each with that end.
+    #[must_use]
+    pub fn drains_to_cut(
+        &self,
+        name: &MemberId,
+        settings: &ClusterSettings,
+        now: ClusterTime,
+    ) -> Vec<(Deadline, ClusterTime)> {
+        let Some(member) = self.members.get(name) else { return Vec::new() };
+        // Unless sinks refuse all its effects, a member that misses the new deadline must lose its lease first.
+        let is_fenced = member.continues || self.settings.takeover == Takeover::Fence;
+        let end = now.after(if is_fenced { 0 } else { settings.drain_least_ms(member.ttl_ms) });
+
+        let drains = member.owned.iter().map(|partition| Deadline::Drain(*partition));
+        drains.filter(|drain| self.deadlines.end(drain) > Some(end)).map(|one| (one, end)).collect()
+    }
+
+    pub(crate) fn cut_drains(&mut self, name: &MemberId, timing: Timing<'_>) {
+        for (drain, end) in self.drains_to_cut(name, timing.settings, timing.now) {
+            self.deadlines.set(drain, end);
+        }
+    }
+
     /// Limits the drain of a member that has declared its own time to what a new revocation would allow.
     fn shorten_drain(&mut self, partition: Partition, timing: Timing<'_>) {
         let owner = self.partitions.get(&partition).and_then(|state| state.ownership.owner());

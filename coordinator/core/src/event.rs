@@ -20,6 +20,7 @@ use crate::loss::Loss;
 use crate::opinion::Finding;
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
+use crate::rollout::Override;
 
 /// One change of the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -341,6 +342,10 @@ pub enum Event {
         group_epoch: GroupEpoch,
         moves: Vec<PlannedMove>,
     },
+    RolloutOverridden {
+        group: GroupId,
+        decision: Override,
+    },
 }
 
 /// A member's record as its join says it.
@@ -364,6 +369,7 @@ pub struct MemberJoined {
     pub silence_max_ms: Option<u64>,
     pub selection: Option<String>,
     pub drain_ms: Option<u64>,
+    pub declared_types: Option<String>,
 }
 
 /// Why a partition became free.
@@ -418,6 +424,8 @@ pub enum OperatorAction {
     RetryLetters,
     DiscardLetters,
     UndoRetry,
+    AcceptRelease,
+    ForgetTypes,
 }
 
 impl OperatorAction {
@@ -450,6 +458,8 @@ impl OperatorAction {
             Self::RetryLetters => "retry-letters",
             Self::DiscardLetters => "discard-letters",
             Self::UndoRetry => "undo-retry",
+            Self::AcceptRelease => "accept-release",
+            Self::ForgetTypes => "forget-types",
         }
     }
 }
@@ -497,6 +507,7 @@ impl Event {
             | Self::MemberDrained { group, .. }
             | Self::MemberStopping { group, .. }
             | Self::MemberJudged { group, .. }
+            | Self::RolloutOverridden { group, .. }
             | Self::GroupConfigured { group, .. }
             | Self::ForgottenFenced { group, .. }
             | Self::LossRecorded { group, .. }
@@ -613,6 +624,7 @@ impl Event {
             | Self::MemberReplaced { .. }
             | Self::MemberStopping { .. }
             | Self::MemberJudged { .. }
+            | Self::RolloutOverridden { .. }
             | Self::OpinionsSwitched { .. }
             | Self::GroupConfigured { .. }
             | Self::ForgottenFenced { .. }
@@ -686,7 +698,7 @@ impl Event {
             Self::MemberStopping { member, .. } => {
                 ChangeKind::MemberDrained { member: member.clone(), draining: true }
             }
-            Self::MemberJudged { member, finding, .. } => {
+            Self::MemberJudged { member, finding, .. } if !finding.is_routine() => {
                 ChangeKind::Judged { member: member.clone(), finding: Box::new(finding.clone()) }
             }
             Self::GroupRemoved { .. } => ChangeKind::GroupRemoved,

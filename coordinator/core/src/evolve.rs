@@ -23,6 +23,7 @@ use crate::level::Rule;
 use crate::lineage::Lineage;
 use crate::opinion::{FINDINGS_MAX, Finding, Standing};
 use crate::records::{LabelSetId, Records};
+use crate::rollout::Override;
 use crate::shared_map::SharedSet;
 use crate::state::{
     Absence, Committed, Group, Halt, Member, Operation, Ownership, PartitionState, Preparation,
@@ -102,6 +103,15 @@ impl State {
                 self.change_member(group, member, |member| member.draining = true);
             }
             Event::MemberJudged { group, member, finding } => self.judge(group, member, finding),
+            Event::RolloutOverridden { group, decision } => {
+                self.change_group(group, |group, timing| {
+                    match decision {
+                        Override::AcceptRelease => group.accept_release(timing.now),
+                        Override::ForgetTypes => group.forget_types(),
+                    }
+                    Ok(())
+                })
+            }
             Event::TopicGrown { group, topic, topic_id, partition_count } => {
                 self.change_group(group, |group, _| {
                     group.grow_topic(topic, *topic_id, *partition_count);
@@ -416,8 +426,12 @@ impl State {
     fn judge(&mut self, group: &GroupId, member: &MemberId, finding: &Finding) {
         let past =
             PastFinding { at: self.moment(), member: member.clone(), finding: finding.clone() };
-        self.change_group(group, |group, _| {
-            group.apply_finding(member, finding);
+        self.change_group(group, |group, timing| {
+            group.apply_finding(member, finding, timing);
+            if finding.is_routine() {
+                return Ok(());
+            }
+
             if group.findings.len() >= FINDINGS_MAX {
                 group.findings.pop_front();
             }
@@ -427,6 +441,10 @@ impl State {
     }
 
     fn add_member(&mut self, joined: &MemberJoined) {
+        let is_new = || {
+            let group = self.groups.get(&joined.group);
+            self.supports_rollouts() && group.is_some_and(|group| group.admits_as_new(self.time))
+        };
         let mut member = Member {
             epoch: joined.member_epoch,
             instance: joined.instance.clone(),
@@ -450,8 +468,9 @@ impl State {
             disputed_topics: BTreeMap::new(),
             continues: joined.continues,
             silence_max_ms: joined.silence_max_ms,
-            standing: joined.selection.as_deref().map(Standing::new),
+            standing: joined.selection.as_deref().map(|text| Standing::new(text, is_new())),
             drain_ms: joined.drain_ms,
+            selection_id: None,
         };
         self.change_group(&joined.group, |group, timing| {
             let before = group.retention();
@@ -461,6 +480,15 @@ impl State {
                 group.unmatched_drains.remove(&selector);
             }
             group.follow_deadlines([before], [group.retention()], timing);
+            Ok(())
+        });
+        self.declare_types(joined);
+    }
+
+    fn declare_types(&mut self, joined: &MemberJoined) {
+        let Some(text) = &joined.declared_types else { return };
+        self.change_group(&joined.group, |group, timing| {
+            group.declare_types(&joined.member, text, timing.now);
             Ok(())
         });
     }
@@ -480,13 +508,17 @@ impl State {
             member.silence_max_ms = joined.silence_max_ms;
             member.drain_ms = joined.drain_ms;
             if member.standing.is_none() {
-                member.standing = joined.selection.as_deref().map(Standing::new);
+                member.standing =
+                    joined.selection.as_deref().map(|text| Standing::new(text, false));
             }
         });
+        self.declare_types(joined);
     }
 
     fn remove_member(&mut self, group: &GroupId, member: &MemberId) {
         self.change_group(group, |group, timing| {
+            group.note_last_selection(member);
+            group.end_acceptance_with(member);
             let before = group.members.remove(member).and_then(|record| record.deadline(member));
             group.follow_deadlines([before, None], [None, group.retention()], timing);
             group.end_intents_of(member);

@@ -59,6 +59,8 @@ pub(crate) enum Rule {
     Letters,
     /// An operator can take back a retry of letters.
     UndoneRetries,
+    /// A group remembers its event types and which members are new. A move need not wait for a hung member.
+    Rollouts,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -82,7 +84,7 @@ impl Rule {
             Self::Rejoins | Self::ForgottenFences => FeatureLevel(4),
             Self::Patterns | Self::GroupRequests => FeatureLevel(5),
             Self::SecondOpinions | Self::Letters => FeatureLevel(6),
-            Self::UndoneRetries => FeatureLevel(7),
+            Self::UndoneRetries | Self::Rollouts => FeatureLevel(7),
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(8),
         }

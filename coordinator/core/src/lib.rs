@@ -15,6 +15,7 @@ pub mod command;
 pub mod continuity;
 pub mod deadline;
 pub mod event;
+pub mod event_types;
 pub mod fault;
 pub mod history;
 pub mod home_offset;
@@ -28,6 +29,7 @@ pub mod records;
 pub mod rejection;
 pub mod reply;
 pub mod reset;
+pub mod rollout;
 pub mod shared_map;
 pub mod state;
 

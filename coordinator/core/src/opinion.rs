@@ -11,6 +11,8 @@
 //! | the same, and it may not go back  | `Moved`, still with the record | unchanged   |
 //! | drained                           | `Moved`, for all that it owns  | replanned   |
 //! | the lender's membership ends      | none                           | replanned   |
+//!
+//! Where all members observe [`crate::event_types`], a loan without a trial or a record ends at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tenure_model::{ClusterTime, MemberId, NextOffset, Partition};
 
 use crate::State;
+use crate::deadline::Timing;
 use crate::level::Rule;
 use crate::state::{Group, Member};
 
@@ -35,12 +38,15 @@ pub struct Standing {
     pub selection: String,
     pub loans: BTreeMap<Partition, Loan>,
     pub verdict: Option<Verdict>,
+    /// See [`crate::rollout`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
 }
 
 /// A partition that was taken from a member, its *lender*. No other owner passes a record that only the lender selects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loan {
-    /// The record at which the lender fails. Another owner commits it only if its handler succeeds.
+    /// The record at which the lender fails. An older member commits it only if its handler succeeds.
     pub record: Option<NextOffset>,
     pub stage: Stage,
 }
@@ -91,12 +97,26 @@ pub struct Objection {
 /// The decision that a member is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// The last trial that succeeded.
+    /// The last trial that succeeded. With a symptom, an affected partition and a healthy member.
     pub evidence: Trial,
     /// The number of consecutive verdicts.
     pub count: u32,
     /// The end of the drain. `None` once the member is tested again.
     pub until: Option<ClusterTime>,
+    /// From feature level 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub symptom: Option<Symptom>,
+}
+
+/// Evidence against a new member that needs no trial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Symptom {
+    Hang,
+    /// It has rejected or deferred `count` of `record_count` records.
+    Setbacks {
+        count: u64,
+        record_count: u64,
+    },
 }
 
 /// One step in the judgement of a member.
@@ -107,6 +127,12 @@ pub enum Finding {
     Drained(Verdict),
     Retested,
     Cleared,
+    /// The member is no longer new. This and the following are from feature level 7.
+    Settled,
+    /// The member's release is a fix.
+    Accepted,
+    /// The running moves stop waiting for the member's calls.
+    Hung,
 }
 
 impl Outcome {
@@ -121,7 +147,7 @@ impl Verdict {
     /// Whether the member fails records, and is not merely slow.
     #[must_use]
     pub const fn is_failure(&self) -> bool {
-        self.evidence.record.is_some()
+        self.evidence.record.is_some() || self.symptom.is_some()
     }
 }
 
@@ -132,8 +158,14 @@ impl Finding {
         match self {
             Self::TrialStarted(trial) | Self::TrialEnded(trial, _) => Some(trial),
             Self::Drained(verdict) => Some(&verdict.evidence),
-            Self::Retested | Self::Cleared => None,
+            Self::Retested | Self::Cleared | Self::Settled | Self::Accepted | Self::Hung => None,
         }
+    }
+
+    /// Whether it occurs in every rollout, so that the history omits it.
+    #[must_use]
+    pub const fn is_routine(&self) -> bool {
+        matches!(self, Self::Settled)
     }
 }
 
@@ -147,8 +179,8 @@ impl Loan {
 }
 
 impl Standing {
-    pub(crate) fn new(selection: &str) -> Arc<Self> {
-        Arc::new(Self { selection: selection.to_owned(), ..Self::default() })
+    pub(crate) fn new(selection: &str, is_new: bool) -> Arc<Self> {
+        Arc::new(Self { selection: selection.to_owned(), is_new, ..Self::default() })
     }
 
     /// Notes that a partition may go elsewhere, unless it is on trial.
@@ -251,7 +283,8 @@ impl Group {
     }
 
     /// Applies a finding to the member's standing. The target has changed already.
-    pub(crate) fn apply_finding(&mut self, name: &MemberId, finding: &Finding) {
+    pub(crate) fn apply_finding(&mut self, name: &MemberId, finding: &Finding, timing: Timing<'_>) {
+        let protects_types = self.protects_types();
         let unit = finding.trial().map(|trial| self.units().unit(trial.partition));
         let Some(Member { standing: Some(standing), owned, .. }) = self.members.get_mut(name)
         else {
@@ -279,6 +312,13 @@ impl Group {
             }
             Finding::Retested => standing.verdict.iter_mut().for_each(|found| found.until = None),
             Finding::Cleared => standing.verdict = None,
+            Finding::Settled => standing.is_new = false,
+            Finding::Accepted => return self.accept_release(timing.now),
+            Finding::Hung => return self.cut_drains(name, timing),
+        }
+
+        if protects_types {
+            standing.loans.retain(|at, loan| loan.record.is_some() || loan.trial(*at).is_some());
         }
     }
 

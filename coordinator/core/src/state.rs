@@ -16,6 +16,7 @@ use crate::command::{Failure, PatternId, ReleaseReason, TargetChange};
 use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, Deadlines, Timing};
 use crate::event::{FreeCause, OperatorAction};
+use crate::event_types::{EventTypes, SelectionId};
 use crate::fault::{Divergence, Fault, LogPosition};
 use crate::history::{Changes, Moment, PastFinding, PastGrants};
 use crate::home_offset::HomeOffset;
@@ -26,6 +27,7 @@ use crate::opinion::Standing;
 use crate::records::{LabelSetId, LabelSets, Labels, Records};
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
+use crate::rollout::Acceptance;
 use crate::shared_map::{SharedMap, SharedSet};
 
 /// Everything that the coordinators agree on.
@@ -114,6 +116,12 @@ pub struct Group {
     /// Its last trials and verdicts, oldest first. From feature level 6.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub findings: VecDeque<Arc<PastFinding>>,
+    /// From feature level 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event_types: Option<Arc<EventTypes>>,
+    /// From feature level 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acceptance: Option<Acceptance>,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,
@@ -197,6 +205,9 @@ pub struct Member {
     /// How long a planned move waits for its release, if that exceeds the cluster's setting. From feature level 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain_ms: Option<u64>,
+    /// Set if it has declared its event types, and observes those of others. From feature level 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selection_id: Option<SelectionId>,
 }
 
 /// A static member whose place is kept.

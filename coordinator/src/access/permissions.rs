@@ -76,11 +76,13 @@ pub(crate) const fn needs(call: Rpc) -> Role {
         | Rpc::LettersList
         | Rpc::LettersRetry
         | Rpc::LettersUndo
+        | Rpc::OperatorAcceptRelease
         | Rpc::OperatorChangeIntent
         | Rpc::OperatorDrain
         | Rpc::OperatorDeleteGroup
         | Rpc::OperatorDeleteTopic
         | Rpc::OperatorEvict
+        | Rpc::OperatorForgetTypes
         | Rpc::OperatorMove
         | Rpc::OperatorRebalance
         | Rpc::OperatorResetOffsets

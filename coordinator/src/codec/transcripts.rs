@@ -11,6 +11,7 @@ mod letters;
 mod opinions;
 mod patterns;
 mod rejoins;
+mod rollouts;
 mod scenarios;
 
 use std::collections::BTreeSet;
@@ -138,6 +139,7 @@ fn newest_transcripts() -> Vec<(&'static str, String)> {
         ("faults", play(NEWEST, faults::commands())),
         ("rejoins", rejoins::transcript(NEWEST)),
         ("opinions", opinions::transcript(NEWEST)),
+        ("rollouts", rollouts::rollout(NEWEST).text),
         ("letters", letters::transcript(NEWEST)),
         ("patterns", patterns::transcript(NEWEST)),
         ("crashes-one-partition", crashes::transcript(NEWEST, 1)),
@@ -300,6 +302,7 @@ impl Dice {
                 follows: None,
                 selection: None,
                 drain_ms: None,
+                declared_types: None,
                 continues: false,
                 weight: 1,
                 secret: tenure_model::SecretHash([7; 32]),

@@ -5,6 +5,7 @@ use tenure_core::command::{
 };
 use tenure_core::intent::{IntentId, Selector};
 use tenure_core::reply::PlannedMove;
+use tenure_core::rollout::Override;
 use tenure_core::state::Group;
 use tenure_core::{Command, Event, Rejection, Reply, State};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
@@ -73,6 +74,14 @@ impl v1::operator_server::Operator for Services {
             }
         }
         Ok(self.rebalance_once(&group, limits, operator, dry_run).await?)
+    }
+
+    async fn accept_release(&self, request: Request<v1::RolloutRequest>) -> Answer {
+        self.override_rollout(request, Override::AcceptRelease).await
+    }
+
+    async fn forget_types(&self, request: Request<v1::RolloutRequest>) -> Answer {
+        self.override_rollout(request, Override::ForgetTypes).await
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Answer {
@@ -252,6 +261,27 @@ impl v1::operator_server::Operator for Services {
 }
 
 impl Services {
+    async fn override_rollout(
+        &self,
+        request: Request<v1::RolloutRequest>,
+        decision: Override,
+    ) -> Answer {
+        let wire = request.get_ref();
+        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let group: GroupId = name("group", &wire.group)?;
+        Call::of(&request)?.describe(decision.action().as_str(), "", "");
+
+        // A node of an earlier release could not decode the command.
+        self.at_leader().await?;
+        if !self.0.raft.with_machine(|machine| machine.state().supports_rollouts()) {
+            let message = "this requires feature level 7: upgrade all nodes";
+            return Err(CallError::new(ErrorCode::Unsupported, message).into());
+        }
+
+        let command = Command::OverrideRollout { operator, group: group.clone(), decision };
+        Ok(self.operate(&group, command, dry_run).await?)
+    }
+
     /// Removes a group, or one of its topics, and says what is gone and what stays.
     async fn delete(
         &self,

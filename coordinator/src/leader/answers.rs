@@ -119,6 +119,7 @@ impl Leader {
                 && record.is_some_and(|record| record.prepares),
             silence_max_ms: record.and_then(|record| record.silence_max_ms).unwrap_or(0),
             feature_level: if state.supports_opinions() { state.level.0 } else { 0 },
+            event_types: self.heartbeat_answer(named, 0, state).event_types,
         }
     }
 
@@ -129,8 +130,8 @@ impl Leader {
         state: &State,
     ) -> v1::HeartbeatAnswer {
         let feature_level = if state.supports_continuity() { state.level.0 } else { 0 };
-        let is_failing = self.health.halts_rollout(to, state, self.time);
-        v1::HeartbeatAnswer { sequence, feature_level, is_failing, ..Default::default() }
+        let of_health = self.health.response(to, state, self.time).unwrap_or_default();
+        v1::HeartbeatAnswer { sequence, feature_level, ..of_health }
     }
 }
 

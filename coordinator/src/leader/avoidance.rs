@@ -9,6 +9,7 @@ use tenure_model::{MemberId, Partition, TopicId, TopicName};
 use tenure_planner::Input;
 
 use super::concern::{Concern, Concerns, Grade, Judgement, Loses, SUBSTITUTIONS_MAX};
+use super::rollout_plan;
 
 /// Changes the input of a plan so that it follows the judgement and the loans of the group.
 pub(super) fn apply(input: &mut Input, group: &Group, judgement: &Judgement) {
@@ -25,11 +26,13 @@ pub(super) fn apply(input: &mut Input, group: &Group, judgement: &Judgement) {
     input.frozen.extend(judgement.failing.iter().filter(is_held));
     follow_loans(input, group);
     if !judgement.concerns.is_empty() {
-        follow_concerns(input, group, &judgement.concerns);
+        follow_concerns(input, group, judgement);
     }
+    rollout_plan::follow_needs(input, group, judgement);
     if input.loads.is_some() {
         spare(input, &judgement.behind);
     }
+    rollout_plan::seat_new_members(input, group, judgement);
 }
 
 /// Leaves trials and returns undisturbed, and keeps lent partitions from members that would not observe their terms.
@@ -55,14 +58,16 @@ fn follow_loans(input: &mut Input, group: &Group) {
     }
 }
 
-fn follow_concerns(input: &mut Input, group: &Group, concerns: &Concerns) {
+fn follow_concerns(input: &mut Input, group: &Group, judgement: &Judgement) {
+    let concerns = &judgement.concerns;
     let mut avoided = BTreeMap::new();
     for Covered { name, concern, topics, has_room } in covered_topics(input, group, concerns) {
         let Some(member) = input.members.get_mut(&name) else { continue };
         let (_, loses) = concern.effect();
 
-        // If no healthier member reads one of its topics, it still gets the partitions of that one.
-        if has_room && topics == *member.topics {
+        // It still gets the partitions of a topic that no healthier member reads, and those that need its release.
+        let may_be_needed = concern.is_about_handlers() && !judgement.needs.is_empty();
+        if has_room && topics == *member.topics && !may_be_needed {
             member.cordoned = true;
             member.draining |= loses == Loses::All;
             avoided.insert(name.clone(), loses);
@@ -106,11 +111,14 @@ fn withhold(input: &mut Input, group: &Group, name: &MemberId, topics: &BTreeSet
     }
 }
 
-/// Moves the lent partitions of `topics`. Unlike an operator's drain, this leaves those that no other member can take.
+/// Moves the partitions of `topics`. Unlike an operator's drain, this leaves those that no other member can take.
 fn drain(input: &mut Input, group: &Group, name: &MemberId, topics: &BTreeSet<TopicName>) {
     let member = &group.members[name];
+    let protects_types = group.protects_types();
     for &partition in member.owned.iter().filter(|at| is_of(group, **at, topics)) {
-        if member.loan(partition).is_some_and(|loan| loan.stage != Stage::Returned) {
+        if protects_types
+            || member.loan(partition).is_some_and(|loan| loan.stage != Stage::Returned)
+        {
             input.avoid.entry(partition).or_default().insert(name.clone());
         } else {
             input.frozen.insert(partition);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenure_core::event_types::SelectionId;
 use tenure_core::opinion::Outcome;
 use tenure_model::{ClusterTime, MemberId, Partition};
 
@@ -18,10 +19,8 @@ pub(super) const PROBATION_DOUBLINGS: usize = 3;
 /// Why plans prefer other members. `docs/operate/health.md` has the same rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concern {
-    /// It fails at a record that no other member has tried, or one of its partitions is on trial.
+    /// It fails or hangs at a record that has not also failed elsewhere, or one of its partitions is on trial.
     Suspect,
-    /// It fails at a record that another member would ignore.
-    Stuck,
     /// Another member has handled one of its partitions much faster.
     Slow,
     /// It joined during a crash loop.
@@ -30,7 +29,7 @@ pub enum Concern {
     Unavailable,
     /// It has been unable to reach its source for a while.
     CutOff,
-    /// Another member has handled the records at which it failed.
+    /// It does clearly worse than the settled members.
     Failing,
     /// It closed its connection.
     Disconnected,
@@ -58,7 +57,7 @@ pub(super) enum Loses {
     Nothing,
     /// Those that it has not acquired.
     Unacquired,
-    /// Those whose next owner is bound by a loan.
+    /// Those whose next owner cannot lose a record that it does not select.
     Lent,
     All,
 }
@@ -67,7 +66,7 @@ impl Concern {
     /// What it means for plans.
     pub(super) const fn effect(self) -> (Grade, Loses) {
         match self {
-            Self::Suspect | Self::Stuck => (Grade::Doubtful, Loses::Nothing),
+            Self::Suspect => (Grade::Doubtful, Loses::Nothing),
             Self::Slow => (Grade::Slow, Loses::Lent),
             Self::Probation { .. } => (Grade::Impaired, Loses::Nothing),
             Self::Unavailable => (Grade::Impaired, Loses::Unacquired),
@@ -80,12 +79,7 @@ impl Concern {
 
     /// Whether it leads to trials, or follows from them.
     pub(super) const fn is_about_handlers(self) -> bool {
-        matches!(self, Self::Suspect | Self::Stuck | Self::Slow | Self::Failing)
-    }
-
-    /// Whether a rollout should halt at this member.
-    pub const fn halts_rollout(self) -> bool {
-        matches!(self, Self::Stuck | Self::Failing)
+        matches!(self, Self::Suspect | Self::Slow | Self::Failing)
     }
 
     /// Whether an operator's rebalance ends it.
@@ -102,6 +96,8 @@ pub struct Judgement {
     pub failing: BTreeSet<Partition>,
     /// Members with a backlog.
     pub behind: BTreeSet<MemberId>,
+    /// The selections of which the owner of a partition needs one.
+    pub needs: BTreeMap<Partition, BTreeSet<SelectionId>>,
 }
 
 /// The state of the second opinion on a failing record.
@@ -109,8 +105,8 @@ pub struct Judgement {
 pub enum Opinion {
     /// It will be tried on another member if it keeps failing.
     Due,
-    /// Other records have just recovered, so its next retry may succeed.
-    Recovering,
+    /// Another record has recovered since its last attempt, so the next one may succeed.
+    Outdated,
     Given {
         witness: MemberId,
         outcome: Outcome,
@@ -125,8 +121,6 @@ pub enum Obstacle {
     Off,
     /// An operator has decided where the partition belongs.
     Intent,
-    /// Other records have recently recovered without a move.
-    Recoveries,
     NoWitness,
 }
 

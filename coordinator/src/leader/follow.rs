@@ -50,7 +50,9 @@ impl Leader {
                 let (on_trial, withheld) = (bisection.on_trial.len(), bisection.withheld.len());
                 tracing::warn!(%group, on_trial, withheld, "searching for the partition that crashes members");
             }
-            if let Event::MemberJudged { group, member, finding } = event {
+            if let Event::MemberJudged { group, member, finding } = event
+                && !finding.is_routine()
+            {
                 tracing::warn!(%group, %member, "{}", finding_text(state, group, member, finding));
             }
             if let Event::TargetInstalled { group, changes, .. } = event {

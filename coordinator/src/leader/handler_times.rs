@@ -12,6 +12,18 @@ pub struct HandlerReport {
     pub handled: u64,
     pub cpu_percent: u32,
     pub cpu_percent_max: u32,
+    pub totals: BTreeMap<Partition, Totals>,
+    pub absorbed_last_minute: u64,
+    pub last_absorbed: String,
+}
+
+/// See `PartitionTotals` in `membership.proto`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    pub records: u64,
+    pub setbacks: u64,
+    pub calls: u64,
+    pub busy_us: u64,
 }
 
 /// The successful calls of one partition or topic within a period.

@@ -2,14 +2,21 @@
 //!
 //! Heartbeats, connections and applied events are the [`evidence`], from which each member has at most one [`Concern`].
 //! Plans follow the concerns. Where only another member can show who is at fault, [`trials`] obtains its opinion.
+//! The [`gate`] compares members, and [`verdicts`] draws the consequences for them and for a rollout.
 //!
 //! The evidence is soft state, which a new Raft leader collects again. Running trials and verdicts are replicated.
 
+mod calls;
 mod crashes;
+mod event_types;
 mod evidence;
 mod failures;
+mod gate;
 mod pace;
+mod score;
+mod stalls;
 mod trials;
+mod verdicts;
 
 use std::collections::BTreeMap;
 
@@ -17,12 +24,15 @@ use tenure_core::command::MemberRef;
 use tenure_core::event::OperatorAction;
 use tenure_core::fault::Fault;
 use tenure_core::opinion::Finding;
+use tenure_core::rollout::Override;
 use tenure_core::state::{Group, PartitionState};
 use tenure_core::{Event, State};
 use tenure_model::{ClusterTime, GroupId, LoadUnit, MemberId};
+use tenure_proto::v1;
 
 use self::crashes::Newcomer;
-use self::evidence::Evidence;
+use self::evidence::{Evidence, MemberEvidence};
+use self::score::rounded;
 use self::trials::Judge;
 use super::concern::{Concern, Judgement, Loses};
 use super::member_status::MemberStatus;
@@ -49,12 +59,13 @@ impl GroupHealth {
             return false;
         }
 
-        let Judgement { concerns, failing, .. } = self.evidence.judgement(group, now);
+        let Judgement { concerns, failing, needs, .. } = self.evidence.judgement(group, now);
         let planned = &self.planned.concerns;
         let has_changed = planned.iter().any(|(member, then)| concerns.get(member) != Some(then));
         let mut new = concerns.iter().filter(|(member, _)| !planned.contains_key(*member));
         self.is_stale
             || has_changed
+            || self.planned.needs != needs
             || !self.planned.failing.is_subset(&failing)
             || new.any(|(member, concern)| affects_target(group, member, *concern))
     }
@@ -110,9 +121,12 @@ impl Health {
                 }
             }
             Event::MemberJudged { group, member, finding } => {
-                if let Ok((_, record)) = state.member(group, member) {
-                    self.group(group).evidence.found(member, record, finding, now);
+                if let Ok((found, _)) = state.member(group, member) {
+                    self.group(group).evidence.found(member, found, finding, now);
                 }
+            }
+            Event::RolloutOverridden { group, decision: Override::AcceptRelease } => {
+                self.group(group).evidence.pardon_members();
             }
             Event::MemberLeft { group, member, .. }
             | Event::MemberExpired { group, member }
@@ -160,14 +174,14 @@ impl Health {
         state: &State,
         now: ClusterTime,
     ) {
-        let is_able = state.member(group, member).is_ok_and(|(_, found)| found.standing.is_some());
-        let takes_part = is_able && !state.has_opinions_off;
-        self.group(group).evidence.reported(member, status, takes_part, now);
+        let Ok(found) = state.group(group) else { return };
+        self.group(group).evidence.reported(member, status, found, !state.has_opinions_off, now);
     }
 
     pub(super) fn forget(&mut self, group: &GroupId, member: &MemberId) {
         let Some(health) = self.groups.get_mut(group) else { return };
         health.evidence.members.remove(member);
+        health.evidence.types.forget(member);
         health.planned.concerns.remove(member);
     }
 
@@ -176,11 +190,23 @@ impl Health {
         found.map(|(health, group)| health.evidence.judgement(group, now)).unwrap_or_default()
     }
 
-    pub(super) fn halts_rollout(&self, named: &MemberRef, state: &State, now: ClusterTime) -> bool {
-        let Ok(group) = state.group(&named.group) else { return false };
-        self.groups
-            .get(&named.group)
-            .is_some_and(|health| health.evidence.halts_rollout(&named.member, group, now))
+    /// A response that has only what a member must know about rollouts.
+    pub(super) fn response(
+        &self,
+        MemberRef { group: id, member: name, .. }: &MemberRef,
+        state: &State,
+        now: ClusterTime,
+    ) -> Option<v1::HeartbeatAnswer> {
+        let group = state.group(id).ok()?;
+        let evidence = &self.groups.get(id)?.evidence;
+        let halt = || evidence.halt((id, name), state, now).unwrap_or_default();
+
+        Some(v1::HeartbeatAnswer {
+            is_failing: evidence.is_failing(name, group, now),
+            event_types: evidence.types.to_wire(name, group, now),
+            rollout_halt: group.members.get(name)?.selection_id.map(|_| halt()),
+            ..v1::HeartbeatAnswer::default()
+        })
     }
 
     /// Adds what diagnoses need to the statuses of a group's members.
@@ -204,6 +230,8 @@ impl Health {
                 status.last_error.clone_from(&member.last_error);
                 status.backlog = status.backlog.or_else(|| member.pace.slow_backlog(&status.held));
             }
+            status.is_failing = evidence.is_failing(name, group, now);
+            status.rollout = rollout_of(evidence, (id, name), status, state, now);
         }
     }
 
@@ -225,10 +253,16 @@ impl Health {
 
             let mut judge = Judge::new(evidence, group, now);
             for (name, record) in group.members.iter().filter(|(_, one)| one.standing.is_some()) {
-                let findings = match state.has_opinions_off {
+                let mut findings = match state.has_opinions_off {
                     true => trials::withdraw(record),
                     false => judge.findings(name, record),
                 };
+                let is_hung = evidence.members.get(name).is_some_and(|member| member.is_hung);
+                let delays_moves = || !group.drains_to_cut(name, &state.settings, now).is_empty();
+                if is_hung && state.supports_rollouts() && delays_moves() {
+                    findings.push(Finding::Hung);
+                }
+
                 due.extend(findings.into_iter().map(|each| (id.clone(), name.clone(), each)));
                 if due.len() >= FINDINGS_AT_ONCE {
                     return due;
@@ -272,6 +306,33 @@ impl Health {
         let health = self.group(group);
         health.is_stale |= std::mem::take(&mut health.is_planning) && should_retry;
     }
+}
+
+/// What operators see of a member's part in a rollout.
+fn rollout_of(
+    evidence: &Evidence,
+    (id, name): (&GroupId, &MemberId),
+    status: &MemberStatus,
+    state: &State,
+    now: ClusterTime,
+) -> Option<v1::MemberRollout> {
+    let (_, record) = state.member(id, name).ok()?;
+    let unknown = MemberEvidence::default();
+    let member = evidence.members.get(name).unwrap_or(&unknown);
+    let is_judged =
+        record.standing.is_some() && state.supports_rollouts() && !state.has_opinions_off;
+
+    is_judged.then(|| v1::MemberRollout {
+        is_new: record.is_new(),
+        is_failing: status.is_failing,
+        is_suspect: evidence.is_suspect(record, member, now),
+        halt: evidence.halt((id, name), state, now).unwrap_or_default(),
+        records: rounded(member.score.failures.records),
+        failures: rounded(member.score.failures.stuck),
+        setbacks: rounded(member.score.setbacks),
+        has_enough_records: member.score.has_enough_records(),
+        last_error: status.last_trouble().to_owned(),
+    })
 }
 
 /// Whether a new concern about a member can change the target.

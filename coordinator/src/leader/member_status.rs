@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tenure_core::State;
 use tenure_core::command::MemberRef;
+use tenure_core::event_types::SelectionId;
 use tenure_core::fault::Fault;
 use tenure_model::{Epoch, GroupId, MemberId, NextOffset, Partition};
 use tenure_proto::v1;
@@ -73,13 +74,25 @@ pub struct Held {
     /// The offset that the home has committed, if the member reports it.
     pub committed: Option<NextOffset>,
     pub hindrance: Option<Box<Hindrance>>,
+    /// The failed runs of the handler under this grant; 0 if the member does not report them.
+    pub failed_runs: u32,
 }
 
-/// Why the source delivers nothing of a partition, although its owner reaches the source.
+/// Why a partition waits, although nothing fails and its owner reaches the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hindrance {
-    Unavailable { reason: String },
-    OpenTransaction { from: NextOffset },
+    Unavailable {
+        reason: String,
+    },
+    OpenTransaction {
+        from: NextOffset,
+    },
+    /// The owner neither selects the record nor may skip it.
+    AwaitsType {
+        record: NextOffset,
+        selections: BTreeSet<SelectionId>,
+        conditions: String,
+    },
 }
 
 impl Held {
@@ -125,6 +138,11 @@ pub struct MemberStatus {
     pub opinions: BTreeMap<Partition, Opinion>,
     /// The text of its last failure at a record.
     pub last_error: String,
+    /// As in `HeartbeatAnswer`.
+    pub is_failing: bool,
+    pub rollout: Option<v1::MemberRollout>,
+    /// The revision of the event types that it observes.
+    pub types_revision: u64,
     pub handlers: Option<Arc<HandlerReport>>,
     pub slowness: Option<Slowness>,
     pub breaks: BreakCounts,
@@ -204,6 +222,18 @@ pub struct RefusedTarget {
 }
 
 impl MemberStatus {
+    /// Its last error, or else the reason of a setback. Empty if it has reported none.
+    pub fn last_trouble(&self) -> &str {
+        let work = self.work.as_deref();
+        let texts = [
+            Some(&self.last_error),
+            self.handlers.as_ref().map(|report| &report.last_absorbed),
+            work.and_then(|work| Some(&work.dead_letters.as_ref()?.last_reason)),
+            work.and_then(|work| Some(&work.deferrals.as_ref()?.last_reason)),
+        ];
+        texts.into_iter().flatten().find(|text| !text.is_empty()).map_or("", String::as_str)
+    }
+
     /// Says in the log which grants have stalled, and which go on, since the last heartbeat.
     pub(super) fn report_stalled(&mut self, member: &MemberRef, state: &State) {
         let bound_ms = state.settings.stalled_after_ms;

@@ -31,6 +31,7 @@ pub mod proposals;
 pub mod reasons;
 pub mod rebalance_delay;
 pub mod reported_ends;
+mod rollout_plan;
 pub mod sessions;
 mod silences;
 pub mod static_members;
@@ -425,6 +426,7 @@ impl Leader {
             checkpoints,
             work,
             handlers,
+            types_revision,
         } = heartbeat;
         let Some(session) = self.sessions.get(id) else { return };
         let heard = self.clock.at_receipt(receipt);
@@ -442,6 +444,7 @@ impl Leader {
 
         status.setup_error = setup_error;
         status.work = work;
+        status.types_revision = types_revision;
         status.handlers = handlers.or(status.handlers.take());
         self.health.reported(&session.member, status, state, self.time);
         self.observations.add(&session.member, &status.held, checkpoints, state);

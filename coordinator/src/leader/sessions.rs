@@ -32,6 +32,8 @@ pub struct Heartbeat {
     pub work: Option<Arc<v1::WorkReport>>,
     /// `None` if unchanged.
     pub handlers: Option<Arc<HandlerReport>>,
+    /// The revision of the event types that the member observes.
+    pub types_revision: u64,
 }
 
 /// An offset that a member committed in a sink under a grant.
@@ -150,6 +152,7 @@ fn running<'a>(
         end_offset: lag.checked_sub(1).map(|lag| position.saturating_add(lag)),
         fault: None,
         hindrance: None,
+        failed_runs: 0,
         committed: uncommitted
             .checked_sub(1)
             .and_then(|count| NextOffset::new(position.checked_sub(count)?).ok()),

@@ -65,6 +65,7 @@ pub(super) fn member(old: old::Member) -> Converted<Member> {
         silence_max_ms: None,
         standing: None,
         drain_ms: None,
+        selection_id: None,
         continues: false,
         weight: old.weight.max(1),
         secret: NO_SECRET,

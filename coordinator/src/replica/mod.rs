@@ -238,6 +238,7 @@ mod tests {
             follows: None,
             selection: None,
             drain_ms: None,
+            declared_types: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),

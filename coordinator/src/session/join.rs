@@ -57,6 +57,9 @@ pub fn add_continuity(state: &State, wire: &v1::Join, mut join: JoinGroup) -> Jo
         join.selection = None;
         join.drain_ms = None;
     }
+    if !state.supports_rollouts() {
+        join.declared_types = None;
+    }
     join
 }
 

@@ -170,6 +170,7 @@ impl Session {
         let checkpoints = validate::checkpoints(&beat.checkpoints)?;
         let work = beat.work.take().map(validate::work).transpose()?;
         let handlers = beat.handlers.take().map(super::handlers::report).transpose()?;
+        let types_revision = beat.types_revision;
         let report = validate::report(beat)?;
         Ok(Received::Heartbeat(Heartbeat {
             session,
@@ -181,6 +182,7 @@ impl Session {
             checkpoints,
             work,
             handlers,
+            types_revision,
         }))
     }
 

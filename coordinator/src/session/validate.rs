@@ -8,6 +8,7 @@ use tenure_core::command::{
     AcknowledgeAcquired, AcknowledgePrepared, Failure, JoinGroup, LeaveGroup, MemberRef, PatternId,
     PatternReport, Release, ReleasePartitions, ReleaseReason, ReportTopics, TopicReport,
 };
+use tenure_core::event_types::{SELECTIONS_MAX, SelectionId};
 use tenure_core::fault::{Divergence, Fault, LogPosition, Observation};
 use tenure_core::home_offset::HomeOffset;
 use tenure_model::limits::{
@@ -73,6 +74,9 @@ pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malfo
             .map(|given| text("join.selection", given, SELECTION_BYTES_MAX))
             .transpose()?,
         drain_ms: (wire.drain_ms != 0).then_some(wire.drain_ms.min(DRAIN_MS_MAX)),
+        declared_types: (wire.declared_types.as_deref())
+            .map(|given| text("join.declared_types", given, SELECTION_BYTES_MAX))
+            .transpose()?,
         weight: wire.weight.max(1),
         secret: secret("join.secret", &wire.secret)?,
         labels: labels("join.labels", &wire.labels)?,
@@ -247,15 +251,20 @@ fn held(wire: &[v1::HeldPartition]) -> Result<Vec<Held>, Malformed> {
                     return Err(Malformed::new(FIELD, problem));
                 }
             };
+
+            // The limit of letters in a row stopped a record before its type was declared. Only a commit would clear that.
+            let is_attempted = held.awaited_type.is_none();
+            let error = if is_attempted { held.error.as_str() } else { "" };
             Ok(Held {
                 partition: seen.once(partition(FIELD, held.partition.as_ref())?)?,
                 epoch: epoch(FIELD, held.epoch)?,
                 phase,
                 position: next_offset(FIELD, held.position)?.get(),
                 phase_ms: held.phase_ms,
-                error: text(FIELD, &held.error, ERROR_TEXT_BYTES_MAX)?,
+                error: text(FIELD, error, ERROR_TEXT_BYTES_MAX)?,
                 still_ms: held.still_ms,
-                fault: fault(FIELD, held.fault)?,
+                failed_runs: held.failed_runs,
+                fault: fault(FIELD, held.fault)?.filter(|_| is_attempted),
                 hindrance: hindrance(FIELD, held)?.map(Box::new),
                 committed: held.committed.map(|next| next_offset(FIELD, next)).transpose()?,
                 end_offset: match held.end_offset {
@@ -271,6 +280,14 @@ fn hindrance(
     field: &'static str,
     held: &v1::HeldPartition,
 ) -> Result<Option<Hindrance>, Malformed> {
+    if let Some(awaited) = &held.awaited_type {
+        at_most(field, awaited.selections.len(), SELECTIONS_MAX)?;
+        return Ok(Some(Hindrance::AwaitsType {
+            record: next_offset(field, awaited.offset)?,
+            selections: awaited.selections.iter().copied().map(SelectionId).collect(),
+            conditions: text(field, &awaited.conditions, ERROR_TEXT_BYTES_MAX)?,
+        }));
+    }
     if !held.unavailable.is_empty() {
         let reason = text(field, &held.unavailable, ERROR_TEXT_BYTES_MAX)?;
         return Ok(Some(Hindrance::Unavailable { reason }));

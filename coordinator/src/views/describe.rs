@@ -83,7 +83,7 @@ fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1
         deferred: known.deferred(),
         unserved_rows: known.unserved_rows(),
         handler_us: times.sum::<HandlerTime>().record_us(),
-        failing_members: count(concerns().filter(|concern| concern.halts_rollout()).count()),
+        failing_members: count(heard.members(id).filter(|status| status.is_failing).count()),
         slow_members: count(concerns().filter(|concern| *concern == Concern::Slow).count()),
     }
 }
@@ -293,6 +293,7 @@ fn member_info(
         records_per_second: status.and_then(|status| status.records_per_second),
         dead_letters: status.and_then(|status| status.work.as_ref()?.dead_letters.clone()),
         handler_us: status.and_then(|status| status.handlers.as_ref()?.total().record_us()),
+        rollout: status.and_then(|status| status.rollout.clone()),
     }
 }
 

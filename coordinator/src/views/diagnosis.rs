@@ -33,6 +33,7 @@ mod opinions;
 mod owned;
 mod problem;
 mod progress;
+mod rollout;
 mod skips;
 mod unfenced;
 mod unserved;
@@ -173,6 +174,9 @@ impl Known<'_> {
         let diagnosis = self.of_ownership(&name, partition, found);
         let mut diagnosis = self.of_progress(&name, partition, found, diagnosis)?;
         diagnosis = self.with_former_owner(&name, partition, found, diagnosis);
+        if let Some(owner) = found.ownership.owner() {
+            diagnosis = self.with_halt(owner, diagnosis);
+        }
         if diagnosis.partition.is_empty() && self.of_group().is_none() {
             diagnosis.partition = name;
         }

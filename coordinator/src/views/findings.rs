@@ -73,6 +73,7 @@ fn concerns(group: &Group, past: &PastFinding, partition: Partition, owner: &Mem
             trial.witness == *owner && is_same(trial.partition) && !outcome.is_resolved()
         }
         Finding::Drained(_) | Finding::Retested | Finding::Cleared => past.member == *owner,
+        Finding::Settled | Finding::Accepted | Finding::Hung => false,
     }
 }
 
@@ -83,7 +84,9 @@ const fn kind(finding: &Finding) -> v1::FindingKind {
         Finding::Drained(verdict) if verdict.is_failure() => v1::FindingKind::MemberFailing,
         Finding::Drained(_) => v1::FindingKind::MemberSlow,
         Finding::Retested => v1::FindingKind::MemberRetested,
-        Finding::Cleared => v1::FindingKind::MemberCleared,
+        Finding::Cleared | Finding::Settled => v1::FindingKind::MemberCleared,
+        Finding::Accepted => v1::FindingKind::ReleaseAccepted,
+        Finding::Hung => v1::FindingKind::MemberHung,
     }
 }
 

@@ -192,6 +192,7 @@ mod tests {
             fault: None,
             committed: None,
             hindrance: None,
+            failed_runs: 0,
         }
     }
 

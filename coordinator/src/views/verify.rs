@@ -67,9 +67,9 @@ pub fn verify(
                 fence_holds: known.is_fenced() || found.only_registers(),
                 position: found.position.as_deref().map(position_to_wire),
                 follows_lost_owners: follows_lost_owners(known, found, state.now),
-                loans: loans(known, &lenders, *partition),
+                loans: loans(known, caller, &lenders, *partition),
                 has_second_opinion,
-                is_retest: caller.is_some_and(|caller| is_retest(caller, *partition)),
+                is_retest: caller.is_some_and(|caller| is_retest(caller, &lenders, *partition)),
             },
             Err(rejection) => v1::VerifyVerdict {
                 error: Some(CallError::from(rejection).named(state, group).to_wire()),
@@ -83,7 +83,8 @@ pub fn verify(
     let named = BTreeSet::from_iter(named.map(|loan| loan.lender.as_str()));
     let selections = lenders.iter().filter_map(|(name, lender)| {
         let text = &lender.standing.as_ref()?.selection;
-        let is_needed = named.contains(name.as_str()) && *text != own?.selection;
+        let is_declared = lender.selection_id.and(caller?.selection_id).is_some();
+        let is_needed = named.contains(name.as_str()) && *text != own?.selection && !is_declared;
         is_needed.then(|| v1::Selection { member: name.to_string(), text: text.clone() })
     });
     Ok(v1::VerifyResponse { selections: selections.collect(), verdicts, index: state.applied.0 })
@@ -106,17 +107,31 @@ fn skip_author(state: &State, group: &GroupId, reset: &OffsetReset) -> Option<v1
     Some(v1::SkipAuthor { actor, reason })
 }
 
-fn loans(group: &Group, lenders: &[(&MemberId, &Member)], partition: Partition) -> Vec<v1::Loan> {
+/// A younger member may run a fix, so it may also skip or reject the record.
+fn loans(
+    group: &Group,
+    caller: Option<&Member>,
+    lenders: &[(&MemberId, &Member)],
+    partition: Partition,
+) -> Vec<v1::Loan> {
+    let is_strict = |lender: &Member| !caller.is_some_and(|caller| caller.is_younger_than(lender));
     let binding = lenders.iter().filter(|(_, lender)| group.is_bound_by(lender, partition));
     let to_wire = |(name, lender): &(&MemberId, &Member)| v1::Loan {
         lender: name.to_string(),
-        offset: lender.loan(partition).and_then(|loan| loan.record).map(NextOffset::get),
+        offset: lender
+            .loan(partition)
+            .filter(|_| is_strict(lender))
+            .and_then(|loan| loan.record)
+            .map(NextOffset::get),
     };
     binding.map(to_wire).collect()
 }
 
-/// A record that has come back from its witness may be rejected as usual.
-fn is_retest(owner: &Member, partition: Partition) -> bool {
+/// A record that has come back from its witness, or that fails on another member, may be rejected as usual.
+fn is_retest(owner: &Member, lenders: &[(&MemberId, &Member)], partition: Partition) -> bool {
     owner.verdict().is_some_and(Verdict::is_failure)
+        && lenders
+            .iter()
+            .all(|(_, lender)| lender.loan(partition).is_none_or(|loan| loan.record.is_none()))
         && owner.loan(partition).is_none_or(|loan| loan.stage != Stage::Returned)
 }

@@ -351,6 +351,7 @@ fn large_join(number: u32) -> Command {
         follows: None,
         selection: None,
         drain_ms: None,
+        declared_types: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

@@ -137,6 +137,12 @@ pub const WATCHES_MAX: usize = 1_000;
 /// Largest description of the records that a member selects, in bytes.
 pub const SELECTION_BYTES_MAX: usize = 16 * 1024;
 
+/// The start of the text that replaces a larger description.
+pub const OVERSIZED_SELECTION: &str = "digest ";
+
+/// Most partitions whose totals a member reports.
+pub const PARTITION_TOTALS_MAX: usize = 256;
+
 /// Longest drain that a member may declare, in milliseconds: two days.
 pub const DRAIN_MS_MAX: u64 = 2 * 86_400_000;
 

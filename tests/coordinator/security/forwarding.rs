@@ -116,6 +116,7 @@ fn calls(group: &str) -> Vec<(Rpc, Vec<u8>)> {
     let fetch = v1::FetchRequest { group: group(), partitions: vec![] };
     let rebalance =
         v1::RebalanceRequest { context: context(), group: group(), ..Default::default() };
+    let rollout = v1::RolloutRequest { context: context(), group: group() };
     let settings = v1::ChangeSettingsRequest { context: context(), changes };
     let list = v1::ListLettersRequest { group: group(), ..Default::default() };
     let letters =
@@ -126,6 +127,8 @@ fn calls(group: &str) -> Vec<(Rpc, Vec<u8>)> {
         (Rpc::MonitoringSearchPartitions, search.encode_to_vec()),
         (Rpc::OffsetsFetch, fetch.encode_to_vec()),
         (Rpc::OperatorRebalance, rebalance.encode_to_vec()),
+        (Rpc::OperatorAcceptRelease, rollout.encode_to_vec()),
+        (Rpc::OperatorForgetTypes, rollout.encode_to_vec()),
         (Rpc::OperatorChangeSettings, settings.encode_to_vec()),
         (Rpc::LettersList, list.encode_to_vec()),
         (Rpc::LettersRetry, letters.encode_to_vec()),
@@ -161,13 +164,16 @@ fn roles_give_the_same_answers_at_both_nodes(secured: &Secured) {
     let group = secured.load.group().as_str();
     let at_follower =
         |role: &str, group: &str| codes(&secured.with_certificate(secured.follower, role), group);
-    assert_eq!(at_follower("root", group)[..6], ["OK"; 6]);
+    assert_eq!(at_follower("root", group)[..8], ["OK"; 8]);
+    for call in ["Operator.AcceptRelease", "Operator.ForgetTypes"] {
+        secured.audited(secured.leader, &[call, "client/root"]);
+    }
 
     // Only the leader responds that the group has no service.
-    assert_eq!(at_follower("operator", group)[6..], ["UNSUPPORTED"; 4]);
+    assert_eq!(at_follower("operator", group)[8..], ["UNSUPPORTED"; 4]);
     secured.audited(secured.leader, &["Letters.Discard", "client/operator", "all letters"]);
     for (role, group) in [("member", group), ("operator", "hidden")] {
-        assert_eq!(at_follower(role, group)[6..], ["PERMISSION_DENIED"; 4]);
+        assert_eq!(at_follower(role, group)[8..], ["PERMISSION_DENIED"; 4]);
     }
 
     for (role, group) in ROLES.into_iter().flat_map(|role| [(role, group), (role, "hidden")]) {

@@ -188,6 +188,7 @@ fn what(event: &Event) -> Option<String> {
         | Event::LossRecorded { .. }
         | Event::LossWithdrawn { .. }
         | Event::MemberJudged { .. }
+        | Event::RolloutOverridden { .. }
         | Event::OpinionsSwitched { .. }
         | Event::IntentLifted { .. }
         | Event::PartitionBackedOff { .. }
@@ -293,6 +294,7 @@ impl Driver {
             follows: None,
             selection: None,
             drain_ms: None,
+            declared_types: None,
             continues: false,
             weight: 1,
             secret: tenure_model::SecretHash::default(),

@@ -212,6 +212,7 @@ impl World {
             rejoin: true,
             prepares: self.plan.is_warm,
             selection: None,
+            declared_types: None,
             drain: Duration::ZERO,
             continue_for: if continues { CONTINUE_FOR } else { Duration::ZERO },
             silence_max: if member.is_multiple_of(2) { SILENCE_MAX } else { Duration::ZERO },

@@ -32,6 +32,11 @@ impl Rng {
         usize::try_from(self.below(len as u64)).expect("below a usize")
     }
 
+    /// One of `items`, which is not empty.
+    pub fn choose<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.position(items.len())]
+    }
+
     /// From `least` to `most`.
     pub const fn within(&mut self, least: u64, most: u64) -> u64 {
         least + self.below(most - least + 1)

@@ -43,10 +43,16 @@ impl Status {
         self.0.readiness.get().is_some_and(Readiness::is_ready)
     }
 
-    /// Whether the coordinator has found that this member fails records through its own fault. `/ready?work` then fails.
+    /// Whether the coordinator has found that this member does clearly worse than others.
     #[must_use]
     pub fn is_failing(&self) -> bool {
         self.0.readiness.get().is_some_and(Readiness::is_failing)
+    }
+
+    /// Why a rollout should halt at this member, with the next step. `/ready?work` then fails.
+    #[must_use]
+    pub fn rollout_halt(&self) -> Option<String> {
+        self.0.readiness.get()?.rollout_halt()
     }
 
     /// The error that has ended the service. `/live` then fails, because only a restart resumes the work.
@@ -82,31 +88,37 @@ async fn live(State(state): State<SharedState>) -> (StatusCode, &'static str) {
     }
 }
 
-async fn ready(State(state): State<SharedState>, uri: Uri) -> (StatusCode, &'static str) {
+async fn ready(State(state): State<SharedState>, uri: Uri) -> (StatusCode, String) {
     // `/metrics` may never be requested.
     maintain_metrics();
 
     let mut parameters = uri.query().unwrap_or_default().split('&');
     let asks_for_work = parameters.any(|each| each.split('=').next() == Some("work"));
 
-    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
-    let readiness = &state.readiness;
-    match readiness.get().map(Readiness::is_ready) {
-        _ if state.failure.get().is_some() => {
-            (unavailable, "not ready: the service has stopped; see the log\n")
-        }
-        Some(true) if asks_for_work && readiness.get().is_some_and(Readiness::is_failing) => (
-            unavailable,
-            "not ready: this member fails records that others do not; see `tenure why`\n",
-        ),
-        Some(true) => (StatusCode::OK, "ready\n"),
-        Some(false) if readiness.get().is_some_and(Readiness::is_refused) => {
-            (unavailable, "not ready: a login or a certificate keeps being refused; see the log\n")
-        }
-        Some(false) => (
-            unavailable,
-            "not ready: not in the group, or the lease has expired; check the connection to the coordinators\n",
-        ),
-        None => (unavailable, "not ready: the startup checks have not passed; see the log\n"),
+    match obstacle(&state, asks_for_work) {
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+        None => (StatusCode::OK, "ready\n".to_owned()),
     }
+}
+
+/// Why the service is not ready.
+fn obstacle(state: &ServiceState, asks_for_work: bool) -> Option<String> {
+    let reason = match state.readiness.get() {
+        _ if state.failure.get().is_some() => "the service has stopped; see the log",
+        None => "the startup checks have not passed; see the log",
+        Some(readiness) if readiness.is_ready() => {
+            let halt = readiness.rollout_halt().filter(|_| asks_for_work)?;
+            return Some(format!("the rollout halts at this member: {halt}"));
+        }
+        Some(readiness) if readiness.is_refused() => {
+            "a login or a certificate keeps being refused; see the log"
+        }
+        Some(readiness) if readiness.awaits_other_members() => {
+            "another member has not yet acknowledged this release's event types; see `tenure why`"
+        }
+        Some(_) => {
+            "not in the group, or the lease has expired; check the connection to the coordinators"
+        }
+    };
+    Some(reason.to_owned())
 }

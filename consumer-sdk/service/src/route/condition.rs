@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use tenure_sdk::source::Record;
 
 pub(super) use self::near_miss::nearly_holds;
-pub(crate) use self::unselected::Unselected;
+pub(crate) use self::unselected::{Unselected, conditions_text};
 use crate::json;
 
 /// Requires that a part of a record has one of several values.
@@ -51,6 +51,18 @@ impl Condition {
                 let Some(payload) = record.value.as_deref() else { return Ok(false) };
                 let document: Box<RawValue> = json::document(payload)?;
                 Ok(field(&document, path).is_some_and(|found| values.contains(&text(found))))
+            }
+        }
+    }
+
+    /// One condition for each value.
+    pub(super) fn alternatives(&self) -> Vec<Self> {
+        match self {
+            Self::Header(name, values) => {
+                values.iter().map(|value| Self::Header(name.clone(), vec![value.clone()])).collect()
+            }
+            Self::Field(path, values) => {
+                values.iter().map(|value| Self::Field(path.clone(), vec![value.clone()])).collect()
             }
         }
     }

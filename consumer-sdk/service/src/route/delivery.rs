@@ -27,6 +27,7 @@ pub struct Delivery {
     is_called: AtomicBool,
     /// Whether a language binding has found that this call ended the transaction.
     is_unfenced: AtomicBool,
+    absorbed: AssertUnwindSafe<Mutex<Option<String>>>,
 }
 
 /// Where a record was read.
@@ -74,6 +75,7 @@ impl Delivery {
             is_trial,
             is_called: AtomicBool::new(false),
             is_unfenced: AtomicBool::new(false),
+            absorbed: AssertUnwindSafe(Mutex::default()),
         })
     }
 
@@ -120,6 +122,15 @@ impl Delivery {
 
     pub(crate) fn is_unfenced(&self) -> bool {
         self.is_unfenced.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the record's handler has failed with `error`, and that an error handler has recovered or backs off.
+    pub fn note_absorbed(&self, error: String) {
+        *self.absorbed.lock() = Some(error);
+    }
+
+    pub(crate) fn take_absorbed(&self) -> Option<String> {
+        self.absorbed.lock().take()
     }
 
     /// Returns false outside of a handler.

@@ -1,21 +1,21 @@
 //! The description of a service's conditions that members exchange through the coordinator.
 //!
-//! It is a JSON array with one object for each handler. A member assumes that a description which it cannot read selects
-//! every record, so a later release may extend the format.
+//! It is a JSON array with one object for each handler. Members of different releases read it. In a loan, an unreadable
+//! description selects every record; among the event types, it protects none.
 
 use std::hash::{DefaultHasher, Hasher};
 
 use serde::{Deserialize, Serialize};
 use tenure_sdk::model::TopicName;
-use tenure_sdk::model::limits::SELECTION_BYTES_MAX;
+use tenure_sdk::model::limits::{OVERSIZED_SELECTION, SELECTION_BYTES_MAX};
 use tenure_sdk::source::Record;
 
 use crate::route::condition::Condition;
 use crate::route::selector::{Selector, select};
 
-/// The conditions of another member's handlers for one topic.
-#[derive(Debug)]
-pub(crate) struct Selection(Vec<Vec<Condition>>);
+/// The conditions of a member's handlers for one topic.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Selection(pub(super) Vec<Vec<Condition>>);
 
 #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(deny_unknown_fields)]
@@ -30,6 +30,10 @@ struct Handler {
 /// Describes handlers by their topics and conditions.
 pub(crate) fn describe<'a>(handlers: impl Iterator<Item = (&'a str, &'a [Condition])>) -> String {
     let mut handlers = Vec::from_iter(handlers.map(|(topic, all)| Handler::new(topic, all)));
+    if handlers.is_empty() {
+        return String::new();
+    }
+
     handlers.sort();
     let text = serde_json::to_string(&handlers).expect("strings can be serialized");
     if text.len() <= SELECTION_BYTES_MAX {
@@ -39,7 +43,7 @@ pub(crate) fn describe<'a>(handlers: impl Iterator<Item = (&'a str, &'a [Conditi
     // Members with equal handlers still recognize each other.
     let mut hasher = DefaultHasher::new();
     hasher.write(text.as_bytes());
-    format!("digest {:016x}", hasher.finish())
+    format!("{OVERSIZED_SELECTION}{:016x}", hasher.finish())
 }
 
 impl Selection {
@@ -47,8 +51,26 @@ impl Selection {
         Self(conditions_of(text, topic).unwrap_or_else(|| vec![Vec::new()]))
     }
 
+    /// Reads declared event types; `None` if they are oversized.
+    pub(crate) fn declared(text: &str, topic: &TopicName) -> Option<Self> {
+        if text.is_empty() { Some(Self::default()) } else { conditions_of(text, topic).map(Self) }
+    }
+
     pub(crate) fn selects(&self, record: &Record) -> bool {
-        self.0.iter().any(|all| all.iter().all(|condition| condition.holds(record) == Ok(true)))
+        self.met_by(record).is_some()
+    }
+
+    /// The conditions of the first handler that selects `record`, each with only the value that matches.
+    pub(crate) fn met_by(&self, record: &Record) -> Option<impl Iterator<Item = Condition>> {
+        let holds = |condition: &Condition| condition.holds(record) == Ok(true);
+        let all = self.0.iter().find(|all| all.iter().all(holds))?;
+        Some(all.iter().flat_map(Condition::alternatives).filter(holds))
+    }
+
+    /// Whether it has a value that `earlier` lacks.
+    pub(crate) fn adds_to(&self, earlier: &Self) -> bool {
+        let mut values = self.0.iter().flatten().flat_map(Condition::alternatives);
+        values.any(|value| !earlier.0.iter().flatten().any(|known| known.follows_from(&value)))
     }
 }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use tenure_sdk::model::TopicName;
 
+use crate::route::condition::Condition;
+use crate::route::selection::Selection;
 use crate::route::selector::{Selector, select};
 use crate::route::{Route, router, selection};
 
@@ -75,8 +77,24 @@ impl<X: Send + 'static> Routes<X> {
 
     /// Describes the records that the handlers select, for other members.
     pub(crate) fn selection(&self) -> String {
+        selection::describe(self.conditions())
+    }
+
+    /// The same without the handlers that have no condition, which declare no type.
+    pub(crate) fn declared_types(&self) -> String {
+        selection::describe(self.conditions().filter(|(_, all)| !all.is_empty()))
+    }
+
+    /// The types that this service declares for `topic`.
+    pub(crate) fn types_of(&self, topic: &TopicName) -> Selection {
+        let positions = select(&self.selectors, &self.outputs, topic).into_iter();
+        let each = positions.map(|at| self.handlers[at].conditions().to_vec());
+        Selection(each.filter(|all| !all.is_empty()).collect())
+    }
+
+    fn conditions(&self) -> impl Iterator<Item = (&str, &[Condition])> {
         let conditions = self.handlers.iter().map(|route| route.conditions());
-        selection::describe(self.selectors.iter().map(Selector::as_str).zip(conditions))
+        self.selectors.iter().map(Selector::as_str).zip(conditions)
     }
 
     /// The longest time that a call may take, where `default` is the service's deadline.

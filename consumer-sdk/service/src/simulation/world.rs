@@ -207,6 +207,7 @@ impl World {
         let subscription = worker.topic(&grant.topic)?;
         let mut owner = Owner {
             loans: Default::default(),
+            new_types: Default::default(),
             is_only_partition: topic.partition_count == 1 || Protection::PermitShare.is_removed(),
             worker,
             topic: Arc::clone(&subscription),

@@ -342,6 +342,7 @@ where
         Ok(Owner {
             is_only_partition: true,
             loans: Default::default(),
+            new_types: Default::default(),
             worker: self.worker,
             topic: self.worker.topic(&record.topic)?,
             grant: &claim.grant,

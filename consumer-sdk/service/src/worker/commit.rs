@@ -38,6 +38,24 @@ impl<X: Transaction> Owner<'_, X> {
     /// `batch_end` is the offset after the last item, if markers or a gap may follow it. After `Break`, no later record may commit.
     pub(super) async fn commit(
         &mut self,
+        items: &mut [Item],
+        batch_end: Option<NextOffset>,
+        ending: &Ending<'_>,
+    ) -> Result<ControlFlow<()>, BoxError> {
+        // The `before` step of a handler without conditions may have skipped a new type.
+        let stepped_count = if self.topic.permits.is_some() { items.len() } else { 0 };
+        let mut stepped = items[..stepped_count].iter_mut().enumerate();
+        let awaited =
+            stepped.find_map(|(at, item)| Some((at, self.new_types.protect(item).err()?)));
+
+        let end = awaited.as_ref().map_or(items.len(), |(at, _)| *at);
+        let batch_end = batch_end.filter(|_| awaited.is_none());
+        let flow = self.commit_all(&mut items[..end], batch_end, ending).await?;
+        awaited.map_or(Ok(flow), |(_, awaited)| Err(awaited.into()))
+    }
+
+    async fn commit_all(
+        &mut self,
         mut items: &mut [Item],
         batch_end: Option<NextOffset>,
         ending: &Ending<'_>,
@@ -86,6 +104,7 @@ impl<X: Transaction> Owner<'_, X> {
                         items[1..count].iter().all(|item| self.need(item) == Need::Offset);
                     if cutter.rejected(if is_alone { 1 } else { count }) {
                         items[0].settle(fate);
+                        self.new_types.protect(&mut items[0])?;
                     }
                 }
                 Err(Failure::InHandler(error)) => {
@@ -173,6 +192,7 @@ impl<X: Transaction> Owner<'_, X> {
             (Some(_), Some(deferred)) => deferred.require(&self.worker.home).await?,
             // Without a database, the partition waits.
             (Some((0, delay, reason)), None) => {
+                self.worker.monitor.timing.note_postponed(items[0].record());
                 return Err(HandlerError::pause_for(delay, reason.clone()).into());
             }
             (Some((at, ..)), None) => return Ok(at),
@@ -218,6 +238,7 @@ impl<X: Transaction> Owner<'_, X> {
             () = left_waiting => return Err(Failure::Ended),
         };
 
+        self.worker.monitor.note_absorbed(items, written.is_ok());
         let recorder = Recorder::new(self.grant, Role::Also);
         let Err(error) = recorder.record(written) else {
             // An error that a handler has caught must not count against a later record.

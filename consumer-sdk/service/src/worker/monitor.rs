@@ -117,6 +117,19 @@ impl Monitor {
         self.reporter.deferral(self.reported(reason).unwrap_or_default());
     }
 
+    /// Reports the failures of `items` that an error handler has recovered from, or has backed off after.
+    pub(super) fn note_absorbed(&self, items: &[Item], is_committed: bool) {
+        for record in items.iter().map(Item::record) {
+            let Some(error) = record.take_absorbed() else { continue };
+            if is_committed {
+                self.timing.note_recovered(record);
+            }
+            if is_committed || self.timing.note_postponed(record) {
+                self.reporter.absorbed(self.reported(&error).unwrap_or_default());
+            }
+        }
+    }
+
     pub(super) fn lost_callbacks(&self, count: usize) {
         if count > 0 {
             self.reporter.lost_callbacks(count as u64);

@@ -1,4 +1,4 @@
-//! Measures handlers and `before` steps, for the coordinator and the metrics.
+//! Measures handlers and `before` steps and counts their results, for the coordinator and the metrics.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,21 +7,29 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::model::{GroupId, Partition};
+use tenure_sdk::model::{GroupId, NextOffset, Partition};
 use tenure_sdk::report::Reporter;
 use tenure_sdk::report::times::{HandlerTimes, STEP, Spent};
+use tenure_sdk::report::totals::Totals;
 use tenure_sdk::sink::BoxError;
 use tokio::time::{Instant, sleep};
 
 use crate::route::delivery::Delivery;
+use crate::route::rejection::Fate;
 use crate::route::sharing::Sharing;
-use crate::route::{Entry, Route, Value};
+use crate::route::{Entry, Item, Route, Value};
+
+/// A record that keeps being postponed counts once in this time, so that one record's quick retries blame no release.
+const POSTPONED_INTERVAL: Duration = Duration::from_secs(8);
 
 #[derive(Default)]
 pub(super) struct Timing {
     /// Locked before `times`.
     grants: Mutex<HashMap<Partition, Grant>>,
     times: Mutex<HandlerTimes>,
+    totals: Mutex<Totals>,
+    /// The last postponed record of each partition that was counted.
+    postponed: Mutex<HashMap<Partition, (NextOffset, Instant)>>,
 }
 
 /// A route whose successful calls are measured.
@@ -49,10 +57,12 @@ impl Timing {
         let names = grants.values().map(|grant| (grant.partition.topic_id, grant.topic.clone()));
         let names: HashMap<_, _> = names.collect();
         grants.retain(|_, grant| grant.lease.is_live());
+        self.postponed.lock().retain(|_, (_, at)| at.elapsed() < POSTPONED_INTERVAL);
 
         let mut times = self.times.lock();
         let counts = times.advance(|partition| grants.contains_key(partition));
-        reporter.set_handler_times(&times);
+        let totals = self.totals.lock().report(|partition| grants.contains_key(partition));
+        reporter.set_handler_times(&times, totals);
         let sums = times.by_topic();
         drop((times, grants));
 
@@ -66,12 +76,46 @@ impl Timing {
         }
     }
 
+    /// Counts the committed records from the topic that a handler has selected.
+    pub(super) fn note_committed(&self, partition: Partition, items: &[Item]) {
+        let fates = || items.iter().filter(|item| !item.is_stored()).map(Item::fate);
+        let selected =
+            fates().filter(|fate| !matches!(fate, Some(Fate::Unselected(_) | Fate::NearMiss(_))));
+        let setbacks =
+            fates().filter(|fate| matches!(fate, Some(Fate::Letter(_) | Fate::Deferred(..))));
+        self.totals.lock().add_records(partition, selected.count() as u64, setbacks.count() as u64);
+    }
+
+    /// Counts a committed record as rejected.
+    pub(super) fn note_recovered(&self, record: &Delivery) {
+        self.totals.lock().add_records(record.grant().partition, 0, 1);
+    }
+
+    /// Counts a record for which its partition pauses as deferred. Returns false for a quick repetition.
+    pub(super) fn note_postponed(&self, record: &Delivery) -> bool {
+        let partition = record.grant().partition;
+        let last = self.postponed.lock().get(&partition).copied();
+        if last.is_some_and(|(offset, at)| {
+            offset == record.offset && at.elapsed() < POSTPONED_INTERVAL
+        }) {
+            return false;
+        }
+
+        self.postponed.lock().insert(partition, (record.offset, Instant::now()));
+        self.totals.lock().add_records(partition, 1, 1);
+        true
+    }
+
+    fn add(&self, partition: Partition, spent: Spent) {
+        self.times.lock().add(partition, spent);
+        self.totals.lock().add_call(partition, spent);
+    }
+
     /// Divides the time of a call evenly among its records.
     fn note_call(&self, partitions: &[Partition], elapsed: Duration) {
-        let mut times = self.times.lock();
         for run in partitions.chunk_by(PartialEq::eq) {
             let handler = elapsed.mul_f64(run.len() as f64 / partitions.len() as f64);
-            times.add(run[0], Spent { records: run.len() as u64, handler, ..Spent::default() });
+            self.add(run[0], Spent { records: run.len() as u64, handler, ..Spent::default() });
         }
     }
 }
@@ -96,7 +140,7 @@ impl<X: Send + 'static> Route<X> for Timed<X> {
         Box::pin(async move {
             let value = step.await?;
             let spent = Spent { before: started.elapsed(), ..Spent::default() };
-            self.timing.times.lock().add(partition, spent);
+            self.timing.add(partition, spent);
             Ok(value)
         })
     }

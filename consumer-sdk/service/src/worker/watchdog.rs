@@ -131,7 +131,7 @@ impl<H: Home> Drop for Session<'_, H> {
             tracing::warn!(
                 topic = %record.topic, partition = %record.partition.index, offset = %record.offset,
                 "a call of the handler was cancelled and will be repeated, because it has outlasted its grant, the \
-                 drain deadline of a pause or a fence, or TENURE_SHUTDOWN_TIMEOUT"
+                 drain deadline of a pause, a fence or a hanging member, or TENURE_SHUTDOWN_TIMEOUT"
             );
         }
 

@@ -92,6 +92,7 @@ impl<X: Transaction> Owner<'_, X> {
     pub(super) async fn after_commit(&mut self, items: &[Item]) {
         self.worker.outbox.wake();
         self.worker.monitor.skips.note(&self.grant.topic, items);
+        self.worker.monitor.timing.note_committed(self.grant.partition, items);
         let handled = items.iter().filter(|item| matches!(item, Item::Accepted(_))).count();
         self.worker.monitor.reporter.handled(handled as u64);
 

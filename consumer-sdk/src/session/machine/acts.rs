@@ -348,7 +348,12 @@ impl Machine {
                 }
             }
             Act::Status { partition, epoch, status } => {
-                self.grants.note_status((partition, epoch), status, now)
+                if self.settings.declared_types.is_some()
+                    && status.is_urgent_after(&self.grants.status(partition))
+                {
+                    self.connection.hasten(now);
+                }
+                self.grants.note_status((partition, epoch), status, now);
             }
             Act::SetupError { error } => self.reports.set_setup_error(error),
             Act::Work(report) => self.reports.work = Some(*report),

@@ -40,6 +40,12 @@ const SILENCE_LEVEL: u32 = 4;
 /// The feature level from which a member may take part in second opinions and declare its drain.
 const OPINIONS_LEVEL: u32 = 6;
 
+/// The feature level from which a member may declare its event types.
+const ROLLOUTS_LEVEL: u32 = 7;
+
+/// How long news that the coordinator acts on waits for more, before it causes a heartbeat.
+const URGENT_DELAY: Duration = Duration::from_millis(250);
+
 /// State of the connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Connection {
@@ -97,6 +103,13 @@ impl Connection {
 
     pub(super) const fn is_open(&self) -> bool {
         matches!(self, Self::Connecting { .. } | Self::Joining { .. } | Self::Live(_))
+    }
+
+    /// Brings the next heartbeat forward.
+    pub(super) fn hasten(&mut self, now: Tick) {
+        if let Self::Live(live) = self {
+            live.heartbeat_due = live.heartbeat_due.min(now.after(URGENT_DELAY));
+        }
     }
 
     pub(super) fn next_wake(&self, lengths: &LeaseSettings) -> Option<Tick> {
@@ -259,8 +272,13 @@ impl Machine {
             (settings.hands_over && !agreed.may_hand_over, CONTINUITY_LEVEL),
             (self.silence_max_ms() > 0 && !agreed.is_replaced_early, SILENCE_LEVEL),
             (
-                (settings.selection.is_some() || !settings.drain.is_zero()) && !agreed.has_opinions,
+                (settings.selection.is_some() || !settings.drain.is_zero())
+                    && agreed.joined_at_level < OPINIONS_LEVEL,
                 OPINIONS_LEVEL,
+            ),
+            (
+                settings.declared_types.is_some() && agreed.joined_at_level < ROLLOUTS_LEVEL,
+                ROLLOUTS_LEVEL,
             ),
         ];
         let is_possible_now = requests.into_iter().any(|(was_ignored, needed)| {
@@ -316,6 +334,7 @@ impl Machine {
             }
         };
         heartbeat.checkpoints = self.grants.take_checkpoints();
+        heartbeat.types_revision = self.rollout.types.revision;
         self.reports.attach_to(&mut heartbeat);
         out.push(Output::Send(v1::SessionUp {
             up: Some(v1::session_up::Up::Heartbeat(heartbeat)),
@@ -364,6 +383,7 @@ impl Machine {
             follows: self.follows.as_ref().map_or_else(String::new, ToString::to_string),
             silence_max_ms: self.silence_max_ms(),
             selection: self.settings.selection.clone(),
+            declared_types: self.settings.declared_types.clone(),
             drain_ms: u64::try_from(self.settings.drain.as_millis()).unwrap_or(u64::MAX),
             awaits_topics: self.settings.topics.is_empty(),
         };
@@ -440,7 +460,7 @@ impl Machine {
         self.agreed.may_continue = joined.may_continue && !self.settings.continue_for.is_zero();
         self.agreed.may_hand_over = joined.may_hand_over && self.settings.hands_over;
         self.agreed.is_replaced_early = joined.silence_max_ms > 0;
-        self.agreed.has_opinions = joined.feature_level >= OPINIONS_LEVEL;
+        self.agreed.joined_at_level = joined.feature_level;
         self.addresses.redirects = 0;
         self.addresses.nodes.heard();
         if !joined.node_address.is_empty() {
@@ -462,10 +482,18 @@ impl Machine {
         });
         self.grants.begin_stream();
         self.reports.has_sent_handlers = false;
+        self.follow_types(joined.event_types, now);
         if let Some(assignment) = assignment {
             self.assigned(assignment, Some(sent), now, out);
         }
         Ok(())
+    }
+
+    /// The readiness of a new member waits for the acknowledgements of the others, and for its own next response.
+    fn follow_types(&mut self, wire: Option<v1::EventTypes>, now: Tick) {
+        if self.rollout.follow_types(wire) || !self.rollout.is_announced() {
+            self.connection.hasten(now);
+        }
     }
 
     pub(super) fn heartbeat_answered(
@@ -503,7 +531,8 @@ impl Machine {
         for (partition, epoch, token) in signed {
             self.grants.sign(partition, epoch, token, out);
         }
-        self.agreed.is_failing = answer.is_failing;
+        self.rollout.follow_verdict(answer.is_failing, answer.rollout_halt);
+        self.follow_types(answer.event_types, now);
         self.feature_level = answer.feature_level;
         self.follow_level(answer.feature_level, now, out);
         Ok(())

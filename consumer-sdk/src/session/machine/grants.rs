@@ -228,6 +228,7 @@ impl Grants {
                 && held.drain_ends_at.is_none()
                 && held.error.is_empty()
                 && held.status.fault.is_none()
+                && held.status.awaited_type.is_none()
                 && held.status.unavailable().is_none()
                 && now.since(held.went_on_at) < STILL_SAID
         };
@@ -302,6 +303,8 @@ impl Grants {
             committed: held.status.committed.map(NextOffset::get),
             unavailable: wire::error_text(held.status.unavailable().unwrap_or_default().to_owned()),
             open_transaction: held.status.open_transaction(),
+            failed_runs: held.status.failed_runs,
+            awaited_type: held.status.awaited_type(),
         });
         v1::Heartbeat {
             sequence,

@@ -25,6 +25,10 @@ pub struct Status {
     pub hindrance: Option<Hindrance>,
     /// Why the grant returns to its lender.
     pub objection: Option<Box<Objection>>,
+    /// The failed runs of the handler.
+    pub failed_runs: u32,
+    /// The record at which the grant waits for another member.
+    pub awaited_type: Option<Box<v1::AwaitedType>>,
 }
 
 impl Status {
@@ -38,7 +42,19 @@ impl Status {
             is_final: false,
             hindrance: None,
             objection: None,
+            failed_runs: 0,
+            awaited_type: None,
         }
+    }
+
+    /// Whether it can cause a trial or a handoff.
+    pub(super) fn is_urgent_after(&self, earlier: &Self) -> bool {
+        self.failed_runs > earlier.failed_runs || self.awaited_type != earlier.awaited_type
+    }
+
+    pub(super) fn awaited_type(&self) -> Option<v1::AwaitedType> {
+        let awaited = self.awaited_type.as_deref()?.clone();
+        Some(v1::AwaitedType { conditions: wire::error_text(awaited.conditions), ..awaited })
     }
 
     pub(super) fn unavailable(&self) -> Option<&str> {

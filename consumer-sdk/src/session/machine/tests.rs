@@ -49,6 +49,7 @@ pub(super) fn settings(seed: u64) -> Settings {
         silence_max: std::time::Duration::ZERO,
         hands_over: false,
         selection: None,
+        declared_types: None,
         drain: Duration::ZERO,
         weight: 1,
         labels: std::collections::BTreeMap::new(),

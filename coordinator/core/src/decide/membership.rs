@@ -29,6 +29,9 @@ impl State {
         if join.selection.is_some() || join.drain_ms.is_some() {
             self.require(Rule::SecondOpinions)?;
         }
+        if join.declared_types.is_some() {
+            self.require(Rule::Rollouts)?;
+        }
         let existing = self.groups.get(&join.group).map(AsRef::as_ref);
         let mut draft = Draft::default();
         let settings = || {
@@ -460,6 +463,7 @@ fn record_of(join: &JoinGroup, member_epoch: MemberEpoch) -> MemberJoined {
         silence_max_ms: join.silence_max_ms.filter(|ms| continues && *ms < join.ttl_ms),
         selection: join.selection.clone(),
         drain_ms: join.drain_ms,
+        declared_types: join.declared_types.clone(),
     }
 }
 
@@ -540,6 +544,7 @@ fn rejoin(join: &JoinGroup, member: &Member, draft: &mut Draft) -> Result<Member
         || record.silence_max_ms != member.silence_max_ms
         || record.drain_ms != member.drain_ms
         || (record.selection.is_some() && member.standing.is_none())
+        || (record.declared_types.is_some() && member.selection_id.is_none())
         || record.runs_at_once != member.runs_at_once;
     if plans_differ || rest_differs {
         draft.push(Event::MemberUpdated(Box::new(record.clone())));

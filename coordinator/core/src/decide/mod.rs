@@ -82,6 +82,9 @@ impl State {
             Command::ChangeLetters { operator, group, change, subject } => {
                 self.change_letters(operator, group, *change, subject)
             }
+            Command::OverrideRollout { operator, group, decision } => {
+                self.override_rollout(operator, group, *decision)
+            }
             Command::RetryPartitions(retry) => self.retry_partitions(retry),
             Command::AnnounceStop { group, member } => self.announce_stop(group, member),
             Command::FenceForgotten { operator, group } => self.fence_forgotten(operator, group),

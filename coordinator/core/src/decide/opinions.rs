@@ -1,10 +1,13 @@
-//! Records the findings of the Raft leader and the objections of owners. See [`crate::opinion`].
+//! Records the findings of the Raft leader, the objections of owners and the overrides of operators. See [`crate::opinion`].
 
-use tenure_model::{GroupId, MemberId, Partition};
+use tenure_model::{GroupEpoch, GroupId, MemberId, Partition};
 
+use super::operator::{Wish, acted, check_operator};
 use super::{Decided, Draft};
+use crate::command::OperatorContext;
 use crate::level::Rule;
 use crate::opinion::{Finding, Objection, Outcome, Trial};
+use crate::rollout::Override;
 use crate::state::Group;
 use crate::{Event, Reply, State};
 
@@ -23,6 +26,27 @@ impl State {
             }
         }
         Ok((Reply::Done, draft.finish(self)))
+    }
+
+    pub(super) fn override_rollout(
+        &self,
+        operator: &OperatorContext,
+        id: &GroupId,
+        decision: Override,
+    ) -> Decided {
+        self.require(Rule::Rollouts)?;
+        let wish = Wish { action: decision.action(), group: Some(id), subject: String::new() };
+        if let Some(decided) = self.repeated(operator, &wish) {
+            return decided;
+        }
+        check_operator(operator)?;
+
+        let group_epoch = GroupEpoch(self.group(id)?.epoch.0 + 1);
+        let events = vec![
+            Event::RolloutOverridden { group: id.clone(), decision },
+            Event::GroupEpochRaised { group: id.clone(), group_epoch },
+        ];
+        Ok(acted(operator, wish, group_epoch, Vec::new(), events))
     }
 
     fn applies(
@@ -47,9 +71,13 @@ impl State {
                 let loan = member.loan(trial.partition);
                 loan.and_then(|loan| loan.trial(trial.partition)).as_ref() == Some(trial)
             }
+            // An operator has accepted the release since the leader proposed this.
+            Finding::Drained(verdict) if verdict.symptom.is_some() && !member.is_new() => false,
             Finding::Drained(_) => member.standing.is_some() && !is_drained,
             Finding::Retested => is_drained,
             Finding::Cleared => member.verdict().is_some(),
+            Finding::Settled | Finding::Accepted => member.is_new(),
+            Finding::Hung => self.supports_rollouts(),
         }
     }
 }
@@ -104,9 +132,14 @@ fn record(id: &GroupId, group: &Group, member: &MemberId, finding: Finding, draf
         {
             send(id, group, *partition, member, draft);
         }
-        Finding::TrialEnded(..) | Finding::Drained(_) | Finding::Retested | Finding::Cleared => {
+        Finding::TrialEnded(..)
+        | Finding::Drained(_)
+        | Finding::Retested
+        | Finding::Cleared
+        | Finding::Accepted => {
             draft.replan(id);
         }
+        Finding::Settled | Finding::Hung => {}
     }
     draft.push(Event::MemberJudged { group: id.clone(), member: member.clone(), finding });
 }

@@ -593,6 +593,7 @@ fn join(name: &str, words: &[&str]) -> JoinGroup {
         follows: None,
         selection: None,
         drain_ms: None,
+        declared_types: None,
         continues: false,
         weight: 1,
         secret: SecretHash::default(),

@@ -45,6 +45,7 @@ fn describe_event(event: &Event) -> String {
         Event::GroupCreated { group, .. } => format!("group {group} created"),
         Event::MemberJudged { member, finding, .. } => format!("{member}: {finding:?}"),
         Event::OpinionsSwitched { are_off } => format!("opinions off: {are_off}"),
+        Event::RolloutOverridden { decision, .. } => format!("{decision:?}"),
         Event::MemberJoined(joined) => format!("{} joined", joined.member),
         Event::MemberUpdated(joined) => format!("{} updated", joined.member),
         Event::MemberLeft { member, .. } => format!("{member} left"),

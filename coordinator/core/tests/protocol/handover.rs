@@ -268,6 +268,7 @@ impl Situation {
                 follows: None,
                 selection: None,
                 drain_ms: None,
+                declared_types: None,
                 continues: false,
                 weight: 1,
                 secret: tenure_model::SecretHash::default(),

@@ -21,7 +21,12 @@ pub(super) fn transcript(level: FeatureLevel) -> String {
         record: Some(NextOffset::new(41).unwrap()),
         witness: "witness".parse().unwrap(),
     };
-    let drained = Finding::Drained(Verdict { evidence, count: 1, until: Some(play.state.time) });
+    let drained = Finding::Drained(Verdict {
+        evidence,
+        count: 1,
+        until: Some(play.state.time),
+        symptom: None,
+    });
     for finding in [drained.clone(), Finding::Retested, Finding::Cleared, drained] {
         let findings = vec![(join.group.clone(), join.member.clone(), finding)];
         play.step(&Command::RecordFindings { findings });

@@ -159,6 +159,7 @@ fn first_heartbeat(
         fault: None,
         committed: None,
         hindrance: None,
+        failed_runs: 0,
     };
     Heartbeat {
         session,
@@ -170,6 +171,7 @@ fn first_heartbeat(
         checkpoints: Vec::new(),
         work: None,
         handlers: None,
+        types_revision: 0,
     }
 }
 

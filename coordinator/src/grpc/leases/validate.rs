@@ -73,6 +73,7 @@ pub(super) fn acquire(
         follows: None,
         selection: None,
         drain_ms: None,
+        declared_types: None,
         continues: false,
         weight: 1,
         secret: secret("secret", &wire.secret)?,

@@ -8,39 +8,40 @@ use tenure_core::opinion::{Finding, Outcome, Trial};
 use tenure_core::state::{Group, Member};
 use tenure_model::{ClusterTime, Epoch, MemberId, NextOffset, Partition};
 
+use super::calls::{self, SuspectCalls};
 use super::crashes::{Deaths, Newcomer};
+use super::event_types::TypeTracker;
 use super::failures::{self, Failure, Failures};
+use super::gate::{self, Tally};
 use super::pace::{self, Pace};
+use super::score::{Past, Score};
+use super::stalls::{Stall, Stalls};
 use crate::leader::concern::{Concern, Judgement};
-use crate::leader::member_status::{Held, MemberStatus};
+use crate::leader::handler_times::HandlerReport;
+use crate::leader::member_status::{Held, Hindrance, MemberStatus};
 
 /// Members notice an outage of the whole source, and its end, at different times. This delay covers one request that times
 /// out and one heartbeat, so that such an outage moves nothing.
 const CUT_OFF_MS: u64 = 8_000;
 
-/// The time between two trials of a member. It covers the longest pause before a retry and one heartbeat, so the member
-/// has failed again since the witness succeeded.
-const TRIAL_GAP_MS: u64 = 13_000;
-
 /// The time after a trial of speed that proved nothing, until the member's next.
 const SPEED_TRIAL_GAP_MS: u64 = 1_800_000;
-
-/// How long a successful trial counts against its lender.
-const STRIKE_MS: u64 = 600_000;
-
-/// How long trials stop after a record has recovered in place. Another member's success would prove nothing.
-const ACQUITTAL_MS: u64 = 300_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Evidence {
     pub(super) members: BTreeMap<MemberId, MemberEvidence>,
     pub(super) deaths: Deaths,
     pub(super) trials: BTreeMap<Partition, TrialProgress>,
-    /// The last trial of each partition that is still at the record of that trial.
-    tried: BTreeMap<Partition, Tried>,
-    acquitted_until: ClusterTime,
-    /// Until every failing record has had a retry after the first recovery.
-    pub(super) recovering_until: ClusterTime,
+    pub(super) stalls: Stalls,
+    pub(super) types: TypeTracker,
+    past: Past,
+    /// When a lasting failure last ended without a move.
+    pub(super) recovered_at: ClusterTime,
+    /// The time of the last check, as of which the following fields hold.
+    checked_at: Option<ClusterTime>,
+    pub(super) has_settled: bool,
+    /// Each with the time since which it has been healthy, the earliest first.
+    pub(super) healthy_settled: Vec<(ClusterTime, MemberId)>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -57,15 +58,17 @@ pub(super) struct MemberEvidence {
     pub(super) failures: Failures,
     /// The text of its last failure at a record, which outlasts its partitions.
     pub(super) last_error: String,
-    /// When it last reported a newly handled record. A verdict of failure clears this.
-    pub(super) handled_at: Option<ClusterTime>,
-    /// When a witness last handled a record at which it failed.
-    struck_at: Option<ClusterTime>,
-    pub(super) next_trial_at: ClusterTime,
+    pub(super) calls: SuspectCalls,
+    pub(super) is_hung: bool,
+    /// When it last reported a newly handled record, or else its first heartbeat.
+    handled_at: Option<ClusterTime>,
+    pub(super) healthy_since: Option<ClusterTime>,
+    pub(super) score: Score,
+    /// It has passed a record that had stopped a settled member for long.
+    pub(super) has_fixed: bool,
     pub(super) next_speed_trial_at: ClusterTime,
-    /// The trial that calls for a verdict, until the state has that.
-    pub(super) proof: Option<Trial>,
-    pub(super) retested_at: Option<ClusterTime>,
+    /// The trial of speed that calls for a verdict, until the state has that.
+    pub(super) speed_proof: Option<Trial>,
     pub(super) pace: Pace,
 }
 
@@ -78,14 +81,6 @@ pub(super) struct TrialProgress {
     pub(super) committed: Option<(Epoch, NextOffset)>,
     /// The lender's time for a record of the partition.
     pub(super) lender_us: Option<u64>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Tried {
-    pub(super) trial: Trial,
-    pub(super) outcome: Outcome,
-    /// An abandoned trial is repeated, but only once, since its record may crash the witness.
-    is_final: bool,
 }
 
 impl Evidence {
@@ -104,17 +99,6 @@ impl Evidence {
         let member = self.members.get(name)?;
         let drain = record.verdict().filter(|verdict| verdict.until.is_some());
         let probation = member.newcomer.and_then(|new| self.deaths.probation(new, now));
-        let fails_after = |outcome: Option<Outcome>| {
-            member.failures.iter().any(|(partition, failure)| {
-                failure.is_lasting(now)
-                    && self.tried(*partition, failure).map(|tried| tried.outcome) == outcome
-            })
-        };
-
-        // An operator pauses the topic to protect such a record, which must not let the rollout continue.
-        let is_ignored =
-            |at| self.tried.get(&at).is_some_and(|tried| tried.outcome == Outcome::Ignored);
-        let was_stuck = paused_loans(group, record).any(is_ignored);
 
         Some(if self.deaths.has_crashed(name, now) {
             Concern::Crashed
@@ -126,35 +110,26 @@ impl Evidence {
             Concern::CutOff
         } else if member.has_outage || member.check_fails || now < member.released_until {
             Concern::Unavailable
-        } else if fails_after(Some(Outcome::Ignored)) || was_stuck {
-            Concern::Stuck
         } else if let Some(until) = probation {
             Concern::Probation { until }
         } else if drain.is_some() {
             Concern::Slow
-        } else if fails_after(None) || member.proof.is_some() || record.trials().next().is_some() {
+        } else if self.is_suspect(record, member, now) || member.speed_proof.is_some() {
             Concern::Suspect
         } else {
             return None;
         })
     }
 
-    /// Whether a rollout should halt at a member. A quiet minute in its retest must not let the rollout continue.
-    pub(super) fn halts_rollout(&self, name: &MemberId, group: &Group, now: ClusterTime) -> bool {
-        let Some(record) = group.members.get(name) else { return false };
-        let awaits_share = group.planned_count(name) > 0 || group.target_epoch != group.epoch;
-        let has_work = awaits_share || paused_loans(group, record).next().is_some();
-        let is_in_doubt = |member: &MemberEvidence| {
-            // Its only partition is at a witness, which may take as long as a pod needs to become available.
-            let awaits_verdict =
-                record.trials().chain(member.proof.clone()).any(|trial| trial.record.is_some());
-            let fails = self.untried(member).any(|(_, failure)| failure.is_lasting(now));
-            awaits_verdict || (has_work && (member.handled_at.is_none() || fails))
-        };
-
-        let is_unproven = record.verdict().is_some_and(|verdict| verdict.is_failure())
-            && self.members.get(name).is_some_and(is_in_doubt);
-        is_unproven || self.concern(name, group, now).is_some_and(Concern::halts_rollout)
+    pub(super) fn is_suspect(
+        &self,
+        record: &Member,
+        member: &MemberEvidence,
+        now: ClusterTime,
+    ) -> bool {
+        self.own_failures(member).any(|(_, failure)| failure.is_lasting(now))
+            || self.own_calls(member).next().is_some()
+            || record.trials().any(|trial| !self.stalls.is_shared(trial.partition))
     }
 
     pub(super) fn judgement(&self, group: &Group, now: ClusterTime) -> Judgement {
@@ -170,7 +145,9 @@ impl Evidence {
             }
         }
 
-        judgement.failing.extend(self.tried.keys());
+        let tried = self.stalls.0.iter().filter(|(_, stall)| stall.opinion.is_some());
+        judgement.failing.extend(tried.map(|(partition, _)| partition));
+        judgement.needs.clone_from(&self.types.needs);
         for (name, member) in &self.members {
             judgement.failing.extend(member.failures.keys());
             judgement.behind.extend(member.pace.is_behind.then(|| name.clone()));
@@ -178,57 +155,113 @@ impl Evidence {
         judgement
     }
 
-    /// The second opinion on the record of a failure, if there will be no other.
-    pub(super) fn tried(&self, partition: Partition, failure: &Failure) -> Option<&Tried> {
-        let is_same =
-            |tried: &Tried| failure.record.is_none() || failure.record == tried.trial.record;
-        self.tried.get(&partition).filter(|tried| tried.is_final && is_same(tried))
-    }
-
-    /// The failures of a member that still need a second opinion.
-    pub(super) fn untried<'a>(
+    /// The failures of a member that no other shares.
+    pub(super) fn own_failures<'a>(
         &'a self,
         member: &'a MemberEvidence,
     ) -> impl Iterator<Item = (&'a Partition, &'a Failure)> {
-        member.failures.iter().filter(|(at, failure)| self.tried(**at, failure).is_none())
+        member.failures.iter().filter(|(partition, _)| !self.stalls.is_shared(**partition))
     }
 
-    /// Whether the member's failures may be as transient as those that have just recovered.
-    pub(super) fn is_excused(&self, member: &MemberEvidence, now: ClusterTime) -> bool {
-        now < self.acquitted_until && member.handled_at.is_some()
+    /// The same for its suspect calls.
+    pub(super) fn own_calls(&self, member: &MemberEvidence) -> impl Iterator<Item = Partition> {
+        member.calls.keys().copied().filter(|partition| !self.stalls.is_shared(*partition))
     }
 
-    /// Applies a heartbeat. `takes_part` is false unless the member's failures get second opinions.
+    /// Applies a heartbeat. `is_judged` is false if the cluster has second opinions off.
     pub(super) fn reported(
         &mut self,
         name: &MemberId,
         status: &MemberStatus,
-        takes_part: bool,
+        group: &Group,
+        is_judged: bool,
         now: ClusterTime,
     ) {
+        let Some(record) = group.members.get(name) else { return };
         self.note_access(name, status, now);
-        self.note_commits(&status.held);
+        self.note_commits(name, &status.held, group);
+        self.types.reported((name, record), status, group, now);
+        if let Some(report) = &status.handlers {
+            self.note_handlers(name, record, report, now);
+        }
 
-        let member = self.member(name);
+        let member = self.members.entry(name.clone()).or_default();
         member.has_reported = true;
         member.pace.update(&status.held, now);
-        if let Some(report) = &status.handlers {
-            if report.handled > member.pace.report.handled {
-                member.handled_at = Some(now);
-            }
-            member.pace.report = Arc::clone(report);
+
+        let unjudged = MemberStatus::default();
+        let status = if is_judged && record.standing.is_some() { status } else { &unjudged };
+        if failures::update(&mut member.failures, &status.held, &member.calls, now) {
+            self.recovered_at = now;
         }
 
         let has_error =
             |held: &&Held| member.failures.contains_key(&held.partition) && !held.error.is_empty();
         if let Some(held) = status.held.iter().find(has_error) {
-            member.last_error = held.error.to_string();
+            member.last_error.clone_from(&held.error);
         }
 
-        let judged = if takes_part { status.held.as_slice() } else { &[] };
-        if failures::update(&mut member.failures, judged, now) {
+        let idle_ms = now.since(*member.handled_at.get_or_insert(now));
+        let usual = |topic_id| member.score.usual(topic_id, &self.past);
+        member.calls = calls::find(status, group, idle_ms, usual);
+
+        // The owner of one partition has one call at a time. Its second follows the deadline of the first.
+        let overdue = || member.calls.iter().filter(|(_, call)| call.is_overdue);
+        let repeated =
+            overdue().filter(|(at, _)| member.failures.get(at).is_some_and(Failure::is_stuck));
+        member.is_hung = gate::is_hung(overdue().count() + repeated.count(), idle_ms);
+
+        self.note_stalls(name, record, now);
+    }
+
+    fn note_handlers(
+        &mut self,
+        name: &MemberId,
+        record: &Member,
+        report: &Arc<HandlerReport>,
+        now: ClusterTime,
+    ) {
+        let member = self.members.entry(name.clone()).or_default();
+        let earlier = std::mem::replace(&mut member.pace.report, Arc::clone(report));
+        if Arc::ptr_eq(&earlier, report) {
+            return;
+        }
+
+        if report.handled > earlier.handled {
             member.handled_at = Some(now);
-            self.acquit(now);
+        }
+        member.score.add([&earlier, report], record.is_new(), &mut self.past);
+
+        // A new leader first hears the totals of the whole process, which may include the time before a verdict.
+        if !member.has_reported && (record.is_settled() || record.verdict().is_some()) {
+            member.score = Score::default();
+        }
+    }
+
+    fn note_stalls(&mut self, name: &MemberId, record: &Member, now: ClusterTime) {
+        let member = self.members.entry(name.clone()).or_default();
+        let note_time = |stall: &mut Stall, stopped_ms: u64| {
+            stall.settled_ms =
+                stall.settled_ms.max(if record.is_settled() { stopped_ms } else { 0 });
+        };
+
+        for (&partition, failure) in
+            member.failures.iter().filter(|(at, _)| record.owned.contains(at))
+        {
+            let Some(offset) = failure.record else { continue };
+            let stall = self.stalls.at(partition, offset);
+            stall.note_failure(name, record);
+            note_time(stall, now.since(failure.since));
+
+            if failure.is_stuck() && !std::mem::replace(&mut stall.is_counted, true) {
+                member.score.failures.stuck += 1.0;
+            }
+        }
+
+        for (&partition, call) in member.calls.iter().filter(|_| member.is_hung) {
+            if record.owned.contains(&partition) && !member.failures.contains_key(&partition) {
+                note_time(self.stalls.at(partition, call.record), call.running_ms);
+            }
         }
     }
 
@@ -254,22 +287,33 @@ impl Evidence {
         }
     }
 
-    fn note_commits(&mut self, report: &[Held]) {
-        for &Held { partition, epoch, committed, .. } in report {
+    fn note_commits(&mut self, name: &MemberId, report: &[Held], group: &Group) {
+        for &Held { partition, epoch, committed, ref hindrance, .. } in report {
             if let Some(progress) = self.trials.get_mut(&partition) {
                 progress.committed = progress.committed.max(committed.map(|next| (epoch, next)));
             }
-            if self.tried.get(&partition).is_some_and(|tried| committed > tried.trial.record) {
-                self.tried.remove(&partition);
+
+            // The record failed on every member before its type was declared. It must now be free to move.
+            if matches!(hindrance.as_deref(), Some(Hindrance::AwaitsType { .. })) {
+                self.stalls.0.remove(&partition);
             }
+
+            let passed = self.stalls.0.get(&partition).filter(|stall| committed > stall.record);
+            let Some(&Stall { record, settled_ms, .. }) = passed else { continue };
+            self.stalls.0.remove(&partition);
+
+            // The last owner or an operator may have passed the record before this grant.
+            let first = group.partitions.get(&partition).and_then(|state| state.records.first);
+            let is_own = first.is_some() && first <= record;
+            self.member(name).has_fixed |= is_own && settled_ms >= gate::FIX_MS;
         }
     }
 
-    /// Applies a finding about `record` that the state has accepted.
+    /// Applies a finding that the state has accepted.
     pub(super) fn found(
         &mut self,
         name: &MemberId,
-        record: &Member,
+        group: &Group,
         finding: &Finding,
         now: ClusterTime,
     ) {
@@ -281,95 +325,116 @@ impl Evidence {
                 self.trials.insert(trial.partition, progress);
             }
             Finding::TrialEnded(trial, outcome) => {
-                self.trial_ended(name, record, trial, *outcome, now);
-
-                // Outside of a trial, a partition returns for a record that only its lender selects. That excuses nobody.
-                if self.trials.remove(&trial.partition).is_some() {
-                    let member = self.member(name);
-                    member.next_trial_at = now.after(TRIAL_GAP_MS);
-                    member.struck_at.take_if(|_| trial.record.is_some() && !outcome.is_resolved());
-                }
+                self.trials.remove(&trial.partition);
+                self.trial_ended(name, group, trial, *outcome, now);
             }
-            Finding::Drained(_) | Finding::Retested | Finding::Cleared => {
-                member.proof = None;
-                member.struck_at = None;
-                member.retested_at = None;
-
-                let is_failure =
-                    matches!(finding, Finding::Drained(verdict) if verdict.is_failure());
-                member.handled_at.take_if(|_| is_failure);
-            }
+            Finding::Drained(_) => member.speed_proof = None,
+            Finding::Retested => member.score = Score::default(),
+            Finding::Accepted => self.pardon_members(),
+            Finding::Cleared | Finding::Settled | Finding::Hung => {}
         }
     }
 
     fn trial_ended(
         &mut self,
         name: &MemberId,
-        record: &Member,
+        group: &Group,
         trial: &Trial,
         outcome: Outcome,
         now: ClusterTime,
     ) {
+        let Some(lender) = group.members.get(name) else { return };
+        let member = self.members.entry(name.clone()).or_default();
+
         match (trial.record, outcome) {
-            (None, Outcome::Succeeded) => self.member(name).proof = Some(trial.clone()),
-            (None, _) => self.member(name).next_speed_trial_at = now.after(SPEED_TRIAL_GAP_MS),
-            (Some(_), Outcome::Succeeded) => self.strike(name, record, trial, now),
-            (Some(_), Outcome::Recovered) => self.acquit(now),
-            (Some(_), _) => {
-                let earlier = self.tried.get(&trial.partition);
-                let is_repeated = earlier.is_some_and(|tried| tried.trial.record == trial.record);
-                let is_final = is_repeated || outcome != Outcome::Abandoned;
-                let tried = Tried { trial: trial.clone(), outcome, is_final };
-                self.tried.insert(trial.partition, tried);
-
-                // A trial of speed can end here too, at a record that only the lender selects.
-                self.member(name).next_speed_trial_at = now.after(SPEED_TRIAL_GAP_MS);
+            (None, Outcome::Succeeded) => member.speed_proof = Some(trial.clone()),
+            (None, _) => member.next_speed_trial_at = now.after(SPEED_TRIAL_GAP_MS),
+            (Some(_), Outcome::Succeeded) => {
+                member.score.failures.lost_trials += 1.0;
+                member.score.last_lost_trial = Some((now, trial.clone()));
             }
-        }
-    }
+            (Some(_), Outcome::Recovered) => {}
+            (Some(record), _) => {
+                let witness = (&trial.witness, group.members.get(&trial.witness));
+                self.stalls.at(trial.partition, record).note_trial(lender, witness, outcome);
 
-    fn strike(&mut self, name: &MemberId, record: &Member, trial: &Trial, now: ClusterTime) {
-        let is_excused = self.members.get(name).is_some_and(|found| self.is_excused(found, now));
-        let verdict = record.verdict();
-        let member = self.member(name);
-
-        // The partitions of a unit are tried together, and count once.
-        let is_repeat = now < member.next_trial_at;
-        if is_excused || is_repeat || verdict.is_some_and(|verdict| verdict.until.is_some()) {
-            return;
-        }
-
-        let is_second = member.struck_at.replace(now).is_some_and(|at| now.since(at) < STRIKE_MS);
-        if is_second || verdict.is_some_and(|verdict| verdict.is_failure()) {
-            member.proof = Some(trial.clone());
-        }
-    }
-
-    fn acquit(&mut self, now: ClusterTime) {
-        if self.acquitted_until <= now {
-            self.recovering_until = now.after(TRIAL_GAP_MS);
-        }
-        self.acquitted_until = now.after(ACQUITTAL_MS);
-        for member in self.members.values_mut().filter(|member| member.handled_at.is_some()) {
-            member.struck_at = None;
+                // A member of 0.1.6 can end a trial of speed here too, at a record that only the lender selects.
+                member.next_speed_trial_at = now.after(SPEED_TRIAL_GAP_MS);
+            }
         }
     }
 
     /// An operator's rebalance gives every member and every record a new chance.
     pub(super) fn pardon(&mut self) {
         self.deaths = Deaths::default();
-        self.acquitted_until = ClusterTime::default();
-        self.tried.values_mut().for_each(|tried| tried.is_final = false);
+        self.stalls = Stalls::default();
+        self.pardon_members();
+    }
+
+    pub(super) fn pardon_members(&mut self) {
         for member in self.members.values_mut() {
-            member.struck_at = None;
-            member.proof = None;
+            member.score.pardon();
+            member.speed_proof = None;
         }
     }
 
-    /// Follows the trials and verdicts in the state, some of which an earlier leader may have started.
+    /// Follows the state and the passing of time.
     pub(super) fn refresh(&mut self, group: &Group, now: ClusterTime) {
+        self.follow_trials(group, now);
+        self.types.refresh(group, now);
+        self.stalls.0.retain(|partition, _| group.partitions.contains_key(partition));
+        if self.past.partitions.len() > group.partitions.len() {
+            self.past.partitions.retain(|partition, _| group.partitions.contains_key(partition));
+        }
+
+        let elapsed_ms = now.since(self.checked_at.replace(now).unwrap_or(now));
+        self.has_settled = group.members.values().any(Member::is_settled);
+        self.healthy_settled.clear();
+        for (name, record) in group.members.iter().filter(|(_, one)| one.standing.is_some()) {
+            self.refresh_member((name, record), group, elapsed_ms, now);
+        }
+        self.healthy_settled.sort();
+        self.past.latest = Tally::default();
+
+        let paces = || self.members.values().map(|member| &member.pace);
+        if paces().any(|pace| pace.is_behind || pace.slowness.is_some()) {
+            let typical = pace::typical(paces());
+            self.members.values_mut().for_each(|member| member.pace.compare(&typical, now));
+        }
+    }
+
+    fn refresh_member(
+        &mut self,
+        (name, record): (&MemberId, &Member),
+        group: &Group,
+        elapsed_ms: u64,
+        now: ClusterTime,
+    ) {
+        let Some(member) = self.members.get(name) else { return };
+        let is_live = member.has_reported && record.silent_until.is_none();
+        let has_no_concern = is_live && self.concern(name, group, now).is_none();
+        let is_calm = has_no_concern && !self.is_failing(name, group, now);
+        // A retested member counts, because it may run a fix that only a trial can give work.
+        let is_healthy = has_no_concern && self.own_failures(member).next().is_none();
+
+        let member = self.members.entry(name.clone()).or_default();
+        member.healthy_since = is_healthy.then(|| member.healthy_since.unwrap_or(now));
+        if is_calm && member.score.excess.is_none() {
+            member.score.calm_ms += elapsed_ms;
+        }
+
+        if record.is_new() {
+            member.score.compare(&self.past, now);
+        } else {
+            member.score.fade(elapsed_ms);
+            self.healthy_settled.extend(member.healthy_since.map(|since| (since, name.clone())));
+        }
+    }
+
+    /// Some of the running trials may be those of an earlier leader.
+    fn follow_trials(&mut self, group: &Group, now: ClusterTime) {
         let earlier = std::mem::take(&mut self.trials);
-        for (name, record) in &group.members {
+        for record in group.members.values() {
             for Trial { partition, .. } in record.trials() {
                 let new = TrialProgress { since: now, committed: None, lender_us: None };
                 let mut progress = earlier.get(&partition).copied().unwrap_or(new);
@@ -379,22 +444,6 @@ impl Evidence {
                 }
                 self.trials.insert(partition, progress);
             }
-
-            if let Some(verdict) = record.verdict().filter(|_| record.absence.is_none()) {
-                let member = self.member(name);
-                member.retested_at = member.retested_at.or(verdict.until.is_none().then_some(now));
-            }
-        }
-        self.tried.retain(|partition, _| group.partitions.contains_key(partition));
-
-        let paces = || self.members.values().map(|member| &member.pace);
-        if paces().any(|pace| pace.is_behind || pace.slowness.is_some()) {
-            let typical = pace::typical(paces());
-            self.members.values_mut().for_each(|member| member.pace.compare(&typical, now));
         }
     }
-}
-
-fn paused_loans(group: &Group, lender: &Member) -> impl Iterator<Item = Partition> {
-    lender.loans().map(|(at, _)| *at).filter(|at| group.paused_by(*at).is_some())
 }

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use tenure_core::fault::Fault;
 use tenure_model::{ClusterTime, Epoch, NextOffset, Partition};
 
+use super::calls::SuspectCalls;
+use super::gate::{LASTING_MS, PROMPT_MS, STUCK_MS};
 use crate::leader::member_status::Held;
-
-/// A shorter failure is routine: it raises no concern, and its end proves nothing.
-const LASTING_MS: u64 = 3_000;
 
 /// Failed attempts under one grant, with no commit between them.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +15,9 @@ pub(super) struct Failure {
     pub(super) epoch: Epoch,
     committed: Option<NextOffset>,
     pub(super) since: ClusterTime,
+    /// The report of the last attempt.
+    pub(super) failed_at: ClusterTime,
+    run_count: u32,
     /// Set once the owner has narrowed the failure down.
     pub(super) record: Option<NextOffset>,
 }
@@ -24,12 +26,25 @@ impl Failure {
     pub(super) fn is_lasting(&self, now: ClusterTime) -> bool {
         now.since(self.since) >= LASTING_MS
     }
+
+    pub(super) fn is_stuck(&self) -> bool {
+        self.failed_at.since(self.since) >= STUCK_MS
+    }
+
+    pub(super) fn is_due_for_trial(&self, now: ClusterTime) -> bool {
+        self.is_stuck() && now.since(self.failed_at) <= PROMPT_MS
+    }
 }
 
 pub(super) type Failures = BTreeMap<Partition, Failure>;
 
-/// Applies a heartbeat. Returns whether a record has committed in place after a lasting failure.
-pub(super) fn update(failures: &mut Failures, report: &[Held], now: ClusterTime) -> bool {
+/// Applies a heartbeat. `calls` are those of the one before. Returns whether a lasting failure has ended in place.
+pub(super) fn update(
+    failures: &mut Failures,
+    report: &[Held],
+    calls: &SuspectCalls,
+    now: ClusterTime,
+) -> bool {
     let earlier = std::mem::take(failures);
     let mut has_recovered = false;
 
@@ -40,20 +55,30 @@ pub(super) fn update(failures: &mut Failures, report: &[Held], now: ClusterTime)
         });
 
         let known = known.filter(|known| known.committed == held.committed);
-        failures.extend(next(known.copied(), held, now).map(|failure| (held.partition, failure)));
+        let call = calls.get(&held.partition).filter(|call| Some(call.record) == held.committed);
+        let failure = next(known.copied(), held, call.map_or(0, |call| call.running_ms), now);
+        failures.extend(failure.map(|failure| (held.partition, failure)));
     }
     has_recovered
 }
 
-fn next(known: Option<Failure>, held: &Held, now: ClusterTime) -> Option<Failure> {
+fn next(known: Option<Failure>, held: &Held, call_ms: u64, now: ClusterTime) -> Option<Failure> {
     let record = match held.fault? {
         Fault::Handler { record } => record,
         Fault::SinkAt { record } => Some(record),
         Fault::Sink | Fault::Source | Fault::LogDiverged(_) => return known,
     };
 
-    // Between an attempt and the next reading of its offset, the owner names no record.
-    let record = record.or(known.and_then(|known| known.record));
-    let since = known.map_or(now, |known| known.since);
-    Some(Failure { epoch: held.epoch, committed: held.committed, since, record })
+    // A member of 0.1.6 counts no attempts, so each of its heartbeats stands for one.
+    let unchanged =
+        known.filter(|known| known.run_count == held.failed_runs && known.run_count > 0);
+    Some(Failure {
+        epoch: held.epoch,
+        committed: held.committed,
+        since: known.map_or(ClusterTime(now.0.saturating_sub(call_ms)), |known| known.since),
+        failed_at: unchanged.map_or(now, |known| known.failed_at),
+        run_count: held.failed_runs,
+        // Between an attempt and the next reading of its offset, the owner names no record.
+        record: record.or(known.and_then(|known| known.record)),
+    })
 }

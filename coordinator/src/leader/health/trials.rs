@@ -1,29 +1,24 @@
-//! Decides when a partition is tried on another member, and when a member is drained.
+//! Decides when a partition is tried on another member.
 //!
-//! | Situation                                                   | Finding                        |
-//! |-------------------------------------------------------------|--------------------------------|
-//! | a partition has failed at one record for 10 s               | trial of that record           |
-//! | a drained member fails at a record                          | the same, at once              |
-//! | a member has been behind and much slower for a minute       | trial of its slowest partition |
-//! | two trials of records succeed, or one during a retest       | drained                        |
-//! | the partition is much faster, and its lender is still slow  | drained                        |
-//! | the probation is over                                       | retested                       |
-//! | a retested member has worked for five minutes               | cleared                        |
+//! | Situation                                                   | Trial                                                  |
+//! |-------------------------------------------------------------|--------------------------------------------------------|
+//! | a record has failed for 10 s, and has just failed again     | on the oldest healthy member, and then on the youngest |
+//! | a drained member fails at a record                          | the same, at once                                      |
+//! | a member has been behind and much slower for a minute       | of its slowest partition                               |
 //!
-//! A trial of a record that does not succeed is ended by its witness, with an objection in the release.
+//! An older witness that does not succeed ends the trial, with an objection in the release. A younger one may run a fix,
+//! and has an ordinary grant.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tenure_core::opinion::{Finding, Outcome, Trial, Verdict};
+use tenure_core::opinion::{Finding, Outcome, Trial};
 use tenure_core::state::{Group, Member};
 use tenure_model::{ClusterTime, MemberId, Partition};
 
 use super::evidence::{Evidence, MemberEvidence, TrialProgress};
 use super::pace::is_much_slower;
-use crate::leader::concern::{Obstacle, Opinion, SUBSTITUTIONS_MAX, probation_ms};
-
-/// How long a record fails before it is tried elsewhere.
-const STUCK_MS: u64 = 10_000;
+use crate::leader::concern::{Obstacle, Opinion, SUBSTITUTIONS_MAX};
 
 /// How long a member is slow before one of its partitions is tried elsewhere.
 const SLOW_MS: u64 = 60_000;
@@ -34,10 +29,7 @@ const TRIAL_MS: u64 = 60_000;
 /// After this long, the reported handler times of both members lie within the trial.
 const SPEED_TRIAL_MS: u64 = 40_000;
 
-/// How long a retested member works before its verdict ends.
-const RETEST_MS: u64 = 300_000;
-
-/// Trials of a drained member that start in one command.
+/// Trials of one member that start in one command.
 const TRIALS_AT_ONCE: usize = 256;
 
 /// One group at one moment.
@@ -55,7 +47,7 @@ impl<'a> Judge<'a> {
     pub(super) fn new(evidence: &'a Evidence, group: &'a Group, now: ClusterTime) -> Self {
         let is_needed = (evidence.members.values())
             .any(|member| !member.failures.is_empty() || member.pace.slow_since.is_some());
-        let witnesses = if is_needed { witnesses(evidence, group, now) } else { Vec::new() };
+        let witnesses = if is_needed { witnesses(evidence, group) } else { Vec::new() };
         Self { evidence, group, now, witnesses, gains: BTreeMap::new() }
     }
 
@@ -65,7 +57,7 @@ impl<'a> Judge<'a> {
         let mut findings = Vec::from_iter(record.trials().filter_map(ended));
         let Some(member) = self.evidence.members.get(name) else { return findings };
 
-        match self.change_of_verdict(record, member) {
+        match self.evidence.next_verdict(name, self.group, self.now) {
             Some(change) => findings.push(change),
             None => {
                 let trials = self.new_trials(name, record, member);
@@ -83,20 +75,19 @@ impl<'a> Judge<'a> {
     ) -> BTreeMap<Partition, Opinion> {
         let mut opinions = BTreeMap::new();
         for (&partition, failure) in &member.failures {
-            let opinion = if let Some(tried) = self.evidence.tried(partition, failure) {
-                Opinion::Given { witness: tried.trial.witness.clone(), outcome: tried.outcome }
-            } else if self.now < self.evidence.recovering_until {
-                Opinion::Recovering
-            } else if self.group.is_reserved(partition) || !self.group.takes_part(name) {
-                Opinion::Impossible(Obstacle::Intent)
-            } else if self.is_held_back(member, partition)
-                || self.able(name, partition).next().is_none()
-            {
-                Opinion::Impossible(Obstacle::NoWitness)
-            } else if self.evidence.is_excused(member, self.now) {
-                Opinion::Impossible(Obstacle::Recoveries)
-            } else {
-                Opinion::Due
+            let given =
+                self.evidence.stalls.of(partition, failure).and_then(|stall| stall.opinion.clone());
+            let is_due = self.witness(name, member, partition, false).is_some();
+            let is_repeated = |outcome: Outcome| outcome == Outcome::Abandoned && is_due;
+
+            let opinion = match given.filter(|(_, outcome)| !is_repeated(*outcome)) {
+                Some((witness, outcome)) => Opinion::Given { witness, outcome },
+                None if failure.failed_at < self.evidence.recovered_at => Opinion::Outdated,
+                None if self.group.is_reserved(partition) || !self.group.takes_part(name) => {
+                    Opinion::Impossible(Obstacle::Intent)
+                }
+                None if is_due => Opinion::Due,
+                None => Opinion::Impossible(Obstacle::NoWitness),
             };
             opinions.insert(partition, opinion);
         }
@@ -117,6 +108,7 @@ impl<'a> Judge<'a> {
                 // The lender's last attempt succeeded while the partition was being revoked.
                 Some(_) if state.records.first > *record => return Some(Outcome::Recovered),
                 Some(_) if own.map(|(_, next)| next) > *record => return Some(Outcome::Succeeded),
+                Some(_) if self.has_failed(trial) => return Some(Outcome::Failed),
                 None if self.now.since(progress.since) >= SPEED_TRIAL_MS => {
                     return Some(
                         self.compare(lender, trial, progress).unwrap_or(Outcome::Abandoned),
@@ -132,6 +124,13 @@ impl<'a> Judge<'a> {
         (!is_possible || self.now.since(progress.since) >= TRIAL_MS).then_some(Outcome::Abandoned)
     }
 
+    /// Whether a younger witness keeps failing at the record.
+    fn has_failed(&self, trial: &Trial) -> bool {
+        let witness = self.evidence.members.get(&trial.witness);
+        let failure = witness.and_then(|witness| witness.failures.get(&trial.partition));
+        failure.is_some_and(|failure| failure.record == trial.record)
+    }
+
     fn compare(&self, name: &MemberId, trial: &Trial, progress: &TrialProgress) -> Option<Outcome> {
         let witness = self.evidence.members.get(&trial.witness)?;
         let is_faster =
@@ -142,61 +141,30 @@ impl<'a> Judge<'a> {
         Some(if is_faster && stays_slow { Outcome::Succeeded } else { Outcome::Failed })
     }
 
-    fn change_of_verdict(&self, record: &Member, member: &MemberEvidence) -> Option<Finding> {
-        let verdict = record.verdict();
-        if let Some(until) = verdict.and_then(|verdict| verdict.until) {
-            return (until <= self.now).then_some(Finding::Retested);
-        }
-
-        if let Some(evidence) = member.proof.clone() {
-            let earlier = verdict.map_or(0, |verdict| verdict.count);
-            let until = Some(self.now.after(probation_ms(record.ttl_ms, earlier as usize)));
-            let count = earlier.saturating_add(1);
-            return Some(Finding::Drained(Verdict { evidence, count, until }));
-        }
-
-        let since = verdict.and(member.retested_at)?;
-        let works = member.handled_at > Some(since)
-            && self.evidence.untried(member).next().is_none()
-            && record.trials().next().is_none();
-        (works && self.now.since(since) >= RETEST_MS).then_some(Finding::Cleared)
-    }
-
     fn new_trials(
         &mut self,
         name: &MemberId,
         record: &Member,
         member: &MemberEvidence,
     ) -> Vec<Trial> {
-        let evidence = self.evidence;
-        let now = self.now;
         if self.witnesses.is_empty() {
             return Vec::new();
         }
 
-        if record.verdict().is_some_and(|verdict| verdict.until.is_some()) {
-            let mut trials: Vec<Trial> = Vec::new();
-            for (&partition, _) in evidence.untried(member) {
-                if trials.len() >= TRIALS_AT_ONCE {
-                    break;
-                }
-                if trials.iter().all(|trial| trial.partition != partition) {
-                    trials.extend(self.try_unit(name, member, partition, true).unwrap_or_default());
-                }
-            }
-            return trials;
-        }
-        if now < member.next_trial_at || record.trials().next().is_some() {
-            return Vec::new();
-        }
-        if member.failures.is_empty() {
+        let is_drain = record.verdict().is_some_and(|verdict| verdict.until.is_some());
+        if member.failures.is_empty() && !is_drain && record.trials().next().is_none() {
             return Vec::from_iter(self.try_speed(name, member));
         }
 
-        let mut stuck = evidence.untried(member).filter(|(_, failure)| {
-            now.since(failure.since) >= STUCK_MS && !evidence.is_excused(member, now)
-        });
-        stuck.find_map(|(at, _)| self.try_unit(name, member, *at, false)).unwrap_or_default()
+        let mut trials: Vec<Trial> = Vec::new();
+        for (&partition, failure) in &member.failures {
+            let is_due =
+                (is_drain || failure.is_due_for_trial(self.now)) && trials.len() < TRIALS_AT_ONCE;
+            if is_due && trials.iter().all(|trial| trial.partition != partition) {
+                trials.extend(self.try_unit(name, member, partition, is_drain).unwrap_or_default());
+            }
+        }
+        trials
     }
 
     /// The trials of all failing records in the unit of `partition`.
@@ -207,16 +175,11 @@ impl<'a> Judge<'a> {
         partition: Partition,
         is_drain: bool,
     ) -> Option<Vec<Trial>> {
-        if !self.group.may_lend(name, partition) || self.is_held_back(member, partition) {
+        if !self.group.may_lend(name, partition) {
             return None;
         }
 
-        // The oldest member is the least likely to run the same bad release. A drain spreads over all that work.
-        let (witness, _) = self.able(name, partition).min_by_key(|(witness, evidence)| {
-            let count = self.group.planned_count(witness) as usize + self.gain(witness);
-            is_drain.then_some((evidence.handled_at.is_none(), count))
-        })?;
-
+        let witness = self.witness(name, member, partition, is_drain)?;
         let unit = self.group.units().unit(partition);
         let mut trials = Vec::new();
         for (&partition, failure) in unit.iter().filter_map(|at| member.failures.get_key_value(at))
@@ -239,17 +202,40 @@ impl<'a> Judge<'a> {
             && member.next_speed_trial_at <= self.now;
         // The member needs another partition to show that it stays slow.
         let slowest = Some(member.pace.slowest()).filter(|all| is_due && all.len() > 1)?;
-        let partition = slowest.into_iter().find(|at| self.group.may_lend(name, *at))?;
+        let partition = slowest.into_iter().find(|at| {
+            self.group.may_lend(name, *at) && !self.evidence.types.needs.contains_key(at)
+        })?;
 
         let (witness, _) = (self.able(name, partition))
             .find(|(_, other)| !other.pace.is_behind && other.pace.slowness.is_none())?;
         Some(Trial { partition, record: None, witness: witness.clone() })
     }
 
-    /// Whether the unit contains a record that has had its trial.
-    fn is_held_back(&self, member: &MemberEvidence, partition: Partition) -> bool {
-        let tried = |part: Partition| self.evidence.tried(part, member.failures.get(&part)?);
-        self.group.units().unit(partition).into_iter().any(|part| tried(part).is_some())
+    /// The member for the next trial of the unit of `partition`.
+    fn witness(
+        &self,
+        name: &MemberId,
+        member: &MemberEvidence,
+        partition: Partition,
+        is_drain: bool,
+    ) -> Option<&'a MemberId> {
+        let lender = self.group.members.get(name)?;
+        let stall_of = |part| self.evidence.stalls.of(part, member.failures.get(&part)?);
+        let stalls =
+            Vec::from_iter(self.group.units().unit(partition).into_iter().filter_map(stall_of));
+
+        let able = self.able(name, partition).map(|(other, _)| (other, &self.group.members[other]));
+        let untried =
+            able.filter(|(_, record)| stalls.iter().all(|one| one.admits(lender, record)));
+
+        // The oldest member is the least likely to run the same release, and then the youngest. A drain spreads out.
+        let chosen = untried.min_by_key(|(other, record)| {
+            let is_younger = record.is_younger_than(lender);
+            let count = self.group.planned_count(other) as usize + self.gain(other);
+            let burden = is_drain.then_some((record.is_new(), count));
+            (is_younger, burden, is_younger.then_some(Reverse(record.epoch)))
+        });
+        chosen.map(|(other, _)| other)
     }
 
     /// The witnesses that can take a partition of `lender`.
@@ -271,25 +257,16 @@ impl<'a> Judge<'a> {
 /// The findings that end a member's trials and its verdict, once the cluster has turned second opinions off.
 pub(super) fn withdraw(record: &Member) -> Vec<Finding> {
     let ended = record.trials().map(|trial| Finding::TrialEnded(trial, Outcome::Abandoned));
-    ended.chain(record.verdict().map(|_| Finding::Cleared)).collect()
+    let cleared = record.verdict().map(|_| Finding::Cleared);
+    ended.chain(cleared).chain(record.is_new().then_some(Finding::Settled)).collect()
 }
 
 fn witnesses<'a>(
     evidence: &'a Evidence,
     group: &'a Group,
-    now: ClusterTime,
 ) -> Vec<(&'a MemberId, &'a MemberEvidence)> {
-    let mut witnesses = Vec::new();
-    for (name, record) in &group.members {
-        let Some(member) = evidence.members.get(name) else { continue };
-        let is_live = member.has_reported && record.silent_until.is_none();
-        let is_healthy = record.verdict().is_none()
-            && evidence.concern(name, group, now).is_none()
-            && evidence.untried(member).next().is_none();
-        if is_live && is_healthy && group.takes_part(name) {
-            witnesses.push((name, member));
-        }
-    }
+    let healthy = evidence.members.iter().filter(|(_, member)| member.healthy_since.is_some());
+    let mut witnesses = Vec::from_iter(healthy.filter(|(name, _)| group.takes_part(name)));
 
     let verdicts = group.members.values().filter_map(Member::verdict);
     if verdicts.filter(|verdict| verdict.until.is_some()).count()

@@ -31,6 +31,7 @@ fn record(silent_until: Option<ClusterTime>) -> Member {
         silence_max_ms: None,
         standing: None,
         drain_ms: None,
+        selection_id: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

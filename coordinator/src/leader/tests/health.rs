@@ -20,6 +20,7 @@ fn rig() -> Rig {
 fn heartbeat(rig: &Rig, session: SessionId) -> Heartbeat {
     Heartbeat {
         handlers: None,
+        types_revision: 0,
         session,
         receipt: at(rig.now_ms),
         sequence: 1,

@@ -16,6 +16,7 @@ pub(super) fn running(partition: Partition, epoch: Epoch) -> Held {
         fault: None,
         committed: None,
         hindrance: None,
+        failed_runs: 0,
     }
 }
 

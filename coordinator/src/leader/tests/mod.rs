@@ -144,6 +144,7 @@ impl Rig {
                 follows: None,
                 selection: None,
                 drain_ms: None,
+                declared_types: None,
                 continues: shape.continues,
                 weight: 1,
                 secret: tenure_model::SecretHash::default(),
@@ -257,6 +258,7 @@ impl Rig {
         let receipt = at(self.now_ms);
         let heartbeat = Heartbeat {
             handlers: None,
+            types_revision: 0,
             session,
             receipt,
             sequence,

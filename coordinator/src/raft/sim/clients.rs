@@ -75,6 +75,7 @@ pub(super) fn prepare() -> Vec<Command> {
         follows: None,
         selection: None,
         drain_ms: None,
+        declared_types: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

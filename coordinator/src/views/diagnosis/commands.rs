@@ -3,7 +3,7 @@
 use tenure_core::intent::{IntentId, Scope, Selector};
 
 use super::Known;
-use crate::naming::partition_name;
+use crate::naming::{command, partition_name, quote};
 
 impl Known<'_> {
     /// A command that reads the group, or `subject` in it.
@@ -27,11 +27,7 @@ impl Known<'_> {
     }
 
     pub(super) fn command(&self, verb: &str, subject: Option<&str>, flags: &str) -> String {
-        let names: Vec<String> = [self.id.as_str()].into_iter().chain(subject).map(quote).collect();
-        if names.iter().any(|name| name.starts_with('-')) {
-            return format!("`tenure {verb}{flags} -- {}`", names.join(" "));
-        }
-        format!("`tenure {verb} {}{flags}`", names.join(" "))
+        command(verb, self.id, subject, flags)
     }
 
     /// The command that ends an intent.
@@ -62,12 +58,4 @@ impl Known<'_> {
             }
         }
     }
-}
-
-/// Quotes one argument. The `=` of `NAME=VALUE` needs no quotes.
-fn quote(word: &str) -> String {
-    let quoter = shlex::Quoter::new().allow_nul(true);
-    let parts: Vec<_> =
-        word.splitn(2, '=').map(|part| quoter.quote(part).unwrap_or_default()).collect();
-    parts.join("=")
 }

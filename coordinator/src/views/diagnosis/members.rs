@@ -50,7 +50,11 @@ impl Known<'_> {
         if let (Some(backlog), Some(connection)) = (&mut backlog, &connection) {
             backlog.cause += &format!("; {}", connection.cause);
         }
-        [self.of_membership(name, member), backlog, connection].into_iter().flatten().min()
+        let absorbed = self.of_absorbed_errors(name);
+        [self.of_membership(name, member), absorbed, backlog, connection]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn of_membership(&self, name: &MemberId, member: &Member) -> Option<Diagnosis> {
@@ -81,8 +85,7 @@ impl Known<'_> {
                 ),
             });
         }
-        if let Some(verdict) = self.of_verdict(name, member).or_else(|| self.of_paused_record(name))
-        {
+        if let Some(verdict) = self.of_verdict(name, member).or_else(|| self.of_halt(name)) {
             return Some(verdict);
         }
         if let Some(selector) = group.cordoned_by(name) {
@@ -129,6 +132,10 @@ impl Known<'_> {
                 Some(_) => (
                     "partitions were moved away and are pinned to others",
                     format!("{} balances the rest", self.change("rebalance", None, &[])),
+                ),
+                None if self.is_superseded(member) => (
+                    "partitions with a new event type stay with the release that handles it",
+                    "nothing: finish the rollout".to_owned(),
                 ),
                 None => (
                     "no partition is left for it",

@@ -1,12 +1,13 @@
 //! Tells a bad record, a bad member and a shared outage apart.
 
-use tenure_core::opinion::{Outcome, Trial};
+use tenure_core::opinion::{Outcome, Verdict};
 use tenure_core::state::Member;
 use tenure_model::{LabelName, MemberId, NextOffset, Partition};
 
 use super::{Diagnosis, Known, Problem, seconds};
-use crate::leader::concern::{Concern, Obstacle, Opinion};
-use crate::naming::partition_name;
+use crate::leader::concern::{Obstacle, Opinion};
+use crate::leader::member_status::MemberStatus;
+use crate::naming::{partition_name, verdict_text};
 
 /// What is known about the cause of a failure at one record.
 pub(super) struct Blame {
@@ -17,52 +18,34 @@ pub(super) struct Blame {
 }
 
 impl Known<'_> {
-    /// A member that is drained after its trials.
+    /// A member that is drained by a verdict.
     pub(super) fn of_verdict(&self, name: &MemberId, member: &Member) -> Option<Diagnosis> {
         let verdict = member.verdict()?;
         let wait = seconds(verdict.until?.since(self.state.time));
+        let witness = self.group.members.get(&verdict.evidence.witness);
         let (problem, fix) = match verdict.is_failure() {
+            true if witness.is_some_and(|witness| witness.is_younger_than(member)) => {
+                (Problem::MemberFails, "check its log, and replace its release or fix its host")
+            }
             true => {
                 (Problem::MemberFails, "check its log, and roll back its release or fix its host")
             }
             false => (Problem::MemberSlow, "check its release, its host and its limits"),
         };
 
-        let mut cause =
-            format!("{} is drained: {}", self.who(name), self.proof(name, &verdict.evidence));
+        let mut cause = format!("{} is drained: {}", self.who(name), self.proof(name, verdict));
         if !member.owned.is_empty() {
             cause += &format!("; {} of its partitions have not moved", member.owned.len());
         }
-        let error = self.heard.status(self.id, name).map_or("", |status| &status.last_error);
+        let error = self.heard.status(self.id, name).map_or("", MemberStatus::last_trouble);
         if verdict.is_failure() && !error.is_empty() {
             cause += &format!("; its last error: {error}");
         }
 
-        let selects_alike = |other: &Member| {
-            let both = member.standing.as_ref().zip(other.standing.as_ref());
-            both.is_some_and(|(own, other)| own.selection == other.selection)
-        };
-        let mut last = "other members may ignore records that it selects, so pause their topics before you stop or drain it".to_owned();
-        if member.owned.is_empty() && self.group.members.values().all(selects_alike) {
-            last = format!("{} keeps it drained", self.change("drain", Some(name.as_str()), &[]));
-        }
         let rebalance = self.change("rebalance", None, &[]);
-        let next = format!(
-            "{fix}; it is tested again in {wait}, after a restart, or after {rebalance}; {last}"
-        );
-        Some(Diagnosis::new(problem, cause, next))
-    }
-
-    /// A stuck member whose partitions are paused, and therefore show no failure.
-    pub(super) fn of_paused_record(&self, name: &MemberId) -> Option<Diagnosis> {
-        let status = self.heard.status(self.id, name)?;
-        (status.concern == Some(Concern::Stuck) && status.opinions.is_empty()).then(|| {
-            Diagnosis::new(
-                Problem::MemberFails,
-                format!("{} failed at a record that other members would ignore, and its partition is paused", self.who(name)),
-                "deploy a fixed release, and resume only when all members select such records",
-            )
-        })
+        let next =
+            format!("{fix}; it is tested again in {wait}, after a restart, or after {rebalance}");
+        Some(self.with_halt(name, Diagnosis::new(problem, cause, next)))
     }
 
     /// Weighs a failure at `record`. `fix` is the general advice, and `is_plausible` whether the error can be the record's.
@@ -100,16 +83,13 @@ impl Known<'_> {
                     self.who(owner),
                     self.difference(owner, &witness)
                 ),
-                format!(
-                    "{fix}; before you stop {owner}, {} keeps other members from passing such records; resume only when all members select them",
-                    self.change("pause", name.split('/').next(), &[])
-                ),
+                format!("{fix}; after a rollback, other members skip such records unless a recently added condition selects them"),
             ),
-            (Opinion::Due | Opinion::Recovering | Opinion::Impossible(_), Some(verdict), None) => without_skip(
-                format!("; the member is at fault: {}", self.proof(owner, &verdict.evidence)),
-                format!("roll back the release of {owner}, or fix its host{}", self.held_by_intent(partition)),
+            (Opinion::Due | Opinion::Outdated | Opinion::Impossible(_), Some(verdict), None) => without_skip(
+                format!("; the member is at fault: {}", self.proof(owner, verdict)),
+                format!("replace the release of {owner}, or fix its host{}", self.held_by_intent(partition)),
             ),
-            (Opinion::Recovering, ..) => without_skip(
+            (Opinion::Outdated, ..) => without_skip(
                 "; other records have just recovered".to_owned(),
                 "wait for the next attempt".to_owned(),
             ),
@@ -182,12 +162,16 @@ impl Known<'_> {
         })
     }
 
-    fn proof(&self, name: &MemberId, trial: &Trial) -> String {
+    fn proof(&self, name: &MemberId, verdict: &Verdict) -> String {
+        let trial = &verdict.evidence;
         let partition = partition_name(self.state, self.id, trial.partition);
         let witness = self.who(&trial.witness);
         let difference = self.difference(name, &trial.witness);
 
         match trial.record {
+            _ if verdict.symptom.is_some() => {
+                verdict_text(self.state, self.id, name, verdict) + &difference
+            }
             Some(record) => format!(
                 "it failed records that another member then handled, most recently {witness} at offset {record} of {partition}{difference}"
             ),
@@ -226,9 +210,6 @@ const fn obstacle_text(obstacle: Obstacle) -> &'static str {
     match obstacle {
         Obstacle::Off => "it has had no second opinion",
         Obstacle::Intent => "an operator's intent prevents a second opinion",
-        Obstacle::Recoveries => {
-            "other records have recently recovered, which suspends second opinions"
-        }
         Obstacle::NoWitness => "no healthy member can give a second opinion",
     }
 }

@@ -109,6 +109,7 @@ impl Known<'_> {
                     ),
                 )),
                 Hindrance::OpenTransaction { .. } => None,
+                Hindrance::AwaitsType { .. } => self.of_awaited_type(name, owner, held),
             },
         }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use tenure_core::command::{Failure, ReleaseReason};
 use tenure_core::continuity::FormerOwner;
 use tenure_core::event::FreeCause;
+use tenure_core::event_types::{EventTypes, SelectionId};
 use tenure_core::fault::{Divergence, Fault};
 use tenure_core::history::{Moment, PastGrants};
 use tenure_core::intent::{Scope, Selector};
@@ -20,6 +21,7 @@ use super::super::describe::{describe_group, list_groups};
 use super::*;
 use crate::leader::breaks::BreakCounts;
 use crate::leader::concern::Concern;
+use crate::leader::handler_times::HandlerReport;
 use crate::leader::member_status::{
     Backlog, Growth, Held, Hindrance, MemberStatus, Phase, RefusedJoin, RefusedTarget, Statuses,
     Vanished,
@@ -63,6 +65,7 @@ fn member() -> Member {
         silence_max_ms: None,
         standing: None,
         drain_ms: None,
+        selection_id: None,
         continues: false,
         weight: 1,
         secret: SecretHash([0; 32]),
@@ -111,6 +114,7 @@ impl Scene {
             fault: None,
             committed: None,
             hindrance: None,
+            failed_runs: 0,
         };
         Self {
             group,
@@ -180,8 +184,17 @@ impl Scene {
 
     fn judge(&mut self, record: Option<NextOffset>) {
         let evidence = Trial { partition: partition(), record, witness: name("bob") };
-        let verdict = Some(Verdict { evidence, count: 1, until: Some(ClusterTime(300_000)) });
+        let verdict =
+            Some(Verdict { evidence, count: 1, until: Some(ClusterTime(300_000)), symptom: None });
         self.ann().standing = Some(Arc::new(Standing { verdict, ..Standing::default() }));
+    }
+
+    /// `bob` declares nothing.
+    fn declare(&mut self, text: &str) {
+        let selections = [(SelectionId(1), text.to_owned())].into();
+        self.group.event_types = Some(Arc::new(EventTypes { selections, ..EventTypes::default() }));
+        self.group.members.insert(name("bob"), member());
+        self.ann().selection_id = Some(SelectionId(1));
     }
 
     fn move_to_bob(&mut self) {
@@ -313,6 +326,41 @@ const CASES: &[Case] = &[
         |scene| scene.judge(Some(NextOffset::new(41).unwrap())),
         Problem::MemberFails,
         "most recently bob at offset 41 of orders/0",
+    ),
+    (
+        |scene| {
+            let halt = "a record keeps failing; roll back".to_owned();
+            scene.status.rollout = Some(v1::MemberRollout { halt, ..Default::default() });
+        },
+        Problem::RolloutHalted,
+        "the rollout halts at ann: a record keeps failing",
+    ),
+    (
+        |scene| {
+            scene.held.hindrance = Some(Box::new(Hindrance::AwaitsType {
+                record: NextOffset::ZERO,
+                selections: [SelectionId(2)].into(),
+                conditions: "refunds".to_owned(),
+            }));
+        },
+        Problem::TypeAwaited,
+        "orders/0 waits at offset 0: ann has no handler for refunds",
+    ),
+    (
+        |scene| scene.declare("digest 0123"),
+        Problem::TypesUnprotected,
+        "the handlers' conditions exceed 16384 bytes",
+    ),
+    (|scene| scene.declare("[]"), Problem::TypesUnprotected, "bob runs Tenure 0.1.6 or earlier"),
+    (
+        |scene| {
+            let last_absorbed = "no VAT rate".to_owned();
+            let report =
+                HandlerReport { absorbed_last_minute: 10, last_absorbed, ..Default::default() };
+            scene.status.handlers = Some(Arc::new(report));
+        },
+        Problem::ErrorsAbsorbed,
+        "10 failures in the last minute; the last error: no VAT rate",
     ),
     (
         |scene| scene.judge(None),

@@ -40,6 +40,7 @@ impl Known<'_> {
             [self.of_skips(), self.of_unserved_rows(), self.of_forgotten()].into_iter().flatten(),
         );
         all.extend(self.of_awaited_topics());
+        all.extend(self.of_unprotected_types());
         all.extend(self.of_retried_letters().or_else(|| self.of_stored_letters()));
         self.with_unfenced_writes(all.into_iter().min())
     }

@@ -1,58 +1,130 @@
 //! Incidents in which handlers fail or are slow, on some members or on all.
 //!
-//! In addition to the parts that all incidents run, the SDK's partition machine, its terms of a loan and its handler times
-//! are real. The handlers, the dead-letter streak and a Kubernetes Deployment are modelled.
+//! In addition to the parts that all incidents run, the SDK's partition machine, its terms of a loan, its rulings on event
+//! types and its reports are real. The handlers, the dead-letter streak and a Kubernetes Deployment are modelled.
 
 mod deployment;
 mod grant;
 mod replica;
+mod rollout;
 mod script;
 mod truth;
 
 use tenure_core::Command;
 use tenure_core::command::{MovePartition, OperatorContext};
 use tenure_core::level::NEWEST;
-use tenure_core::opinion::{SETTING, Trial};
-use tenure_model::FeatureLevel;
+use tenure_core::opinion::{Finding, SETTING, Trial};
+use tenure_core::rollout::Override;
+use tenure_model::{FeatureLevel, MemberId};
 
 use self::deployment::Deployment;
+use self::rollout::DEPLOY_MS;
+pub use self::rollout::{Noise, Release, Rollout};
 use self::script::{BEGIN_MS, STEP_MS};
 pub use self::script::{Kind, Script, Twist};
 pub use self::truth::Facts;
 use self::truth::Truth;
 use super::node::{Node, group};
 
+/// The usual time for one pod of a rollout, and the delay from which the rollout counts as halted.
+const POD_MS: u64 = 72_000;
+const LATE_MS: u64 = 600_000;
+
+struct World {
+    script: Script,
+    node: Node,
+    truth: Truth,
+    deployment: Deployment,
+    is_twisted: bool,
+}
+
+impl World {
+    fn step(&mut self, release: u8) {
+        let Self { script, node, truth, deployment, is_twisted } = self;
+        let now_ms = truth.now_ms + STEP_MS;
+        node.advance(now_ms);
+        truth.produce(now_ms);
+        deployment.roll(release, truth, now_ms);
+
+        // The first members stand for a group that has run for long.
+        if now_ms == 1_000 {
+            let settled = |name: &MemberId| (group(), name.clone(), Finding::Settled);
+            let findings = truth.started.keys().map(settled).collect();
+            if node.state().supports_rollouts() {
+                node.command(&Command::RecordFindings { findings });
+            }
+        }
+
+        for place in 0..deployment.replicas.len() {
+            // Between two members' steps, so that it can come before a witness's attempt.
+            *is_twisted = *is_twisted || script.intervene(node, deployment, now_ms).is_some();
+            deployment.replicas[place].step(node, truth);
+        }
+        truth.observe(node);
+    }
+
+    fn run(&mut self, release: u8, duration_ms: u64) {
+        (0..duration_ms / STEP_MS).for_each(|_| self.step(release));
+    }
+
+    /// Returns whether the rollout completes before it is late.
+    fn deploy(&mut self, release: u8) -> bool {
+        let limit_ms = self.script.member_count as u64 * POD_MS + LATE_MS;
+        (0..limit_ms / STEP_MS).any(|_| {
+            self.step(release);
+            self.deployment.runs_only(release)
+        })
+    }
+
+    /// The operator rolls a bad release back, and accepts any other that is late.
+    fn roll_out(&mut self, rollout: Rollout) {
+        self.run(1, DEPLOY_MS);
+        match rollout.undo_after_ms {
+            Some(duration_ms) => self.run(2, duration_ms),
+            None => self.truth.facts.is_late = !self.deploy(2),
+        }
+
+        let is_undone = rollout.release.is_bad() || rollout.undo_after_ms.is_some();
+        if self.truth.facts.is_late && !is_undone {
+            let operator =
+                OperatorContext { request: "accept".parse().expect("a name"), ..operator() };
+            let decision = Override::AcceptRelease;
+            self.node.command(&Command::OverrideRollout { operator, group: group(), decision });
+        }
+
+        let wanted = if is_undone { 1 } else { 2 };
+        self.truth.facts.is_remedy_late = !self.deploy(wanted);
+        self.run(wanted, 30_000);
+    }
+}
+
 impl Script {
     /// Plays the incident.
     #[must_use]
     pub fn play(self) -> Facts {
-        let mut node =
-            Node::new(if self.twist == Twist::OldNodes { FeatureLevel(5) } else { NEWEST });
-        let mut truth = Truth::new(self);
-        let mut deployment = Deployment::new(self);
-        let mut is_twisted = false;
+        let mut world = World {
+            script: self,
+            node: Node::new(if self.twist == Twist::OldNodes { FeatureLevel(5) } else { NEWEST }),
+            truth: Truth::new(self),
+            deployment: Deployment::new(self),
+            is_twisted: self.twist == Twist::Nothing,
+        };
 
-        for now_ms in (1..=self.end_ms / STEP_MS).map(|step| step * STEP_MS) {
-            node.advance(now_ms);
-            truth.produce(now_ms);
-            deployment.roll(&mut truth, now_ms);
-
-            for place in 0..deployment.replicas.len() {
-                // Between two members' steps, so that it can come before a witness's attempt.
-                is_twisted =
-                    is_twisted || self.intervene(&mut node, &mut deployment, now_ms).is_some();
-                deployment.replicas[place].step(&mut node, &mut truth);
+        match self.rollout {
+            Some(rollout) => world.roll_out(rollout),
+            None => {
+                (1..=self.end_ms / STEP_MS).for_each(|at| world.step(self.release_at(at * STEP_MS)))
             }
-            truth.observe(&mut node);
         }
-        truth.finish(&node)
+        world.truth.finish(&world.node)
     }
 
     /// Causes the twist, if it is an event and its moment has come.
     fn intervene(self, node: &mut Node, deployment: &mut Deployment, now_ms: u64) -> Option<()> {
         let found = node.state().groups.get(&group())?;
         let trial = || found.members.values().find_map(|member| member.trials().next());
-        let has_verdict = found.members.values().any(|member| member.verdict().is_some());
+        let event_ms = self.rollout.map_or(BEGIN_MS + self.length_ms / 2, |one| one.event_ms);
+        let has_verdict = || found.members.values().any(|member| member.verdict().is_some());
 
         match self.twist {
             Twist::Pin if now_ms >= BEGIN_MS => {
@@ -67,18 +139,26 @@ impl Script {
                 };
                 node.command(&Command::MovePartition(pin));
             }
-            Twist::ElectionAtVerdict if has_verdict => node.elect(),
-            Twist::SwitchedOff if has_verdict => {
+            Twist::ElectionAtVerdict if has_verdict() => node.elect(),
+            Twist::SwitchedOff if has_verdict() => {
                 let changes = vec![(SETTING.to_owned(), 0)];
                 node.command(&Command::ChangeSettings { operator: operator(), changes });
             }
-            Twist::Election if now_ms >= BEGIN_MS + self.length_ms / 2 => node.elect(),
+            Twist::Election if now_ms >= event_ms => node.elect(),
             Twist::ElectionInTrial if trial().is_some() => node.elect(),
             Twist::WitnessDies => deployment.replica(&trial()?.witness).kill(node),
             Twist::WitnessHangs => {
                 let Trial { partition, witness, .. } = trial()?;
                 deployment.replica(&witness).hangs_at = Some(partition);
             }
+            Twist::CutOff if now_ms >= DEPLOY_MS + 40_000 => {
+                deployment.replicas[self.victim].kill(node)
+            }
+            Twist::CutOff if now_ms >= DEPLOY_MS + 7_500 => {
+                deployment.replicas[self.victim].is_cut_off = true;
+                return None;
+            }
+            Twist::RestartAtVerdict if has_verdict() => deployment.restart(self.victim, now_ms),
             _ => return None,
         }
         Some(())

@@ -281,6 +281,7 @@ pub(super) fn service_settings(member: MemberId, secret: [u8; 32], seed: u64) ->
         silence_max: Duration::from_secs(3),
         hands_over: false,
         selection: None,
+        declared_types: None,
         drain: Duration::ZERO,
         weight: 1,
         labels: BTreeMap::new(),

@@ -151,6 +151,7 @@ impl<X: Transaction> Plan<X> {
         }
         let call_max = routes.deadline_max(settings.deadline()).saturating_add(COMMIT_ALLOWANCE);
         builder = builder.drain_time(call_max.max(settings.shutdown_timeout));
+        builder = builder.declare_types(routes.declared_types());
         if settings.second_opinion {
             builder = builder.second_opinion(routes.selection());
         }

@@ -56,23 +56,27 @@ impl fmt::Display for Unselected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("no handler selects the record")?;
         let Some(conditions) = &self.nearly_met else { return Ok(()) };
-
-        let each = conditions.iter().map(|condition| match condition {
-            Condition::Header(name, values) => {
-                let values = values.iter().map(|value| format!("\"{}\"", value.escape_ascii()));
-                format!("header {name:?} = {}", alternatives(values))
-            }
-            Condition::Field(path, values) => {
-                let values = values.iter().map(|value| format!("{value:?}"));
-                format!("field {path:?} = {}", alternatives(values))
-            }
-        });
-        let wanted = each.collect::<Vec<_>>().join(" and ");
+        let wanted = conditions_text(conditions);
         write!(f, ", although it seems meant for the one with {wanted}")
     }
 }
 
 impl Error for Unselected {}
+
+/// The conditions of one handler, for operators.
+pub(crate) fn conditions_text(conditions: &[Condition]) -> String {
+    let each = conditions.iter().map(|condition| match condition {
+        Condition::Header(name, values) => {
+            let values = values.iter().map(|value| format!("\"{}\"", value.escape_ascii()));
+            format!("header {name:?} = {}", alternatives(values))
+        }
+        Condition::Field(path, values) => {
+            let values = values.iter().map(|value| format!("{value:?}"));
+            format!("field {path:?} = {}", alternatives(values))
+        }
+    });
+    each.collect::<Vec<_>>().join(" and ")
+}
 
 fn alternatives(values: impl Iterator<Item = String>) -> String {
     shorten(Some(&values.collect::<Vec<_>>().join(" or ")))

@@ -1,9 +1,11 @@
 //! The supplied Deployment: one surplus pod, none unavailable, and `/ready?work` as the readiness probe.
+//!
+//! Static members run in a parallel StatefulSet instead, which stops a pod before it starts the next.
 
 use tenure_model::MemberId;
 
 use super::replica::Replica;
-use super::script::{Process, Script};
+use super::script::{Process, Script, Twist};
 use super::truth::Truth;
 
 const MIN_READY_MS: u64 = 60_000;
@@ -19,6 +21,9 @@ pub(super) struct Deployment {
     pods: Vec<Pod>,
     /// When the pod that is being created starts.
     start_at_ms: Option<u64>,
+    any_ready_ms: u64,
+    /// When a pod of release 1 that has stopped by accident is back.
+    restart_at_ms: Option<u64>,
 }
 
 struct Pod {
@@ -26,25 +31,45 @@ struct Pod {
     available_at_ms: u64,
     probe_passed_ms: u64,
     is_failing: bool,
+    is_producing: bool,
+    has_verdict: bool,
 }
 
 impl Deployment {
     pub(super) const fn new(script: Script) -> Self {
-        Self { script, replicas: Vec::new(), pods: Vec::new(), start_at_ms: None }
+        Self {
+            script,
+            replicas: Vec::new(),
+            pods: Vec::new(),
+            start_at_ms: None,
+            any_ready_ms: 0,
+            restart_at_ms: None,
+        }
     }
 
     pub(super) fn replica(&mut self, name: &MemberId) -> &mut Replica {
         self.replicas.iter_mut().find(|replica| replica.name == *name).expect("no member rejoins")
     }
 
-    pub(super) fn roll(&mut self, truth: &mut Truth, now_ms: u64) {
+    pub(super) fn restart(&mut self, number: usize, now_ms: u64) {
+        self.replicas[number].stop();
+        self.restart_at_ms = Some(now_ms + POD_START_MS);
+    }
+
+    pub(super) fn runs_only(&self, release: u8) -> bool {
+        self.restart_at_ms.is_none() && self.pods.iter().all(|pod| pod.process.release == release)
+    }
+
+    pub(super) fn roll(&mut self, release: u8, truth: &mut Truth, now_ms: u64) {
         let Script { member_count, victim, .. } = self.script;
-        let release = self.script.release_at(now_ms);
         while self.replicas.len() < member_count {
             self.start(release, 0, truth);
         }
         if self.script.restarts_victim_at(now_ms) {
             self.replicas[victim].stop();
+        }
+        if self.restart_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
+            self.start(1, now_ms + MIN_READY_MS, truth);
         }
         self.probe(truth, now_ms);
 
@@ -56,10 +81,11 @@ impl Deployment {
         let oldest = old.iter().min_by_key(|pod| is_available(pod)).map(|pod| pod.process);
         truth.facts.is_rolled_out = old.is_empty() && serving_count == member_count;
 
-        if let Some(oldest) = oldest.filter(|_| serving_count > member_count) {
+        let surplus = usize::from(oldest.is_some() && self.script.twist != Twist::Static);
+        if let Some(oldest) = oldest.filter(|_| serving_count >= member_count + surplus) {
             truth.facts.old_stopped_count += usize::from(oldest.release == 1);
             self.replicas[oldest.number].stop();
-        } else if self.pods.len() < member_count + usize::from(oldest.is_some())
+        } else if self.pods.len() < member_count + surplus
             && *self.start_at_ms.get_or_insert(now_ms + POD_START_MS) <= now_ms
         {
             self.start_at_ms = None;
@@ -72,8 +98,16 @@ impl Deployment {
         truth.running.retain(|process| self.replicas[process.number].is_running());
 
         for pod in &mut self.pods {
-            let is_failing = self.replicas[pod.process.number].is_failing();
-            truth.facts.ready_again_count += usize::from(pod.is_failing && !is_failing);
+            let rollout = self.replicas[pod.process.number].rollout();
+            if !rollout.is_announced() && pod.available_at_ms > 0 {
+                pod.available_at_ms = now_ms + MIN_READY_MS;
+            } else if !std::mem::replace(&mut pod.is_producing, true) {
+                truth.producers.push(pod.process.release);
+            }
+
+            let is_failing = rollout.halt.is_some();
+            truth.facts.ready_again_count += usize::from(pod.has_verdict && !is_failing);
+            pod.has_verdict = is_failing && (pod.has_verdict || rollout.is_failing);
             pod.is_failing = is_failing;
 
             if !is_failing {
@@ -82,10 +116,18 @@ impl Deployment {
                 pod.available_at_ms = now_ms + MIN_READY_MS;
             }
         }
+
+        if self.pods.iter().any(|pod| !pod.is_failing) {
+            self.any_ready_ms = now_ms;
+        }
+        truth.facts.all_unready_ms = truth.facts.all_unready_ms.max(now_ms - self.any_ready_ms);
     }
 
     fn start(&mut self, release: u8, available_at_ms: u64, truth: &mut Truth) {
-        let process = Process { number: self.replicas.len(), release };
+        let is_free = |place: &usize| self.pods.iter().all(|pod| pod.process.place != *place);
+        let place = (0..self.pods.len()).find(is_free).unwrap_or(self.pods.len());
+        let process =
+            Process { number: self.replicas.len(), release, place, started_ms: truth.now_ms };
         let replica = Replica::new(self.script, process);
         truth.started.insert(replica.name.clone(), process);
         truth.running.insert(process);
@@ -96,6 +138,8 @@ impl Deployment {
             available_at_ms,
             probe_passed_ms: truth.now_ms,
             is_failing: false,
+            is_producing: false,
+            has_verdict: false,
         });
     }
 }

@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use tenure_coordinator::parts::verify;
 use tenure_model::{NextOffset, Partition};
+use tenure_proto::v1;
 use tenure_sdk::Backoff;
 use tenure_sdk::opinion::{Objection, Outcome, Terms};
 use tenure_sdk::partition::{
     Continuity, Delivery, HandlerEnd, Input, Machine, Now, Output, RetryPolicy, Settings, Step,
 };
 use tenure_sdk::report::times::{HandlerTimes, Spent};
+use tenure_sdk::report::totals::Totals;
+use tenure_sdk::rollout::{AwaitedType, EventTypes, Ruling};
 use tenure_sdk::session::Progress;
 use tenure_sdk::session::machine::{Act, Granted, Status};
 
@@ -21,6 +24,7 @@ use crate::incident::node::{Node, group};
 use crate::incident::tick;
 
 const STREAK_MAX: u32 = 10;
+const RETEST_DOUBTS: u32 = 14;
 
 /// What the grants of a process share.
 pub(super) struct Shared {
@@ -28,6 +32,10 @@ pub(super) struct Shared {
     pub(super) acts: Vec<Act>,
     pub(super) times: HandlerTimes,
     pub(super) handled: u64,
+    pub(super) totals: Totals,
+    pub(super) types: Arc<EventTypes>,
+    /// False for a member of 0.1.6 or earlier.
+    pub(super) is_current: bool,
     /// Consecutive dead letters, and the offset after them.
     streaks: BTreeMap<Partition, (u32, usize)>,
 }
@@ -44,12 +52,31 @@ pub(super) struct Grant {
     /// When the handler finished its last record, or had none.
     free_since_ms: u64,
     hangs: bool,
+    /// The start of a long call, for which a revocation waits.
+    call_since_ms: Option<u64>,
+    is_ending: bool,
+    awaited: Option<Box<AwaitedType>>,
 }
 
 impl Shared {
-    pub(super) fn new(process: Process) -> Self {
-        let (acts, times, streaks) = Default::default();
-        Self { process, acts, times, handled: 0, streaks }
+    pub(super) fn new(process: Process, is_current: bool) -> Self {
+        let (acts, times, totals, types, streaks) = Default::default();
+        Self { process, acts, times, handled: 0, totals, types, is_current, streaks }
+    }
+
+    fn count(&mut self, partition: Partition, attempt: Attempt, cost_ms: u64) {
+        if !matches!(attempt, Attempt::Unselected | Attempt::Kept) {
+            let is_setback = matches!(attempt, Attempt::Rejected | Attempt::Deferred);
+            self.totals.add_records(partition, 1, is_setback.into());
+        }
+
+        if attempt == Attempt::Handled {
+            let spent =
+                Spent { records: 1, handler: Duration::from_millis(cost_ms), ..Spent::default() };
+            self.times.add(partition, spent);
+            self.totals.add_call(partition, spent);
+            self.handled += 1;
+        }
     }
 }
 
@@ -73,12 +100,16 @@ impl Grant {
             singly_before: None,
             free_since_ms: 0,
             hangs,
+            call_since_ms: None,
+            is_ending: false,
+            awaited: None,
         }
     }
 
     pub(super) fn step(&mut self, shared: &mut Shared, node: &Node, truth: &mut Truth) {
         let now = Now { at: tick(truth.now_ms), lease_is_live: true, continuity: Continuity::Off };
-        if self.singly_before.is_some() && !self.hangs {
+        let is_fenced = truth.log(self.granted.partition).fence > Some(self.granted.epoch);
+        if self.singly_before.is_some() && !self.hangs && !is_fenced {
             self.work(shared, truth);
         }
         if self.machine.next_wake().is_some_and(|wake| wake <= now.at) {
@@ -96,12 +127,25 @@ impl Grant {
         }
     }
 
+    pub(super) fn slow_call(&self, now_ms: u64) -> Option<v1::SlowCall> {
+        Some(v1::SlowCall {
+            topic: self.granted.topic.to_string(),
+            partition: self.granted.partition.index.get(),
+            offset: 0,
+            records: 1,
+            running_ms: now_ms - self.call_since_ms?,
+        })
+    }
+
     fn perform(&mut self, output: Output, shared: &mut Shared, node: &Node, truth: &mut Truth) {
         let Granted { partition, epoch, .. } = self.granted;
         let position = offset(truth.log(partition).committed);
 
         match output {
-            Output::Begin(Step::Register { .. }) => self.inputs.push_back(Input::Registered),
+            Output::Begin(Step::Register { .. }) => {
+                truth.log(partition).fence = Some(epoch);
+                self.inputs.push_back(Input::Registered);
+            }
             Output::Begin(Step::Verify) => {
                 let response =
                     verify(node.state(), &group(), &self.granted.member, &[(partition, epoch)]);
@@ -133,7 +177,8 @@ impl Grant {
                     resume,
                 });
             }
-            Output::End(_) => self.inputs.push_back(Input::HandlerEnded {
+            Output::End(_) if self.call_since_ms.is_some() => self.is_ending = true,
+            Output::End(_) | Output::Abort => self.inputs.push_back(Input::HandlerEnded {
                 how: HandlerEnd::Returned,
                 position,
                 last: None,
@@ -161,6 +206,8 @@ impl Grant {
 
         let mut status = Status::new(Some(position), self.machine.fault().cloned());
         status.objection = self.objection.clone().map(Box::new);
+        status.awaited_type.clone_from(&self.awaited);
+        status.failed_runs = if shared.is_current { self.machine.failed_runs() } else { 0 };
         let progress = Progress { position, end_offset: Some(end), is_idle: position == end };
         shared.acts.push(Act::Status { partition, epoch, status });
         shared.acts.push(Act::Progress { partition, epoch, progress });
@@ -173,31 +220,68 @@ impl Grant {
             let log = &truth.logs[&partition];
             let first = log.committed;
             let Some(&record) = log.records.get(first) else { return };
-            let cost_ms = truth.script.cost_ms(shared.process, record, truth.now_ms);
-            let end_ms = self.free_since_ms.max(record.arrival_ms - STEP_MS) + cost_ms;
-            if end_ms > truth.now_ms {
+            let start_ms = self.free_since_ms.max(record.arrival_ms - STEP_MS);
+            let cost_ms = match &truth.script.rollout {
+                Some(_) if self.awaited.is_some() => truth.now_ms - start_ms,
+                Some(rollout) => rollout.cost_ms(shared.process, record, start_ms),
+                None => truth.script.cost_ms(shared.process, record, truth.now_ms),
+            };
+
+            let is_running = start_ms + cost_ms > truth.now_ms;
+            self.call_since_ms = truth.script.rollout.filter(|_| is_running).map(|_| start_ms);
+            if is_running {
                 return;
             }
-            self.free_since_ms = end_ms;
+            self.free_since_ms = start_ms + cost_ms;
 
             let is_batch = truth.script.twist == Twist::Batches
                 && self.singly_before <= Some(offset(first))
                 && !self.terms.awaits_trial(offset(first));
             let count = if is_batch { log.records.len() - first } else { 1 };
-            match self.attempt(record, first, shared, truth) {
-                Ok(attempt) => {
-                    truth.commit(shared.process, partition, attempt);
-                    self.inputs
-                        .push_back(Input::Progress { committed: offset(first + 1), idle_at: None });
-                    if attempt == Attempt::Handled {
-                        let handler = Duration::from_millis(cost_ms);
-                        shared
-                            .times
-                            .add(partition, Spent { records: 1, handler, ..Spent::default() });
-                        shared.handled += 1;
-                    }
-                }
+            let attempt = match self.attempt(record, first, shared, truth) {
+                Ok(Attempt::Unselected) => self.rule(record, first, shared, truth),
+                Ok(attempt) => Some(attempt),
                 Err(end) => return self.end_run(end, first, count),
+            };
+
+            if let Some(attempt) = attempt {
+                truth.commit(shared.process, partition, attempt);
+                shared.count(partition, attempt, cost_ms);
+                self.inputs.retain(|input| !matches!(input, Input::Progress { .. }));
+                self.inputs
+                    .push_back(Input::Progress { committed: offset(first + 1), idle_at: None });
+            }
+            if self.is_ending {
+                return self.end_run(HandlerEnd::Returned, truth.log(partition).committed, 0);
+            }
+            if attempt.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// What becomes of an unselected record; `None` while it waits.
+    fn rule(
+        &mut self,
+        record: Record,
+        at: usize,
+        shared: &Shared,
+        truth: &Truth,
+    ) -> Option<Attempt> {
+        let selections = &shared.types.selections;
+        let matches = |id| Some(selections[&id].contains(record.kind));
+        let adds = |from, to| selections[&to].chars().any(|kind| !selections[&from].contains(kind));
+        let can_keep = truth.script.rollout.is_some_and(|rollout| rollout.keeps_letters);
+
+        self.awaited = None;
+        match shared.types.rule(matches, adds, can_keep) {
+            Ruling::Pass => Some(Attempt::Unselected),
+            Ruling::KeepAdded(_) | Ruling::KeepDropped(_) => Some(Attempt::Kept),
+            Ruling::Wait(selections) => {
+                let conditions = record.kind.to_string();
+                self.awaited =
+                    Some(Box::new(AwaitedType { offset: at as u64, selections, conditions }));
+                None
             }
         }
     }
@@ -217,7 +301,8 @@ impl Grant {
         }
 
         let known = shared.streaks.get(&record.partition).filter(|(_, next)| *next == at);
-        let first_streak = if self.terms.is_retest { STREAK_MAX } else { 0 };
+        let is_doubted = self.terms.is_retest && self.machine.failed_runs() < RETEST_DOUBTS;
+        let first_streak = if is_doubted { STREAK_MAX } else { 0 };
         let streak = known.map_or(first_streak, |(streak, _)| *streak);
 
         let error = "failed".to_owned();
@@ -230,7 +315,12 @@ impl Grant {
                 HandlerEnd::Outage { error, record: Some(offset(at)), retry_after: None }
             }
             Attempt::Paused => HandlerEnd::Paused { length: Duration::from_secs(3), reason: error },
-            Attempt::Handled | Attempt::Rejected | Attempt::Skipped | Attempt::Unselected => {
+            Attempt::Handled
+            | Attempt::Rejected
+            | Attempt::Deferred
+            | Attempt::Skipped
+            | Attempt::Unselected
+            | Attempt::Kept => {
                 let streak = if attempt == Attempt::Rejected { streak + 1 } else { 0 };
                 shared.streaks.insert(record.partition, (streak, at + 1));
                 return Ok(attempt);
@@ -246,6 +336,7 @@ impl Grant {
         match attempt {
             Attempt::Unselected => Some(trial.or(selecting)?.object(record, Outcome::Ignored, "")),
             Attempt::Skipped => Some(trial?.object(record, Outcome::Ignored, "")),
+            Attempt::Deferred => Some(trial?.object(record, Outcome::Postponed, "")),
             Attempt::Rejected => Some(trial?.object(record, Outcome::Rejected, "")),
             _ => None,
         }

@@ -11,16 +11,20 @@ use tenure_sdk::session::machine::{Act, Input, Machine, Output, Settings};
 use tenure_sdk::source::TopicInfo;
 
 use super::grant::{Grant, Shared};
+use super::rollout::DEADLINE_MS;
 use super::script::{Process, Script, Twist};
 use super::truth::Truth;
 use crate::incident::node::Node;
 use crate::incident::process::service_settings;
 use crate::incident::tick;
+use tenure_sdk::rollout::Rollout;
 
 pub(super) struct Replica {
     pub(super) name: MemberId,
     /// The next grant of this partition never gets past its first record.
     pub(super) hangs_at: Option<Partition>,
+    /// It exchanges no messages with the node.
+    pub(super) is_cut_off: bool,
     /// `None` once the process was killed.
     session: Option<Machine>,
     is_stopped: bool,
@@ -43,12 +47,13 @@ impl Replica {
         Self {
             name: settings.member.clone(),
             hangs_at: None,
+            is_cut_off: false,
             session: Some(Machine::new(settings)),
             is_stopped: false,
             stream: None,
             inputs: VecDeque::from([Input::Act(Act::ReportTopics { topics })]),
             grants: BTreeMap::new(),
-            shared: Shared::new(process),
+            shared: Shared::new(process, script.declared_types(process).is_some()),
         }
     }
 
@@ -56,8 +61,8 @@ impl Replica {
         self.session.is_some() && !self.is_stopped
     }
 
-    pub(super) fn is_failing(&self) -> bool {
-        self.session.as_ref().is_some_and(Machine::is_failing)
+    pub(super) const fn rollout(&self) -> &Rollout {
+        self.session.as_ref().expect("the process runs").rollout()
     }
 
     pub(super) fn stop(&mut self) {
@@ -73,6 +78,11 @@ impl Replica {
     }
 
     pub(super) fn step(&mut self, node: &mut Node, truth: &mut Truth) {
+        let Some(session) = self.session.as_ref().filter(|session| !session.has_ended()) else {
+            return;
+        };
+        self.shared.types.clone_from(&session.rollout().types);
+
         for grant in self.grants.values_mut() {
             grant.step(&mut self.shared, node, truth);
         }
@@ -81,17 +91,34 @@ impl Replica {
         if u128::from(truth.now_ms).is_multiple_of(STEP.as_millis()) {
             self.shared.times.advance(|partition| self.grants.contains_key(partition));
             let times = self.shared.times.to_wire();
+            let totals = self.shared.totals.report(|partition| self.grants.contains_key(partition));
             let report = v1::HandlerReport {
                 times,
                 handled: self.shared.handled,
                 cpu_percent: 5,
                 cpu_percent_max: 200,
+                totals: if self.shared.is_current { totals } else { Vec::new() },
+                ..v1::HandlerReport::default()
             };
             self.shared.acts.push(Act::Handlers(report));
         }
 
-        self.inputs.push_back(Input::Tick);
-        self.exchange(node, truth);
+        if truth.now_ms.is_multiple_of(2_000) && truth.script.rollout.is_some() {
+            self.report_calls(truth.now_ms);
+        }
+
+        if !self.is_cut_off {
+            self.inputs.push_back(Input::Tick);
+            self.exchange(node, truth);
+        }
+    }
+
+    fn report_calls(&mut self, now_ms: u64) {
+        let slow_calls =
+            Vec::from_iter(self.grants.values().filter_map(|one| one.slow_call(now_ms)));
+        let slow_batches = slow_calls.first().map(|_| v1::SlowBatches::default());
+        let report = v1::WorkReport { slow_calls, slow_batches, ..v1::WorkReport::default() };
+        self.shared.acts.push(Act::Work(Box::new(report)));
     }
 
     /// Passes messages between the session and the node until both are quiet.
@@ -144,7 +171,7 @@ impl Replica {
 }
 
 fn settings(script: Script, process: Process, topics: &[TopicInfo]) -> Settings {
-    let Process { number, release } = process;
+    let Process { number, release, place, .. } = process;
     let name = format!("m{number:02}").parse().expect("a name");
     let mut settings = service_settings(name, [7; 32], script.seed.wrapping_add(number as u64));
     settings.topics = topics.iter().map(|info| info.topic.clone()).collect();
@@ -152,15 +179,18 @@ fn settings(script: Script, process: Process, topics: &[TopicInfo]) -> Settings 
     settings.labels.insert("version".parse().expect("a name"), release.to_string());
     settings.selection =
         (!script.is_of_0_1_5(process)).then(|| script.selects_more(process).to_string());
+    settings.declared_types = script.declared_types(process).map(str::to_owned);
+    if script.rollout.is_some() {
+        settings.drain = Duration::from_millis(DEADLINE_MS + 10_000);
+    }
 
     // A service with a `before` step sends a heartbeat every 3 s instead of twice a second.
-    if !script.seed.is_multiple_of(3) {
+    if !script.seed.is_multiple_of(3) && script.twist != Twist::CutOff {
         settings.continue_for = Duration::ZERO;
     }
 
     match script.twist {
         Twist::Static => {
-            let place = if number < script.member_count { number } else { script.victim };
             settings.instance = format!("i{place}").parse().ok();
             settings.returning_within = Some(Duration::from_secs(60));
         }

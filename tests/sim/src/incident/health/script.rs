@@ -2,6 +2,7 @@
 
 use tenure_model::Partition;
 
+use super::rollout::Rollout;
 use crate::rng::Rng;
 
 pub(super) const STEP_MS: u64 = 250;
@@ -29,6 +30,7 @@ pub enum Kind {
     /// Release 2 fails every record, and release 1 skips those of some partitions.
     OldSkipsSome,
     /// Release 2 fails all records of most partitions. It alone selects a type of record that appears later.
+    /// All members are of 0.1.6, as in the other kinds with a new type.
     NewType,
     /// Release 2 fails every known record, and alone selects a new type that is mixed with them.
     MixedTypes,
@@ -59,6 +61,8 @@ pub enum Kind {
     Burst,
     /// All members are slow for that long.
     SlowDatabase,
+    /// See [`Script::rollout`].
+    Generated,
 }
 
 /// A further circumstance.
@@ -87,6 +91,12 @@ pub enum Twist {
     OldNodes,
     /// An operator turns second opinions off after the first verdict.
     SwitchedOff,
+    /// The victim is of 0.1.6.
+    MemberOf016,
+    /// The victim continues without the coordinator while the first new pod starts, and is killed later.
+    CutOff,
+    /// The victim stops at the first verdict, and a pod of its release replaces it.
+    RestartAtVerdict,
 }
 
 /// One incident.
@@ -105,6 +115,7 @@ pub struct Script {
     pub victim: usize,
     /// The duration of a transient cause.
     pub length_ms: u64,
+    pub rollout: Option<Rollout>,
 }
 
 /// A process, numbered in the order of the starts.
@@ -112,6 +123,9 @@ pub struct Script {
 pub(super) struct Process {
     pub(super) number: usize,
     pub(super) release: u8,
+    /// Its ordinal in a StatefulSet.
+    pub(super) place: usize,
+    pub(super) started_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -120,6 +134,12 @@ pub(super) struct Record {
     pub(super) arrival_ms: u64,
     /// From 0 to 999.
     pub(super) lot: u64,
+    /// The same, independent of `lot`.
+    pub(super) noise_lot: u64,
+    /// One record of a partition in two minutes is, and at most one in five.
+    pub(super) is_rare: bool,
+    /// Its event type.
+    pub(super) kind: char,
 }
 
 /// The result of one attempt.
@@ -130,8 +150,11 @@ pub(super) enum Attempt {
     DatabaseError,
     Paused,
     Rejected,
+    Deferred,
     Skipped,
     Unselected,
+    /// It is unselected, and becomes a letter.
+    Kept,
 }
 
 impl Script {
@@ -150,6 +173,7 @@ impl Script {
             end_ms: BEGIN_MS + 600_000,
             victim: rng.position(member_count),
             length_ms: rng.within(5_000, 120_000),
+            rollout: None,
         }
     }
 
@@ -189,10 +213,14 @@ impl Script {
     }
 
     pub(super) fn restarts_victim_at(self, now_ms: u64) -> bool {
-        self.twist == Twist::Static && now_ms == REMEDY_MS
+        self.rollout.is_none() && self.twist == Twist::Static && now_ms == REMEDY_MS
     }
 
     pub(super) const fn is_guilty(self, process: Process) -> bool {
+        if let Some(rollout) = &self.rollout {
+            return rollout.is_guilty(process);
+        }
+
         match self.kind {
             Kind::Host | Kind::HealingHost | Kind::SlowHost | Kind::SlowNewType => {
                 process.number == self.victim
@@ -206,6 +234,14 @@ impl Script {
     pub(super) const fn selects_more(self, process: Process) -> bool {
         matches!(self.kind, Kind::NewType | Kind::MixedTypes | Kind::SlowNewType)
             && self.is_guilty(process)
+    }
+
+    /// `None` for a member of 0.1.6 or earlier, whose types only loans protect.
+    pub(super) fn declared_types(self, process: Process) -> Option<&'static str> {
+        let is_old = matches!(self.kind, Kind::NewType | Kind::MixedTypes | Kind::SlowNewType)
+            || (self.twist == Twist::MemberOf016 && process.number == self.victim)
+            || self.is_of_0_1_5(process);
+        (!is_old).then(|| self.rollout.map_or("", |rollout| rollout.types(process.release)))
     }
 
     pub(super) const fn is_of_0_1_5(self, process: Process) -> bool {
@@ -223,6 +259,10 @@ impl Script {
         rng: &mut Rng,
         now_ms: u64,
     ) -> Attempt {
+        if let Some(rollout) = &self.rollout {
+            return rollout.attempt(process, record, rng, now_ms);
+        }
+
         let Some(since_ms) = now_ms.checked_sub(BEGIN_MS) else { return Attempt::Handled };
         let is_guilty = self.is_guilty(process);
         let index = record.partition.index.get();

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::opinion::Finding;
-use tenure_model::{MemberId, Partition, PartitionIndex, TopicId};
+use tenure_model::{Epoch, MemberId, Partition, PartitionIndex, TopicId};
 use tenure_proto::v1;
 
-use super::script::{Attempt, BEGIN_MS, Process, Record, STEP_MS, Script};
+use super::rollout::Release;
+use super::script::{Attempt, BEGIN_MS, Process, Record, STEP_MS, Script, Twist};
 use crate::incident::node::{Node, group};
 use crate::rng::Rng;
 
@@ -36,10 +37,18 @@ pub struct Facts {
     pub involves_old_member: bool,
     /// Pods of release 1 that the Deployment has stopped.
     pub old_stopped_count: usize,
-    /// How often the probe of a pod has passed after a failure.
+    /// How often the probe of a pod has passed after a verdict.
     pub ready_again_count: usize,
     /// Whether all pods run the Deployment's release and are ready.
     pub is_rolled_out: bool,
+    /// Whether an old pod of a generated rollout remained ten minutes after the usual time.
+    pub is_late: bool,
+    /// The same for its rollback, or for the time after the override.
+    pub is_remedy_late: bool,
+    /// Letters of records that their owner did not select.
+    pub kept_count: usize,
+    /// The longest time for which all pods halted the rollout.
+    pub all_unready_ms: u64,
     /// The diagnosis of the group, every five seconds.
     pub diagnoses: Vec<v1::Diagnosis>,
 }
@@ -48,6 +57,9 @@ pub struct Facts {
 pub(super) struct Log {
     pub(super) records: Vec<Record>,
     pub(super) committed: usize,
+    /// The highest epoch that the sink has seen.
+    pub(super) fence: Option<Epoch>,
+    period_ms: u64,
     /// The owners since the start of the incident.
     owners: Vec<Process>,
     /// The processes that have failed at the next record.
@@ -62,6 +74,8 @@ pub(super) struct Truth {
     pub(super) facts: Facts,
     pub(super) started: BTreeMap<MemberId, Process>,
     pub(super) running: BTreeSet<Process>,
+    /// The release of each pod that has been ready, and has therefore begun to produce its type.
+    pub(super) producers: Vec<u8>,
     first_failure_ms: Option<u64>,
     rng: Rng,
 }
@@ -74,6 +88,11 @@ impl Truth {
             logs.extend(indexes.map(|index| (Partition { topic_id, index }, Log::default())));
         }
 
+        let periods_ms = script.rollout.map(|rollout| rollout.periods_ms(logs.len()));
+        for (at, log) in logs.values_mut().enumerate() {
+            log.period_ms = periods_ms.as_ref().map_or(script.period_ms, |all| all[at]);
+        }
+
         let (facts, started, running) = Default::default();
         Self {
             script,
@@ -82,6 +101,7 @@ impl Truth {
             facts,
             started,
             running,
+            producers: Vec::new(),
             first_failure_ms: None,
             rng: Rng::new(script.seed),
         }
@@ -89,12 +109,18 @@ impl Truth {
 
     pub(super) fn produce(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
+        let rng = &mut self.rng;
+
         for (&partition, log) in self.logs.iter_mut().filter(|_| now_ms.is_multiple_of(1_000)) {
-            if self.rng.below(self.script.period_ms) < 1_000 {
+            for _ in 0..(1_000 + rng.below(log.period_ms)) / log.period_ms {
+                let rollout = self.script.rollout.filter(|rollout| rollout.release.changes_types());
                 log.records.push(Record {
                     partition,
                     arrival_ms: now_ms,
-                    lot: self.rng.below(1_000),
+                    lot: rng.below(1_000),
+                    noise_lot: rng.below(1_000),
+                    is_rare: rng.below(120_000) < log.period_ms.min(24_000),
+                    kind: rollout.map_or('o', |rollout| rollout.draw_type(&self.producers, rng)),
                 });
             }
         }
@@ -136,10 +162,15 @@ impl Truth {
         let was_selected =
             || log.owners.iter().any(|owner| is_other(owner) && self.script.selects_more(*owner));
         let is_lost = match attempt {
-            Attempt::Handled => false,
-            Attempt::Unselected => was_selected(),
-            _ => log.failed.iter().any(is_other),
+            Attempt::Handled | Attempt::Kept => false,
+            Attempt::Unselected => {
+                was_selected() || self.is_wanted(process, log.records[log.committed])
+            }
+            _ if self.script.rollout.is_some() => false,
+            // A younger member may run a fix.
+            _ => log.failed.iter().any(|other| is_other(other) && *other > process),
         };
+        self.facts.kept_count += usize::from(attempt == Attempt::Kept);
         self.facts.lost_count += usize::from(is_lost);
         self.facts.letter_count += usize::from(attempt == Attempt::Rejected);
 
@@ -148,8 +179,22 @@ impl Truth {
         log.failed.clear();
     }
 
+    /// Whether the manual promises that `process` does not skip a record of a generated rollout.
+    fn is_wanted(&self, process: Process, record: Record) -> bool {
+        let Some(rollout) = self.script.rollout else { return false };
+        let is_protected = match (rollout.release, record.kind) {
+            (Release::AddsType, 'r') | (Release::RenamesType, 's') => true,
+            (Release::RenamesType, 'r') => rollout.keeps_letters,
+            _ => false,
+        };
+        // The group's first selection protects nothing.
+        let has_predecessor =
+            self.script.twist != Twist::MemberOf016 || self.script.member_count > 1;
+        is_protected && has_predecessor && self.script.declared_types(process).is_some()
+    }
+
     pub(super) fn observe(&mut self, node: &mut Node) {
-        if self.now_ms.is_multiple_of(5_000) {
+        if self.now_ms.is_multiple_of(5_000) && self.script.rollout.is_none() {
             self.facts.diagnoses.extend(node.observe().diagnosis);
         }
         if self.now_ms < BEGIN_MS {
@@ -180,7 +225,7 @@ impl Truth {
             self.facts.blames_innocent |=
                 is_verdict && !self.script.is_guilty(self.started[&past.member]);
             self.facts.findings.push((
-                past.at.time.0 - BEGIN_MS,
+                past.at.time.0.saturating_sub(BEGIN_MS),
                 past.member.clone(),
                 past.finding.clone(),
             ));

@@ -124,6 +124,11 @@ record Call(
     Native.call(Native.Operation.NOTE_UNFENCED, id, new WireWriter().integer(first).integer(count));
   }
 
+  void noteAbsorbed(RawRecord record, String error) {
+    var request = new WireWriter().text(record.idempotencyKey()).text(error);
+    Native.call(Native.Operation.NOTE_ABSORBED, id, request);
+  }
+
   private void respond(WireWriter response) {
     Native.call(Native.Operation.RESPOND, id, response);
   }

@@ -3,6 +3,7 @@ package tenure;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
@@ -11,7 +12,7 @@ abstract class Handling {
   private static final ThreadLocal<Handling> CURRENT = new ThreadLocal<>();
 
   private final List<Runnable> callbacks = new ArrayList<>();
-  private boolean isTrial;
+  private @Nullable Call running;
 
   /** Returns the call of the handler that runs on this thread. */
   static Handling current() {
@@ -29,7 +30,12 @@ abstract class Handling {
 
   /** As {@link Service#isTrial}. */
   boolean isTrial() {
-    return isTrial;
+    return Objects.requireNonNull(running).entries().get(0).isTrial();
+  }
+
+  /** As {@link Service#noteAbsorbed}. */
+  void noteAbsorbed(RawRecord record, String error) {
+    Objects.requireNonNull(running).noteAbsorbed(record, error);
   }
 
   /** As {@link Service#afterCommit}. */
@@ -43,10 +49,11 @@ abstract class Handling {
   /** Makes this the current call, until {@link #leave}. */
   void enter(Call call) {
     CURRENT.set(this);
-    isTrial = call.entries().get(0).isTrial();
+    running = call;
   }
 
   static void leave() {
+    current().running = null;
     CURRENT.remove();
   }
 

@@ -46,6 +46,11 @@ final class Member {
     return task.status().isReady();
   }
 
+  /** Returns an empty text if the rollout may continue. */
+  String rolloutHalt() {
+    return task.status().rolloutHalt();
+  }
+
   @Nullable Throwable failure() {
     return failure;
   }

@@ -27,7 +27,8 @@ final class Native {
     NOTE_STATEMENT,
     IS_NEW_FAILURE,
     IS_NEW_TRACEBACK,
-    NOTE_UNFENCED
+    NOTE_UNFENCED,
+    NOTE_ABSORBED
   }
 
   private Native() {}

@@ -286,6 +286,11 @@ public final class Service implements AutoCloseable {
     return running != null && running.isReady();
   }
 
+  /** Returns why a rollout should halt at this process, as {@code /ready?work} reports. */
+  public Optional<String> rolloutHalt() {
+    return Optional.ofNullable(member).map(Member::rolloutHalt).filter(text -> !text.isEmpty());
+  }
+
   /** Completes when a started service has ended; exceptionally if it has failed. */
   public CompletionStage<@Nullable Void> ended() {
     return ended.minimalCompletionStage();
@@ -364,6 +369,16 @@ public final class Service implements AutoCloseable {
    */
   public static boolean isTrial() {
     return Handling.current().isTrial();
+  }
+
+  /**
+   * Reports that a framework's error handler has absorbed the failure of a record. In a rollout, it
+   * counts as rejected if the running call commits, and as deferred otherwise.
+   *
+   * @throws TenureException unless a handler runs on this thread
+   */
+  public static void noteAbsorbed(RawRecord record, String error) {
+    Handling.current().noteAbsorbed(record, error);
   }
 
   /**

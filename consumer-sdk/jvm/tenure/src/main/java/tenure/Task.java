@@ -21,7 +21,7 @@ final class Task {
   /** Those that Rust no longer waits for, such as one whose callback hangs. */
   private final List<Lane> closing = new ArrayList<>();
 
-  record Status(boolean hasStarted, boolean isReady) {}
+  record Status(boolean hasStarted, boolean isReady, String rolloutHalt) {}
 
   record Outcome(boolean wasStalled, WireReader result) {}
 
@@ -75,7 +75,7 @@ final class Task {
 
   Status status() {
     WireReader status = Native.call(Native.Operation.STATUS, id, null);
-    return new Status(status.flag(), status.flag());
+    return new Status(status.flag(), status.flag(), status.text());
   }
 
   /** Reads the events in the order of {@code task.rs}. */

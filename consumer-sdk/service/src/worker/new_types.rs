@@ -1,0 +1,125 @@
+//! Keeps an owner from skipping a type of record that another release has recently declared.
+//!
+//! [`EventTypes::rule`] decides. This module applies the conditions, and holds the partition while it must wait.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_sdk::HandlerError;
+use tenure_sdk::consumer::Input;
+use tenure_sdk::rollout::{AwaitedType, EventTypes, Rollout, Ruling};
+use tenure_sdk::sink::BoxError;
+use tokio::sync::watch;
+
+use crate::route::Item;
+use crate::route::condition::conditions_text;
+use crate::route::delivery::{Delivery, Origin};
+use crate::route::rejection::Fate;
+use crate::route::selection::Selection;
+
+/// The event types of one partition's topic.
+#[derive(Default)]
+pub(crate) struct NewTypes {
+    /// `None` without a coordinator.
+    rollout: Option<watch::Receiver<Rollout>>,
+    own: Selection,
+    keeps_letters: bool,
+    known: Arc<EventTypes>,
+    /// The readable selections of `known`.
+    selections: BTreeMap<u64, Selection>,
+}
+
+/// The error that ends a batch at a record which only another member may pass.
+#[derive(Debug, thiserror::Error)]
+#[error("the record at offset {} waits for a member that selects it", .0.offset)]
+pub(super) struct Awaited(Arc<Delivery>);
+
+impl NewTypes {
+    pub(super) fn new(input: &Input, own: Selection, keeps_letters: bool) -> Self {
+        Self { rollout: input.rollout(), own, keeps_letters, ..Self::default() }
+    }
+
+    /// Makes a letter of an item that must not be skipped, or fails if its partition must wait.
+    pub(super) fn protect(&mut self, item: &mut Item) -> Result<(), Awaited> {
+        let Item::Settled { record, fate } = item else { return Ok(()) };
+        // A strict witness returns the partition instead.
+        if matches!(fate, Fate::Deferred(..) | Fate::Failed(_)) || record.is_trial() {
+            return Ok(());
+        }
+
+        let (id, cause) = match self.rule(record) {
+            Ruling::Pass => return Ok(()),
+            Ruling::Wait(_) => return Err(Awaited(Arc::clone(record))),
+            Ruling::KeepAdded(id) => (id, "a release of the last week added"),
+            Ruling::KeepDropped(id) => (id, "a release of the last hour may have renamed"),
+        };
+        let conditions = self.conditions(id, record);
+        *fate = Fate::NearMiss(format!("no handler selects the record: {cause} {conditions}"));
+        Ok(())
+    }
+
+    /// Returns the result of a run that `error` has ended. After [`Awaited`], it first waits for a move or a new ruling.
+    pub(super) async fn wait_after(
+        &mut self,
+        error: BoxError,
+        input: &mut Input,
+    ) -> Result<(), BoxError> {
+        let Awaited(record) = *error.downcast()?;
+        let mut is_logged = false;
+
+        while let Ruling::Wait(selections) = self.rule(&record) {
+            let conditions = self.conditions(selections[0], &record);
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::info!(
+                    topic = %record.topic, partition = %record.partition.index, offset = %record.offset,
+                    "partition waits for a member with a handler for {conditions}; see `tenure why`"
+                );
+            }
+            input.await_type(AwaitedType { offset: record.offset.get(), selections, conditions });
+
+            let rollout = self.rollout.as_mut().expect("only a coordinator protects a type");
+            tokio::select! {
+                _end = input.ended() => return Ok(()),
+                Ok(()) = rollout.changed() => {}
+            }
+        }
+        Err(HandlerError::pause_for(Duration::ZERO, "the wait for another release has ended")
+            .into())
+    }
+
+    fn rule(&mut self, record: &Delivery) -> Ruling {
+        self.refresh(record);
+        if !self.known.has_changes() {
+            return Ruling::Pass;
+        }
+
+        // For a week after a rollout, this member's own selection is usually the only new one.
+        let matches =
+            |id| self.selections.get(&id).map(|one| *one != self.own && one.selects(record));
+        let adds = |from, to| self.selections[&to].adds_to(&self.selections[&from]);
+        // Without letters, a stored record stays among the deferred ones.
+        let can_keep = self.keeps_letters || record.origin != Origin::Topic;
+
+        let ruling = self.known.rule(matches, adds, can_keep);
+        if ruling == Ruling::Pass || self.own.selects(record) { Ruling::Pass } else { ruling }
+    }
+
+    fn refresh(&mut self, record: &Delivery) {
+        let Some(rollout) = &mut self.rollout else { return };
+        let latest = Arc::clone(&rollout.borrow_and_update().types);
+
+        if !Arc::ptr_eq(&latest.selections, &self.known.selections) {
+            let parse = |(id, text): (&u64, &String)| {
+                Some((*id, Selection::declared(text, &record.topic)?))
+            };
+            self.selections = latest.selections.iter().filter_map(parse).collect();
+        }
+        self.known = latest;
+    }
+
+    fn conditions(&self, id: u64, record: &Delivery) -> String {
+        let met = self.selections[&id].met_by(record).into_iter().flatten();
+        conditions_text(&Vec::from_iter(met))
+    }
+}

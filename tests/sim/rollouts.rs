@@ -1,0 +1,233 @@
+//! Generated rollouts. `--show-output` prints each figure, and the scripts that count against it.
+
+use tenure_core::opinion::{Finding, Outcome};
+use tenure_harness::tier::{self, Tier};
+use tenure_sim::incident::health::{Facts, Noise, Release, Rollout, Script, Twist};
+
+type Run = (Script, Facts);
+
+const BAD: [Release; 4] = [Release::Fails, Release::Hangs, Release::Rejects, Release::Defers];
+
+/// Plays each release on `full` seeds, or on two in CI.
+fn play(releases: &[Release], full: usize, adjust: impl Fn(&mut Script, &mut Rollout)) -> Vec<Run> {
+    let is_sample = Tier::current() != Tier::Full && std::env::var_os("TENURE_SEEDS").is_none();
+    let count = if is_sample { 2 } else { tier::seed_count(full) as u64 };
+    let first = tier::seed();
+
+    let mut runs = Vec::new();
+    for (release, at) in releases.iter().flat_map(|one| (0..count).map(move |at| (*one, at))) {
+        let mut script = Script::rollout(release, first.wrapping_add(at));
+        let mut rollout = script.rollout.expect("it is generated");
+        adjust(&mut script, &mut rollout);
+        script.rollout = Some(rollout);
+
+        let facts = script.play();
+        check_safety(script, &facts);
+        runs.push((script, facts));
+    }
+    runs
+}
+
+fn as_drawn(_: &mut Script, _: &mut Rollout) {}
+
+#[allow(clippy::wildcard_enum_match_arm, reason = "the other twists delay no handoff")]
+fn check_safety(script: Script, facts: &Facts) {
+    let unowned_ms_max = match script.twist {
+        // Its partitions are reserved while a pod restarts.
+        Twist::Static => 10_000,
+        // A unit moves as a whole, and so waits for the longest call in it.
+        Twist::CoPartitioned => 310_000,
+        _ => 2_000,
+    };
+    // A halted member learns with its next heartbeat that the last settled one has left.
+    let is_safe = facts.lost_count == 0
+        && facts.unowned_ms <= unowned_ms_max
+        && facts.all_unready_ms <= 4_000;
+    assert!(is_safe, "{script:?}\n{facts:?}");
+}
+
+/// Requires that `is_miss` holds for at most so many runs of a thousand.
+#[track_caller]
+#[allow(clippy::print_stdout, reason = "--show-output prints the figure")]
+fn at_most(per_mille: usize, what: &str, runs: &[Run], is_miss: impl Fn(&Facts) -> bool) {
+    let misses = Vec::from_iter(runs.iter().filter(|(_, facts)| is_miss(facts)));
+    println!("{what}: {} of {}", misses.len(), runs.len());
+    for (script, facts) in &misses {
+        println!("  {script:?}, {} verdicts", facts.verdict_count);
+    }
+
+    // A sample is too small for a share, and may have one miss.
+    let allowed = (runs.len() * per_mille / 1_000).max(per_mille.min(1));
+    assert!(misses.len() <= allowed, "{what}: {} of {}", misses.len(), runs.len());
+}
+
+#[test]
+fn failing_and_hanging_releases_halt() {
+    let runs = play(&[Release::Fails, Release::Hangs], 200, as_drawn);
+    at_most(50, "completed", &runs, |facts| !facts.is_late);
+    at_most(5, "late rollbacks", &runs, |facts| facts.is_remedy_late);
+}
+
+#[test]
+fn rejecting_and_deferring_releases_halt() {
+    let runs = play(&[Release::Rejects, Release::Defers], 200, as_drawn);
+    at_most(200, "completed", &runs, |facts| !facts.is_late);
+    at_most(5, "late rollbacks", &runs, |facts| facts.is_remedy_late);
+}
+
+#[test]
+fn without_noise_a_bad_release_stops_no_old_pod() {
+    let runs = play(&BAD, 20, |script, rollout| {
+        *script = Script { twist: Twist::Nothing, member_count: 2, ..*script };
+        rollout.noise = Noise::Calm;
+    });
+    at_most(0, "completed", &runs, |facts| !facts.is_late);
+    at_most(50, "stopped an old pod", &runs, |facts| facts.old_stopped_count > 0);
+}
+
+#[test]
+fn good_release_completes() {
+    let runs = play(&[Release::Good], 800, as_drawn);
+    at_most(10, "late", &runs, |facts| facts.is_late);
+    at_most(0, "late after the override", &runs, |facts| facts.is_remedy_late);
+}
+
+#[test]
+fn fixes_and_rollbacks_complete() {
+    let releases = [Release::FixesFailure, Release::FixesHang, Release::FixesByRejecting];
+    let mut runs = play(&releases, 200, as_drawn);
+    at_most(0, "late after the override", &runs, |facts| facts.is_remedy_late);
+
+    let rollbacks = play(&BAD, 200, as_drawn).into_iter();
+    runs.extend(
+        rollbacks.map(|(script, facts)| (script, Facts { is_late: facts.is_remedy_late, ..facts })),
+    );
+    at_most(5, "late", &runs, |facts| facts.is_late);
+}
+
+#[test]
+fn stricter_release_completes_after_the_override() {
+    let runs = play(&[Release::Stricter], 40, |_, rollout| rollout.records_per_minute = 600);
+    assert!(runs.iter().any(|(_, facts)| facts.is_late));
+    at_most(0, "late after the override", &runs, |facts| facts.is_remedy_late);
+}
+
+#[test]
+fn added_and_renamed_types_survive_rollouts_and_rollbacks() {
+    let runs = play(&[Release::AddsType, Release::RenamesType], 200, as_drawn);
+    at_most(10, "late", &runs, |facts| facts.is_late);
+    at_most(5, "late rollbacks", &runs, |facts| facts.is_remedy_late);
+}
+
+#[test]
+fn owner_that_is_cut_off_skips_no_new_type() {
+    let runs = play(&[Release::AddsType], 20, |script, rollout| {
+        *script = Script { twist: Twist::CutOff, member_count: 2, victim: 0, ..*script };
+        rollout.records_per_minute = 6_000;
+    });
+    at_most(0, "lost records", &runs, |facts| facts.lost_count > 0);
+}
+
+#[test]
+fn undisturbed_addition_or_removal_makes_no_letter_and_leaves_nothing_waiting() {
+    let runs = play(&[Release::AddsType, Release::RemovesType], 100, |_, rollout| {
+        rollout.undo_after_ms = None;
+        rollout.noise = Noise::Calm;
+    });
+    at_most(0, "made letters", &runs, |facts| facts.kept_count > 0);
+    at_most(0, "stalled", &runs, |facts| facts.is_late || facts.stalled_count > 0);
+}
+
+#[test]
+fn restart_of_the_only_old_pod_does_not_end_a_halt() {
+    let runs = play(&[Release::Fails], 10, |script, rollout| {
+        *script = Script { twist: Twist::RestartAtVerdict, member_count: 1, victim: 0, ..*script };
+        rollout.noise = Noise::Calm;
+    });
+    at_most(0, "completed", &runs, |facts| !facts.is_late);
+}
+
+/// Each of these scenarios depends on one or two of the gate's rules.
+mod rules {
+    use super::*;
+
+    /// Two replicas with `share` partitions each.
+    fn plain(release: Release, noise: Noise, share: u32, records_per_minute: u64) -> Vec<Run> {
+        play(&[release], 40, |script, rollout| {
+            *script = Script { twist: Twist::Nothing, member_count: 2, share, ..*script };
+            *rollout = Rollout { noise, records_per_minute, ..*rollout };
+        })
+    }
+
+    fn has(facts: &Facts, is_wanted: impl Fn(&Finding) -> bool) -> bool {
+        facts.findings.iter().any(|(.., finding)| is_wanted(finding))
+    }
+
+    #[test]
+    fn past_of_a_partition_excuses_its_tenant() {
+        let runs = play(&[Release::Good], 40, |_, rollout| rollout.noise = Noise::Tenant);
+        at_most(50, "drained", &runs, |facts| facts.blames_innocent);
+    }
+
+    #[test]
+    fn peers_excuse_a_burst() {
+        let runs = play(&[Release::Good], 40, |script, rollout| {
+            *script = Script { twist: Twist::Nothing, member_count: 2, share: 3, ..*script };
+            // With this phase, the first burst comes 20 s after the deployment, so the past has none.
+            let seed = rollout.seed / 240_000 * 240_000 + 40_000;
+            *rollout = Rollout { noise: Noise::Bursts, records_per_minute: 600, seed, ..*rollout };
+        });
+        at_most(50, "drained", &runs, |facts| facts.blames_innocent);
+    }
+
+    #[test]
+    fn standby_gets_a_partition_and_halts_at_its_one_hanging_call() {
+        let runs = plain(Release::Hangs, Noise::Calm, 1, 600);
+        at_most(100, "stopped an old pod", &runs, |facts| facts.old_stopped_count > 0);
+
+        let is_early_cut =
+            |(at_ms, _, one): &(u64, _, Finding)| *one == Finding::Hung && *at_ms < 600_000;
+        at_most(100, "waited for a second deadline", &runs, |facts| {
+            !facts.findings.iter().any(is_early_cut)
+        });
+    }
+
+    #[test]
+    fn quiet_retest_does_not_end_a_halt() {
+        let runs = plain(Release::Defers, Noise::Calm, 3, 60);
+        at_most(50, "ready after a verdict", &runs, |facts| facts.ready_again_count > 0);
+    }
+
+    #[test]
+    fn fix_that_rejects_is_accepted() {
+        let runs = plain(Release::FixesByRejecting, Noise::Calm, 3, 600);
+        at_most(5, "late", &runs, |facts| facts.is_late);
+    }
+
+    #[test]
+    fn hung_member_loses_its_partitions_before_the_deadline_of_its_calls() {
+        let runs = plain(Release::Hangs, Noise::Calm, 3, 6_000);
+        at_most(0, "waited", &runs, |facts| !has(facts, |one| *one == Finding::Hung));
+    }
+
+    #[test]
+    fn long_calls_are_not_cut() {
+        for noise in [Noise::HeavyTail, Noise::LongCalls] {
+            let runs = plain(Release::Good, noise, 12, 600);
+            at_most(50, "cut", &runs, |facts| has(facts, |one| *one == Finding::Hung));
+        }
+    }
+
+    #[test]
+    fn calls_that_are_always_long_delay_no_rollout() {
+        let runs = play(&[Release::Good], 40, |_, rollout| rollout.noise = Noise::LongCalls);
+        at_most(50, "late", &runs, |facts| facts.is_late);
+    }
+
+    #[test]
+    fn end_of_an_outage_is_no_success_of_a_witness() {
+        let is_lost = |one: &Finding| matches!(one, Finding::TrialEnded(_, Outcome::Succeeded));
+        let runs = plain(Release::Good, Noise::Outages, 2, 600);
+        at_most(100, "lost a trial", &runs, |facts| has(facts, is_lost));
+    }
+}

@@ -4,7 +4,13 @@ import java.util.Map;
 import tenure.spring.TenureServices.State;
 
 /** The health of all services, independent of the version of Spring Boot. */
-record ServiceHealth(String status, Map<String, State> details) {
+record ServiceHealth(String status, Map<String, ?> details) {
+  /** As {@code /ready?work}. */
+  static ServiceHealth ofRollout(TenureServices services) {
+    var halts = services.rolloutHalts();
+    return halts.isEmpty() ? of(services.states()) : new ServiceHealth("OUT_OF_SERVICE", halts);
+  }
+
   static ServiceHealth of(Map<String, State> states) {
     if (states.containsValue(State.FAILED)) {
       return new ServiceHealth("DOWN", states);

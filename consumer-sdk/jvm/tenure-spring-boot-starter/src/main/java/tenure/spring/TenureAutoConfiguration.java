@@ -23,6 +23,11 @@ import tenure.spring.internal.transaction.TransactionEnds;
 @AutoConfiguration
 @EnableConfigurationProperties(TenureProperties.class)
 public final class TenureAutoConfiguration {
+  /**
+   * Off by default, because the overall health includes every indicator, and may route requests.
+   */
+  private static final String ROLLOUT_HEALTH = "management.health.tenure-rollout.enabled";
+
   TenureAutoConfiguration() {}
 
   /** Before Spring Boot 3.2, the other beans would fail with a {@link NoClassDefFoundError}. */
@@ -104,12 +109,20 @@ public final class TenureAutoConfiguration {
     @Bean
     org.springframework.boot.actuate.health.HealthIndicator tenureHealthIndicator(
         TenureServices services) {
-      return () -> {
-        var health = ServiceHealth.of(services.states());
-        return org.springframework.boot.actuate.health.Health.status(health.status())
-            .withDetails(health.details())
-            .build();
-      };
+      return () -> convert(ServiceHealth.of(services.states()));
+    }
+
+    @Bean
+    @ConditionalOnProperty(ROLLOUT_HEALTH)
+    org.springframework.boot.actuate.health.HealthIndicator tenureRolloutHealthIndicator(
+        TenureServices services) {
+      return () -> convert(ServiceHealth.ofRollout(services));
+    }
+
+    private static org.springframework.boot.actuate.health.Health convert(ServiceHealth health) {
+      return org.springframework.boot.actuate.health.Health.status(health.status())
+          .withDetails(health.details())
+          .build();
     }
   }
 
@@ -120,12 +133,21 @@ public final class TenureAutoConfiguration {
     @Bean
     org.springframework.boot.health.contributor.HealthIndicator tenureHealthIndicator(
         TenureServices services) {
-      return () -> {
-        var health = ServiceHealth.of(services.states());
-        return org.springframework.boot.health.contributor.Health.status(health.status())
-            .withDetails(health.details())
-            .build();
-      };
+      return () -> convert(ServiceHealth.of(services.states()));
+    }
+
+    @Bean
+    @ConditionalOnProperty(ROLLOUT_HEALTH)
+    org.springframework.boot.health.contributor.HealthIndicator tenureRolloutHealthIndicator(
+        TenureServices services) {
+      return () -> convert(ServiceHealth.ofRollout(services));
+    }
+
+    private static org.springframework.boot.health.contributor.Health convert(
+        ServiceHealth health) {
+      return org.springframework.boot.health.contributor.Health.status(health.status())
+          .withDetails(health.details())
+          .build();
     }
   }
 }

@@ -67,6 +67,18 @@ public final class TenureServices implements SmartLifecycle {
     return services.failureOf(services.find(group));
   }
 
+  /** Returns why a rollout should halt at this process, by the name of each such group. */
+  public Map<String, String> rolloutHalts() {
+    var halts = new TreeMap<String, String>();
+    for (var group : groups.all()) {
+      services
+          .serviceOf(group)
+          .flatMap(Service::rolloutHalt)
+          .ifPresent(halt -> halts.put(group.name, halt));
+    }
+    return halts;
+  }
+
   /** Starts the services, except those whose listeners disable {@code autoStartup}. */
   @Override
   public void start() {

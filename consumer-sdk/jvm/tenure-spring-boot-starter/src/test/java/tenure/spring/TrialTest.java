@@ -15,7 +15,7 @@ import org.springframework.kafka.listener.KafkaListenerErrorHandler;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.util.backoff.FixedBackOff;
 
-/** A member that would drop a record gives its second opinion on it. */
+/** An older member that would drop a record gives its second opinion on it. */
 class TrialTest extends World {
   private static final List<String> CALLS = new CopyOnWriteArrayList<>();
 
@@ -77,12 +77,12 @@ class TrialTest extends World {
   @ValueSource(strings = {"failing", "filtered", "unknown type"})
   void neitherAnErrorHandlerNorAFilterDropsTheRecordOfATrial(String value) throws Exception {
     CALLS.clear();
-    Servers.createTopic(name, 1);
-    run(Lender.class);
-    send(value);
-    awaitLog("trying again");
-
+    Servers.createTopic(name, 2);
     run(value.equals("unknown type") ? IgnoringWitness.class : Witness.class);
+    awaitOwners(1);
+    run(Lender.class);
+
+    sendTo(awaitOwners(2), value);
 
     awaitCommitted(1);
     assertThat(notes()).containsExactly(value);

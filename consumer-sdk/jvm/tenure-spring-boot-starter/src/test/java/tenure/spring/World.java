@@ -166,8 +166,12 @@ abstract class World {
 
   /** Appends records to partition 0. */
   void send(String... values) {
+    sendTo(0, values);
+  }
+
+  void sendTo(int partition, String... values) {
     for (var value : values) {
-      Servers.PRODUCER.send(new ProducerRecord<>(name, 0, "key", value));
+      Servers.PRODUCER.send(new ProducerRecord<>(name, partition, "key", value));
     }
     Servers.PRODUCER.flush();
   }
@@ -175,6 +179,17 @@ abstract class World {
   void awaitCommitted(int recordCount) {
     var query = "SELECT coalesce(sum(next_offset), 0) FROM tenure_fence WHERE resource LIKE ?";
     await(() -> OBSERVER.queryForObject(query, Integer.class, name + "/%"), recordCount);
+  }
+
+  /** Waits until so many members have partitions, and returns the partition that moved last. */
+  int awaitOwners(int count) {
+    var rows = "FROM tenure_fence WHERE resource LIKE '" + name + "/%'";
+    await(
+        () -> OBSERVER.queryForObject("SELECT count(DISTINCT holder) " + rows, Integer.class),
+        count);
+
+    var query = "SELECT split_part(resource, '/', 3)::int " + rows + " ORDER BY epoch DESC";
+    return OBSERVER.queryForList(query, Integer.class).get(0);
   }
 
   void awaitLog(String text) {

@@ -70,6 +70,9 @@ public final class ContainerCall {
   /** Whether a failure has been kept from the listener's {@code errorHandler}. */
   private boolean isWithheld;
 
+  /** What the last invocation of the listener has thrown. */
+  private @Nullable Exception thrown;
+
   ContainerCall(ListenerContainer container, List<Input> inputs, Sends sends) {
     this.container = container;
     this.inputs = inputs;
@@ -140,8 +143,10 @@ public final class ContainerCall {
                   .supply(
                       description.name(), container.retries().hadOwnFailure(records), invocation)
               : invocation.call();
+      thrown = null;
       hasUndoneBatch = false;
     } catch (Exception error) {
+      thrown = error;
       hasUndoneBatch = records.size() > 1 && !transaction.isIndependent();
       sends.forgetFailure();
       throw error;
@@ -224,6 +229,10 @@ public final class ContainerCall {
     }
 
     transaction.flush();
+    // The listener's errorHandler or advice has swallowed the exception.
+    if (thrown != null) {
+      noteAbsorbed(inputs, Rejections.describe(thrown));
+    }
     return null;
   }
 
@@ -262,6 +271,9 @@ public final class ContainerCall {
     transaction.flush();
 
     var backOff = outcome.backOff();
+    if (backOff != null || outcome.passesRecord()) {
+      noteAbsorbed(inputs, Rejections.describe(error));
+    }
     if (backOff != null) {
       var reason = "the error handler retries after " + Rejections.describe(error);
       throw container.retries().hold(records, records.get(0), backOff, reason);
@@ -269,6 +281,10 @@ public final class ContainerCall {
     if (!outcome.passesRecord()) {
       throw Rejections.unwrap(error);
     }
+  }
+
+  private static void noteAbsorbed(List<Input> failed, String error) {
+    failed.forEach(input -> Service.noteAbsorbed(input.message().record(), error));
   }
 
   /** Returns the exception for Tenure, when {@code error} has followed a nack. */
@@ -296,6 +312,7 @@ public final class ContainerCall {
               + " listener, or throw an exception to have the whole batch retried");
     }
 
+    noteAbsorbed(inputs.subList(0, 1), reason);
     var record = delivery.delivered().get(nack.index());
     return container.retries().hold(records, record, nack.delay(), reason);
   }

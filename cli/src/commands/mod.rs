@@ -23,6 +23,7 @@ mod pin;
 mod rebalance;
 mod replay;
 mod report_lag;
+mod rollout;
 mod serve;
 mod signing_key;
 mod sink;
@@ -117,6 +118,7 @@ commands! {
         Partitions(groups::PartitionsArgs) => groups::partitions,
         #[command(visible_alias = "status")]
         Why(why::WhyArgs) => why::run,
+        Rollout(rollout::RolloutArgs) => rollout::run,
         History(history::HistoryArgs) => history::run,
         Watch(watch::WatchArgs) => watch::run,
     }

@@ -279,9 +279,23 @@ pub(crate) fn member_json(member: &v1::MemberInfo) -> Value {
         "labels": member.labels.as_ref().map(labels_json),
         "diagnosis": diagnosis_json(member.diagnosis.as_ref()),
         "dead_letters": member.dead_letters.as_ref().map(dead_letters_json),
+        "rollout": member.rollout.as_ref().map(rollout_json),
     });
     add_lag_of_all(&mut json, member.lag.as_ref());
     json
+}
+
+fn rollout_json(rollout: &v1::MemberRollout) -> Value {
+    json!({
+        "is_new": rollout.is_new,
+        "is_failing": rollout.is_failing,
+        "is_suspect": rollout.is_suspect,
+        "halt": rollout.halt,
+        "records": rollout.records,
+        "failures": rollout.failures,
+        "setbacks": rollout.setbacks,
+        "last_error": rollout.last_error,
+    })
 }
 
 pub(crate) fn partitions_json(

@@ -8,6 +8,8 @@ use std::time::Duration;
 use tenure_kafka::{KafkaSettings, KafkaSource};
 use tenure_model::LeaseSettings;
 use tenure_sdk::consumer::{Consumer, ConsumerBuilder, Limits, Owned};
+use tenure_sdk::report::Reporter;
+use tenure_sdk::report::times::HandlerTimes;
 use tenure_sdk::sink::BoxError;
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 use tokio::task::JoinSet;
@@ -35,6 +37,7 @@ struct Counts {
     unconfirmed: AtomicU64,
     /// Whether that applies to the last one.
     is_unconfirmed: AtomicBool,
+    reporter: Reporter,
 }
 
 impl Archiver {
@@ -51,7 +54,8 @@ impl Archiver {
         let builder = release(1, sink.clone(), orders, coordinators)?;
         let consumer = builder.client("archiver").lease(LeaseSettings::for_ttl(TTL_MS)).build()?;
 
-        let (counts, mut task) = (Arc::<Counts>::default(), JoinSet::new());
+        let counts = Arc::new(Counts { reporter: consumer.reporter(), ..Counts::default() });
+        let mut task = JoinSet::new();
         let shared = Arc::clone(&counts);
         task.spawn(async move {
             if let Err(error) = consumer.run(move |owned| archive(owned, Arc::clone(&shared))).await
@@ -88,6 +92,7 @@ pub(super) fn release(
         Consumer::builder(GROUP.parse()?, vec![orders.topic.clone()], source, coordinators)
             .label("version".parse()?, version.to_string())
             .second_opinion(String::new())
+            .declare_types(String::new())
             .continue_for(CONTINUE_FOR);
     Ok(builder.home(sink))
 }
@@ -114,6 +119,10 @@ async fn archive(owned: Owned<SqliteSink>, counts: Arc<Counts>) -> Result<(), Bo
         counts.unconfirmed.fetch_add(if is_unconfirmed { count } else { 0 }, Ordering::Relaxed);
         counts.is_unconfirmed.store(is_unconfirmed, Ordering::Relaxed);
         counts.stored.fetch_add(count, Ordering::Relaxed);
+
+        // The web UI compares this with a new release.
+        counts.reporter.handled(count);
+        counts.reporter.set_handler_times(&HandlerTimes::default(), Vec::new());
     }
     Ok(())
 }

@@ -206,7 +206,7 @@ Open http://{address}/ in a browser, and try in another terminal:
   kill -STOP {nodes}; sleep {sleep}; kill -CONT {nodes}
       suspends all coordinators; {GROUP} waits, but {archivers} has its offsets in SQLite and continues
   kill -USR1 {playground}
-      starts a bad release of {archivers}, which is drained after about 30 s; repeat it to roll back
+      starts a bad release of {archivers}, which is drained after about 20 s; repeat it to roll back
   export TENURE_COORDINATORS={coordinators} KAFKA_BOOTSTRAP={kafka}
       connects your own service and commands to the playground
 

@@ -32,6 +32,7 @@ const FILES: &[(&str, &str)] = embed![
     "overview.js",
     "owners.js",
     "reset.js",
+    "rollout.js",
     "session.js",
     "style.css",
     "table.js",

@@ -17,6 +17,7 @@ mod lag;
 mod large;
 mod letters;
 mod problems;
+mod rollout;
 mod timeline;
 mod ui;
 

@@ -94,6 +94,20 @@ export function rebalance(group) {
 
 /**
  * @param {string} group
+ * @returns {Action}
+ */
+export function acceptRelease(group) {
+  return {
+    verb: "Accept release",
+    subject: group,
+    effect: "Lets the rollout continue. The new members get their share, and become ready.",
+    method: "Operator/AcceptRelease",
+    plan: () => ({ request: { group } }),
+  };
+}
+
+/**
+ * @param {string} group
  * @param {Intent} intent
  * @returns {Action}
  */

@@ -18,6 +18,7 @@ import { Letters } from "./letters.js";
 import { option, setOptions } from "./location.js";
 import { assignColors, noteHosts } from "./owners.js";
 import { resetGroup, skipRecord, undoReset } from "./reset.js";
+import { rolloutCard } from "./rollout.js";
 import { Paging, table } from "./table.js";
 import { timeline, visibleOwners } from "./timeline.js";
 import { refresh } from "./updates.js";
@@ -101,6 +102,7 @@ export class GroupPage {
         canOperate && this.#actions(data),
       ),
       this.#explanation(overview.summary, canOperate),
+      rolloutCard(this.group, overview.members, canOperate),
       overview.intents.length > 0 && this.#intentCard(data, canOperate),
       h(
         "div.bar",

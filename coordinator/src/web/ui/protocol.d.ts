@@ -83,6 +83,17 @@ export interface MemberInfo {
   dead_letters?: DeadLetters;
   lag?: Lag;
   diagnosis?: Diagnosis;
+  handler_us?: number;
+  rollout?: MemberRollout;
+}
+
+export interface MemberRollout {
+  is_new: boolean;
+  halt: string;
+  records: number;
+  failures: number;
+  setbacks: number;
+  last_error: string;
 }
 
 export interface PartitionInfo {
@@ -277,7 +288,7 @@ export interface LetterChange {
 
 export type LetterMethod = `Letters/${"Discard" | "Retry"}`;
 
-export type OperatorMethod = `Operator/${"ChangeIntent" | "Move" | "Rebalance" | "ResetOffsets"}`;
+export type OperatorMethod = `Operator/${"AcceptRelease" | "ChangeIntent" | "Move" | "Rebalance" | "ResetOffsets"}`;
 
 export interface Responses extends Record<OperatorMethod, OperatorResponse>, Record<LetterMethod, LetterChange> {
   "Cluster/Status": ClusterStatus;

@@ -24,6 +24,7 @@ mod protocol;
 mod python;
 mod release;
 mod retries;
+mod rollouts;
 mod service;
 mod services;
 mod settings;

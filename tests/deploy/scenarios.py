@@ -100,9 +100,9 @@ def deploy_bad_release(shop: Namespace) -> None:
     shop.audit()
 
 
-def settled_service(shop: Namespace) -> dict[str, tuple[str, int]]:
-    """Waits for the end of a rollout and for three pods with equal shares; returns the pods."""
-    scale_service(shop, 3)
+def settled_service(shop: Namespace, replicas: int = 3) -> dict[str, tuple[str, int]]:
+    """Waits for the end of a rollout and for pods with equal shares; returns the pods."""
+    scale_service(shop, replicas)
     shop.run(f"kubectl rollout status deployment/billing --timeout {TIMEOUT_SECONDS}s")
     return shop.pods("billing")
 
@@ -113,6 +113,21 @@ def bad_rollout_is_rolled_back_without_a_restart(shop: Namespace) -> None:
 
     shop.run("kubectl rollout undo deployment/billing")
     assert settled_service(shop) == old
+
+
+def hanging_rollout_halts_and_its_rollback_completes(shop: Namespace) -> None:
+    # The verdict needs two hung calls, and a fourth pod would get only one of the six partitions.
+    old = settled_service(shop, replicas=2)
+    deploy_release(shop, "hangs", 'order + __import__("time").sleep(3600)')
+    shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep 'calls hung.*version=hangs'")
+    shop.audit()
+
+    # This outlasts minReadySeconds.
+    assert shop.attempt("kubectl rollout status deployment/billing --timeout 70s").returncode != 0
+    assert old.items() <= shop.pods("billing").items()
+
+    shop.run("kubectl rollout undo deployment/billing")
+    assert settled_service(shop, replicas=2) == old
 
 
 def bad_rollout_halts_and_its_fix_rolls_out(shop):
@@ -418,6 +433,7 @@ UNDER_LOAD = [
     commands_of_the_manual_install_a_cluster_and_a_service,
     service_scales_from_one_to_three_pods_and_back,
     bad_rollout_is_rolled_back_without_a_restart,
+    hanging_rollout_halts_and_its_rollback_completes,
     bad_rollout_halts_and_its_fix_rolls_out,
     pod_without_credentials_is_refused,
     operator_works_through_any_one_address,

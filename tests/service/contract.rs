@@ -7,6 +7,7 @@
 mod adapters;
 mod deadline;
 mod faults;
+mod gate;
 mod isolation;
 mod letters;
 mod local;
@@ -32,6 +33,9 @@ groups! { $
     programs: programs::generated_handlers_stay_inside_the_fence;
     pooled_programs: programs::generated_handlers_stay_inside_the_fence_behind_a_pooler;
     opinions: opinions::failing_member_is_drained_and_each_record_has_one_effect;
+    rejecting_release: gate::rejecting_release_halts_until_it_is_accepted;
+    hanging_release: gate::hanging_release_halts_and_loses_its_partitions;
+    crashing_release: gate::crashing_release_halts_during_its_probation;
     opt_out: opinions::member_that_opts_out_is_never_tried;
     letters: letters::operator_skips_lists_retries_and_discards_through_the_cluster;
     verdict_time: opinions::failing_member_of_three_is_drained_within_45_s;
@@ -99,7 +103,7 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, hangs, letters, opinions, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
+        [faults, hangs, letters, opinions, rejecting_release, hanging_release, crashing_release, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
         full [verdict_time, bounds, long_outages, programs, pooled_programs, statistics];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds, programs, pooled_programs, statistics];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
@@ -119,7 +123,7 @@ drivers! {
 
     psycopg(Python, Postgres):
         [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions, repeats, statistics],
-        full [hangs, verdict_time, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds, long_outages, programs, pooled_programs];
+        full [hangs, verdict_time, rejecting_release, hanging_release, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds, long_outages, programs, pooled_programs];
     psycopg_shared(Python, Postgres): [faults, abandoned], full [shared_timeouts, latin1, partitions, bounds, programs, pooled_programs, statistics];
     psycopg_async(Python, Postgres): [faults, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds, programs, pooled_programs, statistics];
     psycopg_queued(Python, Postgres): [faults, pooler, latin1], full [abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
@@ -150,7 +154,7 @@ drivers! {
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters, programs, pooled_programs, statistics];
     spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters, programs, pooled_programs, statistics];
-    spring_kafka_listener(Java, Postgres): [faults, letters, opinions, repeats], full [verdict_time, long_outages, programs, pooled_programs, statistics];
+    spring_kafka_listener(Java, Postgres): [faults, letters, opinions, repeats], full [verdict_time, rejecting_release, hanging_release, long_outages, programs, pooled_programs, statistics];
     spring_tenure_listener(Java, Postgres): [faults], full [programs, pooled_programs, statistics];
 
     // Their handlers write to PostgreSQL as to any other system.

@@ -45,9 +45,6 @@ async fn old(order: Message<Order>, tx: &mut Tx, release: Arc<Release>) -> Resul
 }
 
 async fn new(order: Message<Order>, tx: &mut Tx, release: Arc<Release>) -> Result<()> {
-    if order.old == "absent" && order.attempt() == 1 {
-        return Err(retry_after(Duration::from_secs(1)));
-    }
     anyhow::ensure!(release.is_fixed.load(Ordering::SeqCst), "no VAT rate");
     store(&order, tx).await
 }
@@ -69,10 +66,13 @@ impl Rollout {
             pipeline.service::<Tx>(&[("TENURE_CLIENT_NAME", name)]).with_state(Arc::clone(&release))
         };
         let orders = || Topic::json(&pipeline.name).when_field("type", "order");
-        let running = [
-            start(service("old").on(orders(), old)),
-            start(service("new").on(orders().when_field("type", "refund"), new)),
-        ];
+        let settled = start(service("old").on(orders(), old));
+        settle(&pipeline.cluster, &pipeline.name, 1);
+
+        let next = service("new").on(orders().when_field("type", "refund"), new);
+        let status = next.status();
+        let running = [settled, start(next)];
+        eventually(|| status.is_ready(), |is_ready| *is_ready);
 
         settle(&pipeline.cluster, &pipeline.name, 2);
         Some(Self {
@@ -151,34 +151,41 @@ fn new_type_behind_the_record_on_trial_returns_to_the_member_that_selects_it() {
 
     assert_eq!(rollout.pipeline.db.sql(BILLS), "1 3");
     let why = rollout.pipeline.why_shows("would ignore this record");
-    assert!(why.contains(&"tenure pause @ @ ".replace('@', &rollout.pipeline.name)), "{why}");
-
-    // The member stays stuck, so its rollout stays halted.
-    rollout.pipeline.operate("pause @ @");
-    rollout.pipeline.why_shows("other members would ignore, and its partition is paused");
-    rollout.pipeline.operate("resume @ @");
+    assert!(!why.contains("tenure pause"), "{why}");
+    rollout.pipeline.why_shows("--accept-release");
     rollout.fix_stores("1 3 4 5");
 }
 
 #[test]
-fn new_type_on_a_partition_that_was_not_failing_returns_to_the_drained_member() {
+fn new_type_waits_while_the_member_that_selects_it_is_drained() {
     let Some(rollout) = Rollout::start(6) else { return };
-    rollout.send(2, "refund", 4, "absent");
     rollout.send(0, "order", 1, "");
     rollout.send(1, "order", 2, "");
-    rollout.history_shows("is drained");
+    rollout.pipeline.why_shows("is drained");
     settle(&rollout.pipeline.cluster, &rollout.pipeline.name, 1);
 
-    rollout
-        .pipeline
-        .db
-        .reaches("SELECT count(*) FROM tenure_deferred WHERE reason LIKE 'it waits for%'", "1");
     rollout.send(2, "refund", 3, "");
+    rollout.send(2, "order", 4, "");
+    let partition = format!("@ @/{}", rollout.partitions[2]);
+    rollout.pipeline.why_of_shows(&partition, "the members with that handler are drained");
+    rollout.fix_stores("1 2");
 
-    rollout.history_shows("would ignore offset 1");
-    rollout.fix_stores("1 2 3 4");
     rollout.pipeline.operate("rebalance @");
+    rollout.fix_stores("1 2 3 4");
     eventually(|| partitions_of(&rollout.pipeline, "new").len(), |count| *count == 3);
+}
+
+#[test]
+fn younger_member_may_skip_the_record_at_which_an_older_one_fails() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let service = || pipeline.service::<Tx>(&[]).with_state(Arc::<Release>::default());
+    let _failing = start(service().on(pipeline.name.as_str(), new));
+    pipeline.produce(0, &[r#"{"cents": 1, "old": "skip"}"#, r#"{"cents": 2, "old": ""}"#]);
+    pipeline.why_shows("no VAT rate");
+
+    let _fixed = start(service().on(pipeline.name.as_str(), old));
+
+    pipeline.db.reaches(BILLS, "2");
 }
 
 #[test]

@@ -119,6 +119,7 @@ pub(super) fn failing_member_is_drained(driver: Driver) {
     let Some(pipeline) = driver.pipeline(4) else { return };
     let marked = format!("{}?options=-c%20test.release%3Dbad", pipeline.db.url);
     let _healthy = driver.start(&pipeline, &[PATIENT]);
+    settle(&pipeline.cluster, &pipeline.name, 1);
     let _bad = driver.start(&pipeline, &[PATIENT, ("DATABASE_URL", &marked)]);
     settle(&pipeline.cluster, &pipeline.name, 2);
 

@@ -14,7 +14,7 @@ use crate::members::settle;
 const PARTITION_COUNT: u16 = 6;
 
 /// A lease that survives a busy machine, with a heartbeat every few seconds.
-const PATIENT: (&str, &str) = ("TENURE_LEASE_TTL", "15s");
+pub(super) const PATIENT: (&str, &str) = ("TENURE_LEASE_TTL", "15s");
 const OPT_OUT: (&str, &str) = ("TENURE_SECOND_OPINION", "off");
 
 pub(super) fn failing_member_is_drained_and_each_record_has_one_effect(driver: Driver) {
@@ -38,6 +38,7 @@ fn drain(driver: Driver, healthy_count: usize, lease: &[(&str, &str)]) -> Option
         )
     };
     let healthy = Vec::from_iter((0..healthy_count).map(|_| start("version=1")));
+    settle(&pipeline.cluster, &pipeline.name, healthy_count);
     let bad = start("version=2");
     settle(&pipeline.cluster, &pipeline.name, healthy_count + 1);
 
@@ -129,13 +130,13 @@ fn check_watchers([informed, released]: &[Process; 2]) {
 }
 
 /// Divides by zero while `member` holds the fence of the partition.
-fn fails_on(member: &str, index: i32) -> Script {
+pub(super) fn fails_on(member: &str, index: i32) -> Script {
     Script::at(Handler).sql(&format!(
         "SELECT 1 / (1 - count(*)) FROM tenure_fence WHERE holder = '{member}' AND split_part(resource, '/', 3) = '{index}'"
     ))
 }
 
-fn has_metric(text: &str, name: &str) -> bool {
+pub(super) fn has_metric(text: &str, name: &str) -> bool {
     text.lines().any(|line| line.starts_with(name) && !line.ends_with(" 0"))
 }
 

@@ -127,7 +127,7 @@ groups:
         expr: max by (group) (max_over_time(tenure_group_failing_members[5m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "A member of {{ $labels.group }} fails records that others do not. Its rollout has halted."
+          summary: "A member of {{ $labels.group }} does clearly worse than others. If it is new, its rollout has halted."
           next: Run `tenure why {{ $labels.group }}`, which names the member and its labels.
       - alert: TenureGroupHalted
         expr: max by (group) (tenure_group_halted) > 0

@@ -1,5 +1,6 @@
 //! Finds out whether a handler with the library's own connection has ended its PostgreSQL transaction.
 
+use tenure_sdk::sink::ENDED_BY_HANDLER;
 use tenure_sink_postgres::Driver;
 use tenure_sink_postgres::statements::{CHECK_FENCED, CHECK_OPEN, COMMIT_REFUSED};
 
@@ -30,7 +31,12 @@ pub(super) async fn find<D: Driver>(
         return None;
     }
 
-    // Each earlier call has passed the first check, but may have left another transaction open.
+    // The check after a call has found a second transaction, and has thereby aborted it.
+    if watch.has_mark() && error.contains(ENDED_BY_HANDLER) {
+        return Some(Ending::LastCall);
+    }
+
+    // The call that failed may have left another transaction open.
     for (check, ending) in [(CHECK_OPEN, Ending::LastCall), (CHECK_FENCED, Ending::AnyCall)] {
         if let Err(error) = D::execute_in(transaction, check).await {
             return error.is_ended_by_handler().then_some(ending);

@@ -6,8 +6,8 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use tenure_sdk::sink::{Comments, Recorder, SinkError, keywords};
@@ -76,16 +76,13 @@ pub const CHECK_OPEN: &str = "SAVEPOINT tenure_open; RELEASE tenure_open";
 
 /// A cursor marks the end of a call, and a rollback to an earlier savepoint closes it. sqlx reuses the names of its
 /// savepoints, so a cancelled nested `commit` would otherwise undo the rows of other messages unnoticed.
-macro_rules! mark {
-    () => {
-        r#""a handler must not return to a savepoint of another message""#
-    };
-}
+const MARK: &str = r#""a handler must not return to a savepoint of another message""#;
 
-/// Both fail outside a transaction.
-const SET_MARK: &str =
-    concat!("SAVEPOINT tenure_open; RELEASE tenure_open; DECLARE ", mark!(), " CURSOR FOR SELECT");
-const MOVE_MARK: &str = concat!("CLOSE ", mark!(), "; DECLARE ", mark!(), " CURSOR FOR SELECT");
+/// Both fail outside the fenced transaction.
+static SET_MARK: LazyLock<String> =
+    LazyLock::new(|| format!("{CHECK_OPEN}; {CHECK_FENCED}; DECLARE {MARK} CURSOR FOR SELECT"));
+static MOVE_MARK: LazyLock<String> =
+    LazyLock::new(|| format!("CLOSE {MARK}; DECLARE {MARK} CURSOR FOR SELECT"));
 
 /// Fails in another transaction than the one that has locked the fence. After `RESET ALL`, only its lock identifies that.
 pub const CHECK_FENCED: &str = "SELECT (CASE WHEN current_setting('tenure.resource', true) <> '' \
@@ -187,8 +184,13 @@ impl Watch {
 
     /// Returns the script that must succeed before the next call of a handler, if the last one had raw access.
     pub fn take_open_check(&self) -> Option<&'static str> {
-        let script =
-            || if self.has_mark.swap(true, Ordering::Relaxed) { MOVE_MARK } else { SET_MARK };
+        let script = || {
+            if self.has_mark.swap(true, Ordering::Relaxed) {
+                MOVE_MARK.as_str()
+            } else {
+                SET_MARK.as_str()
+            }
+        };
         self.needs_open_check.swap(false, Ordering::Relaxed).then(script)
     }
 

@@ -299,13 +299,15 @@ impl Evidence {
             }
 
             let passed = self.stalls.0.get(&partition).filter(|stall| committed > stall.record);
-            let Some(&Stall { record, settled_ms, .. }) = passed else { continue };
+            let Some(stall) = passed else { continue };
+            let record = stall.record;
+            let needed_fix = gate::needs_fix(stall.settled_ms, stall.is_confirmed);
             self.stalls.0.remove(&partition);
 
             // The last owner or an operator may have passed the record before this grant.
             let first = group.partitions.get(&partition).and_then(|state| state.records.first);
             let is_own = first.is_some() && first <= record;
-            self.member(name).has_fixed |= is_own && settled_ms >= gate::FIX_MS;
+            self.member(name).has_fixed |= is_own && needed_fix;
         }
     }
 

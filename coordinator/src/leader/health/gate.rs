@@ -43,7 +43,7 @@ pub(super) const SETTLE_MS: u64 = 120_000;
 pub(super) const PROOF_RECORDS: f64 = 100.0;
 
 /// A release is a fix if it passes a record that has stopped a settled member for this long.
-pub(super) const FIX_MS: u64 = 60_000;
+const FIX_MS: u64 = 60_000;
 
 /// As `PartitionTotals` in `membership.proto`, over some period.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -104,6 +104,12 @@ pub(super) fn patience_ms(usual: Tally, record_count: u32) -> Option<f64> {
 
 pub(super) const fn is_hung(overdue_count: usize, idle_ms: u64) -> bool {
     overdue_count >= OVERDUE_CALLS_MIN && idle_ms >= IDLE_MS
+}
+
+/// Whether only another release is likely to pass a record. A fix that already runs gets it within [`FIX_MS`], so the
+/// failure of a second settled member counts too.
+pub(super) const fn needs_fix(stopped_ms: u64, is_confirmed: bool) -> bool {
+    stopped_ms >= FIX_MS || is_confirmed
 }
 
 /// The share of a count that remains after `elapsed_ms`.

@@ -19,6 +19,8 @@ pub(super) struct Stall {
     pub(super) record: Option<NextOffset>,
     /// The longest time for which it has stopped a settled member.
     pub(super) settled_ms: u64,
+    /// Whether it has failed in a trial between two settled members.
+    pub(super) is_confirmed: bool,
     /// Whether it is in the score of a member.
     pub(super) is_counted: bool,
     first_failed: Option<MemberId>,
@@ -82,6 +84,8 @@ impl Stall {
             return;
         };
 
+        self.is_confirmed |=
+            outcome == Outcome::Failed && lender.is_settled() && witness.is_settled();
         self.has_older_opinion |= !witness.is_younger_than(lender);
         self.youngest_witness = self.youngest_witness.max(Some(witness.epoch));
         if outcome != Outcome::Ignored {

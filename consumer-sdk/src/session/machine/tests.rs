@@ -69,6 +69,7 @@ pub(super) const fn at_ms(ms: u64) -> Tick {
 pub(super) fn joined(member_epoch: u64, assignment: v1::Assignment) -> Input {
     Input::Received(v1::SessionDown {
         down: Some(Down::Joined(v1::Joined {
+            event_types: None,
             member_epoch,
             ttl_ms: TTL_MS,
             heartbeat_interval_ms: INTERVAL_MS,

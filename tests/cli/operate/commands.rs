@@ -171,6 +171,7 @@ fn examples(operated: &OperatedGroup) -> BTreeMap<&'static str, String> {
         ("FLOOR", "1"),
         ("NODE", "1"),
         ("ID", "1"),
+        ("letters show ID", "AAAAAAAAAAAAAAAAAAAAAQ/0/1"),
         ("RAFT_ADDRESS", raft.as_str()),
         ("CLIENT_ADDRESS", client.as_str()),
         ("COORDINATORS", client.as_str()),

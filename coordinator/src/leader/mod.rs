@@ -436,6 +436,7 @@ impl Leader {
             return;
         }
         self.silences.heard(&session.member, state, heard);
+        self.static_members.heard(&session.member);
         let Some(status) = self.statuses.get_mut(&session.member) else { return };
         let named = session.read(report, takes_as_held, status);
         if named != Named::Outdated {
@@ -473,17 +474,11 @@ impl Leader {
     fn claim(&mut self, claim: &Claim, state: &State) -> Place {
         let old = &claim.old;
         let Some(lease) = self.leases.id(old) else { return Place::Waits { remaining_ms: 0 } };
-        let since = self.static_members.ask(claim, self.time);
+        let is_alive = self.static_members.ask(claim, self.time);
         let has_session = self.sessions.id(old).is_some();
-        if self.leases.heard(lease).is_some_and(|heard| heard > since) && has_session {
+        if is_alive && has_session {
             self.static_members.turn_away(old);
             return Place::Taken;
-        }
-        if since == self.time {
-            tracing::info!(
-                group = %old.group, member = %old.member, successor = %claim.member, client = claim.client,
-                "a process waits for the place of a static member"
-            );
         }
         if let Some(closed_at) = self.static_members.closed_at(old)
             && !has_session

@@ -43,7 +43,8 @@ pub struct Claim {
 struct Successor {
     member: MemberId,
     client: String,
-    since: ClusterTime,
+    /// Whether the earlier process has been heard since this one first asked.
+    is_holder_alive: bool,
     asked_at: ClusterTime,
 }
 
@@ -71,6 +72,14 @@ impl StaticMembers {
     /// A session of `member` is open again.
     pub fn reopened(&mut self, member: &MemberRef) {
         self.closed.remove(member);
+        self.heard(member);
+    }
+
+    /// Notes a sign of life. Its order relative to a claim decides, because both can have the same millisecond.
+    pub fn heard(&mut self, member: &MemberRef) {
+        if let Some(successor) = self.successors.get_mut(member) {
+            successor.is_holder_alive = true;
+        }
     }
 
     pub fn forget(&mut self, member: &MemberRef) {
@@ -102,19 +111,20 @@ impl StaticMembers {
         may
     }
 
-    /// Notes that a process asks; since when it does.
-    pub fn ask(&mut self, claim: &Claim, now: ClusterTime) -> ClusterTime {
-        let fresh = || Successor {
-            member: claim.member.clone(),
-            client: claim.client.clone(),
-            since: now,
-            asked_at: now,
-        };
-        let successor = self.successors.entry(claim.old.clone()).or_insert_with(fresh);
-        if successor.member != claim.member {
-            *successor = fresh();
+    /// Notes that a process asks, and returns whether the earlier one has been heard since its first request.
+    pub fn ask(&mut self, claim: &Claim, now: ClusterTime) -> bool {
+        let Claim { old, member, client } = claim.clone();
+        if let Some(known) = self.successors.get_mut(&old).filter(|known| known.member == member) {
+            known.asked_at = now;
+            return known.is_holder_alive;
         }
-        successor.asked_at = now;
-        successor.since
+
+        tracing::info!(
+            group = %old.group, member = %old.member, successor = %member, client,
+            "a process waits for the place of a static member"
+        );
+        self.successors
+            .insert(old, Successor { member, client, is_holder_alive: false, asked_at: now });
+        false
     }
 }

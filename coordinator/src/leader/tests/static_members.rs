@@ -99,6 +99,18 @@ fn static_member_keeps_its_whole_lease_until_its_successor_asks() {
 }
 
 #[test]
+fn order_of_a_claim_and_a_heartbeat_decides_within_one_millisecond() {
+    let mut rig = rig(Takeover::Lease, 1, true);
+    rig.pass_to(1_000);
+
+    rig.beat(session(0), 1, none(), false);
+    assert_eq!(rig.claim("new"), waits(TTL_MS));
+
+    rig.beat(session(0), 2, none(), false);
+    assert_eq!(rig.claim("new"), Place::Taken);
+}
+
+#[test]
 fn successor_waits_while_nothing_is_heard_and_is_refused_once_something_is() {
     let mut rig = rig(Takeover::Lease, 1, true);
     rig.pass_to(1_000);

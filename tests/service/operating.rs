@@ -148,7 +148,9 @@ fn export_under_a_backlog_and_after_a_kill_skips_nothing() {
     let file = billing.export("", false);
 
     billing.kill(&mut service);
-    assert_eq!(billing.show_when(|info| info.member.is_empty())["committed"], 10);
+    // The leader logs the last reported offset after the member's removal.
+    let shown = billing.show_when(|info| info.member.is_empty() && info.committed.is_some());
+    assert_eq!(shown["committed"], 10);
     billing.export("", false);
 
     let mut report = Command::new(tenure_bin());

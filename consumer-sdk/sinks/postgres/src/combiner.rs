@@ -4,6 +4,7 @@
 //! result of an attempt that it runs alone, in its own task, counts.
 
 mod calls;
+mod exposure;
 mod left_locks;
 mod queue;
 mod rivals;

@@ -13,6 +13,7 @@ use tenure_sdk::lease::Lease;
 use tenure_sdk::sink::{BoxError, SinkError, causes, describe};
 use tokio::time::{Instant, sleep};
 
+use super::exposure::{Exposure, inspect_cancelled};
 use super::left_locks::LeftLocks;
 use super::queue::{Job, Outcome, Ticket, shared_grant};
 use super::schedule::{Attempt, End, SHARED_MAX};
@@ -35,30 +36,6 @@ pub(super) struct Write<T> {
 pub(super) struct Begun<X> {
     pub(super) transaction: X,
     pub(super) frame: Frame,
-}
-
-/// What is known, before its commit, about writes that may have escaped from a transaction.
-#[derive(Clone, Copy)]
-pub(super) struct Exposure {
-    pub(super) is_protected: bool,
-    has_ended: bool,
-}
-
-impl Exposure {
-    pub(super) fn of(watch: Option<&Watch>) -> Self {
-        Self {
-            is_protected: watch.is_some_and(|watch| watch.is_protected),
-            has_ended: watch.is_some_and(Watch::has_ended),
-        }
-    }
-
-    pub(super) fn report<T>(self, committed: &Result<(), SinkError>, parts: &[&Part<T>]) {
-        let has_ended =
-            self.has_ended || committed.as_ref().is_err_and(SinkError::is_ended_by_handler);
-        if has_ended && !self.is_protected {
-            (parts[0].on_unfenced)(&Vec::from_iter(parts.iter().map(|part| &part.data)));
-        }
-    }
 }
 
 /// Each step that fails notes the end of the transaction in its ticket.
@@ -195,9 +172,13 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         let handled = tokio::select! {
             biased;
             handled = (self.handler)(&mut begun.transaction, &data) => handled,
-            Some(()) = OptionFuture::from(limit.map(sleep)) => Err("the handler timed out".into()),
+            Some(()) = OptionFuture::from(limit.map(sleep)) => {
+                inspect_cancelled::<D, T>(&mut begun.transaction, parts).await;
+                Err("the handler timed out".into())
+            }
             _ = &mut ticket.interrupted => {
                 ticket.end = End::Withdrawn;
+                inspect_cancelled::<D, T>(&mut begun.transaction, parts).await;
                 return Err(SinkError::transient("another transaction of the topic met a conflict"));
             }
         };

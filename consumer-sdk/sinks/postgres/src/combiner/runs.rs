@@ -12,8 +12,9 @@ use tenure_sdk::sink::{SinkError, describe};
 use tokio::time::Instant;
 
 use super::Part;
+use super::exposure::Exposure;
 use super::queue::Ticket;
-use super::runner::{Begun, Exposure, Runner, Write};
+use super::runner::{Begun, Runner, Write};
 use super::schedule::End;
 use crate::driver::Driver;
 use crate::settings::Timeouts;

@@ -1,6 +1,7 @@
 //! The structure and the scripts of the source tree.
 
 mod budget;
+mod dependencies;
 mod features;
 mod layering;
 mod protections;

@@ -78,6 +78,18 @@ impl PgBouncer {
     }
 }
 
+impl Drop for PgBouncer {
+    #[allow(clippy::print_stderr, reason = "the output of a failed test")]
+    fn drop(&mut self) {
+        if std::thread::panicking() && !self.server.is_running() {
+            eprintln!(
+                "PgBouncer has exited, as 1.18 to 1.20 can at a cancel request:\n{}",
+                self.log_tail()
+            );
+        }
+    }
+}
+
 fn configure_plain(directory: &Path, port: u16, server_port: u16) {
     let settings = format!(
         "[databases]

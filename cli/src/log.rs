@@ -26,7 +26,10 @@ pub(crate) fn start(command: &Command) -> (Log, Option<Queue>) {
         ("info,openraft=error", args.log_json)
     } else if matches!(command, Command::DemoWorker(_)) {
         ("info", false)
-    } else if matches!(command, Command::Demo(_) | Command::Playground(_)) {
+    } else if matches!(command, Command::Demo(_)) {
+        // A demo that times out also stops its broker, whose clients would bury the cause under their errors.
+        ("warn,librdkafka=off,rdkafka=off,tenure_kafka=off,tenure_sdk=error", false)
+    } else if matches!(command, Command::Playground(_)) {
         // The archiver runs in this process, and is meant to lose its coordinators.
         ("warn,librdkafka=off,tenure_sdk=error", false)
     } else if matches!(command, Command::ReportLag(_)) {

@@ -7,6 +7,7 @@ mod bad_release;
 mod cluster;
 mod ledger;
 mod orders;
+mod overload;
 mod playground;
 mod processes;
 mod story;

@@ -16,7 +16,7 @@ use super::cluster::Cluster;
 use super::ledger::{Ledger, Refusal};
 use super::orders::{Orders, Production};
 use super::processes::Process;
-use super::{now_us, worker};
+use super::{now_us, overload, worker};
 use crate::error::Failure;
 use crate::render::line;
 
@@ -82,11 +82,7 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
         (None, Some(temporary)) => temporary.path().to_owned(),
         (None, None) => return Err(Failure::failed("no directory")),
     };
-    let outcome = play(args, folder.clone()).await.map_err(|message| {
-        Failure::failed(format!(
-            "the demo broke off: {message}\nnext: --keep DIR keeps the logs of every process"
-        ))
-    });
+    let outcome = play(args, folder.clone()).await.map_err(|cause| broken_off(&cause));
     if let Some(folder) = &kept {
         line(format_args!("kept: {}", folder.display()));
     }
@@ -95,6 +91,15 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
         line(&report.json);
     }
     if report.good { Ok(()) } else { Err(Failure::failed(report.verdict)) }
+}
+
+fn broken_off(cause: &str) -> Failure {
+    let message = format!("the demo broke off: {cause}");
+    match overload::describe() {
+        Some(overload) => Failure::failed(format!("{overload}, and {message}"))
+            .next("run the demo again when other work has finished"),
+        None => Failure::failed(message).next("--keep DIR keeps the logs of every process"),
+    }
 }
 
 struct Report {

@@ -97,7 +97,6 @@ pub(crate) fn judge(
     require(counts == [visit_count; 2], Violation::OtherUserFailed)
 }
 
-/// Django itself refuses a rollback inside `atomic`, so there a plain loop keeps the writes too.
 fn has_refused_rollback(target: Target, steps: &[Step], trace: &Trace) -> bool {
     let is_rollback = |step: &Step| {
         matches!(step, Step::Do(Action::Rollback | Action::SqlRollback | Action::SqlAbort))
@@ -105,10 +104,11 @@ fn has_refused_rollback(target: Target, steps: &[Step], trace: &Trace) -> bool {
 
     // sqlx fails the next statement with the error of a cancelled one, without sending it.
     let is_read = |(_, mark): &(_, &Mark)| !target.uses_sqlx() || **mark != Mark::Interrupted;
-    let mut results = flatten(steps).into_iter().zip(&trace.0).take_while(is_read);
+    let results = flatten(steps).into_iter().zip(&trace.0).take_while(is_read);
 
-    !target.driver.name.contains("django")
-        && results.any(|(step, mark)| is_rollback(step) && *mark == Mark::Failed)
+    results.enumerate().any(|(number, (step, mark))| {
+        is_rollback(step) && *mark == Mark::Failed && !target.refuses_rollback(steps, number)
+    })
 }
 
 /// The number of writes that the program has started as another user of the pool.

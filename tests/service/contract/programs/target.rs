@@ -56,6 +56,21 @@ impl Target {
         }
     }
 
+    /// Whether the library itself refuses the rollback with this number, so that a plain loop keeps the writes too.
+    ///
+    /// Django does so inside `atomic`. SQLAlchemy refuses every statement between a `commit` and the end of its block.
+    pub(crate) fn refuses_rollback(self, steps: &[Step], number: usize) -> bool {
+        let all = flatten(steps);
+        let has_committed = |start: usize| {
+            let is_around = number <= start + flatten(all[start].body()).len();
+            matches!(all[start], Step::In(Nest, _))
+                && is_around
+                && all[start..number].contains(&&Step::Do(Commit))
+        };
+        self.is(&["django"])
+            || (self.is(&["sqlalchemy", "session"]) && (0..number).any(has_committed))
+    }
+
     /// Whether a call has used one of the forms that the page of guarantees lists as able to commit without the fence.
     pub(crate) fn has_open_form(self, steps: &[Step], trace: &Trace) -> bool {
         if self.driver.language == Python {

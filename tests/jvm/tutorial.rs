@@ -25,6 +25,11 @@ trap 'kill -KILL $(jobs -p) 2> /dev/null || true' EXIT
 PATH=$(dirname "$TENURE_BIN"):$(dirname "$PSQL"):$PATH
 mkdir tmp
 export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djava.io.tmpdir=$PWD/tmp"
+
+# The library of the tests stands in for that of `./try`.
+export CARGO_TARGET_DIR=$PWD/binding
+cargo() { install -D "$LIBRARY" "$CARGO_TARGET_DIR/try/libtenure_jvm.so"; }
+export -f cargo mvn
 "#;
 
 /// Does the work of Maven with the classes that the tests have compiled. Its first compilation covers all steps.
@@ -45,11 +50,10 @@ mvn() {
 }
 "#;
 
-/// Packs the library of the tests instead of building it again, and installs nothing for other builds.
+/// Installs nothing for other builds.
 const REAL_MAVEN: &str = r#"
-export CARGO_TARGET_DIR=$PWD/binding
 mvn() {
-    command mvn -B -Dtenure.library="$LIBRARY" -Dmaven.repo.local="$DOWNLOADS/java/tutorial" "$@"
+    command mvn -B -Dmaven.repo.local="$DOWNLOADS/java/tutorial" "$@"
 }
 rm -rf "$DOWNLOADS/java/tutorial/tenure"
 "#;
@@ -83,7 +87,7 @@ fn follow(maven: &str) {
     }
 
     let mut bash = Command::new("bash");
-    bash.args(["-c", &format!("{PROLOGUE}{maven}{steps}")]).current_dir(&work);
+    bash.args(["-c", &format!("{maven}{PROLOGUE}{steps}")]).current_dir(&work);
     bash.env("CLONE", root).env("TENURE_BIN", tenure_bin().canonicalize().unwrap());
     bash.env("PSQL", Postgres::shared().unwrap().psql(&db.name).get_program());
     bash.env("JDBC_URL", jdbc_url(&db)).env("TEST_JDBC_URL", jdbc_url(&test_db));

@@ -37,11 +37,29 @@ fn tests_add_no_feature_to_the_dependencies_of_try() {
     assert_eq!(differing, BTreeSet::new(), "{REMEDY}");
 }
 
+fn feature_packages() -> String {
+    let script = fs::read_to_string("scripts/build-tools").unwrap();
+    let packages = script.lines().find_map(|line| line.strip_prefix("feature_packages=("));
+    packages.unwrap().trim_end_matches(')').to_owned()
+}
+
 #[test]
 fn unit_tests_of_one_crate_have_the_features_of_the_workspace() {
-    let script = fs::read_to_string("scripts/build").unwrap();
-    let packages = script.lines().find_map(|line| line.strip_prefix("feature_packages=("));
-    let selection = packages.unwrap().trim_end_matches(')');
+    let differing = &resolve(&feature_packages()) - &resolve("--workspace");
 
-    assert_eq!(&resolve(selection) - &resolve("--workspace"), BTreeSet::new(), "{REMEDY}");
+    assert_eq!(differing, BTreeSet::new(), "{REMEDY}");
+}
+
+#[test]
+fn bindings_of_try_have_the_features_of_its_program() {
+    let program = resolve("-p tenure-cli --edges=no-dev");
+    let program = BTreeSet::from_iter(program.iter().map(|line| package(line)));
+
+    for binding in ["tenure-python", "tenure-jvm"] {
+        let selection = format!("{} -p {binding} --edges=no-dev", feature_packages());
+        let mut differing = &resolve(&selection) - &resolve("--workspace --edges=no-dev");
+        differing.retain(|line| program.contains(package(line)));
+
+        assert_eq!(differing, BTreeSet::new(), "{binding}: {REMEDY}");
+    }
 }

@@ -67,3 +67,13 @@ fn openssl_is_compiled_if_the_system_has_none() {
     assert!(output.starts_with("0|"), "{output}");
     assert!(output.contains("/target/try/tenure|playground|"), "{output}");
 }
+
+#[test]
+fn missing_tools_of_a_binding_are_named_before_anything_compiles() {
+    for (language, package) in [("python", "python3-venv"), ("java", "maven")] {
+        let (code, output) = try_with(&["cargo", "cc", "c++", "make", "perl"], &[language]);
+
+        assert_eq!(code, Some(2));
+        assert!(output.contains(package) && !output.contains("cargo|build"), "{output}");
+    }
+}

@@ -13,17 +13,20 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 import world
+from tenure import _native
 from world import ROOT, TIMEOUT, Process, eventually
 
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 
 TUTORIAL = ROOT / "docs/tutorial.md"
 
-# Stops at the first failure. The environment of the tests stands in for a new one.
+# Stops at the first failure. The extension module of the tests stands in for that of `./try`.
 PROLOGUE = """
 set -eu
-python3() { mkdir -p "$3/bin" && touch "$3/bin/activate"; }
-pip() { test -f "$2/pyproject.toml"; }
+export CARGO_TARGET_DIR=$PWD/../target PIP_CONSTRAINT=$CLONE/tests/python/requirements.txt
+cargo() { install -D "$MODULE" "$CARGO_TARGET_DIR/try/libtenure_python.so"; }
+export -f cargo
+unset PYTHONPATH
 """
 
 TESTS_OF_THE_FIXTURE = """
@@ -94,6 +97,19 @@ def commands(language, block):
     return {"sh": block, "diff": ""}[language]
 
 
+@pytest.mark.parametrize(
+    ("directory", "problem"),
+    [(sys.prefix, "must not replace"), (Path(sys.prefix, "bin"), "not a virtual environment")],
+)
+def test_try_leaves_an_installed_release_alone(directory, problem):
+    script = 'cargo() { exit 9; }; export -f cargo; "$0/try" python "$1"'
+    command = ["bash", "-c", script, ROOT, directory]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert result.returncode == 2
+    assert problem in result.stderr
+
+
 def test_tutorial_prints_what_it_shows(tmp_path):
     programs, work = tmp_path / "bin", tmp_path / "work"
     programs.mkdir()
@@ -102,12 +118,12 @@ def test_tutorial_prints_what_it_shows(tmp_path):
     path = f"{programs}:{Path(sys.executable).parent}:{os.environ['PATH']}"
 
     script = PROLOGUE + "".join(commands(*each) for each in tutorial_blocks())
-    variables = os.environ | {"PATH": path, "CLONE": str(ROOT)}
+    variables = os.environ | {"PATH": path, "CLONE": str(ROOT), "MODULE": _native.__file__}
     with (tmp_path / "shell.log").open("w") as log:
         options = {"cwd": work, "env": variables, "stdout": log, "stderr": log}
         shell = subprocess.Popen(["bash", "-c", script], process_group=0, **options)
     try:
-        assert shell.wait(2 * TIMEOUT) == 0
+        assert shell.wait(5 * TIMEOUT) == 0
     finally:
         with suppress(ProcessLookupError):
             os.killpg(shell.pid, signal.SIGKILL)

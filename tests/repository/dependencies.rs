@@ -24,7 +24,6 @@ const UNNAMED: &[&str] = &[
     "tenure-tests: proptest",
     // Generated code or a macro names them.
     "tenure-proto: tonic-prost",
-    "tenure: sqlx",
     "tenure: sqlx08",
     // Its library has another name.
     "tenure-identity: rustls-webpki",

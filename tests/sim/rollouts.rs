@@ -199,6 +199,16 @@ mod rules {
     }
 
     #[test]
+    fn failure_at_a_record_that_settled_members_reject_halts() {
+        let runs = play(&[Release::FailsAtInvalid], 40, |script, rollout| {
+            *script = Script { twist: Twist::Nothing, member_count: 2, share: 3, ..*script };
+            *rollout = Rollout { noise: Noise::Calm, affected: 100, ..*rollout };
+        });
+        at_most(0, "stopped an old pod", &runs, |facts| facts.old_stopped_count > 0);
+        at_most(0, "late rollbacks", &runs, |facts| facts.is_remedy_late);
+    }
+
+    #[test]
     fn fix_that_rejects_is_accepted() {
         let runs = plain(Release::FixesByRejecting, Noise::Calm, 3, 600);
         at_most(5, "late", &runs, |facts| facts.is_late);

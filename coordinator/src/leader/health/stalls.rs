@@ -88,7 +88,11 @@ impl Stall {
             outcome == Outcome::Failed && lender.is_settled() && witness.is_settled();
         self.has_older_opinion |= !witness.is_younger_than(lender);
         self.youngest_witness = self.youngest_witness.max(Some(witness.epoch));
-        if outcome != Outcome::Ignored {
+
+        // A release has lost its validation, and stalls at a record that the witness would store and pass.
+        let would_store = matches!(outcome, Outcome::Rejected | Outcome::Postponed);
+        let would_pass = outcome == Outcome::Ignored || (would_store && lender.is_new());
+        if !would_pass {
             self.note_failure(name, witness);
         }
     }

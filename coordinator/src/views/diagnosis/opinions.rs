@@ -74,6 +74,7 @@ impl Known<'_> {
             return with_warning(self.why_no_opinion(partition));
         };
         let verdict = self.group.members[owner].verdict().filter(|verdict| verdict.is_failure());
+        let is_new = self.group.members[owner].is_new();
 
         match (opinion, verdict, self.shared_outage(partition)) {
             (Opinion::Given { witness, outcome: Outcome::Ignored }, ..) => without_skip(
@@ -84,6 +85,14 @@ impl Known<'_> {
                     self.difference(owner, &witness)
                 ),
                 format!("{fix}; after a rollback, other members skip such records unless a recently added condition selects them"),
+            ),
+            (Opinion::Given { witness, outcome: Outcome::Rejected | Outcome::Postponed }, ..) if is_new => without_skip(
+                format!(
+                    "; the new release is the likely cause: {} would reject or defer this record{}",
+                    self.who(&witness),
+                    self.difference(owner, &witness)
+                ),
+                format!("{fix}, or roll back the release of {owner}"),
             ),
             (Opinion::Due | Opinion::Outdated | Opinion::Impossible(_), Some(verdict), None) => without_skip(
                 format!("; the member is at fault: {}", self.proof(owner, verdict)),

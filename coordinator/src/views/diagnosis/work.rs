@@ -88,7 +88,9 @@ impl Known<'_> {
             format!(
                 "{last_minute} records became dead letters in the last minute, and {count} since the members started; the last was {last_record}{reason}"
             ),
-            format!("fix the producer or the handler, and then retry the letters; {place}"),
+            format!(
+                "fix the producer, or deploy a handler for these records, and then retry the letters; {place}"
+            ),
         ))
     }
 }

@@ -27,6 +27,8 @@ pub enum Release {
     RenamesType,
     /// It drops a type that the group has always had.
     RemovesType,
+    /// It has lost its validation, and fails at the records that release 1 rejects.
+    FailsAtInvalid,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +77,10 @@ pub struct Rollout {
 
 impl Release {
     pub(super) const fn is_bad(self) -> bool {
-        matches!(self, Self::Fails | Self::Hangs | Self::Rejects | Self::Defers)
+        matches!(
+            self,
+            Self::Fails | Self::Hangs | Self::Rejects | Self::Defers | Self::FailsAtInvalid
+        )
     }
 
     pub(super) const fn changes_types(self) -> bool {
@@ -207,7 +212,8 @@ impl Rollout {
 
         match (self.release, self.is_guilty(process)) {
             _ if !self.is_affected(record) => {}
-            (Release::Rejects | Release::Stricter, true) | (Release::FixesByRejecting, false) => {
+            (Release::Rejects | Release::Stricter, true)
+            | (Release::FixesByRejecting | Release::FailsAtInvalid, false) => {
                 return Attempt::Rejected;
             }
             (Release::Defers, true) => return Attempt::Deferred,

@@ -150,6 +150,10 @@ fn skip_of_an_oversized_letter_promises_no_copy() {
     let result = pipeline.printed(skip);
     assert!(result.contains("was not kept"), "{result}");
     await_call(&calls, 2);
+
+    let preview = || pipeline.printed(&format!("{skip} --dry-run"));
+    let late = eventually(preview, |text| text.contains("no record would be skipped"));
+    assert!(late.contains("skips 0 records and reprocesses 0"), "{late}");
 }
 
 #[test]

@@ -247,6 +247,7 @@ impl Reset<'_> {
         let effect = Effect::of(planned.iter().map(|one| (one.at, one.offset)));
 
         let has_database = may_have_rows(before);
+        let is_passed = planned.iter().all(|one| one.at == one.offset);
         let would_keep = skip::would_keep(before, has_database);
         let mut head = self.json(response, &effect);
         if self.is_skip() {
@@ -267,7 +268,9 @@ impl Reset<'_> {
             table.print_excerpt(self.cluster.wide);
 
             line(&effect);
-            if self.is_skip() {
+            if self.is_skip() && is_passed {
+                line("no record would be skipped: the partition has passed that offset");
+            } else if self.is_skip() {
                 line(skip::preview(would_keep, has_database));
             } else if self.targets.is_empty() && has_database {
                 planned
@@ -294,7 +297,8 @@ impl Reset<'_> {
             None => at,
             Some(OffsetTarget::At(to)) => Some(to.get().min(info.end_offset.unwrap_or(u64::MAX))),
             Some(OffsetTarget::BackTo(to)) => Some(to.get().min(at.unwrap_or(u64::MAX))),
-            Some(OffsetTarget::Past(record)) => Some(record.get() + 1),
+            // The record has succeeded since its failure was reported. A skip never moves the offset back.
+            Some(OffsetTarget::Past(record)) => at.max(Some(record.get() + 1)),
             Some(OffsetTarget::Latest) => info.end_offset,
             Some(OffsetTarget::Earliest | OffsetTarget::Since(_)) => None,
         };

@@ -56,7 +56,7 @@ Examples:
 This skips the first unprocessed record. A handler that failed on a whole batch is stalled at the first record \
 of that batch. Let it retry first: its batches then shrink until the bad record is alone.
 
-A service with dead letters stores the record, and `tenure letters retry --id ID` handles it later.
+A service with dead letters keeps the record. With a database, `tenure letters retry --id ID` handles it later.
 
 Examples:
   tenure offsets skip billing orders/7 -r 'malformed record'")]

@@ -17,6 +17,9 @@ pub(crate) fn would_keep(group: &v1::DescribeGroupResponse, has_database: bool) 
 pub(crate) const fn preview(would_keep: Option<bool>, has_database: bool) -> &'static str {
     match would_keep {
         Some(true) => "the record would be kept as a dead letter",
+        Some(false) if !has_database => {
+            "the record would not be kept: a service without a database needs TENURE_DEAD_LETTER_TOPIC for that"
+        }
         Some(false) => {
             "the record would not be kept: that needs a service with dead letters, and members and nodes newer than 0.1.5"
         }

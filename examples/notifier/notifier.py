@@ -1,7 +1,7 @@
 """Posts each mail to an HTTP API, without a database.
 
 `notifier.py retry` handles the dead letters again, each under the key in its header `tenure-id`.
-Create the topic `mails.dead` first, and `mails.dead.dead` for the retry.
+Create the topic `mails.dead` first, and `dead-again.mails` for the retry.
 """
 
 import os
@@ -12,6 +12,7 @@ from urllib.request import Request, urlopen
 import tenure
 
 MAILS = os.environ.get("MAILS_TOPIC", "mails")
+LETTERS = f"{MAILS}.dead"
 INVALID = {400, 422}
 
 
@@ -32,14 +33,20 @@ def post(body: bytes | None, key: str) -> None:
         raise
 
 
-def create_service(group: str, topic: str) -> tenure.Service:
-    service = tenure.Service.from_env(group, call_deadline="30s", dead_letter_topic=f"{topic}.dead")
+def create_service(group: str, topic: str, **settings: str | int) -> tenure.Service:
+    service = tenure.Service.from_env(group, call_deadline="30s", **settings)
     service.on(topic)(notify)
     return service
 
 
 if __name__ == "__main__":
     if sys.argv[1:] == ["retry"]:
-        create_service(f"{MAILS}-retry", f"{MAILS}.dead").run()
+        # Letters that are still invalid follow each other here, and must not stop the others.
+        create_service(
+            f"{MAILS}-retry",
+            LETTERS,
+            dead_letter_topic=f"dead-again.{MAILS}",
+            dead_letters_in_a_row=1_000_000,
+        ).run()
     else:
-        create_service(MAILS, MAILS).run()
+        create_service(MAILS, MAILS, dead_letter_topic=LETTERS).run()

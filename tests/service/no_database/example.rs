@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex};
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
-use tenure_harness::pipeline::{Pipeline, eventually};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use tenure_harness::pipeline::{Pipeline, TIMEOUT, eventually};
 use tenure_harness::process::Process;
 use tenure_harness::servers::python::Package;
-use tenure_harness::servers::{repository, require};
+use tenure_harness::servers::{kafka, repository, require};
 use tokio::net::TcpListener;
 
 use crate::embedded::{RUNTIME, bills_pipeline};
@@ -45,9 +46,17 @@ fn run(pipeline: &Pipeline, url: &str, arguments: &[&str]) -> Process {
 fn notifier_repeats_a_call_and_retries_a_letter_under_the_original_key() {
     let Some(_) = require(Package::shared()) else { return };
     let Some(pipeline) = bills_pipeline(1) else { return };
-    for suffix in ["dead", "dead.dead"] {
-        pipeline.kafka.create_topic(&format!("{}.{suffix}", pipeline.name), 1);
+    let letters = format!("{}.dead", pipeline.name);
+    for topic in [&letters, &format!("dead-again.{}", pipeline.name)] {
+        pipeline.kafka.create_topic(topic, 1);
     }
+
+    // Earlier letters that no fix can decode exceed the default limit of letters in a row.
+    let producer: BaseProducer = pipeline.kafka.client_config().create().unwrap();
+    for _ in 0..12 {
+        kafka::send(&producer, BaseRecord::to(&letters).payload(b"{".as_slice()));
+    }
+    producer.flush(TIMEOUT).unwrap();
     pipeline.produce(0, &[r#"{"to":"ann"}"#, r#"{"to":"bob"}"#, r#"{"to":"eve"}"#]);
 
     let requests = Requests::default();

@@ -420,6 +420,12 @@ def test_mistake_is_reported_with_its_fix(mistake, error):
         mistake()
 
 
+def test_sqlalchemy_1_is_refused_with_the_required_version(monkeypatch):
+    monkeypatch.setattr(sqlalchemy, "__version__", "1.4.54")
+    with pytest.raises(TypeError, match=r"install version 2\.0\.30"):
+        service_of(on_core)
+
+
 @pytest.mark.parametrize("handler", [on_psycopg, on_async_session])
 def test_wrong_password_is_not_retried_or_printed(db, handler):
     with pytest.raises(tenure.Error, match=r"cannot use the database.*check the user") as raised:

@@ -41,6 +41,9 @@ def validate(route: Route) -> None:
         keyword = "def" if route.handler.is_async else "async def"
         raise TypeError(f"{name} takes a {' '.join(known)}: define it with `{keyword}`")
 
+    if known[0] == "sqlalchemy" and sys.modules["sqlalchemy"].__version__.startswith("1."):
+        raise TypeError(f"{name} uses SQLAlchemy 1: install version 2.0.30 or later")
+
 
 def package_of(route: Route) -> str | None:
     known = _known_base(route.transaction_type)

@@ -81,7 +81,7 @@ final class Guard {
     }
 
     pooled = connection;
-    guarded = (Connection) wrap(Connection.class, connection);
+    guarded = (Connection) wrap(Connection.class, connection, null);
   }
 
   Connection connection() {
@@ -141,10 +141,16 @@ final class Guard {
     }
   }
 
-  private Object wrap(Class<?> type, Object target) {
+  /** {@code creator} is the proxy whose method has returned {@code target}. */
+  private Object wrap(Class<?> type, Object target, @Nullable Object creator) {
     InvocationHandler handler =
-        (proxy, method, arguments) ->
-            invoke(proxy, target, method, arguments == null ? new Object[0] : arguments);
+        (proxy, method, arguments) -> {
+          // Hibernate casts the statement of generated keys to the type that it has prepared.
+          if (creator instanceof Statement && method.getName().equals("getStatement")) {
+            return creator;
+          }
+          return invoke(proxy, target, method, arguments == null ? new Object[0] : arguments);
+        };
     return Proxy.newProxyInstance(Guard.class.getClassLoader(), new Class<?>[] {type}, handler);
   }
 
@@ -190,7 +196,7 @@ final class Guard {
 
     Object result = watch(target, method, arguments);
     return result != null && WRAPPED.contains(method.getReturnType())
-        ? wrap(method.getReturnType(), result)
+        ? wrap(method.getReturnType(), result, proxy)
         : result;
   }
 

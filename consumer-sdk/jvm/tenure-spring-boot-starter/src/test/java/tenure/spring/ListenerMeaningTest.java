@@ -4,6 +4,8 @@ import static tenure.spring.ComparedListener.Form.ANNOTATED;
 import static tenure.spring.ComparedListener.Form.PLAIN;
 import static tenure.spring.ComparedListener.Form.SUPPLIED;
 
+import java.sql.PreparedStatement;
+import java.sql.Statement;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Consumer;
@@ -147,6 +149,23 @@ class ListenerMeaningTest extends Comparison {
           app.insert("later");
         });
 
+    same(
+        "mandatory",
+        DECLINED,
+        declining(app -> app.transact(Propagation.MANDATORY, status -> app.insert("row"))));
+
+    // Some versions of Hibernate read the key of an IDENTITY column in this way.
+    ConnectionCallback<Object> keys =
+        connection -> {
+          var insert = "INSERT INTO note (text) VALUES ('keys row')";
+          try (var statement =
+              connection.prepareStatement(insert, Statement.RETURN_GENERATED_KEYS)) {
+            statement.executeUpdate();
+            return ((PreparedStatement) statement.getGeneratedKeys().getStatement()).getMetaData();
+          }
+        };
+    same("keys", "rows [a, row, z], sends []", app -> JDBC.execute(keys));
+
     same("event", "rows [a, event, z], sends []", app -> app.context().publishEvent(app));
   }
 
@@ -202,6 +221,14 @@ class ListenerMeaningTest extends Comparison {
         nothing,
         "move it out of the listener",
         app -> JDBC.execute("VACUUM account"));
+
+    add(
+        "isolation",
+        PLAIN,
+        nothing,
+        "move it out of the listener",
+        app ->
+            app.transact(status -> JDBC.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")));
 
     StatementCallback<Boolean> ending =
         statement -> {

@@ -11,8 +11,10 @@ import tenure.spring.internal.support.Proxies;
 
 /** Lets each statement outside the application's transactions fail alone, through a savepoint. */
 final class Autocommit {
+  private static final String ACTIVE_TRANSACTION = "25001";
+
   /** The SQLSTATEs of a statement that cannot run in a transaction, and of one that ends it. */
-  private static final Set<String> NEEDS_NO_TRANSACTION = Set.of("25001", "2D000");
+  private static final Set<String> NEEDS_NO_TRANSACTION = Set.of(ACTIVE_TRANSACTION, "2D000");
 
   final Connection connection;
 
@@ -49,9 +51,13 @@ final class Autocommit {
         fenced.release(start);
       }
     } catch (SQLException error) {
-      if (isAlone && NEEDS_NO_TRANSACTION.contains(String.valueOf(error.getSQLState()))) {
+      // Under Spring Kafka, SET TRANSACTION could have been the first statement of its transaction.
+      var state = String.valueOf(error.getSQLState());
+      var isTooLate = fenced.isIndependent() && state.equals(ACTIVE_TRANSACTION);
+      if (isTooLate || (isAlone && NEEDS_NO_TRANSACTION.contains(state))) {
         fenced.refuse(
-            "a statement ends the transaction, or cannot run in one; move it out of the listener");
+            "a statement ends the transaction, changes its mode or cannot run in one; move it out"
+                + " of the listener");
       }
       if (start != null) {
         fenced.rollBackTo(start);

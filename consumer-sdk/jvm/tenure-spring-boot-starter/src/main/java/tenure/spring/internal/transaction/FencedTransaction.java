@@ -305,6 +305,14 @@ public final class FencedTransaction implements Transaction, CallTransaction {
       return Optional.empty();
     }
 
+    // Under Spring Kafka, this listener has no transaction that the method could join.
+    if (isIndependent()
+        && definition.getPropagationBehavior() == TransactionDefinition.PROPAGATION_MANDATORY) {
+      throw new IllegalTransactionStateException(
+          "a method with propagation MANDATORY needs a transaction; annotate its caller with"
+              + " @Transactional");
+    }
+
     var joining = new DefaultTransactionDefinition(definition);
     if (separatesAll() && NEW.contains(definition.getPropagationBehavior())) {
       joining.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRED);

@@ -128,7 +128,7 @@ fn trial_has_one_attempt_and_never_skips_rejects_or_defers() {
                 rollout.send(0, "order", 2, "");
 
                 rollout.history_shows(finding);
-                if matches!(old, "reject" | "defer") {
+                if old == "reject" {
                     rollout.pipeline.why_shows("the new release is the likely cause");
                     rollout.pipeline.why_shows("--accept-release");
                 }

@@ -89,9 +89,10 @@ impl Stall {
         self.has_older_opinion |= !witness.is_younger_than(lender);
         self.youngest_witness = self.youngest_witness.max(Some(witness.epoch));
 
-        // A release has lost its validation, and stalls at a record that the witness would store and pass.
-        let would_store = matches!(outcome, Outcome::Rejected | Outcome::Postponed);
-        let would_pass = outcome == Outcome::Ignored || (would_store && lender.is_new());
+        // A release has lost its validation, and stalls at a record that the witness would end as a letter.
+        // A deferral ends nothing: the rollback of a release that defers everything must not halt at a poison record.
+        let would_pass =
+            outcome == Outcome::Ignored || (outcome == Outcome::Rejected && lender.is_new());
         if !would_pass {
             self.note_failure(name, witness);
         }

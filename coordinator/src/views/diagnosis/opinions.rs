@@ -86,9 +86,9 @@ impl Known<'_> {
                 ),
                 format!("{fix}; after a rollback, other members skip such records unless a recently added condition selects them"),
             ),
-            (Opinion::Given { witness, outcome: Outcome::Rejected | Outcome::Postponed }, ..) if is_new => without_skip(
+            (Opinion::Given { witness, outcome: Outcome::Rejected }, ..) if is_new => without_skip(
                 format!(
-                    "; the new release is the likely cause: {} would reject or defer this record{}",
+                    "; the new release is the likely cause: {} would reject this record{}",
                     self.who(&witness),
                     self.difference(owner, &witness)
                 ),

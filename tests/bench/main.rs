@@ -135,10 +135,11 @@ fn batch_listener_runs_on_both_libraries() {
 #[test]
 #[ignore = "full tier"]
 fn each_language_is_compared_with_both_loops_across_the_network() {
-    let metrics = metrics("rates", &["--row", "network", "--seconds", "2"], &[]);
+    let metrics =
+        metrics("rates", &["--row", "network", "--partitions", "2", "--seconds", "2"], &[]);
 
     for language in ["rust", "python", "spring"] {
-        let figure = |name: &str| metrics[format!("{language}_network_{name}")].as_f64().unwrap();
+        let figure = |name: &str| metrics[format!("{language}_network_2_{name}")].as_f64().unwrap();
         let ratio = figure("tenure_per_s") / figure("offset_per_s");
         assert!((figure("ratio_to_offset") / ratio - 1.0).abs() < 0.05, "{metrics}");
 
@@ -156,6 +157,6 @@ fn each_language_is_compared_with_both_loops_across_the_network() {
 fn each_language_reports_its_share_of_the_possible_steps() {
     let metrics = metrics("rates", &["--row", "steps", "--seconds", "2"], &[]);
     for language in ["rust", "python", "spring"] {
-        is_above_0(&metrics, &format!("{language}_steps_share"));
+        is_above_0(&metrics, &format!("{language}_steps_1_share"));
     }
 }

@@ -29,6 +29,7 @@ mod service;
 mod sink_postgres;
 mod stats;
 mod steady;
+mod table;
 mod takeover;
 mod tls;
 mod usage;
@@ -101,10 +102,12 @@ pub struct Options {
     pub languages: Vec<Language>,
     /// The rows of `rates`; all if it is empty.
     pub rows: Vec<Row>,
-    /// The time between the first commit and the sample, for `rates`.
+    /// How long a program runs before it is measured, for `rates` and `everyday`.
     pub warm_up: Option<Duration>,
     /// The programs of `everyday`; all if it is empty.
     pub programs: Vec<Program>,
+    /// The producer's rate, for `everyday`.
+    pub records_per_s: Option<u32>,
     /// The delay between workers and the database, for `service` and `python`.
     pub round_trip: Duration,
     /// Little of everything: whether it works, not how fast it is.
@@ -134,6 +137,7 @@ fn name_of(value: &impl ValueEnum) -> String {
 pub struct Measured {
     setup: Map<String, Value>,
     metrics: Vec<Metric>,
+    table: Option<table::Table>,
 }
 
 #[derive(Debug)]
@@ -242,6 +246,8 @@ pub fn text(scenario: &Scenario, measured: &Measured) -> String {
         });
         lines.push(format!("  {name:<42} {}{range}{verdict}", rounded(*value)));
     }
+
+    lines.extend(measured.table.iter().map(|table| format!("\n{table}")));
     lines.join("\n")
 }
 

@@ -57,12 +57,15 @@ struct Args {
     /// Measures only these rows; with `rates`.
     #[arg(long, value_delimiter = ',')]
     row: Vec<Row>,
-    /// Starts a sample so long after the first commit; with `rates`.
+    /// Lets each program run so long before it is measured; with `rates` or `everyday`.
     #[arg(long, value_name = "SECONDS")]
     warm_up: Option<u8>,
     /// Measures only these programs; with `everyday`.
     #[arg(long, value_delimiter = ',')]
     program: Vec<Program>,
+    /// Produces at this rate; with `everyday`.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    records_per_s: Option<u32>,
 }
 
 impl Args {
@@ -74,8 +77,9 @@ impl Args {
             ("--round-trip-ms", self.round_trip_ms > 0, vec!["service", "python"]),
             ("--language", !self.language.is_empty(), vec!["rates"]),
             ("--row", !self.row.is_empty(), vec!["rates"]),
-            ("--warm-up", self.warm_up.is_some(), vec!["rates"]),
+            ("--warm-up", self.warm_up.is_some(), vec!["rates", "everyday"]),
             ("--program", !self.program.is_empty(), vec!["everyday"]),
+            ("--records-per-s", self.records_per_s.is_some(), vec!["everyday"]),
         ];
 
         for (option, is_set, scenarios) in options {
@@ -124,6 +128,7 @@ fn main() -> ExitCode {
         rows: args.row,
         warm_up: args.warm_up.map(|seconds| Duration::from_secs(seconds.into())),
         programs: args.program,
+        records_per_s: args.records_per_s,
         round_trip: Duration::from_millis(args.round_trip_ms.into()),
         is_small: args.small,
     };

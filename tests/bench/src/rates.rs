@@ -13,6 +13,7 @@ use self::servers::Servers;
 use super::{BenchError, Measured, Options, Scenario, name_of, nodes, selected};
 use crate::orders::Orders;
 use crate::stats::Rounds;
+use crate::table::{Table, middle, with_range};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "rates",
@@ -21,6 +22,17 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 const ROUNDS: u32 = 3;
+
+const HEADINGS: &[&str] = &[
+    "Language",
+    "Row",
+    "Partitions",
+    "Records per second",
+    "Relative to `offset`",
+    "Relative to `plain`",
+    "Client CPU, µs",
+    "Database CPU, µs",
+];
 
 fn run(options: &Options) -> Result<Measured, BenchError> {
     if let Ok(job) = std::env::var(workers::JOB) {
@@ -34,19 +46,52 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
     nodes::note(&mut measured, &servers.cluster);
     measured.setup("rounds", round_count);
 
+    let mut table = Table::new(HEADINGS);
     for row in selected(&options.rows) {
         measured.metric(&format!("{}_round_trip_ms", name_of(&row)), servers.round_trip_ms(row));
 
-        for language in selected(&options.languages) {
-            let case = Case::new(language, row, options);
+        for case in cases(row, options) {
             measured.setup(&case.name(), case.describe());
 
             let rounds = measure(&servers, &case, round_count)?;
             let bounds = case.bound().filter(|_| !options.is_small);
             measured.rounds(&case.name(), &rounds, bounds.as_slice());
+            table.add(cells(&case, &rounds));
         }
     }
+
+    measured.table = Some(table);
     Ok(measured)
+}
+
+fn cases(row: Row, options: &Options) -> Vec<Case> {
+    let mut cases = Vec::new();
+    for partition_count in row.partition_counts(options) {
+        for language in selected(&options.languages) {
+            cases.push(Case::new(language, row, partition_count, options));
+        }
+    }
+    cases
+}
+
+/// A CPU time is that of the service, and then that of the loops that store offsets.
+fn cells(case: &Case, rounds: &Rounds) -> Vec<String> {
+    let service = if case.row == Row::Steps { Program::Before } else { Program::Tenure };
+    let cpu = |figure: &str| {
+        let of = |program: Program| middle(rounds, &format!("{}_{figure}", program.name()));
+        format!("{}; {}", of(service), of(Program::Offset))
+    };
+
+    vec![
+        format!("`{}`", name_of(&case.language)),
+        format!("`{}`", name_of(&case.row)),
+        case.partition_count.to_string(),
+        with_range(rounds, &format!("{}_per_s", service.name())),
+        with_range(rounds, "ratio_to_offset"),
+        middle(rounds, "ratio_to_plain"),
+        cpu("client_cpu_us"),
+        cpu("database_cpu_us"),
+    ]
 }
 
 /// Runs the programs in turns on one backlog. Each round starts with another one.

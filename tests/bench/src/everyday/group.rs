@@ -14,7 +14,7 @@ use tenure_sink_postgres::PostgresUrl;
 use tokio_postgres::Client;
 
 use super::workers::{PROGRAM, Program, SCHEMA};
-use super::{AFTERMATH, PARTITIONS, RECORDS_PER_S};
+use super::{AFTERMATH, PARTITIONS};
 use crate::languages::{Endpoints, SPRING_CALLS_MAX};
 use crate::{BenchError, nodes};
 
@@ -69,6 +69,7 @@ fn command(endpoints: &Endpoints<'_>, program: Program) -> Result<Command, Bench
         }
         Program::Rust
         | Program::RustBefore
+        | Program::NoDatabase
         | Program::Kafka
         | Program::TunedEager
         | Program::TunedCooperative => {
@@ -92,7 +93,11 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn start(servers: &Servers, program: Program) -> Result<Self, BenchError> {
+    pub(super) fn start(
+        servers: &Servers,
+        program: Program,
+        records_per_s: u32,
+    ) -> Result<Self, BenchError> {
         let postgres = &servers.postgres;
         let database_name = postgres.new_database();
         let url = postgres.url_of(&database_name, postgres.port());
@@ -102,7 +107,7 @@ impl Group {
         let topic = servers.kafka.new_topic("orders", PARTITIONS);
         let producer = servers.kafka.client_config().set("enable.idempotence", "true").create()?;
         let ((stop, stopped), name) = (mpsc::channel(), topic.clone());
-        let thread = std::thread::spawn(move || produce(&producer, &name, &stopped));
+        let thread = std::thread::spawn(move || produce(&producer, &name, records_per_s, &stopped));
 
         let (members, producing) = (VecDeque::new(), Some((stop, thread)));
         Ok(Self { program, topic, database_name, database, members, producing })
@@ -119,10 +124,15 @@ impl Group {
         };
         let mut command = command(&endpoints, self.program)?;
 
-        let process = Process::spawn("worker", &mut command);
-        let has_written = format!("SELECT count(*) > 0 FROM handled WHERE pid = {}", process.pid());
-        self.members.push_back(process);
-        self.wait_for(&has_written)
+        self.members.push_back(Process::spawn("worker", &mut command));
+        self.wait_for_youngest()
+    }
+
+    /// Waits until that member has stored a record that was sent after this call.
+    pub(super) fn wait_for_youngest(&self) -> Result<(), BenchError> {
+        let pid = self.members.back().ok_or("the group is empty")?.pid();
+        let recent = format!("handled WHERE pid = {pid} AND sent_at > {}", now()?);
+        self.wait_for(&format!("SELECT count(*) > 0 FROM {recent}"))
     }
 
     pub(super) fn stop_oldest(&mut self) -> Result<(), BenchError> {
@@ -140,11 +150,11 @@ impl Group {
     }
 
     /// Suspends a member until the others have all partitions.
-    pub(super) fn suspend_oldest(&mut self) -> Result<(), BenchError> {
-        let oldest = self.members.front().ok_or("the group is empty")?;
-        oldest.pause();
+    pub(super) fn suspend_youngest(&mut self) -> Result<(), BenchError> {
+        let youngest = self.members.back().ok_or("the group is empty")?;
+        youngest.pause();
         let replaced = self.catch_up();
-        oldest.resume();
+        youngest.resume();
         replaced
     }
 
@@ -170,7 +180,7 @@ impl Group {
         self.number(&format!("SELECT max(gap) * 1000 FROM ({gaps}) gaps WHERE at > {since}"))
     }
 
-    /// Stops the producer and waits for all its records. Returns how many were stored twice, which only Kafka's group may do.
+    /// Stops the producer and waits for all its records. Returns how many were stored twice, which only an unfenced program may do.
     pub(super) fn finish(mut self) -> Result<f64, BenchError> {
         let (stop, thread) = self.producing.take().ok_or("the producer has stopped")?;
         drop(stop);
@@ -180,7 +190,7 @@ impl Group {
         self.wait_for(&format!("SELECT {distinct} = {produced} FROM handled"))?;
         let repeated =
             self.number(&format!("SELECT (count(*) - {distinct})::float8 FROM handled"))?;
-        if repeated > 0.0 && self.program != Program::Kafka {
+        if repeated > 0.0 && self.program.is_fenced() {
             return Err(format!("{repeated} records were stored twice").into());
         }
         Ok(repeated)
@@ -208,8 +218,14 @@ fn now() -> Result<f64, BenchError> {
 }
 
 /// Sends the current time to one partition after the other.
-fn produce(producer: &BaseProducer, topic: &str, stopped: &mpsc::Receiver<()>) -> u32 {
-    let (started, interval) = (Instant::now(), Duration::from_secs(1) / RECORDS_PER_S);
+fn produce(
+    producer: &BaseProducer,
+    topic: &str,
+    records_per_s: u32,
+    stopped: &mpsc::Receiver<()>,
+) -> u32 {
+    let started = Instant::now();
+    let interval = Duration::from_secs(1) / records_per_s;
     let mut count = 0;
 
     for partition in (0..i32::from(PARTITIONS)).cycle() {

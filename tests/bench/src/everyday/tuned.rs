@@ -4,7 +4,6 @@
 //! every 5 s. The steps are those of `docs/develop/other-languages.md`.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,9 +14,9 @@ use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientContext, Message as _, Offset, TopicPartitionList};
 use tenure_sink_postgres::sql::{FENCED, Fence};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
-use super::workers::{INSERT, member_config};
+use super::workers::{INSERT, connect, member_config};
 use crate::BenchError;
 
 /// The broker's `group.min.session.timeout.ms`.
@@ -60,8 +59,7 @@ impl ConsumerContext for TakenFences {
 /// Stores each record and its offset in one fenced statement, until SIGTERM.
 pub(super) async fn run(topic: &str, strategy: &str) -> Result<(), BenchError> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let (client, connection) = tokio_postgres::connect(&env::var("DATABASE_URL")?, NoTls).await?;
-    tokio::spawn(connection);
+    let client = connect().await?;
     client.batch_execute(&Fence::new("tenure_fence").migrate()).await?;
     let write =
         format!("WITH data AS ({INSERT}) SELECT FROM tenure_fence_write($1::text, $5, $2 + 1)");

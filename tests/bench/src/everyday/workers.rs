@@ -1,15 +1,16 @@
 //! The programs that are compared. `tests/python/bench/everyday.py` and `BenchWorker` have those of other languages.
 
 use std::env;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::{ClientConfig, Message as _};
 use tenure::postgres::Tx;
-use tenure::{Message, Service, Topic};
+use tenure::{Message, NoTx, Service, Topic};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio_postgres::NoTls;
+use tokio_postgres::{Client, NoTls};
 
 use super::tuned;
 use crate::BenchError;
@@ -45,6 +46,8 @@ pub enum Program {
     PythonBefore,
     /// A `@TenureListener` with a `before` step.
     SpringBefore,
+    /// A Rust service without a database, whose handler writes to PostgreSQL as to any other system.
+    NoDatabase,
     /// An unfenced member of a Kafka group, with the protocol of KIP-848.
     Kafka,
     /// A fenced member with short timeouts, whose rebalances stop all partitions.
@@ -61,6 +64,19 @@ impl Program {
     pub(super) const fn has_step(self) -> bool {
         matches!(self, Self::RustBefore | Self::PythonBefore | Self::SpringBefore)
     }
+
+    pub(super) const fn waits_for_its_lease(self) -> bool {
+        self.has_step() || matches!(self, Self::NoDatabase)
+    }
+
+    pub(super) const fn is_fenced(self) -> bool {
+        !matches!(self, Self::Kafka | Self::NoDatabase)
+    }
+
+    /// How long its members run before the first event. The JIT compiler would otherwise count as a pause.
+    pub(super) const fn warm_up(self) -> Duration {
+        Duration::from_secs(if matches!(self, Self::Spring | Self::SpringBefore) { 60 } else { 2 })
+    }
 }
 
 /// Runs until SIGTERM.
@@ -73,6 +89,10 @@ pub(super) async fn run(program: Program) -> Result<(), BenchError> {
         Program::RustBefore => {
             let topic = Topic::<f64>::json(topic).before(STEP_COUNT, wait);
             Ok(Service::from_env(&group)?.on(topic, store).run().await?)
+        }
+        Program::NoDatabase => {
+            let service = Service::from_env(&group)?.with_state(Arc::new(connect().await?));
+            Ok(service.on(topic, store_unfenced).run().await?)
         }
         Program::Kafka => kafka_member(&topic).await,
         Program::TunedEager => tuned::run(&topic, "range").await,
@@ -106,12 +126,29 @@ async fn store(sent_at: Message<f64>, tx: &mut Tx) -> tenure::Result<()> {
     Ok(())
 }
 
+async fn store_unfenced(
+    sent_at: Message<f64>,
+    _: &mut NoTx,
+    client: Arc<Client>,
+) -> tenure::Result<()> {
+    let record = sent_at.record();
+    let partition = i64::from(record.partition.index.get());
+    let pid = i64::from(std::process::id());
+
+    client.execute(INSERT, &[&partition, &record.offset.signed(), sent_at.value(), &pid]).await?;
+    Ok(())
+}
+
+pub(super) async fn connect() -> Result<Client, BenchError> {
+    let (client, connection) = tokio_postgres::connect(&env::var("DATABASE_URL")?, NoTls).await?;
+    tokio::spawn(connection);
+    Ok(client)
+}
+
 /// Stores what has arrived in one transaction, and leaves the offsets to Kafka's automatic commit.
 async fn kafka_member(topic: &str) -> Result<(), BenchError> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let (mut client, connection) =
-        tokio_postgres::connect(&env::var("DATABASE_URL")?, NoTls).await?;
-    tokio::spawn(connection);
+    let mut client = connect().await?;
     let (insert, pid) = (client.prepare(INSERT).await?, i64::from(std::process::id()));
 
     let consumer: StreamConsumer =

@@ -22,20 +22,20 @@ const SAMPLE: Duration = Duration::from_secs(4);
 /// A part of the scenario `rates`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Row {
-    /// 12 partitions, with the database on loopback.
+    /// 2 and 12 partitions, with the database on loopback.
     Loopback,
-    /// 2 partitions, with the database 1 ms away.
+    /// The same, with the database 1 ms away.
     Network,
     /// One partition, with concurrent `before` steps of 50 ms.
     Steps,
 }
 
 impl Row {
-    const fn partition_count(self) -> u16 {
-        match self {
-            Self::Loopback => 12,
-            Self::Network => 2,
-            Self::Steps => 1,
+    pub(super) fn partition_counts(self, options: &Options) -> Vec<u16> {
+        match (options.partitions, self) {
+            (Some(count), _) => vec![count],
+            (None, Self::Loopback | Self::Network) => vec![2, 12],
+            (None, Self::Steps) => vec![1],
         }
     }
 }
@@ -73,7 +73,12 @@ pub(super) struct Case {
 }
 
 impl Case {
-    pub(super) fn new(language: Language, row: Row, options: &Options) -> Self {
+    pub(super) fn new(
+        language: Language,
+        row: Row,
+        partition_count: u16,
+        options: &Options,
+    ) -> Self {
         let warm_up_s = match language {
             _ if options.is_small => 1,
             // The JIT compiler competes with the listener for the cores.
@@ -83,14 +88,14 @@ impl Case {
         Self {
             language,
             row,
-            partition_count: options.partitions.unwrap_or(row.partition_count()),
+            partition_count,
             warm_up: options.warm_up.unwrap_or(Duration::from_secs(warm_up_s)),
             sample: options.length(SAMPLE),
         }
     }
 
     pub(super) fn name(&self) -> String {
-        format!("{}_{}", name_of(&self.language), name_of(&self.row))
+        format!("{}_{}_{}", name_of(&self.language), name_of(&self.row), self.partition_count)
     }
 
     pub(super) fn describe(&self) -> Value {
@@ -139,12 +144,13 @@ impl Case {
 
     /// The figure that has a bound, if any.
     pub(super) fn bound(&self) -> Option<(&'static str, Bound)> {
-        match (self.row, self.language) {
-            _ if self.partition_count != self.row.partition_count() => None,
-            (Row::Loopback, Language::Rust | Language::Spring) => None,
-            (Row::Loopback, Language::Python) => Some(("ratio_to_offset", Bound::AtLeast(0.85))),
-            (Row::Network, _) => Some(("ratio_to_offset", Bound::AtLeast(1.3))),
-            (Row::Steps, _) => Some(("share", Bound::AtLeast(0.8))),
-        }
+        let (figure, least) = match (self.row, self.partition_count, self.language) {
+            (Row::Loopback, 12, Language::Python) => ("ratio_to_offset", 0.85),
+            (Row::Network, 2, _) => ("ratio_to_offset", 1.3),
+            (Row::Network, 12, _) => ("ratio_to_offset", 1.0),
+            (Row::Steps, 1, _) => ("share", 0.8),
+            _ => return None,
+        };
+        Some((figure, Bound::AtLeast(least)))
     }
 }

@@ -85,9 +85,13 @@ pub(crate) const RESPONSE_MAX: &str = "receive.message.max.bytes";
 pub(crate) const FETCH_WAIT: &str = "fetch.wait.max.ms";
 
 /// Defaults of a source with a budget, which keep librdkafka's own queues small.
-pub(crate) const BUDGET_DEFAULTS: [(&str, &str); 2] =
-    // The second also limits `fetch.max.bytes`.
-    [("queued.min.messages", "2000"), ("queued.max.messages.kbytes", "2048")];
+pub(crate) const BUDGET_DEFAULTS: [(&str, &str); 3] = [
+    ("queued.min.messages", "2000"),
+    // This also limits `fetch.max.bytes`.
+    ("queued.max.messages.kbytes", "2048"),
+    // One response fills the queue, so the next fetch usually waits this long.
+    ("fetch.queue.backoff.ms", "2"),
+];
 
 /// Defaults of this crate where they differ from librdkafka's.
 const DEFAULTS: [(&str, &str); 14] = [

@@ -27,7 +27,8 @@ const TURN_BYTES: usize = 512 * 1024;
 /// Approximate memory of the records of one full fetch.
 const FETCH_BYTES: usize = 2 * 1024 * 1024;
 
-const RECOUNT_INTERVAL: Duration = Duration::from_millis(50);
+/// At most one budget is fetched between two recounts, so this also limits the rate.
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(10);
 /// How long memory stays reserved for a fetch that returns nothing.
 const RESERVED_MAX: Duration = Duration::from_secs(2);
 /// The records that wait for a stream may be dropped if it is not read for this long.

@@ -1,6 +1,7 @@
 """A service inside an application: startup, settings, migrations, logs and traces."""
 
 import asyncio
+import gc
 import json
 import logging
 import os
@@ -177,6 +178,28 @@ def test_cancelled_start_leaves_nothing_running(db):
             assert asyncio.all_tasks() == {asyncio.current_task()}
 
     asyncio.run(main())
+
+
+def test_start_that_is_cancelled_in_its_first_statement_closes_its_connection(db, recwarn):
+    # The first statement calls this function, to detect a pooler.
+    db.sql("CREATE FUNCTION pg_backend_pid() RETURNS int RETURN (SELECT 0 FROM pg_sleep(30))")
+    url = make_conninfo(db.url, options="-c search_path=public,pg_catalog")
+    sleeping = "SELECT pid FROM pg_stat_activity WHERE usename = user AND wait_event = 'PgSleep'"
+    topic = Topic()
+    service = storing(stacks.ASYNCPG, url, topic.name, **topic.settings())
+
+    async def main():
+        start = asyncio.create_task(service.run_async())
+        await asyncio.to_thread(eventually, lambda: db.sql(sleeping))
+
+        start.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await start
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    asyncio.run(main())
+    gc.collect()
+    assert not [each for each in recwarn if "unclosed connection" in str(each.message)]
 
 
 def test_kafka_properties_and_consumer_settings_are_taken_from_code(db, monkeypatch):

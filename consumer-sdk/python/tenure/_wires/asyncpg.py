@@ -185,7 +185,13 @@ async def connect(parameters: dict[str, str]) -> Any:
 
     # A pooler invents the process ID, and may not support prepared statements.
     is_direct = f"SELECT WHERE pg_backend_pid() = {connection.get_server_pid()}"
-    if await connection.execute(is_direct) != "SELECT 1":
+    try:
+        status = await connection.execute(is_direct)
+    except BaseException:
+        connection.terminate()
+        raise
+
+    if status != "SELECT 1":
         await connection.close()
         connection = await asyncpg.connect(url, statement_cache_size=0, **options)
 

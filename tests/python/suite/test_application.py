@@ -183,10 +183,11 @@ def test_cancelled_start_leaves_nothing_running(db):
 def test_start_that_is_cancelled_in_its_first_statement_closes_its_connection(db, recwarn):
     # The first statement calls this function, to detect a pooler.
     db.sql("CREATE FUNCTION pg_backend_pid() RETURNS int RETURN (SELECT 0 FROM pg_sleep(30))")
-    url = make_conninfo(db.url, options="-c search_path=public,pg_catalog")
+    name = db.value("SELECT current_database()")
+    db.sql(f"ALTER ROLE CURRENT_USER IN DATABASE {name} SET search_path = public, pg_catalog")
     sleeping = "SELECT pid FROM pg_stat_activity WHERE usename = user AND wait_event = 'PgSleep'"
     topic = Topic()
-    service = storing(stacks.ASYNCPG, url, topic.name, **topic.settings())
+    service = storing(stacks.ASYNCPG, db.url, topic.name, **topic.settings())
 
     async def main():
         start = asyncio.create_task(service.run_async())

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A good member takes two minutes, after any probation. Other problems of the group do not affect the result.
-SETBACKS counts the records that its handlers rejected or deferred.
+SETBACKS counts the records that its handlers rejected or deferred. A settled member's counts cover about five minutes.
 
 Exit codes: 0 good, or too little traffic to judge; 1 the query failed; 3 undecided at the timeout; 4 bad.
 

@@ -210,7 +210,7 @@ Open http://{address}/ in a browser, and try in another terminal:
   export TENURE_COORDINATORS={coordinators} KAFKA_BOOTSTRAP={kafka}
       connects your own service and commands to the playground
 
-Read orders, and publish to {topics}. For other topics, start the playground with --topic NAME.
+Read orders, and publish to {topics}. For other topics, start the playground with --topic NAME and use any Kafka producer.
 The embedded Kafka is a mock: a reset to a time goes to the end of the log, and a kill can repeat published records.
 Events are printed below. Ctrl-C stops all processes and removes their data.
 ",

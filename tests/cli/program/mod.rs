@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use serde_json::Value;
+use tenure_core::level::NEWEST;
 use tenure_harness::cluster::{self, LONG_LEASE, block_on};
 use tenure_harness::process::{Process, tenure_bin};
 use tenure_harness::wait::{TIMEOUT, until};
@@ -218,10 +219,10 @@ fn groups_are_looked_at_and_operated_from_the_command_line() {
     assert_eq!(cluster["raft_leader"], 1);
     until("node without lag", || dev.json(&["cluster", "status"])["nodes"][0]["lag"] == 0);
     let status = dev.json(&["cluster", "status"]);
-    assert_eq!((&status["feature_level"], &status["digest_agreed"]), (&6.into(), &0.into()));
+    assert_eq!((&status["feature_level"], &status["digest_agreed"]), (&NEWEST.0.into(), &0.into()));
     until("node that says what it knows", || {
         let node = &dev.json(&["cluster", "status"])["nodes"][0];
-        node["supported_level"] == 6 && node["version"].is_string()
+        node["supported_level"] == NEWEST.0 && node["version"].is_string()
     });
     assert_eq!(status["changing"], false);
     // A repetition of what is so already is done; the only voter stays.

@@ -113,7 +113,6 @@ class Namespace:
     @contextmanager
     def keeping_the_majority(self):
         """Checks that a node is away during the block, but never two at once."""
-        before = self.pods("tenure")
         nodes = " ".join(map(str, self.values["nodes"]))
         command = f"{IN_POD} monitor {nodes}".split()
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
@@ -124,10 +123,6 @@ class Namespace:
             samples = [set(json.loads(line)) for line in monitor.communicate()[0].splitlines()]
 
         assert monitor.returncode == 0
-
-        # A single pod can return between two samples.
-        replaced = before.items() - self.pods("tenure").items()
-        assert any(samples) or len(replaced) == 1, "the monitor saw no node restart"
-
+        assert any(samples), "the monitor saw no node restart"
         # A new leader lists every node as unreachable until its first heartbeat returns.
         assert all(len(first & second) < 2 for first, second in pairwise(samples)), samples

@@ -32,13 +32,7 @@ fn as_drawn(_: &mut Script, _: &mut Rollout) {}
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "the other twists delay no handoff")]
 fn check_safety(script: Script, facts: &Facts) {
-    let has_new_type = script
-        .rollout
-        .is_some_and(|rollout| matches!(rollout.release, Release::AddsType | Release::RenamesType));
-
     let unowned_ms_max = match script.twist {
-        // The member with the handler is at its cap, so the partition waits, with the back-off of a failed handler.
-        Twist::Capped if has_new_type => 62_000,
         // Its partitions are reserved while a pod restarts.
         Twist::Static => 10_000,
         // A unit moves as a whole, and so waits for the longest call in it.

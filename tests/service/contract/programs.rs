@@ -18,7 +18,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::driver::Driver;
-use tenure_harness::pipeline::{Database, Dialect, LONG_LEASE, LONG_PAUSES, Pipeline, Worker};
+use tenure_harness::pipeline::{Database, LONG_LEASE, LONG_PAUSES, Pipeline, Worker};
 use tenure_harness::servers::{PgBouncer, Postgres, repository, require};
 use tenure_harness::tier::{seed, seed_count};
 
@@ -74,18 +74,12 @@ pub(super) fn behind_a_pooler(
 
 fn start_and_check(driver: Driver, pipeline: &Pipeline) {
     // A long batch would repeat its first messages for each of the many failures.
-    let mut variables = vec![
+    let variables = [
         LONG_LEASE,
         LONG_PAUSES,
         ("TENURE_DEAD_LETTERS_IN_A_ROW", "1000"),
         ("TENURE_BATCH_RECORDS", "8"),
     ];
-
-    // After a cancelled statement, sqlx can wait for an idle server until the deadline.
-    if driver.dialect == Dialect::Mysql {
-        variables.push(("TENURE_CALL_DEADLINE", "60s"));
-    }
-
     let worker = driver.start(pipeline, &variables);
     check(driver, pipeline, &worker, seed_count(FULL_COUNT));
 }

@@ -131,17 +131,7 @@ impl Target {
         // Tenure has cancelled the call, as at the time limit of a shared transaction.
         let is_cancelled =
             numbered(steps, 0).any(|(number, _)| trace.mark(number) == Mark::Interrupted);
-
-        // sqlx fails Tenure's commit with the error of a cancelled statement, before its check is sent.
-        let has_unread_error = self.uses_sqlx()
-            && results.iter().any(|result| {
-                matches!(result, (Step::Do(Duplicate | TimeOut | MissingTable), Mark::Interrupted))
-            });
-
-        is_cancelled
-            || has_unread_error
-            || has_run(&[Disconnect, Abandon])
-            || (has_second && is_disguised)
+        is_cancelled || has_run(&[Disconnect, Abandon]) || (has_second && is_disguised)
     }
 
     /// Whether a Rust handler has ended its transaction on the library's own connection.
@@ -197,13 +187,6 @@ impl Target {
             Step::Do(SqlRollbackAndChain | SqlRollbackAndWrite) | Step::In(Unwrapped, _) => true,
             Step::Do(SqlBegin | SqlBeginReadWrite) => self.driver.language == Rust,
             Step::Do(SqlCommit) => self.driver.dialect == Mysql,
-            // The inner `begin` can fail, after which sqlx ends the outer block with `COMMIT`.
-            Step::In(Nest, body) => {
-                let inner = flatten(body);
-                self.driver.dialect == Mysql
-                    && inner.iter().any(|step| matches!(step, Step::In(Nest, _)))
-                    && inner.iter().any(|step| matches!(step, Step::In(Cancel | CancelLater, _)))
-            }
             Step::Do(_) | Step::In(..) => false,
         };
         is_exposing && self.driver.language != Python && self.driver.shares_transactions()

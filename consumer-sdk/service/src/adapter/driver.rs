@@ -12,7 +12,7 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::rows::text;
 use tenure_sdk::sink::{BoxError, Claim, ErrorClass, Share, SinkError};
 use tenure_sink_postgres::statements::{Rows, Statements, Watch};
-use tenure_sink_postgres::{Driver, PostgresSettings, PostgresSink, PostgresUrl};
+use tenure_sink_postgres::{Driver, PostgresSettings, PostgresSink, PostgresUrl, inspect_refused};
 use tokio::time::timeout;
 
 use super::error::{class_of, is_lost, of_begin, sqlstate};
@@ -81,6 +81,16 @@ impl<A: Adapter> PoolDriver<A> {
         };
         Box::pin(self.statements().prove_direct(self.pool.closed_process(), returns_no_row)).await;
         Ok(())
+    }
+
+    /// Runs the script that follows the handlers.
+    async fn run_last(tx: &mut Tx<A>, text: &str) -> Result<(), SinkError> {
+        let script = async {
+            tx.forget_if_pooled().await?;
+            tx.run_script(text).await
+        };
+        let Err(error) = script.await else { return Ok(()) };
+        Err(inspect_refused::<Self>(tx, error).await)
     }
 
     fn own(&self) -> &PostgresSink {
@@ -213,15 +223,15 @@ impl<A: Adapter> Driver for PoolDriver<A> {
         mut tx: Tx<A>,
         text: &str,
     ) -> Result<(), SinkError> {
-        tx.forget_if_pooled().await?;
         if !tx.watch.is_protected {
-            tx.run_script(text).await?;
+            Self::run_last(&mut tx, text).await?;
             return tx.send_commit().await.map_err(SinkError::in_doubt);
         }
 
         // If the library's own commit failed, it would return a read-only session to the pool. So it only ends an empty
         // transaction.
-        tx.run_script(&format!("{text}; COMMIT AND CHAIN")).await.map_err(SinkError::in_doubt)?;
+        let script = format!("{text}; COMMIT AND CHAIN");
+        Self::run_last(&mut tx, &script).await.map_err(SinkError::in_doubt)?;
         drop(tx.send_commit().await);
         Ok(())
     }
@@ -231,8 +241,7 @@ impl<A: Adapter> Driver for PoolDriver<A> {
     }
 
     async fn chain(&self, _grant: &Grant, mut tx: Tx<A>, text: &str) -> Result<Tx<A>, SinkError> {
-        tx.forget_if_pooled().await?;
-        tx.run_script(text).await?;
+        Self::run_last(&mut tx, text).await?;
 
         tx.watch.restart();
         Ok(tx)

@@ -15,7 +15,7 @@ use tenure_sdk::sink::{
 use tenure_sink_postgres::statements::{
     Columns, HONOR_READ_ONLY, INSPECT, Rows, SELECT_OWN_PROCESS, Statements, Watch, fence_row,
 };
-use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, sql};
+use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, inspect_refused, sql};
 
 use crate::error::{class_of, is_closed, is_stale, of_call, of_connect, server_link};
 use crate::pool::{Origin, SinkPool};
@@ -238,6 +238,23 @@ impl SqlxSink {
         Ok(self.run(grant, &text).await?.pop().unwrap_or_default())
     }
 
+    /// Runs the script that follows the handlers.
+    async fn run_last(
+        &self,
+        grant: &Grant,
+        transaction: &mut SqlxTransaction,
+        text: &str,
+    ) -> Result<(), SinkError> {
+        let script = async {
+            if self.statements.is_pooled() {
+                transaction.forget_statements(grant.epoch).await?;
+            }
+            transaction.call(text.to_owned(), grant.epoch).await
+        };
+        let Err(error) = script.await else { return Ok(()) };
+        Err(inspect_refused::<Self>(transaction, error).await)
+    }
+
     fn settings(&self) -> &PostgresSettings {
         self.statements.settings()
     }
@@ -374,18 +391,14 @@ impl Driver for SqlxSink {
         mut transaction: SqlxTransaction,
         text: &str,
     ) -> Result<(), SinkError> {
-        if self.statements.is_pooled() {
-            transaction.forget_statements(grant.epoch).await?;
-        }
-
         if !transaction.watch.is_protected {
-            transaction.call(text.to_owned(), grant.epoch).await?;
+            self.run_last(grant, &mut transaction, text).await?;
             return transaction.commit().await.map_err(SinkError::in_doubt);
         }
 
         // If sqlx's own commit failed, it would return a read-only session to the pool. So it only ends an empty transaction.
         let script = format!("{text}; COMMIT AND CHAIN");
-        transaction.call(script, grant.epoch).await.map_err(SinkError::in_doubt)?;
+        self.run_last(grant, &mut transaction, &script).await.map_err(SinkError::in_doubt)?;
         drop(transaction.commit().await);
         Ok(())
     }
@@ -400,11 +413,7 @@ impl Driver for SqlxSink {
         mut transaction: SqlxTransaction,
         text: &str,
     ) -> Result<SqlxTransaction, SinkError> {
-        if self.statements.is_pooled() {
-            transaction.forget_statements(grant.epoch).await?;
-        }
-
-        transaction.call(text.to_owned(), grant.epoch).await?;
+        self.run_last(grant, &mut transaction, text).await?;
         transaction.restart();
         Ok(transaction)
     }

@@ -62,6 +62,7 @@ pub(crate) async fn evict(
 #[derive(Clone, Copy)]
 pub(crate) enum Target {
     Connection,
+    /// The statement, or the connection if that has long been idle: sqlx can wait for a response that it has misread.
     Statement,
 }
 
@@ -75,17 +76,19 @@ pub(crate) async fn kill(
     // Waiting registrations can occupy the whole pool.
     let mut connection = pool.connect().await?;
     let find = format!(
-        "SELECT CAST(IS_USED_LOCK({}) AS SIGNED) FROM `{table}` WHERE resource = {} AND epoch <= {}",
+        "SELECT CAST(IS_USED_LOCK({}) AS SIGNED), EXISTS ({}) FROM `{table}` WHERE resource = {} AND epoch <= {}",
         lock_name(table, grant),
+        select_at_work(table, grant),
         Literal::Text(grant.resource.as_str()),
         grant.epoch.signed()
     );
 
     for row in sqlx::raw_sql(AssertSqlSafe(find)).fetch_all(&mut connection).await? {
         let Some(holder) = row.try_get::<Option<i64>, _>(0)? else { continue };
+        let is_at_work = row.try_get(1)?;
         let kill = sqlx::raw_sql(AssertSqlSafe(match target {
-            Target::Connection => format!("KILL {holder}"),
-            Target::Statement => format!("KILL QUERY {holder}"),
+            Target::Statement if is_at_work => format!("KILL QUERY {holder}"),
+            Target::Connection | Target::Statement => format!("KILL {holder}"),
         }));
         match kill.execute(&mut connection).await {
             Err(error) if number(&error) == Some(KILL_DENIED) => {

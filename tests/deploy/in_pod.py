@@ -71,15 +71,17 @@ def monitor(*nodes):
     tls = ssl.create_default_context(cafile="/certificate/ca.crt")
     tls.load_cert_chain("/certificate/tls.crt", "/certificate/tls.key")
 
+    # The connections stay open, so that a restart between two samples fails the second one.
+    hosts = [f"tenure-{pod}.{NAMESPACE}.svc" for pod in range(len(nodes))]
+    connections = [http.client.HTTPSConnection(at, 7400, context=tls, timeout=4) for at in hosts]
+
     def unavailable(pod):
-        host = f"tenure-{pod}.{NAMESPACE}.svc"
-        connection = http.client.HTTPSConnection(host, 7400, context=tls, timeout=4)
+        connection = connections[pod]
         try:
             connection.request("GET", "/metrics")
             metrics = connection.getresponse().read().decode()
         except (OSError, http.client.HTTPException):
             metrics = ""
-        finally:
             connection.close()
 
         # A restarted node assumes a majority at first, so the leader's view counts too.

@@ -120,6 +120,13 @@ fn added_and_renamed_types_survive_rollouts_and_rollbacks() {
 }
 
 #[test]
+fn partition_returns_to_a_capped_lender_during_a_rebalance() {
+    let script = Script::rollout(Release::RenamesType, 27_346);
+    assert_eq!(script.twist, Twist::Capped);
+    check_safety(script, &script.play());
+}
+
+#[test]
 fn owner_that_is_cut_off_skips_no_new_type() {
     let runs = play(&[Release::AddsType], 20, |script, rollout| {
         *script = Script { twist: Twist::CutOff, member_count: 2, victim: 0, ..*script };

@@ -55,6 +55,30 @@ fn follow_loans(input: &mut Input, group: &Group) {
                 input.avoid.entry(partition).or_default().insert((*outsider).clone());
             }
         }
+        reserve_returns(input, group, name);
+    }
+}
+
+/// Keeps room under a lender's cap for its partitions on trial, if the others can take the rest.
+fn reserve_returns(input: &mut Input, group: &Group, name: &MemberId) {
+    let Some(lender) = input.members.get(name) else { return };
+    let Some(cap) = lender.partitions_max else { return };
+
+    let units = group.members[name].trials().flat_map(|trial| group.units().unit(trial.partition));
+    let away_count = units.filter(|at| input.current.get(at) != Some(name)).count();
+    if away_count == 0 {
+        return;
+    }
+
+    let substitutes = input.members.values().filter(|member| {
+        !member.draining && !member.cordoned && member.topics.is_superset(&lender.topics)
+    });
+    let capacity: u64 =
+        substitutes.map(|member| u64::from(member.partitions_max.unwrap_or(u32::MAX))).sum();
+
+    let has_spare_room = capacity >= partition_count(input) + away_count as u64;
+    if let Some(lender) = input.members.get_mut(name).filter(|_| has_spare_room) {
+        lender.partitions_max = Some(cap.saturating_sub(away_count.try_into().unwrap_or(u32::MAX)));
     }
 }
 

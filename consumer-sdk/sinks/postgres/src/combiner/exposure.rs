@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::SinkError;
 use tokio::time::timeout;
 
@@ -40,12 +41,27 @@ impl Exposure {
 
 /// Checks a transaction whose handlers the combiner has cancelled. That has also cancelled the check after their calls.
 pub(super) async fn inspect_cancelled<D: Driver, T>(
+    driver: &D,
+    grant: &Grant,
     transaction: &mut D::Transaction,
     parts: &[&Part<T>],
 ) {
     let exposure = Exposure::of(D::watch(transaction));
-    let checked = timeout(CHECK_MAX, check::<D>(transaction)).await.unwrap_or(Ok(()));
+    let mut check = Box::pin(check::<D>(transaction));
+
+    let checked = match timeout(CHECK_MAX, &mut check).await {
+        Ok(checked) => checked,
+        // The handler has rolled back and dropped a slow statement. Without the locks, that keeps no other transaction waiting.
+        Err(_) if is_fence_free(driver, grant).await => check.await,
+        Err(_) => Ok(()),
+    };
     exposure.report(&checked, parts);
+}
+
+async fn is_fence_free(driver: &impl Driver, grant: &Grant) -> bool {
+    let query = driver.statements().select_holder(grant);
+    let holders = timeout(CHECK_MAX, Box::pin(driver.run(grant, &query))).await;
+    matches!(holders, Ok(Ok(rows)) if rows.is_empty())
 }
 
 /// Replaces the `error` of a commit's script if a handler has ended the transaction.

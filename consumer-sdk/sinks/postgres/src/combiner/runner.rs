@@ -173,12 +173,12 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             biased;
             handled = (self.handler)(&mut begun.transaction, &data) => handled,
             Some(()) = OptionFuture::from(limit.map(sleep)) => {
-                inspect_cancelled::<D, T>(&mut begun.transaction, parts).await;
+                inspect_cancelled(&*self.driver, grant, &mut begun.transaction, parts).await;
                 Err("the handler timed out".into())
             }
             _ = &mut ticket.interrupted => {
                 ticket.end = End::Withdrawn;
-                inspect_cancelled::<D, T>(&mut begun.transaction, parts).await;
+                inspect_cancelled(&*self.driver, grant, &mut begun.transaction, parts).await;
                 return Err(SinkError::transient("another transaction of the topic met a conflict"));
             }
         };

@@ -1,5 +1,9 @@
 package tenure;
 
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.ResultSet;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -32,6 +36,10 @@ final class Task {
   }
 
   static Task start(Plan plan, WireWriter request) {
+    if (plan.hasDatabase()) {
+      generateProxies();
+    }
+
     Reserved reserved = Reserved.join(plan);
     try {
       long id = Native.call(Native.Operation.START, reserved.number, request).wide();
@@ -39,6 +47,14 @@ final class Task {
     } catch (Throwable error) {
       reserved.leave();
       throw error;
+    }
+  }
+
+  /** A JVM generates the proxies of {@link Guard} once, which would otherwise delay a handoff. */
+  private static void generateProxies() {
+    for (Class<?> type : List.of(Connection.class, PreparedStatement.class, ResultSet.class)) {
+      Proxy.newProxyInstance(
+          Task.class.getClassLoader(), new Class<?>[] {type}, (proxy, method, arguments) -> null);
     }
   }
 

@@ -114,12 +114,8 @@ fn failed_before(target: Target) -> Vec<Program> {
     let text = fs::read_to_string(repository().join("tests/service/contract/programs/failed.txt"))
         .unwrap();
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let for_target = |line: &'_ str| match line.split_once(": ") {
-        Some((name, program)) => target.driver.name.contains(name).then(|| Program::parse(program)),
-        None => Some(Program::parse(line)),
-    };
     lines
-        .filter_map(for_target)
+        .map(Program::parse)
         .filter(|it| target.supports(&it.first) && target.supports(&it.retry))
         .collect()
 }

@@ -27,6 +27,8 @@ pub(crate) enum Step {
 pub(crate) enum Action {
     /// Inserts a row that names the program, the call and the step.
     Write,
+    /// A query, whose `PREPARE` has a response of several packets on MySQL. It is not generated.
+    Read,
     /// Starts a write of another user of the pool, and does not wait for it.
     Visit,
 

@@ -70,6 +70,7 @@ fn statements(dialect: Dialect, action: Action, id: usize, number: usize) -> Vec
 
     let statement = match action {
         Write => write,
+        Read => "SELECT 1, 2".into(),
         Visit => format!("INSERT INTO visits SELECT {id} FROM pg_sleep(0.2)"),
         Duplicate => "INSERT INTO taken VALUES (1)".into(),
         DuplicateOrRollback => "INSERT OR ROLLBACK INTO taken VALUES (1)".into(),

@@ -72,7 +72,7 @@ impl Model {
             Visit => return Some(Flow::Continues),
             Raise | Reject | Defer | Skip => return Some(Flow::Error),
             _ if self.is_aborted => return None,
-            Write => return Some(Flow::Continues),
+            Write | Read => return Some(Flow::Continues),
             Abandon if self.target.disconnects_at_a_cancellation() => return None,
             Abandon => Flow::Continues,
             Duplicate => Flow::Error,

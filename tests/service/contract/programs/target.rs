@@ -184,6 +184,7 @@ impl Target {
             Step::Do(
                 TimeOut | SqlBeginReadWrite | SqlAbort | SqlRollbackAndChain | SqlRollbackAndWrite,
             ) => dialect == Postgres,
+            Step::Do(Read) => dialect == Mysql,
             Step::Do(DuplicateOrRollback) => dialect == Sqlite,
             Step::Do(Disconnect) => dialect != Sqlite,
             Step::Do(Abandon) => is_async && dialect != Sqlite,

@@ -311,6 +311,13 @@ impl Owner {
                 reader.history.set_divergence(divergence);
                 return self.fail(partition, SourceError::Truncated { topic, index, wanted });
             }
+
+            // The partition was reopened after a reset. librdkafka still delivers the error of the earlier position, and
+            // may have stopped the new fetch.
+            if message.offset() != wanted.signed() && !reader.has_failed() {
+                return self.assign_open(&[partition]);
+            }
+
             tracing::info!(%topic, partition = index, reason = message.reason(), "offset out of range");
             self.fail(partition, SourceError::OutOfRange { topic, index, wanted });
         } else if is_unknown(code) {

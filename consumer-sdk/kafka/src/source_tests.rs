@@ -289,6 +289,21 @@ async fn close_that_was_asked_for_between_two_opens_comes_between_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn range_error_of_an_earlier_open_does_not_fail_the_next() {
+    let asked = Asked::of(1).await;
+    let held = asked.hold().await;
+    let _beyond_the_end = asked.open(0, 1_000);
+    let (held, ()) = tokio::join!(asked.hold(), async { held.go_on() });
+
+    // Meanwhile the client queues the broker's refusal.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    let (_closed, second) = (asked.close(0), asked.open(0, 7));
+    held.go_on();
+
+    assert_eq!(next_of(&mut second.await.unwrap().unwrap()).await, Ok(7));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn second_open_finds_the_first_one_open_unless_its_reader_has_left() {
     let asked = Asked::of(1).await;
     let held = asked.hold().await;

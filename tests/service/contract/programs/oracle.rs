@@ -20,8 +20,6 @@ pub(crate) struct Evidence {
     pub(crate) is_deferred: bool,
     /// Whether the log says that rows of this record may have committed outside the fence.
     pub(crate) is_reported: bool,
-    /// Whether the next messages of the partition include one whose open form commits the earlier ones.
-    pub(crate) is_committed_by_neighbour: bool,
     pub(crate) has_lingering_statement: bool,
     pub(crate) acknowledged_visit_count: usize,
     pub(crate) stored_visit_count: usize,
@@ -134,9 +132,8 @@ fn check_failed_calls(
     let is_hidden = first.is_some_and(|trace| target.may_go_unnoticed(&program.first, trace));
 
     for (call, _) in evidence.rows.iter().filter(|(call, _)| Some(*call) != successful_call) {
-        let is_own_form = *call == 1 && is_open;
-        require(is_own_form || evidence.is_committed_by_neighbour, Violation::UnfencedRows)?;
-        require(evidence.is_reported || (is_own_form && is_hidden), Violation::UnreportedRows)?;
+        require(*call == 1 && is_open, Violation::UnfencedRows)?;
+        require(evidence.is_reported || is_hidden, Violation::UnreportedRows)?;
     }
 
     let may_be_reported = is_open || target.resembles_open_form(&program.first);

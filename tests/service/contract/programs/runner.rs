@@ -63,8 +63,7 @@ impl<'a> Runner<'a> {
         let started = Instant::now();
         let mut failures = Vec::new();
         happens(|| {
-            let mut evidence = Vec::from_iter(self.collect(&positions, &lingering).into_values());
-            self.mark_neighbours(programs, &mut evidence);
+            let evidence = self.collect(&positions, &lingering).into_values();
             failures = programs
                 .iter()
                 .zip(evidence)
@@ -79,20 +78,6 @@ impl<'a> Runner<'a> {
         // A program without a call has only waited behind another.
         failures.sort_by_key(|it| (it.evidence.traces.is_empty(), it.program.size()));
         failures
-    }
-
-    /// Programs go to the partitions in turn.
-    fn mark_neighbours(&self, programs: &[Program], evidence: &mut [Evidence]) {
-        for (index, program) in programs.iter().enumerate() {
-            let Some(trace) = evidence[index].traces.get(&1) else { continue };
-            if !self.target.commits_earlier_messages(&program.first, trace) {
-                continue;
-            }
-
-            for earlier in (index % self.partition_count..index).step_by(self.partition_count) {
-                evidence[earlier].is_committed_by_neighbour = true;
-            }
-        }
     }
 
     fn failure(&self, program: &Program, evidence: Evidence) -> Option<Failure> {

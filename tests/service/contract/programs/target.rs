@@ -95,26 +95,6 @@ impl Target {
             && self.ends_unseen(steps, 0, trace, self.is(&ADAPTERS) || self.confuses_statements())
     }
 
-    /// Whether that form has also committed the earlier messages of the transaction.
-    ///
-    /// After a failed `begin` inside a nested transaction, sqlx ends the latter with `COMMIT`. MySQL cannot refuse that.
-    pub(crate) fn commits_earlier_messages(self, steps: &[Step], trace: &Trace) -> bool {
-        let all = flatten(steps);
-        let is_nest = |number: usize| matches!(all[number], Step::In(Nest, _));
-        let is_failed_begin = |number: usize| {
-            is_nest(number)
-                && trace.mark(number) != Mark::NotRun
-                && trace.mark(number + 1) == Mark::NotRun
-        };
-        let has_failed_begin = |outer: usize| {
-            (outer + 1..=outer + flatten(all[outer].body()).len()).any(is_failed_begin)
-        };
-
-        self.driver.dialect == Mysql
-            && self.driver.shares_transactions()
-            && (0..all.len()).any(|outer| is_nest(outer) && has_failed_begin(outer))
-    }
-
     /// Whether Tenure cannot tell the call from one with an open form.
     pub(crate) fn resembles_open_form(self, steps: &[Step]) -> bool {
         // On MySQL, Tenure sees only that its check has failed. That also follows a rollback, or a cancelled statement
@@ -202,7 +182,7 @@ impl Target {
         }
     }
 
-    /// In a shared transaction, these open forms would commit the rows of other programs, which the oracle does not excuse.
+    /// In a shared transaction, these open forms would commit the rows of other programs, which the oracle never excuses.
     fn exposes_other_records(self, step: &Step) -> bool {
         let is_exposing = match step {
             Step::Do(SqlRollbackAndChain | SqlRollbackAndWrite) | Step::In(Unwrapped, _) => true,

@@ -297,7 +297,8 @@ async fn range_error_of_an_earlier_open_does_not_fail_the_next() {
 
     // Meanwhile the client queues the broker's refusal.
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    let (_closed, second) = (asked.close(0), asked.open(0, 7));
+    let _closed = asked.close(0);
+    let second = asked.open(0, 7);
     held.go_on();
 
     assert_eq!(next_of(&mut second.await.unwrap().unwrap()).await, Ok(7));

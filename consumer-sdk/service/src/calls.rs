@@ -20,6 +20,7 @@ struct State {
     /// When the handler of the running call returned its error.
     inspected_since: Option<Instant>,
     is_unfenced: bool,
+    has_ended_sharing: bool,
 }
 
 #[derive(Default)]
@@ -117,6 +118,15 @@ impl Calls {
     /// Whether rows of any call may have committed outside the fence.
     pub(crate) fn is_unfenced(&self) -> bool {
         self.0.lock().is_unfenced
+    }
+
+    pub(crate) fn note_end_of_sharing(&self) {
+        self.0.lock().has_ended_sharing = true;
+    }
+
+    /// Whether the last call has failed only because its transaction was shared.
+    pub(crate) fn has_ended_sharing(&self) -> bool {
+        self.0.lock().has_ended_sharing
     }
 
     fn running(&self) -> Option<(Instant, Option<Arc<dyn Activity>>)> {

@@ -32,6 +32,8 @@ use crate::route::{Entry, Route};
 use crate::settings::Settings;
 use crate::unfenced::{self, UnfencedAttempts};
 
+const NEEDS_OWN: &str = "the handler needs a transaction for each message";
+
 /// The result of a call to a home.
 pub type Pending<'a, T> = BoxFuture<'a, Result<T, SinkError>>;
 
@@ -274,6 +276,14 @@ pub trait Home: Send + Sync + Sized + 'static {
         false
     }
 
+    /// Precedes the calls of a transaction that the messages of `on` handlers share.
+    fn note_sharing(_transaction: &mut Self::Tx) {}
+
+    /// Whether the last call has asked for something that such a transaction does not allow.
+    fn needs_own_transaction(_transaction: &Self::Tx) -> bool {
+        false
+    }
+
     /// Runs one statement without parameters in a handler's transaction.
     fn execute_in<'a>(_transaction: &'a mut Self::Tx, _statement: &'a str) -> Pending<'a, ()> {
         no_database()
@@ -362,10 +372,13 @@ pub(crate) fn apply<'a, X: Transaction>(
         let activity = transaction.activity();
         let calls = Vec::from_iter(works.iter().map(|work| work.calls.start(activity.clone())));
 
-        let handled = match AssertUnwindSafe(call_handlers(transaction, works, restore))
-            .catch_unwind()
-            .await
-        {
+        let called = AssertUnwindSafe(call_handlers(transaction, works, restore));
+        let handled = match called.catch_unwind().await {
+            // The handler may have ignored the refusal, rejected its record because of it, or unwrapped it.
+            _ if X::Home::needs_own_transaction(transaction) => {
+                inspection::end_sharing(works);
+                Err(inspection::inspect(transaction, works, NEEDS_OWN.into()).await)
+            }
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(inspection::inspect(transaction, works, error).await),
             Err(panic) => {
@@ -406,6 +419,10 @@ async fn call_handlers<X: Transaction>(
     let restore = restore.filter(|_| own.is_none());
     let is_singly = restore.is_some() && !route.takes_batches();
 
+    if own.is_none() && !entries.iter().any(|entry| route.sharing(entry).takes_batches()) {
+        X::Home::note_sharing(transaction);
+    }
+
     while !entries.is_empty() {
         let call = entries.drain(..if is_singly { 1 } else { entries.len() }).collect();
         let handled = route.handle(transaction, call).await;
@@ -429,6 +446,10 @@ async fn call_handlers<X: Transaction>(
 /// Precedes each call of a handler. After the `ROLLBACK` of an earlier message in a shared transaction, the call's writes
 /// would commit without the fence, and again at each retry.
 pub(crate) async fn ensure_open<X: Transaction>(transaction: &mut X) -> Result<(), SinkError> {
+    if X::Home::needs_own_transaction(transaction) {
+        return Err(SinkError::transient(NEEDS_OWN));
+    }
+
     match X::Home::take_open_check(transaction) {
         Some(check) => X::Home::execute_in(transaction, check).await,
         None => Ok(()),

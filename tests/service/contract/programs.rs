@@ -90,6 +90,7 @@ fn check(driver: Driver, pipeline: &Pipeline, worker: &Worker, count: usize) {
     let seed = seed();
     let mut programs = failed_before(target);
     programs.extend(Generator::new(target, seed).take(count));
+    programs.sort_by_key(|it| target.ends_sharing(&it.first) || target.ends_sharing(&it.retry));
 
     let mut runner = Runner::new(target, pipeline, worker);
     for round in programs.chunks(ROUND_PROGRAMS) {

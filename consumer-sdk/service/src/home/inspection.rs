@@ -71,6 +71,13 @@ pub(crate) fn report_unfenced<X: Transaction>(works: &[&Work<X>]) {
     report(works, Vec::from_iter(called(works)));
 }
 
+/// Gives the handler of the last call a transaction for each message, beginning with a repetition of this attempt.
+pub(super) fn end_sharing<X: Transaction>(works: &[&Work<X>]) {
+    let Some((work, entry)) = called(works).last() else { return };
+    work.route.sharing(entry).forbid(&entry.record.topic);
+    work.calls.note_end_of_sharing();
+}
+
 type Called<'a, X> = (&'a Work<X>, &'a Entry);
 
 fn report<X: Transaction>(works: &[&Work<X>], suspects: Vec<Called<'_, X>>) {

@@ -139,6 +139,14 @@ impl Home for MysqlSink {
         tx.is_exposed()
     }
 
+    fn note_sharing(tx: &mut Tx) {
+        tx.withhold_connection();
+    }
+
+    fn needs_own_transaction(tx: &Tx) -> bool {
+        tx.has_refused_connection()
+    }
+
     fn unscheduled_pool_size(&self) -> Option<usize> {
         self.settings().connections_max.try_into().ok()
     }

@@ -10,13 +10,13 @@ use crate::settings::Settings;
 ///
 /// | Option | Result |
 /// |---|---|
-/// | `true`, or the handler takes batches | They do |
+/// | `true`, or the handler takes batches | They do, unless an `on` handler uses MySQL's connection |
 /// | `false` | They never do |
 /// | None | They do from the handler's first queued write on, or if [`Settings::transaction_per_message`] is off |
 #[derive(Debug)]
 pub struct Sharing {
     is_shared: AtomicBool,
-    is_forbidden: bool,
+    is_forbidden: AtomicBool,
     takes_batches: bool,
 }
 
@@ -27,7 +27,7 @@ impl Sharing {
         let is_shared = takes_batches || option.unwrap_or(!settings.transaction_per_message);
         Self {
             is_shared: AtomicBool::new(is_shared),
-            is_forbidden: option == Some(false),
+            is_forbidden: AtomicBool::new(option == Some(false)),
             takes_batches,
         }
     }
@@ -42,7 +42,18 @@ impl Sharing {
 
     /// Whether the handler has a transaction for each message only because it has not asked for anything else.
     pub(crate) fn is_undecided(&self) -> bool {
-        !self.is_forbidden && !self.is_shared()
+        !self.is_forbidden.load(Ordering::Relaxed) && !self.is_shared()
+    }
+
+    /// The handler has asked for the driver's connection, through which it could commit the rows of other messages.
+    pub(crate) fn forbid(&self, topic: &TopicName) {
+        self.is_forbidden.store(true, Ordering::Relaxed);
+        if self.is_shared.swap(false, Ordering::Relaxed) {
+            tracing::warn!(
+                %topic,
+                "a handler uses connection(), so each of its messages gets its own transaction from now on; to share transactions, use execute and fetch_all, or a batch handler"
+            );
+        }
     }
 
     /// The handler has queued a write.

@@ -27,6 +27,8 @@ enum Failure {
     Gone,
     /// An outage after the fence was locked, which one of the records may have caused.
     InHandler(BoxError),
+    /// A handler needs a transaction for each message, and gets one from now on.
+    Shared,
     /// The partition ended before the transaction got its turn.
     Ended,
     Other(BoxError),
@@ -116,6 +118,7 @@ impl<X: Transaction> Owner<'_, X> {
                     let named = |error| HandlerError::failed_at(first.record(), error).into();
                     return Err(if is_named { named(error) } else { error });
                 }
+                Err(Failure::Shared) => {}
                 Err(Failure::Ended) => return Ok(ControlFlow::Break(())),
                 Err(Failure::Gone) => break,
                 Err(Failure::Other(error)) => return Err(error),
@@ -251,6 +254,11 @@ impl<X: Transaction> Owner<'_, X> {
             self.committed = next;
             return Ok(());
         };
+
+        if calls.has_ended_sharing() && !calls.is_unfenced() {
+            recorder.forget_failures();
+            return Err(Failure::Shared);
+        }
 
         if calls.succeeded().is_some() && may_have_committed(&error) {
             let records = items.iter().map(Item::record);

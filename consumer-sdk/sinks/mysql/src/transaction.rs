@@ -58,6 +58,16 @@ pub struct MysqlTransaction {
     is_exposed: bool,
     /// The result of [`MysqlTransaction::may_have_committed`], once it is known.
     has_ended: Option<bool>,
+    access: Access,
+}
+
+/// Whether [`MysqlTransaction::connection`] is available.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    Allowed,
+    Withheld,
+    /// It is withheld, and a handler has asked for it.
+    Refused,
 }
 
 /// What a transaction is opened for.
@@ -103,6 +113,7 @@ impl MysqlTransaction {
             before_unlock,
             is_exposed: false,
             has_ended: None,
+            access: Access::Allowed,
             handler_limit: bounds.response.unwrap_or(limit),
         };
         let restore = bounds.response.map(|_| format!("; {SESSION_LIMITS}")).unwrap_or_default();
@@ -143,8 +154,18 @@ impl MysqlTransaction {
     ///
     /// # Errors
     ///
-    /// When the transaction has failed before.
+    /// When the transaction has failed before, or when a service's messages share it. The service then calls the handler
+    /// again, with a transaction for each message.
     pub fn connection(&mut self) -> Result<&mut MySqlConnection, SinkError> {
+        // After a nested `begin` is cancelled, sqlx takes the `commit` of the enclosing savepoint for the transaction's,
+        // which would commit the rows of the earlier messages.
+        if self.access != Access::Allowed {
+            self.access = Access::Refused;
+            return Err(SinkError::transient(
+                "the connection of a shared transaction is not available: the handler will be called again",
+            ));
+        }
+
         self.pending.note_raw_access();
         self.is_exposed = true;
 
@@ -154,6 +175,19 @@ impl MysqlTransaction {
             return Err(ended_by_sqlx());
         }
         Ok(connection)
+    }
+
+    /// Makes [`MysqlTransaction::connection`] fail.
+    #[doc(hidden)]
+    pub const fn withhold_connection(&mut self) {
+        self.access = Access::Withheld;
+    }
+
+    /// Whether a handler has asked for a connection that was withheld.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_refused_connection(&self) -> bool {
+        self.access == Access::Refused
     }
 
     /// Whether a handler has had a way to commit that the sink cannot refuse.

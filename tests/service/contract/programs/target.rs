@@ -25,6 +25,14 @@ impl Target {
         flatten(steps).into_iter().all(|step| self.has(step) && !self.exposes_other_records(step))
     }
 
+    /// Whether the steps give their handler a transaction for each message, for as long as its process runs.
+    pub(crate) fn ends_sharing(self, steps: &[Step]) -> bool {
+        let uses_connection = |step| matches!(step, &Step::In(Nest | Below, _));
+        self.driver.dialect == Mysql
+            && self.driver.shares_transactions()
+            && flatten(steps).into_iter().any(uses_connection)
+    }
+
     /// Whether a handler may continue after a statement has failed under a savepoint.
     pub(crate) fn recovers_at_savepoints(self) -> bool {
         self.driver.dialect != Mysql && !self.is(&["spring_jpa"])
@@ -186,8 +194,9 @@ impl Target {
     fn exposes_other_records(self, step: &Step) -> bool {
         let is_exposing = match step {
             Step::Do(SqlRollbackAndChain | SqlRollbackAndWrite) | Step::In(Unwrapped, _) => true,
-            Step::Do(SqlBegin | SqlBeginReadWrite) => self.driver.language == Rust,
-            Step::Do(SqlCommit) => self.driver.dialect == Mysql,
+            Step::Do(SqlBegin | SqlBeginReadWrite) => {
+                self.driver.language == Rust && self.driver.dialect != Mysql
+            }
             Step::Do(_) | Step::In(..) => false,
         };
         is_exposing && self.driver.language != Python && self.driver.shares_transactions()

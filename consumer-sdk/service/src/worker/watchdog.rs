@@ -127,7 +127,8 @@ struct Session<'a, H: Home> {
 
 impl<H: Home> Drop for Session<'_, H> {
     fn drop(&mut self) {
-        if let Some(record) = self.first.as_ref().filter(|_| self.calls.is_unfinished()) {
+        let is_cancelled = self.calls.is_unfinished() && !std::thread::panicking();
+        if let Some(record) = self.first.as_ref().filter(|_| is_cancelled) {
             tracing::warn!(
                 topic = %record.topic, partition = %record.partition.index, offset = %record.offset,
                 "a call of the handler was cancelled and will be repeated, because it has outlasted its grant, the \

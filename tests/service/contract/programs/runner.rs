@@ -17,6 +17,9 @@ const UNFENCED_REPORT: &str = "may have committed outside the fence";
 /// How long the worker's output and the writes of other users may lag behind the offsets.
 const EVIDENCE_DELAY_MAX: Duration = Duration::from_secs(10);
 
+/// The default of `TENURE_CALL_DEADLINE`.
+const CALL_DEADLINE: Duration = Duration::from_secs(5 * 60);
+
 /// A partition and an offset.
 type Position = (usize, usize);
 
@@ -58,7 +61,17 @@ impl<'a> Runner<'a> {
     /// Runs the programs side by side. Returns those that fail, the shortest first.
     pub(crate) fn run(&mut self, programs: &[Program]) -> Vec<Failure> {
         let positions = self.send(programs);
-        let lingering = self.wait_for_offsets(&positions);
+        let mut lingering = self.wait_for_offsets(&positions);
+
+        // Only the deadline ends a call that hangs in its library. The record must then complete like any other.
+        let stalled = Instant::now();
+        while self.is_stalled
+            && stalled.elapsed() < CALL_DEADLINE
+            && self.hangs_in_the_library(programs, &positions)
+        {
+            self.is_stalled = false;
+            lingering.extend(self.wait_for_offsets(&positions));
+        }
 
         let started = Instant::now();
         let mut failures = Vec::new();
@@ -123,6 +136,21 @@ impl<'a> Runner<'a> {
             });
         }
         lingering
+    }
+
+    /// Whether each stalled partition is in a call that has not returned, and that its library can block.
+    fn hangs_in_the_library(
+        &self,
+        programs: &[Program],
+        positions: &BTreeMap<usize, Position>,
+    ) -> bool {
+        let offsets = self.offsets();
+        let evidence = self.collect(positions, &BTreeSet::new());
+
+        programs.iter().zip(positions).all(|(program, (id, &(partition, offset)))| {
+            let is_next = offsets[partition] == offset;
+            !is_next || (evidence[id].traces.is_empty() && self.target.may_hang(&program.first))
+        })
     }
 
     fn lingering_statements(&self) -> Vec<usize> {

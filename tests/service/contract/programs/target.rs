@@ -64,6 +64,14 @@ impl Target {
         }
     }
 
+    /// Whether the library can wait forever within these steps, as it does without Tenure.
+    ///
+    /// sqlx takes MySQL's response to a cancelled `PREPARE` for a result, which it cannot parse for some statement IDs.
+    pub(crate) fn may_hang(self, steps: &[Step]) -> bool {
+        let cancels = |step| matches!(step, &Step::In(Cancel | CancelLater, _));
+        self.driver.dialect == Mysql && flatten(steps).into_iter().any(cancels)
+    }
+
     /// Whether the library itself refuses the rollback with this number, so that a plain loop keeps the writes too.
     ///
     /// Django does so inside `atomic`. SQLAlchemy refuses every statement between a `commit` and the end of its block.

@@ -54,7 +54,7 @@ groups! { $
 // CI has one case of each fault in Rust. Every driver renews a password there, and on PostgreSQL follows a failover.
 drivers! {
     tokio_postgres(Rust, Postgres): [password, tokens, restart, files, demoted, lost_host, silence, roles, route, node], full [failovers, firewall, outage, brokers];
-    sqlx_postgres(Rust, Postgres): [password, demoted], full [tokens, restart, files, lost_host, failovers, silence, firewall];
+    sqlx_postgres(Rust, Postgres): [password, files, demoted], full [tokens, restart, lost_host, failovers, silence, firewall];
     sqlx_mysql(Rust, Mysql): [password], full [tokens, restart, silence, firewall];
 
     psycopg(Python, Postgres): [password, files, demoted, lost_host, silence, roles], full [tokens, restart, failovers, firewall, route, outage, brokers, node];

@@ -68,6 +68,8 @@ impl Pool {
     /// Takes a connection. After a refusal it tries once more, with the current credentials.
     pub(crate) async fn acquire(&self) -> Result<PoolConnection<MySql>, SinkError> {
         self.reconnect.renew_if_due(self.renew()).await?;
+        self.inner.set_connect_options(self.options());
+
         let acquired = match self.inner.acquire().await {
             Err(sqlx::Error::Database(_)) if self.login.is_set() => {
                 self.renew().await?;
@@ -96,7 +98,13 @@ impl Pool {
     }
 
     async fn current_options(&self) -> Result<MySqlConnectOptions, SinkError> {
-        with_login((*self.inner.connect_options()).clone(), &self.login).await
+        with_login(self.options(), &self.login).await
+    }
+
+    /// Since 0.9.1, sqlx keeps the certificates that it has read until a TLS option is set.
+    fn options(&self) -> MySqlConnectOptions {
+        let options = self.inner.connect_options();
+        (*options).clone().ssl_mode(options.get_ssl_mode())
     }
 }
 

@@ -118,3 +118,9 @@ async fn is_standby(host: &PgConnectOptions) -> Result<bool, sqlx::Error> {
     connection.close().await?;
     rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
 }
+
+/// Makes the next connection read the certificates. Since 0.9.1, sqlx keeps them until a TLS option is set.
+pub(crate) fn forget_certificates(pool: &PgPool) {
+    let options = pool.connect_options();
+    pool.set_connect_options((*options).clone().ssl_mode(options.get_ssl_mode()));
+}

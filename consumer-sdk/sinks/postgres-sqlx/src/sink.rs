@@ -18,7 +18,7 @@ use tenure_sink_postgres::statements::{
 use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, inspect_refused, sql};
 
 use crate::error::{class_of, is_closed, is_stale, of_call, of_connect, server_link};
-use crate::pool::{Origin, SinkPool};
+use crate::pool::{Origin, SinkPool, forget_certificates};
 use crate::transaction::{SqlxTransaction, decode};
 
 const READ_COMMITTED: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
@@ -183,6 +183,10 @@ impl SqlxSink {
         };
 
         reconnect.renew_if_due(self.renew()).await?;
+        if self.origin.is_some() {
+            forget_certificates(&self.pool);
+        }
+
         let started = Instant::now();
         let error = match begin().await {
             Ok(transaction) => return Ok(transaction),

@@ -65,6 +65,32 @@ async fn sink_works_over_tls_with_minimal_grants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn new_connection_reads_the_ca_file_again() {
+    let Some(server) = shared() else { return };
+    install(server, "replaced");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let trust = |name| std::fs::copy(server.file(name), &file).unwrap();
+
+    trust("ca.pem");
+    let parameters = format!("ssl-ca={}", file.path().display());
+    let sink = connect(&url(server, server.port(), "replaced", &parameters)).await.unwrap();
+
+    // The pool must open a connection once all of its others are taken.
+    trust("other-ca.pem");
+    let mut taken = Vec::new();
+    let error = loop {
+        match sink.acquire().await {
+            Ok(connection) => taken.push(connection),
+            Err(error) => break error,
+        }
+    };
+    assert!(error.to_string().contains("UnknownIssuer"), "{error}");
+
+    trust("ca.pem");
+    sink.acquire().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_wrong_setting_is_refused_and_named() {
     let Some(server) = shared() else { return };
     install(server, "wrong");

@@ -17,6 +17,9 @@ async fn show_default(_: Message<i64>, tx: &mut Tx) -> Result<()> {
     connection.execute("SELECT 1 / 0").await.unwrap_err();
     connection.begin().await.unwrap_err();
 
+    // Since 0.9.1, sqlx first rolls back to the savepoint that it could not create, and the next call returns that error.
+    drop(connection.ping().await);
+
     Err(reject(default_of(connection).await?))
 }
 

@@ -1,7 +1,7 @@
 //! A message must neither undo nor commit others of its shared transaction.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::FutureExt;
 use tenure::mysql;
@@ -90,4 +90,29 @@ fn cancelled_nested_begin_on_mysql_commits_no_row_of_an_earlier_message() {
         pipeline.db.reaches("SELECT max(cents) FROM bills", "5");
         assert_eq!(pipeline.db.sql(BILLS), "1 2 3 4 5", "{reaction:?}");
     }
+}
+
+#[test]
+fn handler_on_mysql_that_returns_the_timeout_of_a_nested_begin_is_not_parked() {
+    async fn time_out(
+        cents: Message<i64>,
+        tx: &mut mysql::Tx,
+        calls: Arc<AtomicUsize>,
+    ) -> Result<()> {
+        tx.execute(sqlx::query("INSERT INTO bills VALUES (?)").bind(*cents)).await?;
+        if calls.fetch_add(1, Ordering::Relaxed) < 5 {
+            drop(tx.connection()?.begin().now_or_never());
+            anyhow::bail!("timed out");
+        }
+        Ok(())
+    }
+
+    let Some(db) = Database::new(Dialect::Mysql) else { return };
+    let Some(pipeline) = Pipeline::new(db, 1) else { return };
+    pipeline.db.sql(SCHEMA);
+    pipeline.produce(0, &["1"]);
+
+    let service = pipeline.service(&[]).with_state(Arc::default());
+    let _running = start(service.on(&*pipeline.name, time_out));
+    pipeline.db.reaches(BILLS, "1");
 }

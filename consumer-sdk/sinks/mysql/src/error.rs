@@ -69,7 +69,7 @@ pub(crate) fn of_fence(error: Error) -> SinkError {
             "have an administrator run what `tenure sink sql mysql` prints, and grant SELECT, INSERT and UPDATE on its tables"
         }
         Some(1305) => {
-            "the handler ended the transaction: remove its COMMIT, ROLLBACK or DDL statement"
+            "the handler ended the transaction: remove its COMMIT, ROLLBACK or DDL statement, and return the error of a deadlock"
         }
         Some(_) | None => return classify(error),
     };

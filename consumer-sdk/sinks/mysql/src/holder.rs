@@ -18,6 +18,9 @@ use crate::sql::Literal;
 
 const KILL_DENIED: u16 = 1095;
 
+/// The errors of `NOWAIT` in MariaDB and in MySQL.
+const ROW_IS_LOCKED: [u16; 2] = [1205, 3572];
+
 /// Fails where named locks are not available, as on some Galera clusters.
 pub(crate) const PROBE: &str = "SELECT GET_LOCK('tenure', 0), RELEASE_LOCK('tenure')";
 
@@ -33,6 +36,35 @@ pub(crate) fn select_at_work(table: &str, grant: &Grant) -> String {
         "SELECT 'x' FROM information_schema.processlist WHERE id = IS_USED_LOCK({}) AND (info IS NOT NULL OR time < 2)",
         lock_name(table, grant)
     )
+}
+
+/// The connection of a write, as other connections see it.
+#[derive(Debug)]
+pub(crate) struct Holder {
+    pub(crate) pool: Pool,
+    /// The result of [`lock_name`].
+    pub(crate) name: String,
+    /// The statement with which the write has locked the fence's row.
+    pub(crate) lock_row: String,
+}
+
+impl Holder {
+    /// Whether it runs no statement and still has the row's lock, which any commit would have released.
+    pub(crate) async fn is_idle_in_its_transaction(&self) -> Result<bool, BoxError> {
+        let mut connection = self.pool.connect().await?;
+        let select_idle = format!(
+            "SELECT 'x' FROM information_schema.processlist WHERE id = IS_USED_LOCK({}) AND info IS NULL",
+            self.name
+        );
+        let lock_row = format!("{} NOWAIT", self.lock_row);
+
+        let idle = sqlx::raw_sql(AssertSqlSafe(select_idle)).fetch_all(&mut connection).await?;
+        let locked = sqlx::raw_sql(AssertSqlSafe(lock_row)).execute(&mut connection).await;
+        connection.close().await?;
+
+        let refusal = locked.err().and_then(|error| number(&error));
+        Ok(!idle.is_empty() && refusal.is_some_and(|number| ROW_IS_LOCKED.contains(&number)))
+    }
 }
 
 /// After each `patience`, calls [`kill`]. Sets `refusal` if this user may not end the connection.

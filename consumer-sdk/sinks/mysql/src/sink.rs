@@ -347,14 +347,18 @@ impl FenceStore for MysqlSink {
         grant: &Grant,
     ) -> Result<(MysqlTransaction, Option<FenceRow>), SinkError> {
         let lock = self.over(sql::LOCK, &[Literal::Text(grant.resource.as_str())]);
-        let name = self.has_named_locks.then(|| holder::lock_name(&self.settings.table, grant));
+        let holder = self.has_named_locks.then(|| holder::Holder {
+            pool: self.pool.clone(),
+            name: holder::lock_name(&self.settings.table, grant),
+            lock_row: lock.clone(),
+        });
         let bounds = match self.call {
             Some(call) => self.settings.bounds_of_call(&grant.lease, call),
             None => self.settings.bounds(&grant.lease),
         };
 
         let (transaction, row) =
-            self.open_within(grant, bounds, &lock, Opening::Write { lock: name }).await?;
+            self.open_within(grant, bounds, &lock, Opening::Write { holder }).await?;
         Ok((transaction, row.as_ref().map(decode).transpose()?))
     }
 

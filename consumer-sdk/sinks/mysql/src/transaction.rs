@@ -15,6 +15,7 @@ use tenure_sdk::sink::{
 };
 
 use crate::error::{classify, is_read_only, of_fence};
+use crate::holder::Holder;
 use crate::pool::{self, Pool, SESSION_LIMITS};
 use crate::settings::{Bounds, Flavour, IDLE_TIMEOUT};
 use crate::{implicit_commit, sql};
@@ -59,6 +60,7 @@ pub struct MysqlTransaction {
     /// The result of [`MysqlTransaction::may_have_committed`], once it is known.
     has_ended: Option<bool>,
     access: Access,
+    holder: Option<Box<Holder>>,
 }
 
 /// Whether [`MysqlTransaction::connection`] is available.
@@ -75,7 +77,7 @@ pub(crate) enum Opening {
     /// The sink's own statements.
     Query,
     /// A write, which also takes the named lock if the server has such locks.
-    Write { lock: Option<String> },
+    Write { holder: Option<Holder> },
 }
 
 impl MysqlTransaction {
@@ -89,11 +91,12 @@ impl MysqlTransaction {
         opening: Opening,
     ) -> Result<(Self, Option<MySqlRow>), SinkError> {
         let is_write = matches!(opening, Opening::Write { .. });
-        let (connection, lock) = match opening {
+        let (connection, holder) = match opening {
             Opening::Query => (pool.acquire().await?, None),
-            Opening::Write { lock } => (pool.acquire_for_write().await?, lock),
+            Opening::Write { holder } => (pool.acquire_for_write().await?, holder),
         };
-        let (lock, unlock) = lock
+        let name = holder.as_ref().map(|holder| &holder.name);
+        let (lock, unlock) = name
             .map(|name| (format!("; DO GET_LOCK({name}, 0)"), format!("DO RELEASE_LOCK({name}); ")))
             .unwrap_or_default();
         let (limit, reconnect) = (bounds.statement + ANSWER_GRACE, Arc::clone(&pool.reconnect));
@@ -114,6 +117,7 @@ impl MysqlTransaction {
             is_exposed: false,
             has_ended: None,
             access: Access::Allowed,
+            holder: holder.map(Box::new),
             handler_limit: bounds.response.unwrap_or(limit),
         };
         let restore = bounds.response.map(|_| format!("; {SESSION_LIMITS}")).unwrap_or_default();
@@ -213,6 +217,11 @@ impl MysqlTransaction {
     /// Fails if the connection is lost, and the handler may have met that without the sink's knowledge.
     #[doc(hidden)]
     pub async fn check_connection(&mut self) -> Result<(), SinkError> {
+        // A handler's timeout has cancelled a nested `begin`. Once sqlx has sent its `ROLLBACK`, that looks like a commit.
+        if Box::pin(self.has_only_queued_its_rollback()).await {
+            drop(Closing(self.connection.take()));
+        }
+
         // The error that has ended the transaction is recorded.
         let Some(connection) = &mut self.connection else { return Ok(()) };
 
@@ -225,6 +234,19 @@ impl MysqlTransaction {
             }
         };
         self.reconnect.observe(answer_within(self.handler_limit, ping, SinkError::transient).await)
+    }
+
+    /// Whether sqlx has left the transaction, but the server has not.
+    async fn has_only_queued_its_rollback(&mut self) -> bool {
+        let (Some(connection), Some(holder)) = (&self.connection, &self.holder) else {
+            return false;
+        };
+        if connection.is_in_transaction() || !connection.should_flush() {
+            return false;
+        }
+
+        let probe = tokio::time::timeout(self.limit, holder.is_idle_in_its_transaction());
+        matches!(probe.await, Ok(Ok(true)))
     }
 
     /// Reports whether a statement is waiting for its response.

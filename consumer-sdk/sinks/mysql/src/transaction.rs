@@ -238,9 +238,8 @@ impl MysqlTransaction {
 
     /// Whether sqlx has left the transaction, but the server has not.
     async fn has_only_queued_its_rollback(&mut self) -> bool {
-        let (Some(connection), Some(holder)) = (&self.connection, &self.holder) else {
-            return false;
-        };
+        let Some(connection) = &self.connection else { return false };
+        let Some(holder) = &self.holder else { return false };
         if connection.is_in_transaction() || !connection.should_flush() {
             return false;
         }

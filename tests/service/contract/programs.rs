@@ -18,7 +18,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::driver::Driver;
-use tenure_harness::pipeline::{Database, LONG_LEASE, LONG_PAUSES, Pipeline, Worker};
+use tenure_harness::pipeline::{Database, Dialect, LONG_LEASE, LONG_PAUSES, Pipeline, Worker};
 use tenure_harness::servers::{PgBouncer, Postgres, repository, require};
 use tenure_harness::tier::{seed, seed_count};
 
@@ -36,6 +36,9 @@ const PARTITIONS: u16 = 24;
 
 /// A failure ends the test after at most this many programs.
 const ROUND_PROGRAMS: usize = 250;
+
+/// Ends a call that hangs in sqlx. Any other stall has failed the test by then.
+const MYSQL_DEADLINE: (&str, &str) = ("TENURE_CALL_DEADLINE", "150s");
 
 const SHRINKING_MAX: Duration = Duration::from_secs(30);
 
@@ -74,12 +77,16 @@ pub(super) fn behind_a_pooler(
 
 fn start_and_check(driver: Driver, pipeline: &Pipeline) {
     // A long batch would repeat its first messages for each of the many failures.
-    let variables = [
+    let mut variables = vec![
         LONG_LEASE,
         LONG_PAUSES,
         ("TENURE_DEAD_LETTERS_IN_A_ROW", "1000"),
         ("TENURE_BATCH_RECORDS", "8"),
     ];
+    if driver.dialect == Dialect::Mysql {
+        variables.push(MYSQL_DEADLINE);
+    }
+
     let worker = driver.start(pipeline, &variables);
     check(driver, pipeline, &worker, seed_count(FULL_COUNT));
 }

@@ -17,8 +17,8 @@ const UNFENCED_REPORT: &str = "may have committed outside the fence";
 /// How long the worker's output and the writes of other users may lag behind the offsets.
 const EVIDENCE_DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// The default of `TENURE_CALL_DEADLINE`.
-const CALL_DEADLINE: Duration = Duration::from_secs(5 * 60);
+/// The longest deadline of a worker's calls, which follows from `LONG_PAUSES`.
+const CALL_DEADLINE: Duration = Duration::from_secs(10 * 60);
 
 /// A partition and an offset.
 type Position = (usize, usize);

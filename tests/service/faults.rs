@@ -97,6 +97,21 @@ impl Ledger {
         instance.resume();
     }
 
+    /// The reset of a fenced group is pending until each partition has a new owner. Until then, the database has the
+    /// earlier offsets, which may be at the end of the log.
+    fn rebuild(&self) {
+        let pipeline = &self.pipeline;
+        pipeline.operate("fence @ --wait");
+        pipeline.db.sql("TRUNCATE balances");
+        pipeline.operate("offsets reset @ --to earliest --timeout-ms 60000");
+        pipeline.operate("unfence @");
+
+        let partitions = || pipeline.cluster.group(&pipeline.name).partitions;
+        eventually(partitions, |all| {
+            all.iter().all(|info| info.offset_reset.as_ref().is_some_and(|reset| reset.done))
+        });
+    }
+
     fn move_partitions(&self) {
         for index in 0..3 {
             let owner = format!("SELECT holder FROM tenure_fence WHERE resource LIKE '%/{index}'");
@@ -125,10 +140,7 @@ fn balances_stay_exact_and_ordered_through_a_reset_moves_suspensions_and_kills()
     ledger.audit();
 
     ledger.produce();
-    ledger.pipeline.operate("fence @ --wait");
-    ledger.pipeline.db.sql("TRUNCATE balances");
-    ledger.pipeline.operate("offsets reset @ --to earliest --timeout-ms 60000");
-    ledger.pipeline.operate("unfence @");
+    ledger.rebuild();
     ledger.audit();
 
     ledger.wait_for_three_owners();

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::driver::{Driver, Language};
 use tenure_harness::pipeline::{Database, Dialect, LONG_LEASE, LONG_PAUSES, Pipeline, Worker};
 use tenure_harness::servers::{PgBouncer, Postgres, repository, require};
 use tenure_harness::tier::{seed, seed_count};
@@ -50,6 +50,22 @@ pub(super) fn generated_handlers_stay_inside_the_fence(driver: Driver) {
 pub(super) fn generated_handlers_stay_inside_the_fence_behind_a_pooler(driver: Driver) {
     let Some((_pooler, pipeline)) = behind_a_pooler(driver, PARTITIONS) else { return };
     start_and_check(driver, &pipeline);
+}
+
+#[test]
+fn panic_is_not_logged_as_a_cancellation() {
+    let driver =
+        Driver { name: "tokio_postgres", language: Language::Rust, dialect: Dialect::Postgres };
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let worker = driver.start(&pipeline, &[LONG_LEASE]);
+
+    let mut runner = Runner::new(Target { driver, has_pooler: false }, &pipeline, &worker);
+    assert!(runner.run(&[Program::parse("write panic | write")]).is_empty());
+
+    // The failure is logged after the call has been dropped.
+    worker.prints("the program gives up");
+    let lines = worker.process.lines();
+    assert!(!lines.iter().any(|line| line.contains("was cancelled")), "{lines:#?}");
 }
 
 /// Uses a worker that another test has started. The pipeline cannot be audited afterwards.

@@ -47,7 +47,8 @@ impl UnfencedAttempts {
 
         for record in records {
             tracing::error!(
-                topic = %record.topic, partition = %record.partition.index, offset = %record.offset, records = records.len(),
+                topic = %record.topic, partition = %record.partition.index, offset = %record.offset,
+                records_in_attempt = records.len(),
                 "{PROBLEM}; check this record for duplicate effects"
             );
 

@@ -85,6 +85,13 @@ pub(crate) fn judge(
         writes.possible.extend(writes.certain.iter().filter(|step| undone.contains(step)));
         writes.certain.retain(|step| !undone.contains(step));
 
+        if target.keeps_cancelled_savepoints() {
+            for undone in trace.rolled_back(steps, 0, &mut Vec::new()) {
+                writes.certain.retain(|step| !undone.contains(step));
+                writes.possible.retain(|step| !undone.contains(step));
+            }
+        }
+
         let rows = evidence
             .rows
             .iter()

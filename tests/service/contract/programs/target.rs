@@ -64,6 +64,11 @@ impl Target {
         }
     }
 
+    /// Diesel has no guard that ends a cancelled nested transaction, so the handler's next `rollback` ends it.
+    pub(crate) fn keeps_cancelled_savepoints(self) -> bool {
+        self.is(&["diesel"])
+    }
+
     /// Whether the library can wait forever within these steps, as it does without Tenure.
     ///
     /// sqlx takes MySQL's response to a cancelled `PREPARE` for a result, which it cannot parse for some statement IDs.

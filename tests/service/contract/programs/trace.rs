@@ -1,8 +1,10 @@
 //! What a handler has seen during one call, and what it may therefore expect.
 
+use std::ops::Range;
+
 use super::program::Action::{Commit, Defer, Reject, Rollback, Skip, SqlRollbackAndWrite, Write};
 use super::program::Block::{Nest, RejectErrors};
-use super::program::{Step, contains, numbered};
+use super::program::{Step, contains, flatten, numbered};
 
 /// The result of each step, by its number.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,5 +96,33 @@ impl Trace {
             }
         }
         writes
+    }
+
+    /// The steps that were rolled back, if each commit or rollback ends the innermost open savepoint, whichever block
+    /// has begun it. `open` has the numbers of those blocks.
+    pub(crate) fn rolled_back(
+        &self,
+        steps: &[Step],
+        first: usize,
+        open: &mut Vec<usize>,
+    ) -> Vec<Range<usize>> {
+        let mut undone = Vec::new();
+
+        for (number, step) in numbered(steps, first) {
+            if matches!(step, Step::In(Nest, _)) && self.mark(number) != Mark::NotRun {
+                open.push(number);
+            }
+            undone.extend(self.rolled_back(step.body(), number + 1, open));
+
+            let end = number + 1 + flatten(step.body()).len();
+            match (step, self.mark(number)) {
+                (Step::Do(Commit) | Step::In(Nest, _), Mark::Succeeded) => drop(open.pop()),
+                (Step::Do(Rollback), Mark::Succeeded) | (Step::In(Nest, _), Mark::Failed) => {
+                    undone.extend(open.pop().map(|start| start..end));
+                }
+                _ => {}
+            }
+        }
+        undone
     }
 }

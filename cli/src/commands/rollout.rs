@@ -22,9 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A good member takes two minutes, after any probation. Other problems of the group do not affect the result.
-SETBACKS counts the records that its handlers rejected or deferred. A settled member's counts cover about five minutes.
+FAILURES counts the records that kept failing for 10 s, and SETBACKS those that were rejected or deferred.
+A settled member's counts cover about five minutes.
 
-Exit codes: 0 good, or too little traffic to judge; 1 the query failed; 3 undecided at the timeout; 4 bad.
+Exit codes: 0 good, accepted, or too little traffic to judge; 1 the query failed; 3 undecided at the timeout; 4 bad.
 
 Examples:
   tenure rollout billing --label version=42")]

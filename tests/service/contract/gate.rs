@@ -62,7 +62,10 @@ pub(super) fn rejecting_release_halts_until_it_is_accepted(driver: Driver) {
     eventually(|| new.get("/ready?work"), |response| response.contains("200 OK"));
     settle(&pipeline.cluster, &pipeline.name, 2);
     PARTITIONS.cycle().take(200).for_each(|index| pipeline.submit(index, &Script::default()));
-    assert!(pipeline.tenure("rollout @ --label version=2").status.success());
+
+    let accepted = pipeline.tenure("rollout @ --label version=2");
+    assert!(accepted.status.success(), "{accepted:?}");
+    assert!(!String::from_utf8_lossy(&accepted.stdout).contains("is good"), "{accepted:?}");
 }
 
 pub(super) fn hanging_release_halts_and_loses_its_partitions(driver: Driver) {

@@ -109,7 +109,8 @@ impl Progress {
                     .to_owned(),
             )
         } else if watched.iter().any(|one| one.has_enough_records) {
-            (Outcome::Good, format!("the release is good: {members} had {records}"))
+            // A member of a bad release is settled too, once an operator has accepted it.
+            (Outcome::Good, format!("nothing halts the release: {members} had {records}"))
         } else {
             let outcome = if is_young { Outcome::Undecided } else { Outcome::Unjudged };
             (outcome, format!("too little traffic to judge: {members} had {records}"))

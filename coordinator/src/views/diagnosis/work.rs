@@ -89,7 +89,7 @@ impl Known<'_> {
                 "{last_minute} records became dead letters in the last minute, and {count} since the members started; the last was {last_record}{reason}"
             ),
             format!(
-                "fix the producer, or deploy a handler for these records, and then retry the letters; {place}"
+                "fix the producer or the handler, or roll back a bad release, and then retry the letters; {place}"
             ),
         ))
     }

@@ -56,7 +56,10 @@ impl Ledger {
             "refused_sink_write" => self.refused_sink_writes.push(refusal()),
             "refused_offset_commit" => self.refused_offset_commits.push(refusal()),
             "refused_locally" => self.refused_locally += 1,
-            "accepted_late_commit" => self.accepted_late_commits += 1,
+            // On a slow machine, a lease can end locally while its epoch is still current. That commit is valid.
+            "accepted_late_commit" if self.is_displaced(partition, epoch) => {
+                self.accepted_late_commits += 1;
+            }
             "stopped" => {
                 self.stopped.insert(worker.to_owned(), event["clean"].as_bool().unwrap_or(false));
             }
@@ -64,8 +67,12 @@ impl Ledger {
         }
     }
 
+    fn is_displaced(&self, partition: u64, epoch: u64) -> bool {
+        self.owners.get(&partition).is_some_and(|(_, newer)| *newer > epoch)
+    }
+
     fn owned(&mut self, worker: &str, partition: u64, epoch: u64, at: u64) {
-        if self.owners.get(&partition).is_some_and(|(_, newer)| *newer > epoch) {
+        if self.is_displaced(partition, epoch) {
             return;
         }
         let before = self.owners.insert(partition, (worker.to_owned(), epoch));
@@ -155,6 +162,18 @@ mod tests {
         ledger.note("w1", &event("ended", 0, 1, 9_000_000));
         assert!(ledger.all_owned_by(1, &["w2"]));
         assert_eq!((ledger.moves, ledger.unowned_ms(0.5)), (1, 2_000.0));
+    }
+
+    #[test]
+    fn accepted_commit_is_late_only_after_another_grant() {
+        let mut ledger = Ledger::default();
+        ledger.note("w1", &event("owned", 0, 1, 10));
+        ledger.note("w1", &event("accepted_late_commit", 0, 1, 20));
+        assert_eq!(ledger.accepted_late_commits, 0);
+
+        ledger.note("w2", &event("owned", 0, 2, 30));
+        ledger.note("w1", &event("accepted_late_commit", 0, 1, 40));
+        assert_eq!(ledger.accepted_late_commits, 1);
     }
 
     #[test]

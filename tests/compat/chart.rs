@@ -1,4 +1,4 @@
-//! The Helm chart still takes every value that the chart of a release took.
+//! The Helm chart still takes every value that the chart of the last release took.
 
 use std::fs;
 use std::path::Path;
@@ -7,49 +7,33 @@ use std::process::Command;
 use serde_json::Value;
 use tenure_harness::servers::{Missing, require};
 
-use crate::inventory::breaks;
-use crate::release::{WITH_CHART, succeed};
+use crate::baseline;
+use crate::release::{LAST, succeed};
 
 const CHART: &str = "deploy/helm";
 
-/// Constraints that reject only values with which no node started.
-const CORRECTED: [&str; 4] = [
-    "values requires the key \"cluster\"",
-    "values.clients.*.groups[] requires pattern",
-    "values.httpHosts[] requires anyOf",
-    "values.httpHosts[] requires maxLength",
-];
-
 #[test]
 fn released_chart_values_exist_and_have_no_new_constraints() {
-    let current = inventory(Path::new(".."));
-
-    for release in WITH_CHART {
-        let recorded = release.recorded("chart/schema.txt", || inventory(&release.build("source")));
-        let mut found = breaks(&recorded, &current);
-        found.retain(|line| !CORRECTED.iter().any(|start| line.starts_with(start)));
-        assert_eq!(found, [""; 0], "{release:?}");
-    }
+    let record = || inventory(&LAST.build("source"));
+    baseline::assert_kept("chart/schema.txt", record, &inventory(Path::new("..")));
 }
 
 #[test]
-fn chart_renders_with_the_values_file_of_each_release() {
+fn chart_renders_with_the_released_values_file() {
     let helm = Command::new("helm").arg("version").output();
     let Some(_) = require(helm.map_err(|_| Missing::new("Helm", "run tests/run chart"))) else {
         return;
     };
+    baseline::recorded("chart/values.yaml", || {
+        fs::read_to_string(LAST.build("source").join(CHART).join("values.yaml")).unwrap()
+    });
 
-    for release in WITH_CHART {
-        release.recorded("chart/values.yaml", || {
-            fs::read_to_string(release.build("source").join(CHART).join("values.yaml")).unwrap()
-        });
+    let mut helm = Command::new("helm");
+    helm.args(["template", "tenure", &format!("../{CHART}"), "--set", "image=tenure:1"]);
+    helm.arg("--values").arg(baseline::file("chart/values.yaml"));
+    let manifests = succeed(helm.env("KUBECONFIG", "no-cluster"));
 
-        let mut helm = Command::new("helm");
-        helm.args(["template", "tenure", &format!("../{CHART}"), "--set", "image=tenure:1"]);
-        helm.arg("--values").arg(release.file("chart/values.yaml"));
-        let manifests = succeed(helm.env("KUBECONFIG", "no-cluster"));
-        assert!(manifests.contains("kind: StatefulSet"), "{release:?}: {manifests}");
-    }
+    assert!(manifests.contains("kind: StatefulSet"), "{manifests}");
 }
 
 /// The facts in the schema of the chart in `source`.

@@ -35,9 +35,8 @@ const VALUES: [Option<&[u8]>; 6] =
 
 #[test]
 fn recorded_dead_letters_are_listed_and_retried() {
-    for (driver, release) in
-        DRIVERS.into_iter().flat_map(|driver| WITH_SERVICE.map(|release| (driver, release)))
-    {
+    let drivers_of = |&release| DRIVERS.map(|driver| (driver, release));
+    for (driver, release) in WITH_SERVICE.iter().flat_map(drivers_of) {
         let Some(store) = Store::empty(driver) else { continue };
         let shop = |release: Release, command| release.shop(&[command, driver, &store.url()]);
         store.load(
@@ -58,7 +57,7 @@ fn recorded_dead_letters_are_listed_and_retried() {
 
 #[test]
 fn schema_script_has_the_digest_that_a_release_recorded() {
-    for release in WITH_SCHEMA_DIGESTS {
+    for &release in WITH_SCHEMA_DIGESTS {
         for driver in ["postgres", "mysql"] {
             let Some(store) = Store::empty(driver) else { continue };
             let name = format!("dead-letters/{driver}.sql");
@@ -77,7 +76,7 @@ fn schema_script_has_the_digest_that_a_release_recorded() {
 
 #[test]
 fn letters_commands_keep_their_exit_codes_and_json_keys() {
-    for release in WITH_OUTBOX {
+    for &release in WITH_OUTBOX {
         let Some(store) = recorded_letters(release) else { return };
         let recorded = release.recorded("dead-letters/commands.json", || {
             run_commands(release, &recorded_letters(release).unwrap()).to_string()
@@ -94,13 +93,14 @@ fn letters_commands_keep_their_exit_codes_and_json_keys() {
 #[test]
 fn retry_of_the_last_release_leaves_the_letters_that_an_operator_has_made_due() {
     let Some(()) = LAST.require_source() else { return };
-    retry_leaves_due_letters(LAST);
-}
+    let Some(store) = recorded_letters(LAST) else { return };
+    let mut retry = CURRENT.tenure();
+    retry.args(["letters", "retry", "shop", "--all", "-r", "test"]);
+    succeed(retry.env("DATABASE_URL", store.url()));
 
-#[test]
-#[ignore = "full tier"]
-fn retry_of_earlier_releases_leaves_the_letters_that_an_operator_has_made_due() {
-    WITH_SERVICE.into_iter().filter(|release| *release != LAST).for_each(retry_leaves_due_letters);
+    assert_eq!(LAST.shop(&["retry", "postgres", &store.url()]), "0 handled, 0 failed");
+    assert_eq!(store.column("SELECT count(*) FROM tenure_deferred"), ["4"]);
+    assert_eq!(store.column(BILLS), ["1", "6"]);
 }
 
 #[test]
@@ -117,17 +117,6 @@ fn retry_creates_no_table_that_a_logical_replica_would_lack() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("has a publication"), "{refused:?}");
     assert_eq!(store.column("SELECT count(to_regclass('tenure_deferred'))"), ["0"]);
     assert_eq!(store.column("SELECT count(*) FROM tenure_dead_letter"), ["4"]);
-}
-
-fn retry_leaves_due_letters(release: Release) {
-    let Some(store) = recorded_letters(release) else { return };
-    let mut retry = CURRENT.tenure();
-    retry.args(["letters", "retry", "shop", "--all", "-r", "test"]);
-    succeed(retry.env("DATABASE_URL", store.url()));
-
-    assert_eq!(release.shop(&["retry", "postgres", &store.url()]), "0 handled, 0 failed");
-    assert_eq!(store.column("SELECT count(*) FROM tenure_deferred"), ["4"]);
-    assert_eq!(store.column(BILLS), ["1", "6"]);
 }
 
 fn recorded_letters(release: Release) -> Option<Store> {
@@ -165,6 +154,12 @@ fn record(driver: &str, release: Release) -> String {
 
 fn broker_with_orders() -> Kafka {
     let kafka = broker(1).unwrap();
+    produce_orders(&kafka);
+    kafka
+}
+
+/// Writes [`VALUES`] to the topic `orders`.
+pub(crate) fn produce_orders(kafka: &Kafka) {
     let producer: BaseProducer =
         kafka.client_config().set("enable.idempotence", "true").create().unwrap();
 
@@ -175,5 +170,4 @@ fn broker_with_orders() -> Kafka {
         producer.send(record).map_err(|(error, _)| error).unwrap();
     }
     producer.flush(TIMEOUT).unwrap();
-    kafka
 }

@@ -1,41 +1,36 @@
-//! Every command, flag and environment variable of a release still exists.
+//! Every command, flag and environment variable of the last release still exists.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use crate::release::{CURRENT, RELEASES, Release, succeed};
+use crate::baseline;
+use crate::release::{CURRENT, LAST, Release, succeed};
 
 #[test]
 fn released_commands_flags_and_variables_exist() {
     assert!(!accepts(&["groups"], "--no-such-flag"));
     let root_help = help(&executable(CURRENT), &[]);
-    let mut helps = BTreeMap::new();
+    let recorded = baseline::recorded("flags.txt", || inventory(&executable(LAST), &[]));
+
     let mut missing = Vec::new();
+    for line in recorded.lines() {
+        let (name, options) = line.split_once(':').unwrap();
+        let command: Vec<&str> = name.split(' ').skip(1).collect();
+        let help = help(&executable(CURRENT), &command);
+        let listed = options_in(&help);
 
-    for release in RELEASES {
-        let recorded = release.recorded("flags.txt", || inventory(&executable(release), &[]));
-        for line in recorded.lines() {
-            let (name, options) = line.split_once(':').unwrap();
-            let command: Vec<&str> = name.split(' ').skip(1).collect();
-            let help = helps
-                .entry(name.to_owned())
-                .or_insert_with(|| help(&executable(CURRENT), &command));
-            let listed = options_in(help);
-
-            for option in options.split_whitespace().filter(|option| !listed.contains(option)) {
-                let exists = match option.starts_with('-') {
-                    true => accepts(&command, option),
-                    false => root_help.contains(option),
-                };
-                if !exists {
-                    missing.push(format!("{}: {name} {option}", release.0));
-                }
+        for option in options.split_whitespace().filter(|option| !listed.contains(option)) {
+            let exists = match option.starts_with('-') {
+                true => accepts(&command, option),
+                false => root_help.contains(option),
+            };
+            if !exists {
+                missing.push(format!("{name} {option}"));
             }
         }
     }
 
-    assert_eq!(missing, [""; 0]);
+    baseline::assert_intended("flags.txt", &Vec::from_iter(missing.iter().map(String::as_str)));
 }
 
 /// One line for a command and for each command below it: `tenure COMMAND: OPTION…`.

@@ -28,9 +28,10 @@ const DEFERRED_ROWS: &str = "SELECT count(*) FROM tenure_deferred";
 #[test]
 fn recorded_deferred_records_are_handled_and_the_outbox_is_sent_once() {
     let Some(kafka) = broker(1) else { return };
-    let recordings = WITH_NAMED_OUTBOX.map(Recording::Retried).into_iter();
+    let retried = WITH_NAMED_OUTBOX.iter().copied().map(Recording::Retried);
+    let deferred = WITH_OUTBOX.iter().copied().map(Recording::Deferred);
 
-    for recording in recordings.chain(WITH_OUTBOX.map(Recording::Deferred)) {
+    for recording in retried.chain(deferred) {
         for (driver, dump) in recording.dumps() {
             let Some(store) = Store::empty(driver) else { continue };
             store.load(&dump);
@@ -77,7 +78,7 @@ fn resume(shop: &Deployment<'_>, recording: Recording, driver: &str) {
 
 #[test]
 fn replay_finds_the_deferred_record_that_a_release_has_handled() {
-    for recording in WITH_NAMED_OUTBOX.map(Recording::Retried) {
+    for recording in WITH_NAMED_OUTBOX.iter().copied().map(Recording::Retried) {
         for (driver, dump) in recording.dumps() {
             let Some(store) = Store::empty(driver) else { continue };
             store.load(&dump);
@@ -101,27 +102,17 @@ fn replay_finds_the_deferred_record_that_a_release_has_handled() {
 #[test]
 fn relays_of_the_last_release_and_of_this_one_take_turns_under_kills() {
     let Some(()) = LAST.require_source() else { return };
-    take_turns(LAST);
-}
-
-#[test]
-#[ignore = "full tier"]
-fn relays_of_earlier_releases_and_of_this_one_take_turns_under_kills() {
-    WITH_OUTBOX.into_iter().filter(|release| *release != LAST).for_each(take_turns);
-}
-
-fn take_turns(release: Release) {
-    release.build("forwarder");
+    LAST.build("forwarder");
     let (Some(kafka), Some(store)) = (broker(PARTITIONS), Store::empty("postgres")) else { return };
     let shop = Deployment::new(Nodes::start(CURRENT, 1, ""), store, &kafka);
     let takes_over = |relay: &Process| {
         relay.wait_for_line(|line| line.contains("this process relays"), TIMEOUT).unwrap();
     };
 
-    let mut relay = forwarder(&shop, "relay-0", release, "postgres");
+    let mut relay = forwarder(&shop, "relay-0", LAST, "postgres");
     takes_over(&relay);
     let feed = Feed::start(&kafka);
-    for (name, release) in [("relay-1", CURRENT), ("relay-2", release), ("relay-3", CURRENT)] {
+    for (name, release) in [("relay-1", CURRENT), ("relay-2", LAST), ("relay-3", CURRENT)] {
         let successor = forwarder(&shop, name, release, "postgres");
         sends_more(&kafka, &relay);
         shop.kill(relay);

@@ -1,4 +1,4 @@
-//! A cluster that was upgraded node by node proves its identity like a new one.
+//! A cluster of a release without cluster IDs is upgraded through a stop, and then proves its identity like a new one.
 
 use std::process::Command;
 
@@ -12,12 +12,12 @@ use crate::release::{CURRENT, SECOND, fail, read_tree, succeed, write_tree};
 #[ignore = "full tier"]
 fn upgraded_cluster_gets_an_id_and_detects_strangers_copies_and_restores() {
     let mut nodes = Nodes::start(SECOND, 3, "");
-    for node in 1..=3 {
-        assert_eq!(nodes.status(node).cluster_id, None);
-        nodes.stop(node);
-        nodes.run(node, CURRENT, "existing");
-        nodes.wait_for_health();
-    }
+    nodes.wait_for("their state", || (1..=3).all(|node| nodes.status(node).incarnation > 0));
+    assert_eq!(nodes.status(1).cluster_id, None);
+
+    (1..=3).for_each(|node| nodes.stop(node));
+    (1..=3).for_each(|node| nodes.run(node, CURRENT, "existing"));
+    nodes.wait_for_health();
     nodes
         .wait_for("the cluster ID", || (1..=3).all(|node| nodes.status(node).cluster_id.is_some()));
     let id = nodes.status(1).cluster_id;

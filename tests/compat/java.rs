@@ -1,4 +1,4 @@
-//! The public classes of a release's Java library and Spring Boot starter, and their settings, still exist.
+//! The public classes of the last release's Java library and Spring Boot starter, and their settings, still exist.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,9 +7,8 @@ use tenure_harness::process::beside_this;
 use tenure_harness::servers::jvm::Module;
 use tenure_harness::servers::require;
 
-use crate::inventory::breaks;
-use crate::release::{Release, WITH_JAVA, read_tree, succeed};
-use crate::variables;
+use crate::release::{LAST, read_tree, succeed};
+use crate::{baseline, variables};
 
 const LIBRARY: &str = "tenure";
 const STARTER: &str = "tenure-spring-boot-starter";
@@ -19,11 +18,8 @@ fn released_java_classes_members_and_settings_exist() {
     let Some(dependencies) = dependencies() else { return };
     let current = inventory(&current_classes(), &dependencies, &["tenure", "settings"]);
 
-    for release in WITH_JAVA {
-        let recorded = release.recorded("java.txt", || record(release, &dependencies, "tenure"));
-        assert_eq!(breaks(&recorded, &current), [""; 0], "{release:?}");
-        assert_eq!(breaks(&settings(release), &current), [""; 0], "{release:?}");
-    }
+    baseline::assert_kept("java.txt", || record(&dependencies, "tenure"), &current);
+    baseline::assert_intended("java settings", &baseline::breaks(&settings(), &current));
 }
 
 #[test]
@@ -31,17 +27,13 @@ fn released_spring_classes_attributes_and_properties_exist() {
     let Some(dependencies) = dependencies() else { return };
     let current = inventory(&current_classes(), &dependencies, &["tenure.spring"]);
 
-    for release in WITH_JAVA {
-        let recorded =
-            release.recorded("spring.txt", || record(release, &dependencies, "tenure.spring"));
-        assert_eq!(breaks(&recorded, &current), [""; 0], "{release:?}");
-    }
+    baseline::assert_kept("spring.txt", || record(&dependencies, "tenure.spring"), &current);
 }
 
 /// The names that `Service.set` and `tenure.service.*` took: one for each variable, except those of the database.
-fn settings(release: Release) -> String {
+fn settings() -> String {
     let mut lines = Vec::new();
-    for variable in variables::of(release).lines().filter(|name| !name.starts_with("DATABASE_")) {
+    for variable in variables::released().lines().filter(|name| !name.starts_with("DATABASE_")) {
         let name = variable.trim_start_matches("TENURE_").to_lowercase().replace('_', "-");
         lines.push(format!("setting {name}"));
     }
@@ -70,9 +62,9 @@ fn inventory(classes: &[PathBuf], dependencies: &str, subjects: &[&str]) -> Stri
 }
 
 /// Compiles the release's source, and describes one of its packages.
-fn record(release: Release, dependencies: &str, package: &str) -> String {
+fn record(dependencies: &str, package: &str) -> String {
     let classes = tempfile::tempdir().unwrap();
-    let modules = release.build("source").join("consumer-sdk/jvm");
+    let modules = LAST.build("source").join("consumer-sdk/jvm");
 
     let mut javac = Command::new("javac");
     javac.args(["-parameters", "-proc:none", "-cp", dependencies, "-d"]).arg(classes.path());

@@ -21,7 +21,7 @@ fn local_service_and_then_a_cluster_resume_at_the_recorded_offset() {
     kafka.produce("orders", 0, &["1"]);
 
     let mut stores = Vec::new();
-    for release in WITH_LOCAL_MODE {
+    for &release in WITH_LOCAL_MODE {
         for driver in DRIVERS {
             let Some(store) = Store::empty(driver) else { continue };
             let name = format!("local/{driver}.sql");

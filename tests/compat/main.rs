@@ -1,10 +1,11 @@
-//! Compatibility with the stored data and the interfaces of earlier releases.
+//! Compatibility with the stored data of every release, and with the programs and interfaces of the last one.
 //!
-//! `tests/compat/releases` has what each release wrote and offered. Never edit those files. To record a new release,
-//! add it to [`release::RELEASES`] and run this suite with `TENURE_RECORD=1`.
+//! `tests/compat/releases` has what each release wrote, and `tests/compat/baseline` what the last one offered. Never
+//! edit those files. `tests/compat/README.md` describes how to record a release.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod baseline;
 mod chart;
 mod dead_letters;
 mod deployment;
@@ -12,19 +13,16 @@ mod feed;
 mod flags;
 mod forwarding;
 mod identity;
-mod inventory;
 mod java;
+mod letter_topic;
 mod local;
 mod metrics;
 mod migration;
 mod nodes;
-mod old_clients;
 mod paths;
 mod protocol;
 mod python;
 mod release;
-mod retries;
-mod rollouts;
 mod service;
 mod services;
 mod settings;

@@ -1,19 +1,15 @@
-//! Every metric of a release keeps its name and type. Other tests compare the reference page with nodes and consumers.
+//! Every metric of the last release keeps its name and type. Other tests compare the reference page with nodes and consumers.
 
 use std::fs;
 use std::path::Path;
 
-use crate::release::WITH_SERVICE;
+use crate::baseline;
+use crate::release::LAST;
 
 #[test]
 fn released_metrics_exist() {
-    let current = inventory(Path::new(".."));
-
-    for release in WITH_SERVICE {
-        let recorded = release.recorded("metrics.txt", || inventory(&release.build("source")));
-        let missing = recorded.lines().filter(|line| !current.lines().any(|found| found == *line));
-        assert_eq!(Vec::from_iter(missing), [""; 0], "{release:?}");
-    }
+    let record = || inventory(&LAST.build("source"));
+    baseline::assert_kept("metrics.txt", record, &inventory(Path::new("..")));
 }
 
 /// `NAME TYPE` for each row of the reference page in `source`.

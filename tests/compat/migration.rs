@@ -86,7 +86,7 @@ fn exporter_reproduces_the_recorded_export() {
 
 #[test]
 #[ignore = "full tier"]
-fn killed_cluster_migrates_from_a_majority_while_its_consumers_keep_running() {
+fn killed_cluster_migrates_from_a_majority_and_current_consumers_resume() {
     let settings = "[deadlines]\nsettle_ms = 100\n[raft]\nsnapshot_log_mib = 1";
     let mut nodes = Nodes::start(FIRST, 3, settings);
     assert_fails(&mut export(&nodes, &["node-1", "node-2"]), "the node is running");
@@ -99,6 +99,7 @@ fn killed_cluster_migrates_from_a_majority_while_its_consumers_keep_running() {
     workers.wait_for_commits(&nodes, 5);
     nodes.kill(2);
     nodes.kill(3);
+    workers.kill("first");
     let acknowledged = workers.commits(&nodes);
 
     let original = read_tree(&nodes.path("node-2"));
@@ -112,18 +113,18 @@ fn killed_cluster_migrates_from_a_majority_while_its_consumers_keep_running() {
         fs::rename(&directory, directory.with_extension("old")).unwrap();
     }
     succeed(&mut nodes.tenure(CURRENT, "cluster migrate export --config node-2.toml"));
-    // A new commit would hide a lost one.
-    workers.process("first").pause();
     nodes.run(2, CURRENT, "bootstrap");
     for (stored, commits) in nodes.offsets().iter().zip(acknowledged) {
         assert!(stored.next_offset.unwrap().get() >= *commits.last().unwrap());
         assert_eq!(stored.metadata.len(), 4000);
     }
-    workers.process("first").resume();
 
     add_node(&mut nodes, 1);
     add_node(&mut nodes, 3);
     nodes.wait_for_health();
+    for group in ["rows", "offsets", "locks"] {
+        nodes.retry(CURRENT, &format!("evict {group} first -r migration"));
+    }
     workers.start(&nodes, "current", CURRENT);
     workers.wait_for_commits(&nodes, 5);
     workers.audit(&nodes);

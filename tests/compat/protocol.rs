@@ -1,33 +1,15 @@
-//! Every gRPC method, field and enum value of a release keeps its name, number and type.
-
-use std::collections::BTreeSet;
+//! Every gRPC method, field and enum value of the last release keeps its name, number and type.
 
 use prost::Message as _;
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-use crate::release::{CURRENT, FIRST, RELEASES, Release};
-
-/// Definitions of 28246fe that c5269d3 replaced. The changelog lists them.
-const CONFLICTS: [&str; 4] = [
-    "tenure.raft.v1.Raft.Append",
-    "tenure.v1.ClusterStatusResponse.quorum_acked_ago_ms",
-    "tenure.v1.MemberInfo.labels",
-    "tenure.v1.SigningKeysResponse.keys",
-];
+use crate::baseline;
+use crate::release::{CURRENT, LAST, Release};
 
 #[test]
 fn released_methods_fields_and_enum_values_are_unchanged() {
-    let current = inventory(CURRENT);
-    let current: BTreeSet<&str> = current.lines().collect();
-
-    for release in RELEASES {
-        let recorded = release.recorded("protocol.txt", || inventory(release));
-        let changed = recorded.lines().filter(|line| !current.contains(line));
-        let changed: Vec<&str> = changed.map(|line| line.split(' ').next().unwrap()).collect();
-
-        assert_eq!(changed, if release == FIRST { &CONFLICTS[..] } else { &[] }, "{release:?}");
-    }
+    baseline::assert_kept("protocol.txt", || inventory(LAST), &inventory(CURRENT));
 }
 
 /// One sorted line for each definition in the descriptors of a release.
@@ -37,7 +19,7 @@ fn inventory(release: Release) -> String {
     let descriptors = FileDescriptorSet::decode(&*std::fs::read(file.path()).unwrap()).unwrap();
 
     let mut lines = Vec::new();
-    for file in descriptors.file.iter().filter(|file| file.package() != "tenure.stored.v1") {
+    for file in &descriptors.file {
         add_types(file.package(), &file.message_type, &file.enum_type, &mut lines);
         for service in &file.service {
             for method in &service.method {

@@ -1,25 +1,20 @@
-//! Every name, parameter and keyword of a release's Python package still exists.
+//! Every name, parameter and keyword of the last release's Python package still exists.
 
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::require;
 
-use crate::inventory::breaks;
-use crate::release::{Release, WITH_SERVICE, succeed};
-use crate::variables;
+use crate::release::{LAST, succeed};
+use crate::{baseline, variables};
 
 #[test]
 fn released_python_names_and_keywords_exist() {
     let Some(package) = require(Package::shared()) else { return };
+    let record =
+        || inventory(&Package::of(&LAST.build("source"), &LAST.build("libtenure_python.so")));
 
-    for release in WITH_SERVICE {
-        let recorded = release.recorded("python.txt", || {
-            let source = release.build("source");
-            inventory(&Package::of(&source, &release.build("libtenure_python.so")), release)
-        });
-        assert_eq!(breaks(&recorded, &inventory(package, release)), [""; 0], "{release:?}");
-    }
+    baseline::assert_kept("python.txt", record, &inventory(package));
 }
 
-fn inventory(package: &Package, release: Release) -> String {
-    succeed(package.python().arg("compat/python_api.py").args(variables::of(release).lines()))
+fn inventory(package: &Package) -> String {
+    succeed(package.python().arg("compat/python_api.py").args(variables::released().lines()))
 }

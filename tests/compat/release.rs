@@ -25,33 +25,31 @@ pub(crate) const FIFTH: Release = Release("0b50924");
 pub(crate) const SIXTH: Release = Release("0ab0012");
 /// The release at feature level 6, and the first with fence SQL 5, adapters, `tenure_schema` and copies of skipped records.
 pub(crate) const SEVENTH: Release = Release("82da9ea");
+/// The release at feature level 7, and the first with fence SQL 6 and dead letters in a topic.
+pub(crate) const EIGHTH: Release = Release("e78e783");
 /// `tests/compat/build-release list` reads the same list from the lines above.
-pub(crate) const RELEASES: [Release; 7] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH];
-/// The only release that is built outside the full tier. `tests/run` builds its programs in advance.
+pub(crate) const RELEASES: [Release; 8] =
+    [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH];
+/// The release whose programs keep working, and run beside current ones. `tests/run` builds them in advance.
 pub(crate) const LAST: Release = RELEASES[RELEASES.len() - 1];
-/// The releases whose nodes can be upgraded in place, with their feature levels.
-pub(crate) const UPGRADABLE: [(Release, u32); 6] =
-    [(SECOND, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4), (SIXTH, 5), (SEVENTH, 6)];
-/// The releases that have `Service` and the Python package.
-pub(crate) const WITH_SERVICE: [Release; 5] = [THIRD, FOURTH, FIFTH, SIXTH, SEVENTH];
+/// The feature level of [`LAST`].
+pub(crate) const LAST_LEVEL: u32 = 7;
+/// The releases whose data directories open without a migration, and which have backups.
+pub(crate) const WITH_CBOR: &[Release] = RELEASES.split_at(1).1;
+/// The releases that have `Service`, with its table of dead letters.
+pub(crate) const WITH_SERVICE: &[Release] = RELEASES.split_at(2).1;
 /// The releases that have deferred records, the outbox and `tenure letters`.
-pub(crate) const WITH_OUTBOX: [Release; 4] = [FOURTH, FIFTH, SIXTH, SEVENTH];
-/// The releases that have named outboxes, `tenure_retried` and `tenure_publish_json_text`.
-pub(crate) const WITH_NAMED_OUTBOX: [Release; 3] = [FIFTH, SIXTH, SEVENTH];
-/// The releases that have the Java library and the Spring Boot starter.
-pub(crate) const WITH_JAVA: [Release; 3] = [FIFTH, SIXTH, SEVENTH];
-/// The releases that have the Helm chart.
-pub(crate) const WITH_CHART: [Release; 3] = [FIFTH, SIXTH, SEVENTH];
+pub(crate) const WITH_OUTBOX: &[Release] = RELEASES.split_at(3).1;
+/// The releases that have named outboxes and `tenure_retried`.
+pub(crate) const WITH_NAMED_OUTBOX: &[Release] = RELEASES.split_at(4).1;
 /// The releases that have the local mode.
-pub(crate) const WITH_LOCAL_MODE: [Release; 2] = [SIXTH, SEVENTH];
-/// The releases whose Raft leader accepts a call that a follower forwards.
-pub(crate) const WITH_FORWARDED_CALLS: [Release; 2] = [SIXTH, SEVENTH];
-/// The releases that keep skipped records, and serve letters through the cluster.
-pub(crate) const WITH_KEPT_SKIPS: [Release; 1] = [SEVENTH];
+pub(crate) const WITH_LOCAL_MODE: &[Release] = RELEASES.split_at(5).1;
+/// The releases that keep skipped records.
+pub(crate) const WITH_KEPT_SKIPS: &[Release] = RELEASES.split_at(6).1;
 /// The releases that record `schema` scripts in `tenure_schema`.
-pub(crate) const WITH_SCHEMA_DIGESTS: [Release; 1] = [SEVENTH];
-/// The releases whose fence has the procedures of the commit guard.
-pub(crate) const WITH_PROCEDURES: [Release; 1] = [SEVENTH];
+pub(crate) const WITH_SCHEMA_DIGESTS: &[Release] = RELEASES.split_at(6).1;
+/// The releases that keep dead letters in a topic.
+pub(crate) const WITH_LETTER_TOPIC: &[Release] = RELEASES.split_at(7).1;
 /// The working tree.
 pub(crate) const CURRENT: Release = Release("current");
 
@@ -67,12 +65,7 @@ impl Release {
 
     /// Reads a recorded file. With `TENURE_RECORD`, `record` produces the file if it is missing.
     pub(crate) fn recorded(self, name: &str, record: impl FnOnce() -> String) -> String {
-        let file = self.file(name);
-        if !file.exists() && env::var_os("TENURE_RECORD").is_some() {
-            fs::create_dir_all(file.parent().unwrap()).unwrap();
-            fs::write(&file, format!("{}\n", record().trim_end())).unwrap();
-        }
-        fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+        read_or_record(&self.file(name), record)
     }
 
     pub(crate) fn tenure(self) -> Command {
@@ -122,6 +115,14 @@ impl Release {
         let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
         main(&arguments).unwrap_or_else(|error| panic!("{arguments:?}: {error:#}"))
     }
+}
+
+pub(crate) fn read_or_record(file: &Path, record: impl FnOnce() -> String) -> String {
+    if !file.exists() && env::var_os("TENURE_RECORD").is_some() {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, format!("{}\n", record().trim_end())).unwrap();
+    }
+    fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
 /// Runs a command that must succeed, and returns its standard output.

@@ -1,4 +1,4 @@
-//! Services of an earlier release, in both languages, through an upgrade, an outage and a rollback.
+//! Services of the last release, in both languages, through an upgrade, an outage and a rollback.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -17,7 +17,7 @@ use tenure_sink_postgres::sql;
 use crate::deployment::{Deployment, broker, shut_down};
 use crate::feed::{Feed, PARTITIONS};
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, LAST, Release, THIRD, WITH_SERVICE};
+use crate::release::{CURRENT, LAST};
 use crate::sinks::Store;
 use crate::upgrade::RAFT;
 
@@ -38,28 +38,26 @@ const VERSION: &str = "SELECT tenure_fence_version()";
 #[test]
 fn services_of_the_last_release_survive_the_upgrade_and_share_their_group_with_current_ones() {
     let Some(()) = LAST.require_source() else { return };
-    upgrade_and_roll_back(LAST, FIXED_LEASE);
+    upgrade_and_roll_back(FIXED_LEASE);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn services_of_all_releases_survive_the_upgrade_with_the_default_lease() {
-    for release in WITH_SERVICE {
-        upgrade_and_roll_back(release, DEFAULT_LEASE);
-    }
+fn services_of_the_last_release_survive_the_upgrade_with_the_default_lease() {
+    upgrade_and_roll_back(DEFAULT_LEASE);
 }
 
-fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str) {
+fn upgrade_and_roll_back(lease_ttl: &'static str) {
     let Some(package) = require(Package::shared()) else { return };
-    let released = Package::of(&release.build("source"), &release.build("libtenure_python.so"));
+    let released = Package::of(&LAST.build("source"), &LAST.build("libtenure_python.so"));
     let (Some(kafka), Some(store)) = (broker(PARTITIONS), Store::empty("postgres")) else { return };
     store.column("CREATE TABLE bills (cents bigint)");
 
-    let nodes = Nodes::start(release, 3, RAFT);
+    let nodes = Nodes::start(LAST, 3, RAFT);
     let mut shop = Deployment { nodes, store, kafka: &kafka, lease_ttl };
     let feed = Feed::start(&kafka);
 
-    let old = [released_rust(&shop, release), python(&shop, "old-python", &released)];
+    let old = [released_rust(&shop), python(&shop, "old-python", &released)];
     runs_on(&shop, &feed, 2);
     let released_version = shop.store.column(VERSION);
     shop.store.column(REFUSE_FUNCTIONS);
@@ -78,19 +76,16 @@ fn upgrade_and_roll_back(release: Release, lease_ttl: &'static str) {
     runs_on(&shop, &feed, 4);
     assert_eq!(shop.store.column(VERSION), [sql::VERSION.to_string()]);
 
-    // Members work through an outage, except those of the third release, which stop.
-    let working = if release == THIRD { 2..=PARTITIONS / 2 } else { PARTITIONS..=PARTITIONS };
+    // Members of both versions work through an outage.
     (1..=3).for_each(|node| shop.nodes.kill(node));
     thread::sleep(OUTAGE);
     let produced = feed.count();
-    shop.nodes.wait_for("rows without coordinators", || {
-        partitions_past(&shop, produced) >= *working.start()
-    });
-    assert!(partitions_past(&shop, produced) <= *working.end());
+    shop.nodes
+        .wait_for("rows without coordinators", || partitions_past(&shop, produced) == PARTITIONS);
     (1..=3).for_each(|node| shop.nodes.run(node, CURRENT, "existing"));
     runs_on(&shop, &feed, 4);
 
-    // A rollback: only members of the earlier release remain.
+    // A rollback: only members of the last release remain.
     shop.kill(new_python);
     runs_on(&shop, &feed, 3);
     drop(new_rust);
@@ -110,8 +105,8 @@ fn python(shop: &Deployment<'_>, name: &str, package: &Package) -> Process {
     shop.spawn(name, package.python().arg("compat/shop.py"))
 }
 
-fn released_rust(shop: &Deployment<'_>, release: Release) -> Process {
-    shop.spawn("old-rust", release.program("shop").args(["run", "postgres", &shop.store.url()]))
+fn released_rust(shop: &Deployment<'_>) -> Process {
+    shop.spawn("old-rust", LAST.program("shop").args(["run", "postgres", &shop.store.url()]))
 }
 
 /// Runs in this process until the result is dropped.

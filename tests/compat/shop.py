@@ -1,4 +1,4 @@
-"""A service that runs unchanged with the package of every release since c8639e2."""
+"""A service that runs unchanged with the package of the last release."""
 
 import psycopg
 import tenure

@@ -1,4 +1,4 @@
-//! Uses the items that releases since 0b50924 added to the crate `tenure` and to the SDK, with their released types.
+//! Uses the items of the crate `tenure` and of the SDK that `shop` and `forwarder` omit, with their released types.
 //!
 //! None of this runs. If it stops compiling, fix the crate and leave this file alone.
 
@@ -38,8 +38,6 @@ fn fields(all: Settings, report: Report) {
     let _: Vec<String> = report.sharing_topics;
 }
 
-// Since 0ab0012.
-
 fn named_pattern(
     builder: ConsumerBuilder<CoordinatorOffsets>,
 ) -> ConsumerBuilder<CoordinatorOffsets> {
@@ -61,8 +59,6 @@ fn report(reporter: &Reporter) {
     reporter.set_database_silent(true);
 }
 
-// Since 82da9ea.
-
 fn embedded(topic: &String) -> Result<(Service<Tx>, String, [bool; 3])> {
     let handler = tenure::closure(async |_: Message<i64>, _: &mut Tx| Ok(()));
     let service = Service::from_env("shop")?.on(topic, handler).wait_for_servers();
@@ -70,6 +66,14 @@ fn embedded(topic: &String) -> Result<(Service<Tx>, String, [bool; 3])> {
     let metrics: tenure::Metrics = service.metrics();
     let status: tenure::Status = service.status();
     Ok((service, metrics.render(), [status.has_started(), status.is_ready(), status.is_failing()]))
+}
+
+fn verdicts(status: &tenure::Status) -> (Option<String>, Option<&str>) {
+    (status.rollout_halt(), status.failure())
+}
+
+fn letter_topic(all: Settings) -> Option<TopicName> {
+    all.dead_letter_topic
 }
 
 fn drain_time(builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<CoordinatorOffsets> {

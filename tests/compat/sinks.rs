@@ -38,19 +38,9 @@ fn recorded_fences_refuse_earlier_epochs_and_keep_their_offsets() {
 #[test]
 fn sinks_of_the_last_release_and_current_ones_take_turns_at_one_fence() {
     let Some(()) = LAST.require_source() else { return };
-    take_turns(LAST);
-}
-
-#[test]
-#[ignore = "full tier"]
-fn sinks_of_earlier_releases_and_current_ones_take_turns_at_one_fence() {
-    RELEASES.into_iter().filter(|release| *release != LAST).for_each(take_turns);
-}
-
-fn take_turns(release: Release) {
     let _exclusive = KAFKA.lock();
     for sink in SINKS {
-        for (first, second) in [(CURRENT, release), (release, CURRENT)] {
+        for (first, second) in [(CURRENT, LAST), (LAST, CURRENT)] {
             let Some(store) = Store::empty(sink) else { continue };
 
             store.expect(first, sink, ["1", "10"], "resumed at 0");

@@ -1,19 +1,13 @@
-//! The skipped records that a release has kept, and skips beside the members and the CLI of 0.1.5.
+//! The skipped records that a release has kept.
 
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde_json::Value;
-use tenure::postgres::Tx;
-use tenure::prelude::*;
-use tenure_harness::cluster::{Cluster, LONG_DURATIONS};
-use tenure_harness::pipeline::Database;
-use tenure_harness::process::Process;
 use tenure_harness::servers::Kafka;
 use tenure_harness::wait::{TIMEOUT, eventually};
-use tokio::runtime::Runtime;
 
 use crate::deployment::{Deployment, broker, shut_down};
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, Release, SIXTH, WITH_KEPT_SKIPS, succeed};
+use crate::release::{CURRENT, Release, WITH_KEPT_SKIPS, succeed};
 use crate::sinks::Store;
 use crate::stored::compare;
 
@@ -29,11 +23,6 @@ const COMMANDS: [&str; 6] = [
     "retry shop --id=ID -r test",
 ];
 
-async fn bill(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
-    tx.execute("INSERT INTO bills VALUES ($1)", &[cents.value()]).await?;
-    Ok(())
-}
-
 fn skip(offset: u64) -> String {
     format!("offsets skip shop orders/0 --at {offset} --reason test --timeout-ms 60000")
 }
@@ -42,7 +31,7 @@ fn skip(offset: u64) -> String {
 fn recorded_skip_is_served_by_the_cluster_and_only_its_id_retries_it() {
     let Some(kafka) = broker(1) else { return };
 
-    for release in WITH_KEPT_SKIPS {
+    for &release in WITH_KEPT_SKIPS {
         for driver in ["postgres", "mysql", "sqlite"] {
             let Some(_) = Store::empty(driver) else { continue };
             let dump = release.recorded(&format!("skips/{driver}.sql"), || record(release, driver));
@@ -107,48 +96,6 @@ fn retry_through_the_cluster(release: Release, driver: &str, dump: &str, kafka: 
 fn deployment<'a>(release: Release, driver: &str, kafka: &'a Kafka) -> Deployment<'a> {
     let store = Store::empty(driver).unwrap();
     Deployment { nodes: Nodes::start(release, 1, ""), store, kafka, lease_ttl: "15s" }
-}
-
-#[test]
-#[ignore = "full tier"]
-fn release_0_1_5_skips_without_a_copy_and_its_bulk_retries_leave_a_kept_record() {
-    let Some(()) = SIXTH.require_source() else { return };
-    let Some(kafka) = broker(1) else { return };
-    let Some(db) = Database::postgres("") else { return };
-    db.sql("CREATE TABLE bills (cents bigint CONSTRAINT odd CHECK (cents % 2 = 1))");
-    let cluster = Cluster::start_with(1, LONG_DURATIONS);
-    let variables = [
-        ("DATABASE_URL", db.url.clone()),
-        ("KAFKA_BOOTSTRAP", kafka.bootstrap().to_owned()),
-        ("TENURE_COORDINATORS", cluster.addresses().join(",")),
-        ("TENURE_LEASE_TTL", "15s".to_owned()),
-    ];
-    let tenure = |release: Release, command: &str| {
-        succeed(release.tenure().args(command.split(' ')).envs(variables.clone()))
-    };
-    produce(&kafka, &["1", "2", "3", "4", "5"]);
-
-    let mut shop = SIXTH.program("shop");
-    let old =
-        Process::spawn("old", shop.args(["run", "postgres", &db.url]).envs(variables.clone()));
-    db.reaches(BILLS, "1");
-    let preview = format!("{} --dry-run", skip(1));
-    eventually(|| tenure(CURRENT, &preview), |shown| shown.contains("would not be kept"));
-    assert!(tenure(CURRENT, &skip(1)).contains("was not kept"));
-    db.reaches(BILLS, "1 3");
-    shut_down(old);
-
-    let lookup = |name: &str| Some(variables.iter().find(|(key, _)| *key == name)?.1.clone());
-    let service = Service::<Tx>::new(Settings::from_variables("shop", lookup).unwrap());
-    let runtime = Runtime::new().unwrap();
-    runtime.spawn(service.on("orders", bill).run_until(std::future::pending::<()>()));
-    tenure(SIXTH, &skip(3));
-    db.reaches(BILLS, "1 3 5");
-
-    db.sql("ALTER TABLE bills DROP CONSTRAINT odd");
-    assert!(tenure(SIXTH, "letters retry shop --all -r test").contains("0 dead letters"));
-    assert_eq!(SIXTH.shop(&["retry", "postgres", &db.url]), "0 handled, 0 failed");
-    assert_eq!([db.sql(BILLS), db.sql(LETTERS)], ["1 3 5", "3"]);
 }
 
 fn produce(kafka: &Kafka, values: &[&str]) {

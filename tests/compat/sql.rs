@@ -1,8 +1,8 @@
-//! The PostgreSQL tables and functions of a release still exist, and calls written against it still resolve.
+//! The PostgreSQL tables and functions of the last release still exist, and calls written against it still resolve.
 
 use tenure_sink_postgres::{sql, tables};
 
-use crate::release::{Release, WITH_NAMED_OUTBOX, WITH_OUTBOX, WITH_PROCEDURES};
+use crate::release::{LAST, Release, WITH_NAMED_OUTBOX};
 use crate::sinks::Store;
 
 const INVENTORY: &str = "\
@@ -11,7 +11,7 @@ const INVENTORY: &str = "\
     UNION ALL SELECT concat_ws(' ', proname, pg_get_function_arguments(oid), pg_get_function_result(oid)) FROM pg_proc \
     WHERE proname LIKE 'tenure%'";
 
-const CALLS: [&str; 8] = [
+const CALLS: [&str; 11] = [
     "tenure_publish('shop', 'invoices', 'k', '1')",
     "tenure_publish('shop', 'invoices', NULL, NULL, ARRAY['a'], ARRAY['b'::bytea])",
     "tenure_publish(group_name => 'shop', topic => 'invoices', key => 'k', value => '1')",
@@ -20,17 +20,14 @@ const CALLS: [&str; 8] = [
     "tenure_publish_json('shop', 'invoices', 'k', jsonb_build_object('a', 1), '{\"a\": \"b\"}')",
     "tenure_publish_json('shop', 'invoices', 'k', '1', jsonb_build_object('a', 'b'))",
     "tenure_publish_json('shop', 'invoices', value => to_jsonb(1), key => 'k', headers => '{}')",
-];
-
-const CALLS_SINCE_NAMED_OUTBOX: [&str; 3] = [
     "tenure_publish_json_text('shop', 'invoices', 'k', '{\"b\": 1,  \"a\": 2}')",
     "tenure_publish_json_text('shop', 'invoices', NULL, NULL, '{\"b\": \"1\", \"a\": \"2\"}')",
     "tenure_publish_json_text(group_name => 'shop', topic => 'invoices', key => 'k', value => to_json(1), headers => '{}')",
 ];
 
 /// Each begins a transaction on the resource `@`.
-const CALLS_OF_PROCEDURES: [&str; 2] = [
-    "CALL tenure_fence_open('@', '1', '0', '7', '1000', '60000', true, true); CALL tenure_fence_deallocate()",
+const FENCED_BEGINS: [&str; 2] = [
+    "SELECT tenure_fence_start('@', '1', '0', '7', '1000', '60000', true, true); CALL tenure_fence_deallocate()",
     "SELECT tenure_fence_begin_many('{@}', '{1}', '{1}', '{8}', NULL); CALL tenure_fence_protect()",
 ];
 
@@ -43,48 +40,35 @@ fn released_tables_and_functions_exist() {
     install(&current);
     let current = current.column(INVENTORY);
 
-    for release in WITH_OUTBOX {
-        let mut missing = recorded(release, "deferred").column(INVENTORY);
-        if WITH_NAMED_OUTBOX.contains(&release) {
-            missing.extend(recorded(release, "retried").column(INVENTORY));
-            assert!(missing.iter().any(|line| line.starts_with("tenure_retried ")), "{missing:?}");
-        }
-        assert!(missing.iter().any(|line| line.starts_with("tenure_publish_json ")), "{missing:?}");
-        missing.retain(|line| !current.contains(line));
-        assert_eq!(missing, [""; 0], "{release:?}");
+    let mut missing = recorded(LAST, "retried").column(INVENTORY);
+    for released in ["tenure_retried ", "tenure_publish_json "] {
+        assert!(missing.iter().any(|line| line.starts_with(released)), "{missing:?}");
     }
+    missing.retain(|line| !current.contains(line));
+    assert_eq!(missing, [""; 0]);
 }
 
 #[test]
 fn released_calls_publish_before_and_after_the_current_scripts_have_run() {
     let Some(_) = Store::empty("postgres") else { return };
+    let store = recorded(LAST, "deferred");
+    store.column("DELETE FROM tenure_outbox");
+    let publish = || CALLS.iter().for_each(|call| drop(store.column(&format!("SELECT {call}"))));
 
-    for release in WITH_OUTBOX {
-        let mut calls = CALLS.to_vec();
-        if WITH_NAMED_OUTBOX.contains(&release) {
-            calls.extend(CALLS_SINCE_NAMED_OUTBOX);
-        }
+    publish();
+    install(&store);
+    publish();
 
-        let store = recorded(release, "deferred");
-        store.column("DELETE FROM tenure_outbox");
-        let publish =
-            || calls.iter().for_each(|call| drop(store.column(&format!("SELECT {call}"))));
-
-        publish();
-        install(&store);
-        publish();
-
-        let rows = "SELECT record_key, record_value, header_names, header_values FROM tenure_outbox ORDER BY id";
-        let rows = store.column(rows);
-        assert_eq!(rows[..calls.len()], rows[calls.len()..], "{release:?}");
-    }
+    let rows = "SELECT record_key, record_value, header_names, header_values FROM tenure_outbox ORDER BY id";
+    let rows = store.column(rows);
+    assert_eq!(rows[..CALLS.len()], rows[CALLS.len()..]);
 }
 
 #[test]
 fn current_scripts_keep_the_name_of_an_outbox_and_released_calls_change_it() {
     let Some(_) = Store::empty("postgres") else { return };
 
-    for release in WITH_NAMED_OUTBOX {
+    for &release in WITH_NAMED_OUTBOX {
         let store = recorded(release, "retried");
         let name = || store.column("SELECT coalesce(outbox_name, 'none') FROM tenure_outbox_topic");
         install(&store);
@@ -109,23 +93,18 @@ fn current_scripts_keep_the_name_of_an_outbox_and_released_calls_change_it() {
 #[test]
 fn released_procedures_move_the_fence_before_and_after_the_current_scripts_have_run() {
     let Some(_) = Store::empty("postgres") else { return };
+    let store = recorded(LAST, "deferred");
+    let write = |resource: &str| {
+        store.column(&format!("SELECT tenure_fence_take('{resource}', 'ann')"));
+        for call in FENCED_BEGINS.map(|call| call.replace('@', resource)) {
+            store.column(&format!("BEGIN; {call}; {GUARDED_COMMIT}"));
+        }
+        store.column(&format!("SELECT next_offset FROM tenure_fence WHERE resource = '{resource}'"))
+    };
 
-    for release in WITH_PROCEDURES {
-        let store = recorded(release, "deferred");
-        let write = |resource: &str| {
-            store.column(&format!("SELECT tenure_fence_take('{resource}', 'ann')"));
-            for call in CALLS_OF_PROCEDURES.map(|call| call.replace('@', resource)) {
-                store.column(&format!("BEGIN; {call}; {GUARDED_COMMIT}"));
-            }
-            store.column(&format!(
-                "SELECT next_offset FROM tenure_fence WHERE resource = '{resource}'"
-            ))
-        };
-
-        assert_eq!(write("before"), ["8"], "{release:?}");
-        install(&store);
-        assert_eq!(write("after"), ["8"], "{release:?}");
-    }
+    assert_eq!(write("before"), ["8"]);
+    install(&store);
+    assert_eq!(write("after"), ["8"]);
 }
 
 /// The database that `forwarding` has recorded in `directory`.

@@ -8,12 +8,12 @@ use std::net::TcpStream;
 use serde_json::Value;
 
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, FIRST, Release, UPGRADABLE, read_tree, succeed, write_tree};
+use crate::release::{CURRENT, FIRST, Release, WITH_CBOR, read_tree, succeed, write_tree};
 use recording::{Outcome, Recording};
 
 #[test]
 fn data_directories_of_later_releases_open_with_equal_contents() {
-    for (release, _) in UPGRADABLE {
+    for &release in WITH_CBOR {
         let recording = Recording::of(release);
         let mut nodes = Nodes::at_recorded_ports();
         write_tree(&nodes.path("node-1"), read_tree(&release.file("data")));
@@ -35,7 +35,7 @@ fn export_of_the_first_release_migrates_with_equal_contents() {
 
 #[test]
 fn backups_of_later_releases_restore_offsets_and_metadata() {
-    for (release, _) in UPGRADABLE {
+    for &release in WITH_CBOR {
         let recording = Recording::of(release);
         let mut nodes = Nodes::at_recorded_ports();
         succeed(

@@ -1,16 +1,16 @@
-//! Real programs of earlier releases beside the working tree.
+//! Real programs of the last release beside the working tree.
 
 use tenure_core::level::NEWEST;
 use tenure_harness::cluster::block_on;
 use tenure_harness::tier::Tier;
 use tenure_harness::wait::eventually;
+use tenure_proto::v1;
 use tenure_proto::v1::cluster_client::ClusterClient;
 use tenure_proto::v1::ownership_client::OwnershipClient;
-use tenure_proto::{error_of_status, v1};
 
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, LAST, RELEASES, Release, UPGRADABLE, WITH_FORWARDED_CALLS, succeed};
-use crate::workers::{PARTITION_COUNT, Workers};
+use crate::release::{CURRENT, LAST, LAST_LEVEL, succeed};
+use crate::workers::Workers;
 
 /// The default lease duration.
 const TTL_MS: u64 = 10_000;
@@ -23,26 +23,17 @@ pub(crate) const RAFT: &str =
 #[test]
 fn rolling_upgrade_from_the_last_release_loses_no_lease_and_no_commit() {
     let Some(()) = LAST.require_source() else { return };
-    upgrade_under_load(UPGRADABLE[UPGRADABLE.len() - 1]);
-}
 
-#[test]
-#[ignore = "full tier"]
-fn rolling_upgrade_from_earlier_releases_loses_no_lease_and_no_commit() {
-    UPGRADABLE.into_iter().filter(|(release, _)| *release != LAST).for_each(upgrade_under_load);
-}
-
-fn upgrade_under_load((release, level): (Release, u32)) {
     // Only an idle machine is certain to elect a leader within the default lease.
     let ttl_ms = if Tier::current() == Tier::Full { TTL_MS } else { LONG_TTL_MS };
-    let mut nodes = Nodes::start(release, 3, &format!("{RAFT}digest_interval_ms = 500"));
+    let mut nodes = Nodes::start(LAST, 3, &format!("{RAFT}digest_interval_ms = 500"));
     let mut workers = Workers::new(ttl_ms, RECORD_COUNT, 4);
-    workers.start(&nodes, "released", release);
+    workers.start(&nodes, "released", LAST);
     workers.start(&nodes, "current", CURRENT);
     workers.wait_for_commits(&nodes, 10);
 
     for node in 1..=3 {
-        assert_eq!(nodes.cluster().feature_level, level);
+        assert_eq!(nodes.cluster().feature_level, LAST_LEVEL);
         nodes.stop(node);
         nodes.run(node, CURRENT, "existing");
         nodes.wait_for_health();
@@ -51,7 +42,7 @@ fn upgrade_under_load((release, level): (Release, u32)) {
         for (leader, owner) in [(node, "current"), (node % 3 + 1, "released")] {
             transfer_leadership(&nodes, leader);
             if leader > node {
-                assert_follows(&nodes, node, release);
+                assert_follows(&nodes, node);
             }
             move_partition(&nodes, owner);
             workers.wait_for_commits(&nodes, 10);
@@ -60,45 +51,33 @@ fn upgrade_under_load((release, level): (Release, u32)) {
     }
 
     nodes.wait_for("the new level", || nodes.cluster().feature_level == NEWEST.0);
-    succeed(&mut nodes.tenure(release, "describe offsets"));
+    succeed(&mut nodes.tenure(LAST, "describe offsets"));
     let lock_grants = workers.events(&nodes, "acquired locks");
     workers.audit(&nodes);
     assert_eq!(lock_grants.len(), 1, "the lock never moved");
 }
 
 #[test]
-#[ignore = "full tier"]
-fn consumers_and_commands_of_all_releases_share_groups_on_current_nodes() {
-    // Each member needs a partition, including the current one.
-    RELEASES.chunks(PARTITION_COUNT - 1).for_each(share_groups);
-}
+fn commands_of_the_last_release_work_on_current_nodes() {
+    let Some(()) = LAST.require_source() else { return };
+    let nodes = Nodes::start(CURRENT, 1, RAFT);
+    let mut workers = Workers::new(LONG_TTL_MS, RECORD_COUNT, 4);
+    workers.start(&nodes, "released", LAST);
+    workers.start(&nodes, "current", CURRENT);
+    let owns = || nodes.partitions("rows").iter().any(|partition| partition.member == "released");
 
-fn share_groups(releases: &[Release]) {
-    let nodes = Nodes::start(CURRENT, 3, RAFT);
-    let mut workers = Workers::new(TTL_MS, RECORD_COUNT, 4);
-    for &release in releases.iter().chain([&CURRENT]) {
-        workers.start(&nodes, release.0, release);
-        workers.wait_for_commits(&nodes, 5);
+    for command in ["describe rows", "cluster", "lock job -- true", "drain rows released -r test"] {
+        nodes.retry(LAST, command);
     }
-
-    let oldest = releases[0].0;
-    let drain = format!("drain rows {oldest} -r test");
-    let owns = || nodes.partitions("rows").iter().any(|partition| partition.member == oldest);
-    for (leader, &release) in (1..=3).cycle().zip(releases) {
-        transfer_leadership(&nodes, leader);
-        for command in ["describe rows", "cluster", "lock job -- true", &drain] {
-            nodes.retry(release, command);
-        }
-        nodes.wait_for("the drain", || !owns());
-        nodes.retry(release, &format!("undrain rows {oldest} -r test"));
-        nodes.wait_for("the end of the drain", owns);
-    }
+    nodes.wait_for("the drain", || !owns());
+    nodes.retry(LAST, "undrain rows released -r test");
+    nodes.wait_for("the end of the drain", owns);
 
     workers.wait_for_commits(&nodes, 5);
     workers.audit(&nodes);
 }
 
-pub(crate) fn transfer_leadership(nodes: &Nodes, node: u64) {
+fn transfer_leadership(nodes: &Nodes, node: u64) {
     let mut transfer = nodes.tenure(CURRENT, &format!("cluster transfer --to {node} -r test"));
     nodes.wait_for("the transfer of leadership", || {
         transfer.output().unwrap();
@@ -106,17 +85,12 @@ pub(crate) fn transfer_leadership(nodes: &Nodes, node: u64) {
     });
 }
 
-/// A follower forwards a call if the leader's release accepts that, and redirects the caller otherwise. Every release
-/// responds to the follower's own queries.
-fn assert_follows(nodes: &Nodes, follower: u64, leader: Release) {
+/// A current follower forwards a call to the released leader, which also responds to the follower's own queries.
+fn assert_follows(nodes: &Nodes, follower: u64) {
     let address = format!("http://{}", nodes.addresses_of(follower).0);
     let mut cluster = block_on(ClusterClient::connect(address.clone())).unwrap();
-    let mut code = || {
-        let status = block_on(cluster.status(v1::ClusterStatusRequest { local: false }));
-        status.err().map(|status| error_of_status(&status).code)
-    };
-    let expected = (!WITH_FORWARDED_CALLS.contains(&leader)).then_some("NOT_LEADER");
-    eventually(&mut code, |code| code.as_deref() == expected);
+    let request = v1::ClusterStatusRequest { local: false };
+    eventually(|| block_on(cluster.status(request)).err(), Option::is_none);
 
     let mut ownership = block_on(OwnershipClient::connect(address)).unwrap();
     nodes.wait_for("a lease, which only the leader knows", || {

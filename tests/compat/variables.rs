@@ -1,4 +1,4 @@
-//! A service still reads every environment variable of a release, and gives its values the same meaning.
+//! A service still reads every environment variable of the last release, and gives its values the same meaning.
 
 use std::time::Duration;
 
@@ -6,22 +6,17 @@ use tenure::Settings;
 use tenure_sdk::lease::LeaseCheck;
 use tenure_sdk::source::ResetPolicy;
 
-use crate::release::{CURRENT, Release, WITH_SERVICE};
+use crate::baseline;
+use crate::release::{CURRENT, LAST};
 
-/// The names of a release's variables, one per line.
-pub(crate) fn of(release: Release) -> String {
-    release.recorded("variables.txt", || release.shop(&["variables"]))
+/// The names of the released variables, one per line.
+pub(crate) fn released() -> String {
+    baseline::recorded("variables.txt", || LAST.shop(&["variables"]))
 }
 
 #[test]
 fn released_variables_are_read() {
-    let current = CURRENT.shop(&["variables"]);
-
-    for release in WITH_SERVICE {
-        let recorded = of(release);
-        let missing = recorded.lines().filter(|name| !current.lines().any(|read| read == *name));
-        assert_eq!(Vec::from_iter(missing), [""; 0], "{release:?}");
-    }
+    baseline::assert_kept("variables.txt", released, &CURRENT.shop(&["variables"]));
 }
 
 #[test]
@@ -61,6 +56,7 @@ fn released_values_keep_their_meaning() {
         ("TENURE_LOCAL=on", |all| all.local),
         ("TENURE_REPORT_RECORDS=on", |all| all.report_records),
         ("TENURE_SECOND_OPINION=off", |all| !all.second_opinion),
+        ("TENURE_DEAD_LETTER_TOPIC=letters", |all| all.dead_letter_topic == "letters".parse().ok()),
         ("TENURE_MIRROR= ", |all| all.mirror.is_none()),
     ];
 

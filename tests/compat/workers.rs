@@ -62,9 +62,11 @@ impl Workers {
         }
     }
 
-    pub(crate) fn process(&self, name: &str) -> &Process {
-        let Instance::Released(process) = &self.running[name] else { panic!("{name} is a thread") };
-        process
+    pub(crate) fn kill(&mut self, name: &str) {
+        let Some(Instance::Released(mut process)) = self.running.remove(name) else {
+            panic!("{name} is not a process");
+        };
+        process.kill();
     }
 
     /// Waits until every partition has had `count` more commits acknowledged.

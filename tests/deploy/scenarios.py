@@ -9,7 +9,7 @@ import urllib.request
 
 from namespace import ROOT, TIMEOUT_SECONDS, Namespace, eventually
 
-LAST_RELEASE = "82da9ea"
+LAST_RELEASE = "e78e783"
 
 
 def setting(name):

@@ -1,4 +1,4 @@
-//! Uses every item that 4209748 added to the crate, with its released type. None of this runs.
+//! Uses the items for deferring and publishing, with their released types. None of this runs.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

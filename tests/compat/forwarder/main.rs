@@ -1,4 +1,4 @@
-//! A service that defers and publishes, and compiles unchanged against every release since 4209748.
+//! A service that defers and publishes, and compiles unchanged against the last release.
 //!
 //! `forwarder DRIVER` stores each amount of `orders` in `bills`, and on PostgreSQL publishes it to `invoices`. It defers a
 //! negative amount once, for an hour. If it stops compiling, fix the crate and leave these files alone.

@@ -1,6 +1,6 @@
-//! A program that compiles unchanged against the crate `tenure` of every release since c8639e2.
+//! A program that compiles unchanged against the crate `tenure` of the last release.
 //!
-//! The tests run it in their own process, and `tests/compat/build-release` builds it against those releases. If it stops
+//! The tests run it in their own process, and `tests/compat/build-release` builds it against that release. If it stops
 //! compiling, fix the crate and leave these files alone.
 
 #[allow(dead_code, reason = "compiling it is the test")]
@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use tenure::mysql::sqlx;
 use tenure::prelude::*;
 use tenure::sdk::sink::BoxError;
-use tenure::{DeadLetter, RetryReport, Transaction, mysql, postgres, postgres_sqlx, sqlite};
+use tenure::{DeadLetter, NoTx, RetryReport, Transaction, mysql, postgres, postgres_sqlx, sqlite};
 
 /// Runs one command and returns its output.
 pub(crate) fn run(arguments: &[String]) -> Result<String, BoxError> {
@@ -21,6 +21,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<String, BoxError> {
 
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["variables"] => Ok(variables()?),
+        ["notify"] => Ok(runtime.block_on(Box::pin(notify_without_a_database()))?),
         [command, driver, url] => Ok(runtime.block_on(Box::pin(dispatch(command, driver, url)))?),
         _ => Err(format!("unknown command: {arguments:?}").into()),
     }
@@ -34,6 +35,15 @@ fn variables() -> Result<String> {
         None
     })?;
     Ok(names.into_inner())
+}
+
+async fn notify_without_a_database() -> Result<String> {
+    Service::from_env("shop")?.on("orders", notify).run().await?;
+    Ok(String::new())
+}
+
+pub(crate) async fn notify(cents: Message<i64>, _: &mut NoTx) -> Result<()> {
+    amount(&cents, false).map(drop)
 }
 
 async fn dispatch(command: &str, driver: &str, url: &str) -> Result<String> {

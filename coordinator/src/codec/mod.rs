@@ -5,20 +5,18 @@
 //! out while it is empty: `#[serde(skip_serializing_if = "Option::is_none")]`. A name is written out where it comes first;
 //! after that it is the number of that place among the names of the form. Bytes of every form are frozen by tests.
 
-mod decoder;
 mod digest;
-mod input;
 
 use std::io;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use serde_cbor_2::de::{Deserializer, SliceRead};
 use serde_cbor_2::ser::{IoWrite, Serializer};
 use tenure_core::level::NEWEST;
 use tenure_core::{Command, State};
 use tenure_model::{ClusterTime, FeatureLevel, Timestamp, with_name_table};
 
-use decoder::Decoder;
 pub use digest::digest_of;
 
 /// Version of the encodings of this build. A higher one is refused.
@@ -153,30 +151,33 @@ fn write(to: &mut impl io::Write, value: &(impl Serialize + ?Sized)) {
 /// Reads one value after the other.
 struct Reader<'a> {
     what: &'static str,
-    rest: Decoder<'a>,
+    rest: Deserializer<SliceRead<'a>>,
 }
 
 impl<'a> Reader<'a> {
     /// Begins to read what has a format of this build.
     fn new(what: &'static str, bytes: &'a [u8]) -> Result<Self, StoredError> {
-        let mut reader = Self { what, rest: Decoder::new(bytes) };
+        let mut reader = Self { what, rest: Deserializer::from_slice(bytes) };
         let found = reader.next()?;
         if found == FORMAT { Ok(reader) } else { Err(StoredError::Format { what, found }) }
     }
 
     fn next<T: Deserialize<'a>>(&mut self) -> Result<T, StoredError> {
-        T::deserialize(&mut self.rest).map_err(|error| self.refuse(error))
+        T::deserialize(&mut self.rest).map_err(|error| self.refuse(&error))
     }
 
     fn end(&mut self) -> Result<(), StoredError> {
-        self.rest.end().map_err(|error| self.refuse(error))
+        self.rest.end().map_err(|error| self.refuse(&error))
     }
 
-    fn refuse(&self, error: input::Error) -> StoredError {
+    fn refuse(&self, error: &serde_cbor_2::Error) -> StoredError {
         let what = self.what;
-        match error {
-            input::Error::Value(problem) => StoredError::Unknown { what, problem: problem.into() },
-            input::Error::Syntax(problem) => StoredError::Damaged { what, problem: problem.into() },
+        let problem = error.to_string();
+
+        if error.is_data() {
+            StoredError::Unknown { what, problem }
+        } else {
+            StoredError::Damaged { what, problem }
         }
     }
 }

@@ -91,7 +91,7 @@ impl Ways {
 
     fn read(&self, path: &Path) -> Result<Address, Failure> {
         let at = format!("{} {}", self.file, path.display());
-        let text = tenure_text::Reader::new().limit_bytes(FILE_BYTES_MAX).read(path);
+        let text = tenure_text::read_up_to(path, FILE_BYTES_MAX);
         let text = text.map_err(|error| {
             Failure::usage(format!(
                 "{at}: {}; it should hold the address on one line",

@@ -19,7 +19,7 @@ pub(crate) type FileOffsets = BTreeMap<(String, u32), NextOffset>;
 /// A header may name the columns, and the path `-` is the standard input.
 pub(crate) fn read(path: &Path, group: &str) -> Result<FileOffsets, Failure> {
     let path = if path == "-" { Path::new("/dev/stdin") } else { path };
-    let text = tenure_text::Reader::new().limit_bytes(FILE_BYTES_MAX).read(path)?;
+    let text = tenure_text::read_up_to(path, FILE_BYTES_MAX)?;
     parse(&text, group).map_err(|problem| Failure::usage(format!("{}: {problem}", path.display())))
 }
 

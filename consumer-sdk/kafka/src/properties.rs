@@ -132,7 +132,7 @@ impl ServiceProperties {
     fn read(path: &Path) -> Result<Self, PropertiesError> {
         let in_file = |problems| PropertiesError { path: Some(path.to_owned()), problems };
 
-        let text = tenure_text::Reader::new().latin1_fallback().read(path);
+        let text = tenure_text::read_lossy(path);
         let text = text.map_err(|error| in_file(vec![error.problem().to_owned()]))?;
         Self::translate(syntax::parse(&text)).map_err(|error| in_file(error.problems))
     }

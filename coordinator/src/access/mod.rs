@@ -254,8 +254,7 @@ impl Current {
     /// Replaces the table. If the whole file is rejected, adds the revocations to the previous table.
     fn load_table(&mut self, files: &Files, cluster: &str) -> Result<(), FileError> {
         let in_file = |problem| FileError { path: files.access.clone(), problem };
-        let text =
-            tenure_text::Reader::new().limit_bytes(ACCESS_FILE_BYTES_MAX).read(&files.access)?;
+        let text = tenure_text::read_up_to(&files.access, ACCESS_FILE_BYTES_MAX)?;
 
         let parsed = self.table.reload(&text).map(|(table, errors)| {
             self.table = table;
@@ -274,13 +273,11 @@ impl Current {
 
 impl Files {
     fn contents(&self) -> [Option<String>; 4] {
-        let read = |path| {
-            tenure_text::Reader::new()
-                .limit_bytes(ACCESS_FILE_BYTES_MAX)
-                .latin1_fallback()
-                .read(path)
-                .ok()
-        };
-        [&self.authority, &self.certificate, &self.key, &self.access].map(read)
+        [
+            tenure_text::read_lossy(&self.authority).ok(),
+            tenure_text::read_lossy(&self.certificate).ok(),
+            tenure_text::read(&self.key).ok(),
+            tenure_text::read_up_to(&self.access, ACCESS_FILE_BYTES_MAX).ok(),
+        ]
     }
 }

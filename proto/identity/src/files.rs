@@ -66,7 +66,7 @@ pub fn read_authorities(path: &Path) -> Result<RootCertStore, FileError> {
 /// [`FileError`] when there is none in it, or one cannot be read.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     // Bundles have comments between the certificates, in any encoding.
-    let text = tenure_text::Reader::new().latin1_fallback().read(path)?;
+    let text = tenure_text::read_lossy(path)?;
     let read: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let certificates: Vec<_> = read.map_err(|error| FileError::new(path, error))?;
     if certificates.is_empty() {

@@ -10,99 +10,68 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use encoding_rs::UTF_8;
+
 const DEFAULT_LIMIT_BYTES: u64 = 1 << 20;
 const EXCERPT_LINE_CHARS: usize = 1_000;
 
-/// Reads a text file of at most 1 MiB.
+/// Reads at most 1 MiB of UTF-8, or of UTF-16 with a byte order mark. The file may be a pipe, such as `/dev/stdin`.
+///
+/// # Errors
+///
+/// The file cannot be read, is too large or has another encoding.
+pub fn read(path: impl AsRef<Path>) -> Result<String, ReadError> {
+    read_up_to(path, DEFAULT_LIMIT_BYTES)
+}
+
+/// Like [`read`], with another limit.
+///
+/// # Errors
+///
+/// The file cannot be read, is too large or has another encoding.
+pub fn read_up_to(path: impl AsRef<Path>, limit_bytes: u64) -> Result<String, ReadError> {
+    let path = path.as_ref();
+    let text = load(path, limit_bytes).and_then(|(text, is_malformed)| match is_malformed {
+        true => Err(not_utf8()),
+        false => Ok(text),
+    });
+    text.map_err(|error| ReadError::new(path, &error))
+}
+
+/// Like [`read`], but replaces invalid bytes with U+FFFD, for a format whose comments may have any encoding.
+///
+/// The caller must refuse a value that contains this character.
 ///
 /// # Errors
 ///
 /// The file cannot be read, is too large or is not text.
-pub fn read(path: impl AsRef<Path>) -> Result<String, ReadError> {
-    Reader::new().read(path)
+pub fn read_lossy(path: impl AsRef<Path>) -> Result<String, ReadError> {
+    let path = path.as_ref();
+    let (text, _) =
+        load(path, DEFAULT_LIMIT_BYTES).map_err(|error| ReadError::new(path, &error))?;
+    Ok(text)
 }
 
-/// Reads text files with options other than those of [`read`].
-#[derive(Clone, Copy, Debug)]
-pub struct Reader {
-    limit_bytes: u64,
-    latin1_fallback: bool,
+/// Returns the text, and whether invalid bytes were replaced in it.
+fn load(path: &Path, limit_bytes: u64) -> io::Result<(String, bool)> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(limit_bytes.saturating_add(1)).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > limit_bytes {
+        let problem = format!("the file is too large: the limit is {limit_bytes} bytes");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
+    }
+
+    let (text, _, is_malformed) = UTF_8.decode(&bytes);
+    if text.contains('\0') {
+        return Err(not_utf8());
+    }
+
+    // Concatenated files, such as a certificate chain, can have a byte order mark in each part.
+    Ok((text.replace("\r\n", "\n").replace("\n\u{feff}", "\n"), is_malformed))
 }
 
-impl Default for Reader {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl Reader {
-    /// Accepts up to 1 MiB of UTF-8, or of UTF-16 with a byte order mark.
-    #[must_use]
-    pub const fn new() -> Self {
-        Self { limit_bytes: DEFAULT_LIMIT_BYTES, latin1_fallback: false }
-    }
-
-    /// Sets the size of the largest accepted file.
-    #[must_use]
-    pub const fn limit_bytes(self, limit_bytes: u64) -> Self {
-        Self { limit_bytes, ..self }
-    }
-
-    /// Reads a file that is not valid UTF-8 as ISO 8859-1, the encoding of Java properties.
-    #[must_use]
-    pub const fn latin1_fallback(self) -> Self {
-        Self { latin1_fallback: true, ..self }
-    }
-
-    /// Reads one file. It may be a pipe, such as `/dev/stdin`.
-    ///
-    /// # Errors
-    ///
-    /// The file cannot be read, is too large or is not text.
-    pub fn read(self, path: impl AsRef<Path>) -> Result<String, ReadError> {
-        let path = path.as_ref();
-        self.load(path).map_err(|error| ReadError {
-            path: path.to_owned(),
-            kind: error.kind(),
-            problem: error.to_string(),
-        })
-    }
-
-    fn load(self, path: &Path) -> io::Result<String> {
-        let mut bytes = Vec::new();
-        File::open(path)?.take(self.limit_bytes.saturating_add(1)).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > self.limit_bytes {
-            let problem = format!("the file is too large: the limit is {} bytes", self.limit_bytes);
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
-        }
-
-        let Some(text) = self.decode(&bytes).filter(|text| !text.contains('\0')) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8 text"));
-        };
-
-        // Concatenated files, such as a certificate chain, can have a byte order mark in each part.
-        Ok(text.replace("\r\n", "\n").replace("\n\u{feff}", "\n"))
-    }
-
-    fn decode(self, bytes: &[u8]) -> Option<String> {
-        match bytes {
-            [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-            [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-            [0xef, 0xbb, 0xbf, rest @ ..] | rest => match str::from_utf8(rest) {
-                Ok(text) => Some(text.to_owned()),
-                Err(_) if self.latin1_fallback => {
-                    Some(rest.iter().copied().map(char::from).collect())
-                }
-                Err(_) => None,
-            },
-        }
-    }
-}
-
-/// Windows PowerShell writes UTF-16 when output is redirected to a file.
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks::<2>() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
+fn not_utf8() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8 text")
 }
 
 /// Why a file could not be read. Displays as `PATH: problem`.
@@ -114,6 +83,10 @@ pub struct ReadError {
 }
 
 impl ReadError {
+    fn new(path: &Path, error: &io::Error) -> Self {
+        Self { path: path.to_owned(), kind: error.kind(), problem: error.to_string() }
+    }
+
     /// The file.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -164,10 +137,10 @@ fn shorten(line: &str) -> String {
 mod tests {
     use super::*;
 
-    fn read_bytes(reader: Reader, bytes: &[u8]) -> Result<String, ReadError> {
+    fn file_with(bytes: &[u8]) -> tempfile::NamedTempFile {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, bytes).unwrap();
-        reader.read(&file)
+        file
     }
 
     #[test]
@@ -180,25 +153,24 @@ mod tests {
             b"\xfe\xff\0a\0\n\0b",
         ];
         for bytes in files {
-            assert_eq!(read_bytes(Reader::new(), bytes).unwrap(), "a\nb", "{bytes:?}");
+            assert_eq!(read(file_with(bytes)).unwrap(), "a\nb", "{bytes:?}");
         }
     }
 
     #[test]
-    fn binary_data_is_refused_and_latin1_is_optional() {
+    fn other_encodings_are_refused_or_marked() {
         for bytes in [&b"caf\xe9"[..], b"a\0b\0", b"\xff\xfea"] {
-            let error = read_bytes(Reader::new(), bytes).unwrap_err();
+            let error = read(file_with(bytes)).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData);
         }
-        assert_eq!(read_bytes(Reader::new().latin1_fallback(), b"caf\xe9").unwrap(), "café");
+        assert_eq!(read_lossy(file_with(b"caf\xe9")).unwrap(), "caf\u{fffd}");
     }
 
     #[test]
     fn file_over_the_limit_is_refused_by_name() {
-        let reader = Reader::new().limit_bytes(3);
-        assert_eq!(read_bytes(reader, b"abc").unwrap(), "abc");
+        assert_eq!(read_up_to(file_with(b"abc"), 3).unwrap(), "abc");
 
-        let error = read_bytes(reader, b"abcd").unwrap_err();
+        let error = read_up_to(file_with(b"abcd"), 3).unwrap_err();
         let path = error.path().display();
         assert_eq!(
             error.to_string(),

@@ -38,7 +38,7 @@ const LAYERS: &[Layer] = &[
         others: &["base64", "ed25519-dalek", "thiserror"],
     },
     Layer { package: "tenure-platform", ours: &[], others: &["rustix"] },
-    Layer { package: "tenure-text", ours: &[], others: &[] },
+    Layer { package: "tenure-text", ours: &[], others: &["encoding_rs"] },
     Layer { package: "tenure-version", ours: &[], others: &[] },
     Layer { package: "tenure-planner", ours: &["tenure-model"], others: &[] },
     Layer {

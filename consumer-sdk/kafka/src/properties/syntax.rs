@@ -39,7 +39,17 @@ pub(super) fn parse(text: &str) -> Properties {
             None => properties.reject(key, "invalid \\u escape; write a backslash as \\\\"),
         }
     }
+
+    refuse_undecoded(&mut properties);
     properties
+}
+
+/// A comment may have any encoding. In a value, such as a password in Latin-1, a replaced byte would change its meaning.
+fn refuse_undecoded(properties: &mut Properties) {
+    let is_undecoded = |_: &String, value: &mut String| value.contains(char::REPLACEMENT_CHARACTER);
+    for (key, _) in properties.values.extract_if(.., is_undecoded) {
+        properties.problems.push(format!("{key}: the value is not UTF-8: save the file as UTF-8"));
+    }
 }
 
 fn split(line: &str) -> Option<(&str, &str)> {

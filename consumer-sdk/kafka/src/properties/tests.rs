@@ -44,6 +44,21 @@ fn backslashes_in_librdkafka_credentials_are_literal() {
 }
 
 #[test]
+fn comment_may_be_latin1_but_a_password_may_not() {
+    let read = |bytes: &[u8]| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, bytes).unwrap();
+        KafkaSettings::from_file(&file)
+    };
+
+    let commented = read(b"# f\xfcr Produktion\nsasl.password=caf\xc3\xa9").unwrap();
+    assert_eq!(commented.extra["sasl.password"], "café");
+
+    let error = read(b"sasl.password=caf\xe9").unwrap_err();
+    assert_eq!(error.problems(), ["sasl.password: the value is not UTF-8: save the file as UTF-8"]);
+}
+
+#[test]
 fn all_problems_are_listed_without_secrets() {
     let text = "s3cret\n\
         S3cretKeyTail==\n\

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::{Span, Timestamp};
 
 const TIME_FORMS: &str =
     "write a time as 2026-12-31T23:59:59Z, 2026-12-31T23:59:59+02:00, '3 hours ago' or @UNIX_TIME";
@@ -130,27 +130,29 @@ fn duration(text: &str) -> Result<Duration, String> {
     }
     refuse_capital_m(text)?;
 
-    let parsed =
-        if is_iso(text) { iso_duration(text) } else { humantime::parse_duration(text).ok() };
-    parsed.ok_or_else(|| DURATION_FORMS.to_owned())
+    // The parser would read the time of day `12:00:00`, and `+2h`, as that long ago.
+    if text.contains([':', '+']) {
+        return Err(DURATION_FORMS.to_owned());
+    }
+
+    text.parse().ok().and_then(until_now).ok_or_else(|| DURATION_FORMS.to_owned())
 }
 
-fn is_iso(text: &str) -> bool {
-    text.starts_with(['P', 'p'])
+/// The duration of a span that ends now, which determines the days of its months and years. `None` if it is negative.
+fn until_now(span: Span) -> Option<Duration> {
+    let now = Timestamp::now().to_zoned_datetime(TimeZone::UTC);
+    let start = now.checked_sub(span).ok()?;
+    now.duration_since(&start).try_into().ok()
 }
 
-fn iso_duration(text: &str) -> Option<Duration> {
-    let span: Span = text.parse().ok()?;
-    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
-}
-
-/// `M` means minutes in `PT30M`, but months to `humantime`.
+/// `M` means minutes after the `T` of `PT30M`. Elsewhere, it can stand for months.
 fn refuse_capital_m(text: &str) -> Result<(), String> {
     let mut units = text.split(|char: char| !char.is_alphabetic());
-    if is_iso(text) || !units.any(|unit| unit == "M") {
+    if text.contains(['T', 't']) || !units.any(|unit| unit == "M") {
         return Ok(());
     }
 
+    let text = text.trim_start_matches('P');
     let (minutes, months) = (text.replace('M', "m"), text.replace('M', "months"));
     Err(format!("M is ambiguous: write {minutes} for minutes or {months} for months"))
 }
@@ -217,6 +219,8 @@ mod tests {
             "2024-02-30",
             "1969-12-31",
             "30M ago",
+            "12:00:00",
+            "+2h",
             "2024-03-01T12:00[Asia/Tokyo]",
             "99999 years ago",
         ] {
@@ -233,6 +237,15 @@ mod tests {
             assert!(duration_ms(text).is_err(), "{text}");
         }
         assert!(duration_ms("30M").unwrap_err().contains("30m for minutes or 30months for months"));
+    }
+
+    #[test]
+    fn months_and_years_follow_the_calendar() {
+        let days = |text| duration_ms(text).unwrap() / 86_400_000;
+
+        assert_eq!(days("2 weeks"), 14);
+        assert!((28..=31).contains(&days("1months")));
+        assert!((365..=366).contains(&days("1y")));
     }
 
     #[test]

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+
 /// Exponential backoff. Each pause is twice the previous one, up to a maximum. Random jitter shortens it by up to half,
 /// so that clients that failed together do not retry together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +37,7 @@ impl Backoff {
     /// Begins with the first pause. The same seed gives the same pauses.
     #[must_use]
     pub const fn seeded(self, seed: u64) -> Pauses {
-        Pauses { lengths: self, state: seed, taken: 0 }
+        Pauses { lengths: self, seed, taken: 0 }
     }
 
     /// Starts a sequence of pauses with a random seed.
@@ -48,7 +51,8 @@ impl Backoff {
 #[derive(Clone, Debug)]
 pub struct Pauses {
     lengths: Backoff,
-    state: u64,
+    /// Determines the jitter of the next pause.
+    seed: u64,
     taken: u32,
 }
 
@@ -57,9 +61,10 @@ impl Pauses {
     pub fn pause(&mut self) -> Duration {
         let whole = self.lengths.length(self.taken);
         self.taken = self.taken.saturating_add(1);
-        let half = whole / 2;
-        let share = u32::try_from(self.draw() >> 40).unwrap_or(0);
-        half + (whole - half).mul_f64(f64::from(share) / f64::from(1 << 24))
+
+        let mut random = SmallRng::seed_from_u64(self.seed);
+        self.seed = random.random();
+        random.random_range(whole / 2..=whole)
     }
 
     /// The pause before the next attempt, added to the delay that the server requested.
@@ -76,15 +81,6 @@ impl Pauses {
     /// Starts again with the first pause.
     pub const fn reset(&mut self) {
         self.taken = 0;
-    }
-
-    /// One step of `SplitMix64`.
-    const fn draw(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.state;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
     }
 }
 

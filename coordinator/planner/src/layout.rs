@@ -366,10 +366,7 @@ fn families(input: &Input, members: &[(&MemberId, &Member)]) -> Vec<Family> {
 
 /// A hash of both names (FNV-1a, then mixed): the same on every machine and in every version.
 fn tie_break(group: &str, member: &str) -> u64 {
-    let text = group.bytes().chain([0]).chain(member.bytes());
-    let hash = text.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    });
+    let hash = const_fnv1a_hash::fnv1a_hash_str_64(&format!("{group}\0{member}"));
     let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ (hash >> 31)

@@ -1,7 +1,9 @@
 //! One number for a whole state, the same on every replica that has the same state.
 
+use std::hash::Hasher as _;
 use std::io;
 
+use fnv::FnvHasher;
 use tenure_core::State;
 use tenure_model::{StateDigest, with_name_table};
 
@@ -11,22 +13,17 @@ use tenure_model::{StateDigest, with_name_table};
 /// Costs about as much as writing a snapshot, without its disk.
 #[must_use]
 pub fn digest_of(state: &State) -> StateDigest {
-    let mut sum = Sum(OFFSET_BASIS);
+    let mut sum = Sum(FnvHasher::default());
     with_name_table(|| super::write(&mut sum, state));
-    StateDigest(sum.0)
+    StateDigest(sum.0.finish())
 }
 
-/// FNV-1a. Spelled out here because the standard library promises the same hash only within one of its versions.
-struct Sum(u64);
-
-const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
-const PRIME: u64 = 0x0100_0000_01b3;
+/// FNV-1a, because the standard library promises the same hash only within one of its versions.
+struct Sum(FnvHasher);
 
 impl io::Write for Sum {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        for byte in bytes {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(PRIME);
-        }
+        self.0.write(bytes);
         Ok(bytes.len())
     }
 

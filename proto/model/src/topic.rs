@@ -73,11 +73,7 @@ impl TopicId {
     /// As [`TopicId::of_name`], for any text.
     #[must_use]
     pub fn of_text(text: &str) -> Self {
-        const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
-        const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
-        let hash =
-            text.bytes().fold(OFFSET, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME));
-        Self::from_bits(hash)
+        Self::from_bits(const_fnv1a_hash::fnv1a_hash_str_128(text))
     }
 
     /// Reads an id in Kafka's form.

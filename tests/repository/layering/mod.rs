@@ -26,11 +26,11 @@ struct Layer {
 
 #[rustfmt::skip]
 const LAYERS: &[Layer] = &[
-    Layer { package: "tenure-model", ours: &[], others: &["serde", "serde_bytes", "thiserror"] },
+    Layer { package: "tenure-model", ours: &[], others: &["const-fnv1a-hash", "serde", "serde_bytes", "thiserror"] },
     Layer {
         package: "tenure-core",
         ours: &["tenure-model"],
-        others: &["serde", "serde_bytes", "thiserror"],
+        others: &["const-fnv1a-hash", "serde", "serde_bytes", "thiserror"],
     },
     Layer {
         package: "tenure-token",
@@ -40,7 +40,7 @@ const LAYERS: &[Layer] = &[
     Layer { package: "tenure-platform", ours: &[], others: &["rustix"] },
     Layer { package: "tenure-text", ours: &[], others: &["encoding_rs"] },
     Layer { package: "tenure-version", ours: &[], others: &[] },
-    Layer { package: "tenure-planner", ours: &["tenure-model"], others: &[] },
+    Layer { package: "tenure-planner", ours: &["tenure-model"], others: &["const-fnv1a-hash"] },
     Layer {
         package: "tenure-proto",
         ours: &["tenure-model"],
@@ -53,7 +53,7 @@ const LAYERS: &[Layer] = &[
             "tenure-platform",
         ],
         others: &[
-            "axum", "bytes", "codeq", "crc32fast", "jiff", "flate2", "futures", "http-body-util", "openraft",
+            "axum", "bytes", "codeq", "crc32fast", "jiff", "flate2", "fnv", "futures", "http-body-util", "openraft",
             "parking_lot", "postcard", "prometheus", "prost", "prost-reflect", "raft-log", "rand",
             "rustix", "rustls", "serde", "serde_cbor_2", "serde_json", "sha2", "shlex", "thiserror", "tokio",
             "tokio-rustls", "tokio-stream", "toml", "tonic", "tonic-health", "tonic-reflection",
@@ -138,7 +138,8 @@ const LAYERS: &[Layer] = &[
             "tenure-sink-postgres", "tenure-sink-postgres-sqlx", "tenure-sink-sqlite", "tenure-stored",
         ],
         others: &[
-            "anyhow", "axum", "base64", "bytes", "futures", "hex", "humantime", "metrics", "metrics-exporter-prometheus",
+            "anyhow", "axum", "base64", "bytes", "const-fnv1a-hash", "crc32fast", "futures", "hex", "humantime",
+            "metrics", "metrics-exporter-prometheus", "murmur2",
             "opentelemetry", "parking_lot", "regex", "serde", "serde_json", "strsim", "thiserror", "tokio", "tracing",
             "tracing-opentelemetry", "tracing-subscriber", "bb8", "diesel", "diesel-async", "sea-orm", "sqlx",
         ],

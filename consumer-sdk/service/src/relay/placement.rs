@@ -18,7 +18,7 @@ type Hash = fn(&[u8]) -> u32;
 
 /// The partitioners of librdkafka, of which the first is the relay's default. Each also has a variant with `_random`.
 const PARTITIONERS: [(&str, Hash); 3] =
-    [("murmur2", murmur2), ("consistent", crc32), ("fnv1a", fnv1a)];
+    [("murmur2", murmur2), ("consistent", crc32fast::hash), ("fnv1a", fnv1a)];
 
 /// A key, and the partition in which it was found.
 type Placed = (Vec<u8>, u32);
@@ -85,31 +85,12 @@ fn describe(keys: &[Placed], partition_count: u32, partitioner: &str) -> Option<
 
 /// `MurmurHash2` with Kafka's seed, without the sign bit.
 fn murmur2(key: &[u8]) -> u32 {
-    let mix = |value: u32| value.wrapping_mul(0x5bd1_e995);
-    let mut hash = 0x9747_b28c ^ key.len() as u32;
-
-    for chunk in key.chunks(4) {
-        let word = chunk.iter().rfold(0, |word, byte| word << 8 | u32::from(*byte));
-        hash = if chunk.len() == 4 {
-            mix(hash) ^ mix(mix(word) ^ mix(word) >> 24)
-        } else {
-            mix(hash ^ word)
-        };
-    }
-
-    hash = mix(hash ^ hash >> 13);
-    (hash ^ hash >> 15) & 0x7fff_ffff
-}
-
-fn crc32(key: &[u8]) -> u32 {
-    let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0xedb8_8320);
-    !key.iter().fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift))
+    murmur2::murmur2(key, murmur2::KAFKA_SEED) & 0x7fff_ffff
 }
 
 /// As in Sarama, the magnitude of the signed hash.
 fn fnv1a(key: &[u8]) -> u32 {
-    let add = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
-    key.iter().fold(0x811c_9dc5, add).cast_signed().unsigned_abs()
+    const_fnv1a_hash::fnv1a_hash_32(key, None).cast_signed().unsigned_abs()
 }
 
 #[cfg(test)]
@@ -118,7 +99,7 @@ mod tests {
 
     #[test]
     fn only_keys_that_would_move_are_reported() {
-        let keys = Vec::from_iter((0..30).map(|byte| (vec![byte], crc32(&[byte]) % 6)));
+        let keys = Vec::from_iter((0..30).map(|byte| (vec![byte], crc32fast::hash(&[byte]) % 6)));
 
         assert_eq!(describe(&keys, 6, "consistent_random"), None);
         assert_eq!(describe(&keys, 6, "random"), None);

@@ -129,10 +129,6 @@ async fn is_recorded(database: &impl Home, digest: &str) -> Result<bool, SinkErr
 
 /// FNV-1a with 128 bits. It is stored, so it must not change between releases.
 fn digest(script: &str) -> String {
-    const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
-    const PRIME: u128 = (1 << 88) + 0x13b;
-
-    let hash =
-        script.bytes().fold(BASIS, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME));
+    let hash = const_fnv1a_hash::fnv1a_hash_str_128(script);
     format!("{hash:032x}")
 }

@@ -215,11 +215,8 @@ fn subject(partitions: &[(Partition, Option<OffsetTarget>)]) -> String {
     if let Some(first) = first.filter(|first| partitions.iter().all(|(_, to)| to == *first)) {
         return format!("{} {}", ranges(&named), text(first));
     }
-    // FNV-1a, of 64 bits.
-    let places = partitions.iter().flat_map(|(_, to)| text(to).into_bytes());
-    let sum = places.fold(0xcbf2_9ce4_8422_2325, |sum: u64, byte| {
-        (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
+    let places: String = partitions.iter().map(|(_, to)| text(to)).collect();
+    let sum = const_fnv1a_hash::fnv1a_hash_str_64(&places);
     format!("{} to a place each ({sum:016x})", ranges(&named))
 }
 

@@ -1,6 +1,5 @@
 //! The structure and the scripts of the source tree.
 
-mod budget;
 mod dependencies;
 mod features;
 mod layering;

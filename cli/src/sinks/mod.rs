@@ -27,7 +27,7 @@ pub(crate) use self::url::SinkUrl;
 pub(crate) fn without_driver(sink: &str, feature: &str) -> crate::error::Failure {
     crate::error::Failure::usage(format!(
         "this build has no driver for {sink}\n\
-         next: build the program with `cargo build --release --features {feature}`"
+         next: build the program with `cargo build --release -p tenure-cli --features {feature}`"
     ))
 }
 

@@ -1,6 +1,6 @@
 //! The deferred records and the outbox that a release left are handled and sent once, and relays of two releases take turns.
 
-mod recording;
+pub(crate) mod recording;
 
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
@@ -144,12 +144,12 @@ fn sends_more(kafka: &Kafka, relay: &Process) {
     eventually(|| (end(), relay.tail()), |(found, _)| *found > before + 100);
 }
 
-fn invoice(json: &str) -> OutputRecord {
+pub(crate) fn invoice(json: &str) -> OutputRecord {
     OutputRecord::new("invoices").key("key").value(json)
 }
 
 /// The committed records of `invoices` from the offset `start`, once no transaction is open.
-fn invoices(kafka: &Kafka, start: i64) -> Vec<OutputRecord> {
+pub(crate) fn invoices(kafka: &Kafka, start: i64) -> Vec<OutputRecord> {
     let mut config = kafka.client_config();
     config.set("group.id", "reader").set("enable.auto.commit", "false");
     config.set("isolation.level", "read_committed").set("enable.partition.eof", "true");

@@ -20,6 +20,7 @@ mod metrics;
 mod migration;
 mod nodes;
 mod paths;
+mod privileges;
 mod protocol;
 mod python;
 mod release;

@@ -23,7 +23,7 @@ const BINARY: &[u8] = b"'\\\0\xff";
 const TIMESTAMP_MS: i64 = 1_700_000_000_000;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Recording {
+pub(crate) enum Recording {
     /// The process `first` has handled one record and deferred two.
     Deferred(Release),
     /// Then the outbox was named `eu`, and the process `second` has handled the first deferred record.
@@ -52,7 +52,7 @@ impl Recording {
     }
 
     /// Where Kafka has the relay's last batch.
-    pub(super) fn relay_fence(self, kafka: &Kafka) -> CommittedFence<'_> {
+    pub(crate) fn relay_fence(self, kafka: &Kafka) -> CommittedFence<'_> {
         let group = match self {
             Self::Deferred(_) => "tenure/shop/outbox/shop/invoices",
             Self::Retried(_) => "tenure/shop/eu/outbox/shop/invoices",
@@ -61,7 +61,7 @@ impl Recording {
     }
 
     /// What [`Self::relay_fence`] contained.
-    pub(super) fn relay_stamp(self) -> String {
+    pub(crate) fn relay_stamp(self) -> String {
         fs::read_to_string(self.release().file(&self.name("relay.txt"))).unwrap()
     }
 
@@ -151,7 +151,7 @@ fn interrupt_relay(shop: &Deployment<'_>, service: Process) {
     assert_eq!(shop.store.column("SELECT count(*), count(batch) FROM tenure_outbox"), ["3|1"]);
 }
 
-pub(super) fn unsent() -> [OutputRecord; 2] {
+pub(crate) fn unsent() -> [OutputRecord; 2] {
     let mut tombstone = OutputRecord::new("invoices").key(BINARY).header("it's €", BINARY);
     tombstone.headers.push(("it's €".to_owned(), None));
     [tombstone, OutputRecord::new("invoices").value(BINARY)]

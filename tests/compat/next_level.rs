@@ -54,7 +54,7 @@ impl Mixed {
         Self { cluster: Cluster::start_with(3, &settings), new: BTreeMap::new() }
     }
 
-    /// Stops the old node and starts the new one on its folder, as `docs/operations.md` says.
+    /// Stops the old node and starts the new one on its folder, as `docs/operate/nodes.md` says.
     fn upgrade(&mut self, node: u64) -> Result<(), StartError> {
         if self.leader() == node {
             self.cluster.change(&["transfer"]);

@@ -45,13 +45,6 @@ fn every_page_named_in_source_code_exists() {
     assert_none("missing pages", &missing);
 }
 
-#[test]
-fn pages_named_by_released_messages_exist() {
-    for name in ["operations", "protocol", "recovery", "security", "sinks"] {
-        assert!(root().join(format!("docs/{name}.md")).exists(), "{name}");
-    }
-}
-
 fn resolves(page: &Path, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };

@@ -1,4 +1,4 @@
-//! A node that lost its folder comes back as `docs/operations.md` says.
+//! A node that lost its folder comes back as `docs/operate/nodes.md` says.
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};

@@ -1,4 +1,4 @@
-//! The drills of docs/recovery.md: what a cluster gives after a restore, and what becomes of services that ran meanwhile.
+//! The drills of docs/operate/backup.md: what a cluster gives after a restore, and what becomes of services that ran meanwhile.
 
 #![allow(
     clippy::unwrap_used,

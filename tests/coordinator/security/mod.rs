@@ -1,4 +1,4 @@
-//! Who is let in, and what he may do: by role, by certificate, and by the steps of docs/security.md.
+//! Who is let in, and what he may do: by role, by certificate, and by the steps of docs/operate/security.md.
 
 #![allow(
     clippy::unwrap_used,

@@ -69,7 +69,7 @@ impl SecuredNode {
         certs(self.folder.path(), arguments);
     }
 
-    /// Replaces the access file, as docs/security.md asks for.
+    /// Replaces the access file, as docs/operate/security.md asks for.
     pub(crate) fn set_access(&self, text: &str) {
         std::fs::write(self.file("next"), text).unwrap();
         std::fs::rename(self.file("next"), self.file("access.toml")).unwrap();

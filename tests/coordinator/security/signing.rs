@@ -179,7 +179,7 @@ fn owner_writes_on_beyond_the_life_of_its_token_and_while_signing_keys_are_repla
     service.refused.lock().unwrap().retain(|headers| !headers.contains("absent"));
     service.writes_after(TOKEN_TTL * 2);
 
-    // As docs/security.md says.
+    // As docs/operate/security.md says.
     let both = signing_keys(&file, &["--step", "add"]);
     assert_eq!(both[0], first[0]);
     wait_for_keys(&runtime, &cluster, &both);

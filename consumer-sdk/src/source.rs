@@ -9,13 +9,10 @@ use tokio::sync::mpsc;
 
 use crate::sink::BoxError;
 
-mod legacy;
 mod payload;
 
 pub use async_trait::async_trait;
 /// For implementations of [`RecordSource`].
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use legacy::Lender;
 pub use payload::{BufferOwner, Payload};
 
 /// One record. A clone copies a key or value that refers to the source's buffers; see [`Payload`].

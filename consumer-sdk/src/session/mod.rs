@@ -10,7 +10,6 @@ mod connect;
 mod driver;
 mod event;
 mod handle;
-mod legacy;
 #[doc(hidden)]
 pub mod machine;
 mod nodes;
@@ -33,7 +32,5 @@ pub use event::{
     SessionEvent,
 };
 pub use handle::SessionHandle;
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use legacy::CommitRefused;
 pub use secret::Secret;
 pub use tenure_identity::{Channel, Credentials};

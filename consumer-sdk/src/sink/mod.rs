@@ -14,7 +14,6 @@ mod error;
 mod fence;
 mod idle;
 mod keywords;
-mod legacy;
 mod login;
 mod owner;
 mod pooler;
@@ -41,8 +40,6 @@ pub use fence::{Fencing, Role, Standing};
 pub use idle::{IdleLimit, OwnPool};
 #[doc(hidden)]
 pub use keywords::{Comments, keywords};
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use legacy::{epoch_from_column, epoch_to_column};
 pub use login::{LOGIN_FAILED, Login, LoginValues, Secret};
 #[doc(hidden)]
 pub use reconnect::{Reconnect, is_timeout};

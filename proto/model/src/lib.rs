@@ -11,7 +11,6 @@ mod code;
 mod epoch;
 mod fence;
 mod id;
-mod legacy;
 #[doc(hidden)]
 pub mod letters;
 pub mod limits;
@@ -29,8 +28,6 @@ pub use code::{ErrorCode, RetryClass};
 pub use epoch::{Epoch, EpochError, GroupEpoch, Incarnation, Index, MemberEpoch, Term};
 pub use fence::{DamagedFence, FenceRow};
 pub use id::{GroupId, InstanceId, LabelName, MemberId, NameError, RequestId};
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use legacy::{SEEN_EPOCH_MARK, SINK_ERROR_PREFIX, seen_epoch};
 pub use name_table::with_name_table;
 pub use offset::{CommitSequence, NextOffset, OffsetError, OffsetMove, OffsetTarget};
 pub use racks::{RACK_LABEL, ReplicaRacks};

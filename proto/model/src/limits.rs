@@ -130,10 +130,6 @@ pub const SILENCE_MS_MIN: u64 = 2_000;
 /// The number of heartbeats that such a member sends within its longest silence.
 pub const HEARTBEATS_PER_SILENCE: u32 = 6;
 
-/// Default number of watches that one node serves.
-#[deprecated = "the node setting `limits.watches_max` decides"]
-pub const WATCHES_MAX: usize = 1_000;
-
 /// Largest description of the records that a member selects, in bytes.
 pub const SELECTION_BYTES_MAX: usize = 16 * 1024;
 

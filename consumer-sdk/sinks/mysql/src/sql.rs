@@ -4,11 +4,6 @@
 //! send data only then; [`CHECK`], [`MOVE`], which must touch exactly one row; `COMMIT`. After any error: `ROLLBACK`,
 //! because a lock timeout ends only its statement, whereas a deadlock ends the whole transaction.
 
-mod legacy;
-
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use legacy::{INITIALISE, RAISE};
-
 /// Creates the fence table unless it exists. Its text is binary, so that no collation treats two resources as equal.
 pub const MIGRATE: &str = "\
 CREATE TABLE IF NOT EXISTS tenure_fence (

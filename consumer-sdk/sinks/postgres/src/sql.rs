@@ -1,13 +1,6 @@
 //! The fence as SQL, for every driver. `tenure_fence` stands for the table of the settings, and begins the names of its
 //! functions. How they are used, statement by statement: `docs/reference/sinks/postgres.md`.
 
-mod legacy;
-
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use legacy::{
-    BOUND, DURABLE, GUARD_FUNCTION, GUARD_TRIGGER, INITIALISE, LOCK, MOVE, READ, REGISTER,
-};
-
 use std::time::Duration;
 
 use tenure_model::{Epoch, NextOffset};

@@ -1,10 +1,5 @@
 //! The SQL statements, for custom drivers. Replace `tenure_fence` with the configured table.
 
-mod legacy;
-
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use legacy::{COMMIT, INITIALISE};
-
 /// Creates the fence table; does nothing when it is there.
 pub const MIGRATE: &str = "\
 CREATE TABLE IF NOT EXISTS tenure_fence (

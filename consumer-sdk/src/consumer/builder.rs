@@ -350,7 +350,7 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     /// until a sink refuses it; see [`Grant::check_owner`].
     ///
     /// Requires a sink as [`home`](Self::home), and that every sink has [`Enforcement::Resource`]. Members of a group may
-    /// differ in this setting. It has no effect until the cluster is at feature level 3.
+    /// differ in this setting.
     #[must_use]
     pub fn continue_for(mut self, length: Duration) -> Self {
         self.draft.continuing.explicit = Some(length);
@@ -370,7 +370,7 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     ///
     /// This shortens the pause that a suspended process causes. The member sends six heartbeats within `length`, which
     /// counts as at least 2 s. It applies only with [`Self::continue_for`], while the coordinator receives heartbeats
-    /// from another member of the group, and from feature level 4.
+    /// from another member of the group.
     #[must_use]
     pub fn silence_max(mut self, length: Duration) -> Self {
         self.draft.continuing.silence = Some(length);
@@ -389,7 +389,6 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     ///
     /// The consumer connects to its sinks and prefetches before it takes a partition from another member. At a shutdown, it
     /// keeps processing until its successors have done the same, for at most a quarter of the deadline and at most 5 s.
-    /// It has no effect until the cluster is at feature level 3.
     #[must_use]
     pub fn hand_over(mut self, hands_over: bool) -> Self {
         self.draft.member.extensions.hands_over = hands_over;
@@ -399,7 +398,6 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     /// Sets how long a planned move waits for a handler, if that exceeds the cluster's `drain_deadline_ms`. At most two days.
     ///
     /// A pause, a fence and an offset reset keep the cluster's deadline, and a lost member is replaced as usual.
-    /// It has no effect until the cluster is at feature level 6.
     #[must_use]
     pub fn drain_time(mut self, time: Duration) -> Self {
         self.draft.member.extensions.drain = time;

@@ -98,7 +98,7 @@ impl Subscription {
         !self.patterns.is_empty()
     }
 
-    /// Whether this process saw the topic appear. From feature level 5, the group knows that too.
+    /// Whether this process saw the topic appear. The group knows that too.
     pub(super) fn has_appeared(&self, topic: &TopicName) -> bool {
         self.state.lock().appeared.contains(topic)
     }

@@ -18,8 +18,6 @@ use crate::sink::BoxError;
 
 /// How often the membership is checked, and a stream is opened again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a node of an earlier release has refused the stream.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(30);
 const OPEN_MAX: Duration = Duration::from_secs(3);
 const DATABASE_MAX: Duration = Duration::from_secs(25);
 
@@ -44,9 +42,6 @@ pub(crate) async fn run(store: Arc<dyn LetterStore>, session: SessionHandle, gro
 
         match Box::pin(open(&session, &group)).await {
             Ok(stream) => serve(stream, &*store, &session).await,
-            Err(CallError::Refused(refused)) if refused.code == ErrorCode::Unsupported => {
-                sleep(UNSUPPORTED_PAUSE).await;
-            }
             Err(error) => tracing::debug!(%error, "cannot open the stream for dead letters"),
         }
     }

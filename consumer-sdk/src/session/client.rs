@@ -437,7 +437,7 @@ impl CoordinatorClient {
                 .await
                 .map(tonic::Response::into_inner)
         });
-        Ok(status.await?.feature_level >= super::config::PATTERNS_LEVEL)
+        Ok(status.await?.feature_level >= super::config::LEVEL_MIN)
     }
 
     /// Returns a group without its partitions.

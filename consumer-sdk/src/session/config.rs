@@ -53,8 +53,8 @@ pub struct SessionConfig {
     pub clock: Arc<dyn Clock>,
 }
 
-/// The feature level from which a group knows about patterns and deleted topics.
-pub(super) const PATTERNS_LEVEL: u32 = 5;
+/// The feature level that a member needs. A new cluster of release 0.1.7 serves below it for a moment.
+pub(super) const LEVEL_MIN: u32 = 7;
 
 /// Settings that only a consumer gives its session. [`SessionConfig`] cannot gain fields.
 #[derive(Clone, Debug, Default)]

@@ -38,7 +38,7 @@ use self::grants::Grants;
 use self::reports::Reports;
 pub use self::reports::Status;
 use super::client::Refused;
-use super::config::PATTERNS_LEVEL;
+use super::config::LEVEL_MIN;
 use super::event::{EndCause, Failure, LostCause, Phase, Preparing, Progress, ReleaseReason};
 use super::secret::Secret;
 use super::wire;
@@ -356,10 +356,9 @@ struct Agreed {
     may_continue: bool,
     may_hand_over: bool,
     is_replaced_early: bool,
-    /// The feature level of the last join; 0: below 6.
+    /// The feature level of the last join; 0: unknown.
     joined_at_level: u32,
-    /// The feature level at which the member has last repeated its join.
-    asked_at_level: u32,
+    has_repeated_join: bool,
 }
 
 /// The member's half of the protocol.
@@ -494,7 +493,7 @@ impl Machine {
     /// Whether the coordinator accepts deleted topics and an empty subscription.
     #[must_use]
     pub const fn may_drop_topics(&self) -> bool {
-        self.feature_level >= PATTERNS_LEVEL
+        self.feature_level >= LEVEL_MIN
     }
 
     /// Whether [`Act::Stopping`] can reach the coordinator now.

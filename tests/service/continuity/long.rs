@@ -1,11 +1,11 @@
-//! Tests of the full tier that need servers of their own, or an earlier release.
+//! Tests of the full tier that need servers of their own.
 
 use std::time::Instant;
 
 use tenure_harness::pipeline::Stage::Handler;
 use tenure_harness::process::Process;
 use tenure_harness::servers::python::Package;
-use tenure_harness::servers::{Kafka, Postgres, free_port, require};
+use tenure_harness::servers::{Kafka, Postgres, require};
 
 use super::*;
 
@@ -88,34 +88,4 @@ fn ten_minutes_with_handler_errors_and_restarts_of_database_and_broker_lose_and_
     // Longer than a lease: a member that had not resumed its session would be gone.
     std::thread::sleep(Duration::from_secs(15));
     assert_eq!(grants(&cluster), before);
-}
-
-/// An artifact of the last release that has feature level 2.
-fn released(name: &str) -> String {
-    let built = Command::new("../compat/build-release").args(["c8639e2", name]).output().unwrap();
-    assert!(built.status.success(), "{built:?}");
-    String::from_utf8(built.stdout).unwrap().trim().to_owned()
-}
-
-#[test]
-#[ignore = "full tier"]
-fn service_stops_with_its_lease_on_a_node_of_level_2() {
-    let Some(group) = WorkerGroup::new(RUST, 1) else { return };
-    let address = format!("127.0.0.1:{}", free_port());
-    let (directory, raft) = (group.cluster.folder().join(&group.name), free_port());
-    let settings = format!(
-        "cluster = \"old\"\nstart = \"bootstrap\"\ndata_dir = {directory:?}\n\
-         client_listen = \"{address}\"\nraft_listen = \"127.0.0.1:{raft}\"\n"
-    );
-    let file = directory.with_extension("toml");
-    std::fs::write(&file, settings).unwrap();
-    let mut serve = Command::new(released("tenure"));
-    let mut node = Process::spawn("node", serve.arg("serve").arg("--config").arg(file));
-
-    let worker = group.start(&[SHORT_LEASE, ("TENURE_COORDINATORS", &address)]);
-    group.flows();
-    node.kill();
-
-    loses_all(&worker);
-    assert!(!is_ready(&worker));
 }

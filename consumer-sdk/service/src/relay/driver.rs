@@ -187,8 +187,6 @@ impl Driver {
             (held.name, held.sink) = (name, None);
         }
 
-        // Until the first heartbeat, a standby takes this relay for one of release 0.1.3.
-        self.heartbeat(home).await;
         Ok(Outcome::Taken)
     }
 

@@ -304,7 +304,6 @@ impl World {
                 let (holder, sequence) = (client.holder.clone(), fence.map_or(0, |at| at.sequence));
                 self.database.fence =
                     Some(Fence { epoch: *epoch, holder, sequence, heartbeats: None });
-                self.database.heartbeat(&client.holder);
                 Outcome::Taken
             }
             Action::Register(epoch) if self.topic.epoch >= *epoch => {

@@ -11,8 +11,8 @@ pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// How long rows wait for a relay whose heartbeats have stopped. Ending its Kafka transaction can take another second.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// How long rows wait for a claim by a relay that never sends heartbeats, as in release 0.1.3.
-const STALL_MAX: Duration = Duration::from_secs(10);
+/// The longest silence that a displaced relay tolerates.
+const PATIENCE_MAX: Duration = Duration::from_secs(10);
 
 /// How long rows wait for a claim by a relay that sends heartbeats.
 const HANG_MAX: Duration = Duration::from_secs(120);
@@ -63,10 +63,11 @@ impl Standby {
         self.watched = Some(Watched { fence: fence.clone(), claimed_at, alive_at });
 
         let silent_at = alive_at + self.silence_max(now);
-        match fence.heartbeats {
-            None => (claimed_at + STALL_MAX, Missing::Claim),
-            Some(_) if silent_at < claimed_at + HANG_MAX => (silent_at, Missing::Heartbeat),
-            Some(_) => (claimed_at + HANG_MAX, Missing::Claim),
+        let hung_at = claimed_at + HANG_MAX;
+        if silent_at < hung_at {
+            (silent_at, Missing::Heartbeat)
+        } else {
+            (hung_at, Missing::Claim)
         }
     }
 
@@ -78,7 +79,7 @@ impl Standby {
     /// Another relay has taken over from this live one. If every relay's heartbeats are late, for example behind slow
     /// queries on their only connection, they would otherwise displace each other before any has sent a batch.
     pub(super) fn displaced(&mut self, now: Duration) {
-        self.patience = Some(((self.silence_max(now) * 2).min(STALL_MAX), now + PATIENT_FOR));
+        self.patience = Some(((self.silence_max(now) * 2).min(PATIENCE_MAX), now + PATIENT_FOR));
     }
 
     fn silence_max(&self, now: Duration) -> Duration {

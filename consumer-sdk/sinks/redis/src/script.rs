@@ -17,11 +17,11 @@ end
 ";
 
 /// Raises the fence: epoch, holder. Answers the row. The key never expires. A repeated registration writes
-/// too, so that `WAIT` after it waits for something. Consumers of the first release require the field `attempt`.
+/// too, so that `WAIT` after it waits for something.
 const REGISTER: &str = "\
 local found = row()
 if not found[1] then
-  redis.call('HSET', F, 'epoch', ARGV[1], 'holder', ARGV[2], 'sequence', '0', 'attempt', '0')
+  redis.call('HSET', F, 'epoch', ARGV[1], 'holder', ARGV[2], 'sequence', '0')
 elseif found[1] < ARGV[1] then
   redis.call('HSET', F, 'epoch', ARGV[1], 'holder', ARGV[2], 'displaced', found[1])
 elseif found[1] == ARGV[1] and found[2] == ARGV[2] then

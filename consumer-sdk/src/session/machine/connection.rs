@@ -10,6 +10,7 @@ use tenure_proto::v1;
 
 use super::grants::Named;
 use super::{Machine, Output, Settings};
+use crate::session::config::LEVEL_MIN;
 use crate::session::nodes::Nodes;
 use crate::session::wire;
 
@@ -30,18 +31,6 @@ const PROBE_CONNECT_WAIT: (Duration, Duration) =
 
 /// Heartbeats without an answer that are remembered; an answer to an older one extends nothing.
 const HEARTBEATS_MAX: usize = 64;
-
-/// The feature level from which a member may continue and hand over.
-const CONTINUITY_LEVEL: u32 = 3;
-
-/// The feature level from which a member may be replaced before its lease expires.
-const SILENCE_LEVEL: u32 = 4;
-
-/// The feature level from which a member may take part in second opinions and declare its drain.
-const OPINIONS_LEVEL: u32 = 6;
-
-/// The feature level from which a member may declare its event types.
-const ROLLOUTS_LEVEL: u32 = 7;
 
 /// How long news that the coordinator acts on waits for more, before it causes a heartbeat.
 const URGENT_DELAY: Duration = Duration::from_millis(250);
@@ -264,31 +253,25 @@ impl Machine {
         self.join_again(now, out);
     }
 
-    /// Repeats, once, a join of which the coordinator ignored a part because the cluster had not been upgraded yet.
-    fn follow_level(&mut self, level: u32, now: Tick, out: &mut Vec<Output>) {
-        let (settings, agreed) = (&self.settings, self.agreed);
-        let requests = [
-            (!settings.continue_for.is_zero() && !agreed.may_continue, CONTINUITY_LEVEL),
-            (settings.hands_over && !agreed.may_hand_over, CONTINUITY_LEVEL),
-            (self.silence_max_ms() > 0 && !agreed.is_replaced_early, SILENCE_LEVEL),
-            (
-                (settings.selection.is_some() || !settings.drain.is_zero())
-                    && agreed.joined_at_level < OPINIONS_LEVEL,
-                OPINIONS_LEVEL,
-            ),
-            (
-                settings.declared_types.is_some() && agreed.joined_at_level < ROLLOUTS_LEVEL,
-                ROLLOUTS_LEVEL,
-            ),
-        ];
-        let is_possible_now = requests.into_iter().any(|(was_ignored, needed)| {
-            was_ignored && agreed.asked_at_level < needed && needed <= level
-        });
-
-        if is_possible_now && !self.leaving {
-            self.agreed.asked_at_level = level;
+    /// Repeats, once, a join of which a new cluster ignored a part before it reached [`LEVEL_MIN`].
+    fn follow_level(&mut self, now: Tick, out: &mut Vec<Output>) {
+        let may_repeat = self.feature_level >= LEVEL_MIN && !self.agreed.has_repeated_join;
+        if may_repeat && self.was_join_cut_short() && !self.leaving {
+            self.agreed.has_repeated_join = true;
             self.join_again(now, out);
         }
+    }
+
+    fn was_join_cut_short(&self) -> bool {
+        let Self { settings, agreed, .. } = self;
+        let has_declarations = settings.selection.is_some()
+            || settings.declared_types.is_some()
+            || !settings.drain.is_zero();
+
+        (has_declarations && agreed.joined_at_level < LEVEL_MIN)
+            || (!settings.continue_for.is_zero() && !agreed.may_continue)
+            || (settings.hands_over && !agreed.may_hand_over)
+            || (self.silence_max_ms() > 0 && !agreed.is_replaced_early)
     }
 
     /// The silence after which the member asks to be replaced; 0 if that would have no effect.
@@ -534,7 +517,7 @@ impl Machine {
         self.rollout.follow_verdict(answer.is_failing, answer.rollout_halt);
         self.follow_types(answer.event_types, now);
         self.feature_level = answer.feature_level;
-        self.follow_level(answer.feature_level, now, out);
+        self.follow_level(now, out);
         Ok(())
     }
 }

@@ -169,7 +169,7 @@ fn slow_queries_use_at_most_half_of_the_time_unless_there_is_a_backlog() {
 }
 
 #[test]
-fn standby_waits_10_s_for_a_relay_of_0_1_3_and_longer_for_one_with_heartbeats() {
+fn standby_waits_1_s_for_a_silent_relay_and_longer_for_one_with_heartbeats() {
     let takeover = |claims_per_second: u64, heartbeats_per_second: Option<u64>| {
         let mut standby = Relay::new("bob".into());
         (0..200).find(|second| {
@@ -178,7 +178,7 @@ fn standby_waits_10_s_for_a_relay_of_0_1_3_and_longer_for_one_with_heartbeats() 
             standby.next(outcome, Duration::ZERO, seconds(*second)).action != Action::Inspect
         })
     };
-    assert_eq!([takeover(0, None), takeover(1, None)], [Some(10), None]);
+    assert_eq!([takeover(0, None), takeover(1, None)], [Some(1), None]);
     assert_eq!(
         [takeover(0, Some(0)), takeover(0, Some(1)), takeover(1, Some(0))],
         [Some(1), Some(120), None]

@@ -53,7 +53,7 @@ fn ignored_request_is_repeated_once_when_the_level_rises() {
         }
         assert!(machine.is_connected() && !machine.may_continue());
 
-        let answer = v1::HeartbeatAnswer { feature_level: 3, ..v1::HeartbeatAnswer::default() };
+        let answer = v1::HeartbeatAnswer { feature_level: 7, ..v1::HeartbeatAnswer::default() };
         let outputs = machine.handle(down(Down::HeartbeatAnswer(answer)), at_ms(start_ms + 1_000));
         assert_eq!(outputs.contains(&Output::Disconnect), round == 0);
         machine.handle(Input::Connected, at_ms(start_ms + 1_900));
@@ -95,17 +95,17 @@ fn rejoin_names_the_last_membership_that_the_coordinator_knew() {
 }
 
 #[test]
-fn early_replacement_is_requested_again_at_level_4_and_sets_the_pace() {
+fn early_replacement_is_requested_again_at_level_7_and_sets_the_pace() {
     let mut machine =
         Machine::new(Settings { silence_max: Duration::from_millis(2_400), ..continuing() });
     assert_eq!(connect(&mut machine, 0).silence_max_ms, 2_400);
     machine.handle(joined(7, parse_assignment(&["v5"])), at_ms(0));
     assert_eq!(machine.next_wake(), Some(at_ms(INTERVAL_MS)));
 
-    for feature_level in [3, 4] {
+    for feature_level in [0, 7] {
         let answer = v1::HeartbeatAnswer { feature_level, ..v1::HeartbeatAnswer::default() };
         let outputs = machine.handle(down(Down::HeartbeatAnswer(answer)), at_ms(10));
-        assert_eq!(outputs.contains(&Output::Disconnect), feature_level == 4);
+        assert_eq!(outputs.contains(&Output::Disconnect), feature_level == 7);
     }
 
     connect(&mut machine, 10);
